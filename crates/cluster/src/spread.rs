@@ -5,7 +5,6 @@
 //! A partition moves by getting a new group; the former one ships what it holds. So
 //! only one moves of which more than half of the replicas answer.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Table;
@@ -57,8 +56,19 @@ struct Load {
     leads: usize,
 }
 
+/// A replica that goes to another node.
+struct Move {
+    partition: u32,
+    /// Its place in [`Load::partitions`].
+    kind: usize,
+    from: u64,
+    to: u64,
+}
+
 struct Plan<'a> {
     hosts: &'a Hosts<'a>,
+    /// The free nodes of each zone.
+    zones: BTreeMap<&'a str, Vec<u64>>,
     loads: BTreeMap<u64, Load>,
     moves: Vec<(u32, Vec<u64>)>,
     /// How many more partitions with samples may move.
@@ -69,7 +79,9 @@ impl<'a> Plan<'a> {
     fn new(table: &Table, hosts: &'a Hosts<'a>) -> Self {
         let loads = hosts.free.keys().map(|node| (*node, Load::default())).collect();
         let allowance = MOVES_AT_ONCE.max(hosts.free.len());
-        let mut plan = Self { hosts, loads, moves: Vec::new(), allowance };
+        let mut zones = BTreeMap::<_, Vec<u64>>::new();
+        hosts.free.iter().for_each(|(node, zone)| zones.entry(*zone).or_default().push(*node));
+        let mut plan = Self { hosts, zones, loads, moves: Vec::new(), allowance };
         for (number, partition) in (0..).zip(&table.partitions) {
             let replicas = &partition.replicas;
             let (is_held, can_move) = (plan.is_held(replicas), plan.can_move(replicas));
@@ -105,6 +117,9 @@ impl<'a> Plan<'a> {
         let before: Vec<u64> = replicas.iter().map(|replica| replica.node).collect();
         let mut nodes: Vec<u64> = before.iter().copied().filter(|n| staying.contains(n)).collect();
         nodes.truncate(*wanted);
+        if let Some(crowded) = self.crowded(&nodes) {
+            nodes.retain(|node| *node != crowded);
+        }
         while nodes.len() < *wanted {
             let Some(node) = self.pick(&nodes) else { break };
             nodes.push(node);
@@ -114,6 +129,16 @@ impl<'a> Plan<'a> {
         if is_better && (!is_whole || BTreeSet::from_iter(&nodes) != BTreeSet::from_iter(&before)) {
             self.put(partition, nodes, replicas);
         }
+    }
+
+    /// The fullest of these nodes that shares its zone with another, while a zone has none.
+    fn crowded(&self, nodes: &[u64]) -> Option<u64> {
+        let zones = nodes.iter().map(|node| self.hosts.free.get(node));
+        if zones.collect::<Option<BTreeSet<_>>>()?.len() == self.zones.len() {
+            return None;
+        }
+        let sharing = nodes.iter().filter(|node| self.neighbours(**node, nodes) > 0);
+        sharing.max_by_key(|node| self.loads[*node].replicas).copied()
     }
 
     /// The node for one more replica beside these.
@@ -157,28 +182,7 @@ impl<'a> Plan<'a> {
     /// Moves replicas from nodes that have most to those that have least, of
     /// partitions with samples as many as it takes to spread these, too.
     fn balance(&mut self, table: &Table) {
-        loop {
-            let by_load = |(node, load): (&u64, &Load)| (load.replicas, *node);
-            let Some((least, to)) = self.loads.iter().map(by_load).min() else { return };
-            let most =
-                self.loads.iter().map(by_load).max_by_key(|(count, n)| (*count, Reverse(*n)));
-            let Some((_, from)) = most.filter(|(most, _)| *most > least + 1) else { return };
-            let held = |node| self.loads[&node].partitions[1].len();
-            let with_samples = held(from) > held(to) && self.allowance > 0;
-            let order = if with_samples { [1, 0] } else { [0, 1] };
-            let Some((kind, partition)) = order.into_iter().find_map(|kind| {
-                let can_go = |partition: &&u32| {
-                    let replicas = &table.partitions[**partition as usize].replicas;
-                    let others: Vec<u64> =
-                        replicas.iter().map(|r| r.node).filter(|node| *node != from).collect();
-                    let [here, there] = [from, to].map(|node| self.neighbours(node, &others));
-                    !others.contains(&to) && there <= here
-                };
-                let found = self.loads[&from].partitions[kind].iter().rfind(can_go)?;
-                Some((kind, *found))
-            }) else {
-                return;
-            };
+        while let Some(Move { partition, kind, from, to }) = self.next_move(table) {
             let replicas = &table.partitions[partition as usize].replicas;
             let nodes = replicas.iter().map(|r| if r.node == from { to } else { r.node });
             if !self.put(partition, nodes.collect(), replicas) {
@@ -195,5 +199,37 @@ impl<'a> Plan<'a> {
                 load.partitions[1].insert(0, partition);
             }
         }
+    }
+
+    /// The best move that zones allow, from the fullest node of a zone to the emptiest of any.
+    fn next_move(&self, table: &Table) -> Option<Move> {
+        let load = |node: &u64| self.loads[node].replicas;
+        let first_of_each_zone = |key: fn(isize) -> isize| {
+            let key = |node: &u64| (key(load(node).cast_signed()), *node);
+            let first = self.zones.values().filter_map(|nodes| nodes.iter().map(key).min());
+            first.collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node)
+        };
+        let emptiest: Vec<u64> = first_of_each_zone(|load| load).collect();
+        first_of_each_zone(|load| -load).find_map(|from| {
+            let mut emptier = emptiest.iter().take_while(|to| load(to) + 1 < load(&from));
+            emptier.find_map(|to| self.move_between(table, from, *to))
+        })
+    }
+
+    /// A replica that can go from one node to another, and has no more neighbours there.
+    fn move_between(&self, table: &Table, from: u64, to: u64) -> Option<Move> {
+        let can_go = |partition: &&u32| {
+            let replicas = &table.partitions[**partition as usize].replicas;
+            let others: Vec<u64> = replicas.iter().map(|r| r.node).filter(|n| *n != from).collect();
+            let [here, there] = [from, to].map(|node| self.neighbours(node, &others));
+            others.len() < replicas.len() && !others.contains(&to) && there <= here
+        };
+        let held = |node| self.loads[&node].partitions[1].len();
+        let with_samples = held(from) > held(to) && self.allowance > 0;
+        let order = if with_samples { [1, 0] } else { [0, 1] };
+        order.into_iter().find_map(|kind| {
+            let partition = *self.loads[&from].partitions[kind].iter().rfind(can_go)?;
+            Some(Move { partition, kind, from, to })
+        })
     }
 }

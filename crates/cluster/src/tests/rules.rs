@@ -136,6 +136,20 @@ fn replicas_are_in_different_zones() {
 }
 
 #[test]
+fn ingesters_that_come_later_get_the_share_of_their_zone() {
+    let now = Instant::now();
+    for (zones, expected) in [("xyzzx", [6, 12, 6, 6, 6]), ("xxyyz", [6, 6, 6, 6, 12])] {
+        let mut all = table(&["0"], 12, 0);
+        "x".clone_into(&mut all.nodes[0].info.zone);
+        for (at, zone) in zones.chars().enumerate().skip(1) {
+            all.admit(NodeInfo { zone: zone.into(), ..info(&at.to_string(), &["ingester"]) }, 0);
+            all = settled(all, &[], now);
+        }
+        assert_eq!(shares(&all), expected, "{zones}");
+    }
+}
+
+#[test]
 fn a_silent_replica_is_replaced_when_there_is_another_ingester() {
     let now = Instant::now();
     let three = settled(table(&["a", "b", "c"], 4, 0), &[], now);
