@@ -74,6 +74,7 @@ impl Session {
         varve_runtime::failpoint!("query.between-pin-and-heads");
         let planned = self.plan_blocks(&snapshot, range, matchers, allowed).await;
         // What is answered may be on its way to the client before all is read.
+        self.note_losses(range);
         self.cover(Coverage::answered);
         let heads = self.ask_heads(snapshot.version(), range, &ask);
         let blocks = async { self.ask_planned(planned?, &ask).await };
@@ -81,6 +82,7 @@ impl Session {
         let heads = heads?;
 
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);
+        let released_at = released_at.max(self.released_unheard().await?);
         if let Seam::PinAnew(version) = seam::check(snapshot.version(), released_at) {
             snapshot = self.pin_anew(version).await?;
             blocks = self.ask_blocks(&snapshot, range, matchers, allowed, &ask).await;

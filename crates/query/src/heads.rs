@@ -29,14 +29,13 @@ impl Session {
         range: TimeRange,
         ask: &Ask<T>,
     ) -> Result<Vec<Part<T>>, Error> {
-        self.cover(|c| {
-            c.partitions.extend(0..self.topology.partitions());
-            self.topology.losses().iter().for_each(|loss| c.lose(*loss, range));
-        });
+        self.cover(|c| c.partitions.extend(0..self.topology.partitions()));
         let mut attempt = 1;
         loop {
             let leaders = self.leaders().await?;
             self.check_epoch()?;
+            // They may lead by a newer topology than the session began with.
+            self.note_losses(range);
             let calls = leaders.iter().map(|(address, replicas)| {
                 let scope =
                     v1::Scope { beside_version, replicas: replicas.clone(), ..self.scope(range) };
@@ -52,6 +51,12 @@ impl Session {
                 answers => return answers,
             }
         }
+    }
+
+    /// Notes what the newest topology says is lost of a range.
+    pub(crate) fn note_losses(&self, range: TimeRange) {
+        let topology = self.reader.topology();
+        self.cover(|c| topology.losses().iter().for_each(|loss| c.lose(*loss, range)));
     }
 
     /// The answer of an ingester. Where others could answer in its place it must be there

@@ -1,11 +1,14 @@
 //! A session: the reads of one request of one tenant, with their pinned catalog
 //! version, memory budget and coverage.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use varve_bucket::catalog::{LastKnown, Latest};
 use varve_bucket::{Catalog, Snapshot};
 use varve_cluster::{Pool, Topology};
@@ -25,6 +28,8 @@ pub struct Reader {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) metrics: Metrics,
     pub(crate) near: Option<Arc<dyn InProcessSource>>,
+    /// When store-gateways last failed, by address.
+    pub(crate) failed_gateways: Arc<Mutex<BTreeMap<String, Instant>>>,
     last_known: Option<Arc<LastKnown>>,
     budgets: Arc<Budgets>,
 }
@@ -40,7 +45,18 @@ impl Reader {
         metrics: Metrics,
     ) -> Self {
         let budgets = Arc::new(Budgets::new(&config, metrics.memory.clone()));
-        Self { config, topology, pool, catalog, metrics, near: None, last_known: None, budgets }
+        let (near, failed_gateways, last_known) = Default::default();
+        Self {
+            config,
+            topology,
+            pool,
+            catalog,
+            metrics,
+            near,
+            failed_gateways,
+            last_known,
+            budgets,
+        }
     }
 
     /// A reader that takes what this process itself holds from `near`.
@@ -64,6 +80,7 @@ impl Reader {
             reader: self.clone(),
             tenant,
             budget,
+            begun: Instant::now(),
             pinned: tokio::sync::Mutex::default(),
             leaders: tokio::sync::Mutex::default(),
             coverage: Mutex::default(),
@@ -88,6 +105,7 @@ pub struct Session {
     pub(crate) reader: Reader,
     pub(crate) tenant: TenantId,
     pub(crate) budget: Arc<QueryBudget>,
+    begun: Instant,
     pinned: tokio::sync::Mutex<Option<Arc<Snapshot>>>,
     pub(crate) leaders: tokio::sync::Mutex<Option<Arc<Leaders>>>,
     coverage: Mutex<Coverage>,
@@ -138,6 +156,16 @@ impl Session {
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         Ok(())
+    }
+
+    /// The version that has what groups released which no longer tell of it: one whose partition
+    /// has moved does so for as long as a pin lives (invariant C-7). 0 within that time.
+    pub(crate) async fn released_unheard(&self) -> Result<u64, Error> {
+        let catalog = &self.reader.catalog;
+        if self.begun.elapsed() < Duration::from_millis(catalog.config().pin_ms.unsigned_abs()) {
+            return Ok(0);
+        }
+        Ok(catalog.newest(&self.tenant).await.map_err(error::catalog)?.version())
     }
 
     /// Pins a version that is at least `version`.

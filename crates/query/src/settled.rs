@@ -60,6 +60,9 @@ impl Session {
             names.extend(snapshot.leaves(range).map(|leaf| leaf.name.clone()));
             names.extend(snapshot.fresh(range).map(|block| block.id.to_string()));
         }
+        if self.released_unheard().await? > version {
+            return Ok(None);
+        }
         let deletions = snapshot.deletions().iter().map(|one| one.deletion.version).collect();
         Ok(Some(Settled { names, deletions, raw_horizon: snapshot.raw_horizon() }))
     }

@@ -2,13 +2,15 @@
 //!
 //! Any gateway can read any block. Rendezvous hashing only decides whose
 //! cache is likely to have it; when that gateway does not answer, the next in
-//! order is asked.
+//! order is asked, and for a minute it comes last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future;
+use tokio::time::Instant;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
@@ -20,6 +22,9 @@ use varve_wire::{convert, v1};
 use crate::fan_out::{Ask, Gathered, Part};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
+
+/// For how long a gateway that has failed is asked last.
+const AVOIDED: Duration = Duration::from_secs(60);
 
 /// The blocks that may have an answer.
 pub(crate) struct BlockPlan {
@@ -137,6 +142,11 @@ impl Session {
     ) -> Result<Gathered<Part<T>>, Error> {
         let gateways = self.topology.store_gateways();
         let names: Vec<String> = gateways.iter().map(Address::to_string).collect();
+        let avoided = {
+            let mut failed = self.reader.failed_gateways.lock();
+            failed.retain(|_, at| at.elapsed() < AVOIDED);
+            failed.clone()
+        };
 
         let mut left: Vec<usize> = plan.asked().collect();
         let mut parts = Vec::new();
@@ -148,7 +158,9 @@ impl Session {
             let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
             for block in left.drain(..) {
                 let id = plan.blocks[block].id.to_bytes();
-                let choice = rendezvous(&id, &names)[preference];
+                let mut order = rendezvous(&id, &names);
+                order.sort_by_key(|name| avoided.contains_key(*name));
+                let choice = order[preference];
                 let at = names.iter().position(|n| n == choice).unwrap_or(0);
                 groups.entry(at).or_default().push(block);
             }
@@ -158,12 +170,16 @@ impl Session {
                     Ok(scope) => self.ask_one(("store_gateway", &gateways[at]), scope, ask).await,
                     Err(e) => Err(e),
                 };
-                (blocks, answer)
+                (at, blocks, answer)
             });
-            for (blocks, answer) in future::join_all(calls).await {
+            for (at, blocks, answer) in future::join_all(calls).await {
                 match answer {
                     Ok(part) => parts.push(part),
                     Err(e) if e.kind.is_retryable() => {
+                        self.reader
+                            .failed_gateways
+                            .lock()
+                            .insert(names[at].clone(), Instant::now());
                         left.extend(blocks);
                         failed = Some(e);
                     }
