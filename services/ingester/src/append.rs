@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use varve_cluster::Standing;
 use varve_head::{AppendLimits, AppendOutcome, HeadError, RefusalReason};
 use varve_log::LogError;
 use varve_raft::Group;
@@ -25,10 +26,10 @@ impl Ingester {
         let Some(replica) = group.and_then(|group| group.member_at(&self.address)) else {
             return Ok(self.not_leader(None));
         };
-        let hosted = self.opened(replica).await?;
+        let hosted = self.opened(replica, Standing::Current).await?;
         if let Some(group) = &hosted.group {
             let _ = timeout(FIRST_LEADER, group.has_leader()).await;
-            if !group.leads() {
+            if !group.leads() || self.topology.borrow().standing(replica) != Standing::Current {
                 return Ok(self.not_leader(Some(group)));
             }
         }

@@ -10,8 +10,9 @@ use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 use varve_cluster::{Address, Group, Topology};
-use varve_wire::v1::ReplicasRequest;
+use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::store_client::StoreClient;
+use varve_wire::v1::{RaftMessage, ReplicasRequest};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
@@ -36,6 +37,27 @@ impl Ingester {
             if told.await.contains(&false) { Err(IngesterError::Moving(hosted.id)) } else { Ok(()) }
         };
         hosted.handed_over.get_or_try_init(handover).await.copied()
+    }
+
+    /// Whether a replica may be opened after its partition has moved, so that its group has a
+    /// majority to ship with.
+    ///
+    /// It may have reported that it holds nothing, and a group of which a majority says so is
+    /// forgotten: such a group must never take a batch. It is none if it has had a leader, whose
+    /// voters hold it. It takes none if the only other replica of three knows of the move.
+    pub(crate) async fn may_join_late(
+        &self,
+        group: &Group,
+        message: &RaftMessage,
+        version: u64,
+    ) -> bool {
+        let sender = group.members.iter().find(|member| member.replica == message.from);
+        let Some(sender) = sender.filter(|_| !group.has_shipped) else { return false };
+        match &message.content {
+            Some(Content::EntriesRequest(_)) => true,
+            Some(Content::VoteRequest(request)) if request.last_index > 0 => true,
+            _ => group.members.len() == 3 && self.tell(&sender.address, version).await,
+        }
     }
 
     /// Tells a group of a version of the topology; says whether a majority knows of it.

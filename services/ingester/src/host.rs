@@ -29,8 +29,13 @@ const COMPARED: Duration = Duration::from_secs(10);
 /// Replicas that are sealed and shipped, each until it has nothing left.
 type Kept = JoinSet<Result<Arc<Hosted>>>;
 
-/// A replica to open, and who waits for it.
-pub(crate) type Wanted = (u64, oneshot::Sender<Arc<Hosted>>);
+/// A replica to open.
+pub(crate) struct Wanted {
+    replica: u64,
+    /// What it must be by the topology.
+    standing: Standing,
+    tell: oneshot::Sender<Arc<Hosted>>,
+}
 
 impl Ingester {
     /// Hosts replicas until the ingester stops.
@@ -79,13 +84,13 @@ impl Ingester {
     /// written to its partition yet.
     ///
     /// # Errors
-    /// `NotOpen` when it cannot be opened, or its partition has moved meanwhile.
-    pub(crate) async fn opened(&self, replica: u64) -> Result<Arc<Hosted>> {
+    /// `NotOpen` when it cannot be opened, or its standing has changed meanwhile.
+    pub(crate) async fn opened(&self, replica: u64, standing: Standing) -> Result<Arc<Hosted>> {
         if let Some(hosted) = self.replicas.read().get(&replica) {
             return Ok(Arc::clone(hosted));
         }
         let (tell, told) = oneshot::channel();
-        let asked = self.wanted.send((replica, tell)).await;
+        let asked = self.wanted.send(Wanted { replica, standing, tell }).await;
         asked.map_err(|_| IngesterError::NotOpen(replica))?;
         told.await.map_err(|_| IngesterError::NotOpen(replica))
     }
@@ -127,12 +132,11 @@ impl Ingester {
     /// being opened is not the others' fault.
     async fn open_wanted(&self, wanted: Vec<Wanted>, kept: &mut Kept) {
         let topology = Arc::clone(&self.topology.borrow());
-        let mut missing: BTreeSet<u64> = wanted.iter().map(|(replica, _)| *replica).collect();
-        // One whose partition has moved has said, or will say, that it holds nothing.
-        missing.retain(|replica| {
-            topology.standing(*replica) == Standing::Current
-                && !self.replicas.read().contains_key(replica)
+        // One whose partition has moved meanwhile may have said that it holds nothing.
+        let missing = wanted.iter().filter(|Wanted { replica, standing, .. }| {
+            topology.standing(*replica) == *standing && !self.replicas.read().contains_key(replica)
         });
+        let missing: BTreeSet<u64> = missing.map(|wanted| wanted.replica).collect();
         let open = missing.into_iter().map(|replica| async move {
             let group = self.topology.borrow().group_of(replica).cloned();
             (replica, self.opener.open(&self.config, [(replica, group)]).await)
@@ -146,7 +150,7 @@ impl Ingester {
             }
         }
         let replicas = self.replicas.read();
-        for (replica, tell) in wanted {
+        for Wanted { replica, tell, .. } in wanted {
             // Of one that is not here nobody hears, which says as much.
             if let Some(hosted) = replicas.get(&replica) {
                 let _ = tell.send(Arc::clone(hosted));

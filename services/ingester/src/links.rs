@@ -163,10 +163,12 @@ impl Ingester {
         if topology.standing(replica) == Standing::Unknown {
             topology = self.pool().catch_up(&self.topology, topology.version() + 1).await;
         }
-        let here = topology.group_of(replica).and_then(|group| group.member_at(&self.address));
-        if here == Some(replica)
-            && topology.standing(replica) == Standing::Current
-            && let Ok(hosted) = self.opened(replica).await
+        let standing = topology.standing(replica);
+        if let Some(group) = topology.group_of(replica)
+            && group.member_at(&self.address) == Some(replica)
+            && (standing == Standing::Current
+                || self.may_join_late(group, &message, topology.version()).await)
+            && let Ok(hosted) = self.opened(replica, standing).await
             && let Some(group) = &hosted.group
         {
             group.receive(message);
