@@ -233,3 +233,24 @@ fn a_stock_prometheus_sends_through_it_and_logs_why_it_may_not() {
         assert!(line.contains(part), "no {part}: {line}");
     }
 }
+
+/// Else a load balancer could never give a sender to a new process.
+#[test]
+fn old_connections_are_closed_and_no_request_fails() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let config = "server: {max_connection_age: 300ms}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    // curl keeps its connection while it may, and tells how many it has made for each request.
+    let mut curl = std::process::Command::new("curl");
+    curl.args([
+        "--silent",
+        "--rate",
+        "20/s",
+        "--write-out",
+        "%{stderr}%{http_code}:%{num_connects} ",
+    ]);
+    let output = curl.arg(varve.url("/-/ready?n=[1-40]")).output().expect("run curl");
+    let told = String::from_utf8_lossy(&output.stderr);
+    let [kept, made] = ["200:0", "200:1"].map(|outcome| told.matches(outcome).count());
+    assert!(kept + made == 40 && kept > 0 && made > 2, "{told}");
+}

@@ -102,8 +102,8 @@ fn scan(text: &str, package: &str, found: &mut Sections) {
     let uses: Vec<_> = uses.map(|(from, what)| (from.to_owned(), what.to_owned())).collect();
     let of_memory: BTreeMap<&str, u64> = text
         .lines()
-        .filter_map(|line| line.trim().strip_suffix("),")?.split_once(": ByteSize::of_memory("))
-        .filter_map(|(name, parts)| Some((name, parts.parse().ok()?)))
+        .filter_map(|line| line.trim().split_once(": ByteSize::of_memory("))
+        .filter_map(|(name, parts)| Some((name, parts.split_once(')')?.0.parse().ok()?)))
         .collect();
     let (mut docs, mut attributes) = (String::new(), String::new());
     let mut open: Option<(String, bool, Section)> = None;
@@ -215,6 +215,13 @@ impl<'a> Page<'a> {
                 }
                 (None, _) if field.required => "required".to_owned(),
                 (None, _) => match field.of_memory {
+                    Some(parts) if value.is_number() => {
+                        format!(
+                            "`{}`*{}",
+                            parts << 26,
+                            readable(&field.name, &(parts << 26).into())
+                        )
+                    }
                     Some(parts) => format!("`{}`*", ByteSize(parts * (64 << 20))),
                     None => shown(value) + &readable(&field.name, value),
                 },

@@ -2,13 +2,8 @@
 
 use std::net::SocketAddr;
 
-use axum::extract::connect_info::Connected;
-use axum::extract::{ConnectInfo, Request};
-use axum::serve::IncomingStream;
 use http::header::{CACHE_CONTROL, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
-
-use crate::connection::Clients;
 
 /// The header by which handlers see the address, whatever the client says of it.
 const ADDRESS: &str = "x-varve-peer";
@@ -43,24 +38,9 @@ pub(crate) fn text(headers: &HeaderMap, name: &str) -> String {
     text.unwrap_or_default().chars().take(TEXT).collect()
 }
 
-/// The other end of a connection.
-#[derive(Clone, Copy)]
-pub(crate) struct Peer(SocketAddr);
-
-impl Connected<IncomingStream<'_, Clients>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Clients>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
-
 /// Notes where a request comes from.
-pub(crate) async fn name_peer(
-    ConnectInfo(Peer(address)): ConnectInfo<Peer>,
-    mut request: Request,
-) -> Request {
+pub(crate) fn name_peer(headers: &mut HeaderMap, address: SocketAddr) {
     let value = HeaderValue::from_str(&address.ip().to_canonical().to_string());
-    let headers = request.headers_mut();
     headers.remove(ADDRESS);
     headers.extend(value.ok().map(|value| (http::HeaderName::from_static(ADDRESS), value)));
-    request
 }

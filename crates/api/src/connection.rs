@@ -29,11 +29,8 @@ pub(crate) struct Clients {
     pub(crate) tls: Option<Acceptor>,
 }
 
-impl Listener for Clients {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
+impl Clients {
+    pub(crate) async fn accept(&mut self) -> (Connection, SocketAddr) {
         let (stream, place, address) = loop {
             let (stream, address) = Listener::accept(&mut self.listener).await;
             // Else the end of an answer in two writes waits for the client's
@@ -51,10 +48,6 @@ impl Listener for Clients {
         let heads = Heads::default();
         let silence = Silence::default();
         (Connection { stream, heads, pending: Vec::new(), at: 0, silence, _place: place }, address)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
     }
 }
 

@@ -1,13 +1,16 @@
 //! One gRPC channel an address, made on first use, shared by all callers.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
@@ -51,10 +54,19 @@ impl Default for RpcConfig {
 /// A gRPC channel. What goes to another process carries the cluster's secret.
 pub type Channel = InterceptedService<Bare, Credentials>;
 
+/// A connection to another process.
+trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
+
+/// Opens a connection to a host and port.
+type Dialer = dyn Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync;
+
 /// All channels of a process.
 pub struct Pool {
     config: RpcConfig,
-    tls: Option<Connector>,
+    /// `None` = plain TCP.
+    dialer: Option<Arc<Dialer>>,
     local: Arc<LocalNetwork>,
     credentials: Credentials,
     own: OnceLock<Address>,
@@ -71,7 +83,7 @@ impl Pool {
         let (confirmed, channels) = (AtomicBool::new(true), Mutex::default());
         Self {
             config,
-            tls: None,
+            dialer: None,
             local,
             credentials,
             own,
@@ -82,9 +94,23 @@ impl Pool {
     }
 
     /// Encrypts what goes to other processes.
-    pub fn encrypted(mut self, tls: Option<Connector>) -> Self {
-        self.tls = tls;
-        self
+    pub fn encrypted(self, tls: Option<Connector>) -> Self {
+        let Some(tls) = tls else { return self };
+        let limit = self.config.connect_timeout.0;
+        self.with_dialer(move |host| {
+            let tls = tls.clone();
+            async move { tls.connect(&host, limit).await }
+        })
+    }
+
+    /// Connects to other processes by `dial`, which is given a host and port.
+    pub fn with_dialer<F, C>(self, dial: impl Fn(String) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = io::Result<C>> + Send + 'static,
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let dialer = move |host| dial(host).map_ok(|c| Box::new(c) as Box<dyn Connection>).boxed();
+        Self { dialer: Some(Arc::new(dialer)), ..self }
     }
 
     /// Says at which address others reach this process: from here on it leads to
@@ -148,9 +174,12 @@ impl Pool {
         let channel = match address {
             Address::Remote(host) if !self.is_own(address) => {
                 let endpoint = self.endpoint(format!("http://{host}"))?;
-                let bare = match self.tls.clone() {
+                let host = host.clone();
+                let bare = match self.dialer.clone() {
                     None => endpoint.connect_lazy(),
-                    Some(tls) => self.encrypted_channel(&endpoint, tls, host.clone()),
+                    Some(dial) => endpoint.connect_with_connector_lazy(service_fn(move |_| {
+                        dial(host.clone()).map_ok(TokioIo::new)
+                    })),
                 };
                 Channel::new(bare, self.credentials.clone())
             }
@@ -170,14 +199,6 @@ impl Pool {
             .initial_stream_window_size(CALL_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .tcp_nodelay(true))
-    }
-
-    fn encrypted_channel(&self, endpoint: &Endpoint, tls: Connector, host: String) -> Bare {
-        let limit = self.config.connect_timeout.0;
-        endpoint.connect_with_connector_lazy(service_fn(move |_| {
-            let (tls, host) = (tls.clone(), host.clone());
-            async move { tls.connect(&host, limit).await.map(TokioIo::new) }
-        }))
     }
 
     fn local_channel(&self) -> Bare {

@@ -114,6 +114,9 @@ pub(crate) struct ServerConfig {
     /// Whether series may be deleted by HTTP (`delete_series`, `clean_tombstones`), as
     /// Prometheus' `--web.enable-admin-api` has it.
     pub admin_api: bool,
+    /// A client's connection is closed after its first answer at this age, or up to a quarter
+    /// earlier, so that a load balancer spreads senders over new processes; 0 = never.
+    pub max_connection_age: HumanDuration,
     /// How long a graceful shutdown may take before what is left is cut off.
     /// Nothing acknowledged is lost by that; it is replayed at the next start.
     pub shutdown_timeout: HumanDuration,
@@ -186,6 +189,7 @@ impl Default for ServerConfig {
             tenant_from_basic_auth: false,
             path_prefix: String::new(),
             admin_api: false,
+            max_connection_age: HumanDuration::from_secs(5 * 60),
             shutdown_timeout: HumanDuration::from_secs(60),
         }
     }

@@ -169,11 +169,9 @@ async fn a_server_answers_and_stops() {
     let (router, _) = fixture();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let connections = varve_runtime::Connections::new("test", 1);
-    let server = tokio::spawn(crate::serve(listener, router, (connections, None), async {
-        let _ = stopped.await;
-    }));
+    let (stop, age) = (tokio_util::sync::CancellationToken::new(), std::time::Duration::ZERO);
+    let clients = (varve_runtime::Connections::new("test", 1), None);
+    let server = tokio::spawn(crate::serve(listener, router, clients, age, stop.clone()));
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     stream
         .write_all(b"GET /-/healthy HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
@@ -182,6 +180,6 @@ async fn a_server_answers_and_stops() {
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();
     assert!(text.starts_with("HTTP/1.1 200 OK") && text.ends_with("Varve is healthy.\n"), "{text}");
-    stop.send(()).unwrap();
-    server.await.unwrap().unwrap();
+    stop.cancel();
+    server.await.unwrap();
 }

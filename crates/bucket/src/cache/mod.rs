@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use varve_block::{BlockEntry, BlockError, BlockFiles};
 use varve_model::TenantId;
+use varve_runtime::config::ByteSize;
 
 use crate::files::BlockObjects;
 use crate::paths::ObjectPath;
@@ -47,7 +48,7 @@ pub struct CacheConfig {
 impl Default for CacheConfig {
     fn default() -> Self {
         Self {
-            memory_bytes: 256 << 20,
+            memory_bytes: ByteSize::of_memory(4).0 as usize,
             disk_dir: None,
             disk_bytes: 0,
             page_bytes: 64 << 10,

@@ -1,6 +1,7 @@
 //! The times that a catalog lives by.
 
 use serde::{Deserialize, Serialize};
+use varve_runtime::config::ByteSize;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -42,7 +43,7 @@ impl Default for CatalogConfig {
             orphan_ms: 24 * HOUR_MS,
             commit_ms: 2 * MINUTE_MS,
             cut_memory_ms: 30 * 24 * HOUR_MS,
-            leaf_cache_bytes: 64 << 20,
+            leaf_cache_bytes: ByteSize::of_memory(1).0 as usize,
         }
     }
 }

@@ -1,27 +1,21 @@
-//! The cluster table's place in the bucket, and what this process tells of the cluster.
+//! This process as a node of its cluster, and the metrics of that.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use futures::TryStreamExt;
 use prometheus::{IntGauge, Registry};
 use tokio::sync::watch;
-use varve_bucket::paths::{self, ObjectPath};
-use varve_bucket::{Bucket, PutOutcome};
-use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, TableStore, Topology};
+use varve_bucket::Bucket;
+use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
 use varve_disk::RealDisk;
-use varve_model::Error;
 use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
+use super::table_store::ClusterFolder;
 use crate::cli::Failure;
 use crate::config::Config;
 
 /// How often the cluster's problems are counted.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// The most bytes of one of its objects: a table of many thousand nodes.
-const MAX_BYTES: u64 = 64 << 20;
 
 /// This process as a node of the cluster that its bucket is.
 pub(super) async fn open(
@@ -60,45 +54,6 @@ pub(super) async fn take_part(cluster: Cluster, token: ShutdownToken, process: S
             process.fail(error);
         }
     }
-}
-
-/// The folder of the bucket that holds the cluster table.
-struct ClusterFolder(Bucket);
-
-#[async_trait]
-impl TableStore for ClusterFolder {
-    async fn names(&self) -> Result<Vec<String>, Error> {
-        let objects = self.0.list(&paths::cluster());
-        let names = objects.map_ok(|object| object.path.file_name().to_owned());
-        Ok(names.try_collect().await?)
-    }
-
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        match self.0.get(&path(name), MAX_BYTES).await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error> {
-        let outcome = self.0.put_if_absent(&path(name), bytes).await?;
-        Ok(matches!(outcome, PutOutcome::Created))
-    }
-
-    async fn is_blank(&self) -> Result<bool, Error> {
-        let root = self.0.list_folder(&paths::root()).await?;
-        let is_tenant = |folder: &String| paths::tenant_of(folder).is_some();
-        Ok(root.objects.is_empty() && !root.folders.iter().any(is_tenant))
-    }
-
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        Ok(self.0.put(&path(name), bytes).await?)
-    }
-}
-
-fn path(name: &str) -> ObjectPath {
-    paths::cluster().join(name)
 }
 
 /// Shows what this process knows of the cluster: the version of its table, and how many problems

@@ -16,6 +16,7 @@ mod listen;
 mod roles;
 mod store;
 mod store_api;
+mod table_store;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -122,15 +123,12 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let is_encrypted = encryption.http.is_some();
     for listener in listeners.http {
         let token = shutdown.register(STAGE_LISTENERS, "http");
-        let (stop, router) = (token.token(), router.clone());
+        let router = router.clone();
         let connections = (Arc::clone(&http_connections), encryption.http.clone());
         tracing::info!(address = %listener.local_addr()?, "http listens");
+        let max_age = config.server.max_connection_age.0;
         tokio::spawn(async move {
-            let served = varve_api::serve(listener, router, connections, stop.cancelled_owned());
-            if let Err(error) = served.await {
-                tracing::error!(%error, "http ends");
-                token.fail(format!("http ends: {error}"));
-            }
+            varve_api::serve(listener, router, connections, max_age, token.token()).await;
         });
     }
 

@@ -1,0 +1,51 @@
+//! The cluster table's place in the bucket.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use varve_bucket::paths::{self, ObjectPath};
+use varve_bucket::{Bucket, PutOutcome};
+use varve_cluster::TableStore;
+use varve_model::Error;
+
+/// The most bytes of one of its objects: a table of many thousand nodes.
+const MAX_BYTES: u64 = 64 << 20;
+
+/// The folder of the bucket that holds the cluster table.
+pub(super) struct ClusterFolder(pub(super) Bucket);
+
+#[async_trait]
+impl TableStore for ClusterFolder {
+    async fn names(&self) -> Result<Vec<String>, Error> {
+        let objects = self.0.list(&paths::cluster());
+        let names = objects.map_ok(|object| object.path.file_name().to_owned());
+        Ok(names.try_collect().await?)
+    }
+
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        match self.0.get(&path(name), MAX_BYTES).await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error> {
+        let outcome = self.0.put_if_absent(&path(name), bytes).await?;
+        Ok(matches!(outcome, PutOutcome::Created))
+    }
+
+    async fn is_blank(&self) -> Result<bool, Error> {
+        let root = self.0.list_folder(&paths::root()).await?;
+        let is_tenant = |folder: &String| paths::tenant_of(folder).is_some();
+        Ok(root.objects.is_empty() && !root.folders.iter().any(is_tenant))
+    }
+
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        Ok(self.0.put(&path(name), bytes).await?)
+    }
+}
+
+fn path(name: &str) -> ObjectPath {
+    paths::cluster().join(name)
+}
