@@ -1,8 +1,8 @@
 #!/bin/sh
 # Installs every part from outside that the test suite runs against: Prometheus
 # and its node exporter and Chromium (apt), moto, pyarrow, DuckDB and OpenTelemetry's
-# SDK (pip), azurite and Playwright, which drives Chromium (npm), and Thanos and
-# OpenTelemetry's Collector (built with Go, as their projects publish no packages).
+# SDK (pip), azurite and Playwright, which drives Chromium (npm), and Prometheus 3, Thanos
+# and OpenTelemetry's Collector (built with Go, as their projects publish no packages).
 # Quick when all are there; safe to repeat. Leaves no service running.
 #
 # Those of npm and Go go to $VARVE_TOOLS (default ~/.cache/varve-tools), where the
@@ -21,6 +21,8 @@ have prometheus || missing="$missing prometheus"
 have prometheus-node-exporter || missing="$missing prometheus-node-exporter"
 have prometheus-alertmanager || missing="$missing prometheus-alertmanager"
 have chromium || missing="$missing chromium"
+have curl || missing="$missing curl"
+have faketime || missing="$missing faketime"
 have python3 || missing="$missing python3"
 if ! python3 -m pip --version >/dev/null 2>&1; then missing="$missing python3-pip"; fi
 # A node that is there without npm comes from elsewhere; Debian's would clash.
@@ -85,6 +87,14 @@ if have go && [ ! -x "$tools/bin/thanos" ]; then
     # The tags are those of its own builds.
     (cd "$copy" && CGO_ENABLED=0 go build -p 2 -tags netgo,slicelabels -o "$tools/bin/" ./cmd/thanos)
     rm -rf "$copy"
+fi
+if have go && [ ! -x "$tools/bin/prometheus-3" ]; then
+    # Debian's is of version 2. Most of this one is in the judge, too.
+    built=$(mktemp -d)
+    GOBIN=$built CGO_ENABLED=0 go install -p 2 -tags remove_all_sd \
+        github.com/prometheus/prometheus/cmd/prometheus@v0.316.0
+    mv "$built/prometheus" "$tools/bin/prometheus-3"
+    rmdir "$built"
 fi
 if have go; then
     # Quick when nothing has changed.

@@ -17,6 +17,15 @@ pub fn require(program: &str) -> bool {
     found
 }
 
+/// A program that `tests/install-parts.sh` builds; `None` as above when it is not there.
+pub fn built(name: &str) -> Option<PathBuf> {
+    let program = Some(tools().join("bin").join(name)).filter(|program| program.is_file());
+    if program.is_none() {
+        missing(name);
+    }
+    program
+}
+
 /// Says that a part is missing; panics in CI.
 #[expect(clippy::disallowed_methods, reason = "CI is told apart by its environment")]
 pub fn missing(part: &str) {

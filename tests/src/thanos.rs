@@ -1,22 +1,12 @@
 //! Components of Thanos as neighbours, each a process of its own.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::http;
 use crate::parts;
 use crate::process::{Process, free_port, wait_for};
-
-/// The program, which `tests/install-parts.sh` builds; `None` when it is not there.
-fn program() -> Option<PathBuf> {
-    let program = parts::tools().join("bin/thanos");
-    if !program.is_file() {
-        parts::missing("thanos");
-        return None;
-    }
-    Some(program)
-}
 
 /// A running component.
 pub struct Thanos {
@@ -30,7 +20,7 @@ impl Thanos {
     /// installed.
     pub fn start(name: &str, dir: &Path, component: &str, args: &[&str]) -> Option<Self> {
         let (http, grpc) = (free_port(), free_port());
-        let mut command = Command::new(program()?);
+        let mut command = Command::new(parts::built("thanos")?);
         command.arg(component).args(args);
         command.arg(format!("--http-address=127.0.0.1:{http}"));
         command.arg(format!("--grpc-address=127.0.0.1:{grpc}"));

@@ -259,17 +259,17 @@ fn three_clusters_answer_as_one() {
     assert_eq!(found["latency"], said, "{found}");
 }
 
-/// Series dealt out to four clusters by one of their labels, which each cluster's get
-/// back: random queries of the whole language are answered as by one that has them all.
+/// Series dealt out to five clusters by one of their labels, which each cluster's get back; two
+/// have the same. Random queries of the whole language are answered as by one that has them all.
 #[test]
-fn random_queries_over_four_clusters_are_answered_as_over_one() {
+fn random_queries_over_five_clusters_are_answered_as_over_one() {
     const LABEL: &str = "a";
-    const VALUES: [&str; 4] = ["0", "1", "2", "3"];
+    const VALUES: [&str; 5] = ["0", "1", "2", "3", "3"];
     let seed = seed::given().unwrap_or(77);
     let dir = tempfile::tempdir().expect("make a folder");
     let data = Data::new(seed).with_label(LABEL);
     let Some(pair) = Pair::start(BINARY, dir.path(), &data, false) else { return };
-    let all = VALUES.map(|value| Varve::new(BINARY, &format!("cluster-{value}"), dir.path()));
+    let all = [0, 1, 2, 3, 4].map(|at| Varve::new(BINARY, &format!("cluster-{at}"), dir.path()));
     let urls: Vec<String> = all.iter().map(|varve| varve.url("")).collect();
     let others = VALUES.iter().zip(&urls).skip(1);
     let others: Vec<_> = others.map(|(value, url)| (*value, "varve", url.as_str())).collect();
@@ -442,4 +442,31 @@ fn a_cluster_with_another_language_sends_samples() {
     }
     let metrics = ask(&us, "/metrics", &[]).body;
     assert!(!metrics.contains("call=\"execute\""), "it has evaluated nothing");
+}
+
+/// No clock of an asked cluster takes part, and nothing is remembered of what it has.
+#[test]
+fn a_cluster_whose_clock_is_ahead_answers_with_its_newest_metric() {
+    if !varve_tests::parts::require("faketime") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("make a folder");
+    let us = Varve::new(BINARY, "us", dir.path())
+        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+        .env("FAKETIME", "+1h")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .started();
+    let config = section("region", "eu", &[("us", "varve", &us.url(""))]);
+    let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
+    let result = |varve: &Varve, query: &str| {
+        ask(varve, "/api/v1/query", &[("query", query)]).json()["data"]["result"].take()
+    };
+    let [here, there] = [&eu, &us].map(|varve| result(varve, "1")[0].as_f64().expect("a time"));
+    assert!(there - here > 3599.0, "{here} and {there}");
+
+    let queries = ["sum(young)", "young{region=\"us\"}", "quantile(1, young)"];
+    assert_eq!(queries.map(|query| result(&eu, query)), [json!([]), json!([]), json!([])]);
+    let young = series(&[("__name__", "young")], &[(here as i64 * 1000, 7.0)]);
+    assert_eq!(send(&us.write_url(), "anonymous", body(vec![young])).status, 204);
+    assert_eq!(queries.map(|query| result(&eu, query)[0]["value"][1].take()), ["7"; 3]);
 }

@@ -225,7 +225,7 @@ fn refused(varve: &mut Varve, says: &str) {
     assert!(output.contains(says), "no {says:?} in\n{output}");
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-r").arg(from).arg(to).status();
     assert!(copied.is_ok_and(|status| status.success()), "copy a data folder");
 }

@@ -1,9 +1,11 @@
 //! Five ingesters on machines of their own, to which everything happens at once: they die,
 //! stand still, run out of disk, and do not reach each other or the others, sometimes in one
-//! direction, while one of them is drained or replaced. Writers and readers
+//! direction, while one of them is drained, replaced, or brought back from a backup.
+//! Writers and readers
 //! ([`crate::fleet`]) are refused meanwhile, perhaps, but never told anything wrong, and
 //! nothing that was acknowledged is lost. `make storms` goes on for an hour.
 
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -18,8 +20,11 @@ use varve_tests::tmpfs::Tmpfs;
 use crate::cluster::{Cluster, status};
 use crate::fleet::{CONFIG, Fleet};
 use crate::kills::millis;
+use crate::nodes::copy;
 
 const INGESTERS: usize = 5;
+/// The one of them that stays the node it is.
+const BACKED_UP: usize = INGESTERS - 1;
 const QUERIER: usize = INGESTERS + 2;
 /// What happens before all are well again.
 const STRIKES: usize = 14;
@@ -51,13 +56,20 @@ fn storms_lose_nothing() {
         return;
     };
     let (fleet, threads) = Fleet::start(site.cluster.urls(), seed);
-    for storm in 0..3 {
+    let backup = dir.path().join("backup");
+    fleet.goes_on(&threads);
+    site.back_up(&backup);
+    for storm in 0..4 {
         fleet.goes_on(&threads);
-        let at = site.random.random_range(0..INGESTERS);
+        let at = site.random.random_range(0..BACKED_UP);
         let leaver = match storm {
             0 => None,
             1 => Some(site.cluster.drain(at)),
-            _ => Some(site.lose_disk(at)),
+            2 => Some(site.lose_disk(at)),
+            _ => {
+                site.restore(&backup);
+                None
+            }
         };
         for _ in 0..STRIKES {
             site.strike();
@@ -155,6 +167,21 @@ impl Site {
         let forget = || all[QUERIER].cluster(&["forget", &node.to_string(), "--yes"]).ok();
         wait_for("it is given up", SOON, forget);
         node
+    }
+
+    fn back_up(&mut self, backup: &Path) {
+        let ingester = &mut self.cluster.all[BACKED_UP];
+        ingester.kill();
+        copy(&ingester.data_dir(), backup);
+        ingester.start();
+    }
+
+    fn restore(&mut self, backup: &Path) {
+        let ingester = &mut self.cluster.all[BACKED_UP];
+        ingester.kill();
+        self.disks[BACKED_UP].wipe();
+        copy(&backup.join("."), &ingester.data_dir());
+        ingester.start();
     }
 
     /// All are well again, and a node that leaves has been replaced.

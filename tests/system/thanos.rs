@@ -45,7 +45,7 @@ fn prometheus(dir: &Path, replica: &str) -> Option<(Process, Thanos)> {
     let config = dir.join(format!("{name}.yml"));
     let labels = format!("global:\n  external_labels: {{region: edge, replica: {replica}}}\n");
     std::fs::write(&config, labels).expect("write configuration");
-    let mut command = Command::new("prometheus");
+    let mut command = Command::new(parts::built("prometheus-3")?);
     command.arg(format!("--config.file={}", config.display()));
     command.arg(format!("--storage.tsdb.path={}", dir.join(&name).display()));
     command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
@@ -106,9 +106,6 @@ fn check(url: &str, judge: &Oracle, queries: impl IntoIterator<Item = &'static s
 fn thanos_and_varve_are_endpoints_of_each_other() {
     let dir = tempfile::tempdir().expect("make a folder");
     let dir = dir.path();
-    if !parts::require("prometheus") {
-        return;
-    }
     let pair = ["a", "b"].map(|replica| prometheus(dir, replica));
     let [Some((_a, a)), Some((_b, b))] = pair else { return };
     let Some(store) = store_gateway(dir) else { return };
