@@ -31,7 +31,7 @@ impl SeriesSource for Overlapping {
         let rollups = Rollups { needs, ..Rollups::default() };
         let range = request.selection.range;
         let selection =
-            Selection { rollups, range: range_to_read(range), ..request.selection.clone() };
+            Selection::new(request.selection.matchers.clone(), range_to_read(range), rollups);
         let read = |source: &Arc<dyn SeriesSource>| {
             let request = SelectRequest { selection: selection.clone(), ..request.clone() };
             source.select(request).try_collect::<Vec<SeriesBatch>>()

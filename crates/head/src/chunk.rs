@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use varve_block::{BlockError, ChunkKind, EncodedChunk, merge};
 use varve_model::{Exemplar, Labels, TimeRange, window_end};
 
@@ -145,14 +145,16 @@ impl Chunk {
     }
 
     /// The chunk as readers in this process get it. Must not be called on exemplars.
-    pub(crate) fn encode(&self) -> Result<EncodedChunk> {
+    pub(crate) fn into_encoded(self) -> Result<EncodedChunk> {
         if let (Data::Raw(buffer), Kind::Float) = (&self.data, self.kind)
-            && let Some(chunk) = buffer.floats().to_chunk()
+            && let Some(chunk) = buffer.floats().clone().into_chunk()
         {
             return Ok(chunk);
         }
-        let Coded { bytes, times, values } = self.code()?;
-        let (times, values) = (times as usize, times as usize + values as usize);
+        let Coded { mut bytes, times, values } = match self.data {
+            Data::Coded(coded) => coded,
+            _ => self.code()?,
+        };
         let kind = match self.kind {
             Kind::Histogram => ChunkKind::Histogram,
             Kind::Float | Kind::Exemplar => ChunkKind::Float,
@@ -162,10 +164,10 @@ impl Chunk {
             min_time: self.min,
             max_time: self.max,
             count: self.count,
-            times: bytes.slice(..times),
+            times: bytes.split_to(times as usize),
             picked: Bytes::new(),
-            values: bytes.slice(times..values),
-            starts: bytes.slice(values..),
+            values: bytes.split_to(values as usize),
+            starts: bytes,
         })
     }
 
@@ -175,7 +177,7 @@ impl Chunk {
         if let Data::Raw(buffer) = &self.data {
             return Ok(Arc::clone(buffer));
         }
-        let encoded = [self.encode()?];
+        let encoded = [self.clone().into_encoded()?];
         let (floats, histograms) = merge::merge_chunks(&encoded, TimeRange::ALL)
             .map_err(|source| HeadError::Samples { labels: who(), source })?;
         Ok(Arc::new(Buffer::from_columns(&floats, histograms, self.last_index)))
@@ -228,7 +230,8 @@ impl Coded {
     }
 
     /// Reads what [`Coded::framed`] wrote; the error says what is wrong.
-    pub(crate) fn unframe(bytes: Vec<u8>) -> std::result::Result<Self, String> {
+    pub(crate) fn unframe(bytes: impl Into<Bytes>) -> std::result::Result<Self, String> {
+        let mut bytes: Bytes = bytes.into();
         let mut r = Reader::new(&bytes);
         let wrong = |e: Malformed| e.to_string();
         let crc = r.fixed_u32().map_err(wrong)?;
@@ -241,13 +244,14 @@ impl Coded {
         if u64::from(times) + u64::from(values) > r.remaining() as u64 {
             return Err("times and values are longer than the chunk".to_owned());
         }
-        Ok(Self { bytes: Bytes::from(bytes).slice(content..), times, values })
+        bytes.advance(content);
+        Ok(Self { bytes, times, values })
     }
 }
 
 impl Sealed {
     /// The content that these bytes of the file are.
-    fn coded(&self, bytes: Vec<u8>) -> Result<Coded> {
+    fn coded(&self, bytes: impl Into<Bytes>) -> Result<Coded> {
         let corrupt = |detail| HeadError::corrupt(&self.file.path, self.offset, detail);
         Coded::unframe(bytes).map_err(corrupt)
     }

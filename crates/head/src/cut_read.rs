@@ -114,7 +114,7 @@ fn merge_cut(labels: Labels, chunks: &[Chunk], window_end: i64) -> Result<CutSer
     for chunk in chunks {
         match chunk.kind {
             Kind::Exemplar => exemplars.extend(chunk.decode_exemplars(|| labels.clone())?),
-            Kind::Float | Kind::Histogram => encoded.push(chunk.encode()?),
+            Kind::Float | Kind::Histogram => encoded.push(chunk.clone().into_encoded()?),
         }
     }
     let samples = |source: BlockError| HeadError::Samples { labels: labels.clone(), source };

@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
+
 use crate::Result;
 use crate::file::SealFile;
 
@@ -14,10 +16,16 @@ const AHEAD: usize = 16 << 10;
 /// How far behind the last chunk the next one may be to be likely: to copy more
 /// than this costs more than to ask the kernel once more.
 const NEAR: u64 = AHEAD as u64 / 4;
+/// Bytes of one allocation for chunks.
+const ARENA: usize = 4 << 10;
 
 /// What one reader has read last of each file.
 #[derive(Default)]
-pub(crate) struct Runs(Vec<Run>);
+pub(crate) struct Runs {
+    runs: Vec<Run>,
+    /// Where the next chunks are copied to: many share an allocation.
+    arena: BytesMut,
+}
 
 /// A part of a file.
 struct Run {
@@ -30,18 +38,18 @@ struct Run {
 
 impl Runs {
     /// Exactly `len` bytes of a file.
-    pub(crate) fn read(
-        &mut self,
-        file: &Arc<SealFile>,
-        offset: u64,
-        len: usize,
-    ) -> Result<Vec<u8>> {
-        let at = self.0.iter().position(|run| Arc::ptr_eq(&run.file, file));
+    pub(crate) fn read(&mut self, file: &Arc<SealFile>, offset: u64, len: usize) -> Result<Bytes> {
+        let at = self.runs.iter().position(|run| Arc::ptr_eq(&run.file, file));
         let at = at.unwrap_or_else(|| {
-            self.0.push(Run { file: Arc::clone(file), offset, bytes: Vec::new(), end: u64::MAX });
-            self.0.len() - 1
+            self.runs.push(Run {
+                file: Arc::clone(file),
+                offset,
+                bytes: Vec::new(),
+                end: u64::MAX,
+            });
+            self.runs.len() - 1
         });
-        let run = &mut self.0[at];
+        let run = &mut self.runs[at];
         let near = offset.checked_sub(run.end).is_some_and(|gap| gap < NEAR);
         run.end = offset.saturating_add(len as u64);
         if run.get(offset, len).is_none() {
@@ -51,7 +59,11 @@ impl Runs {
             run.bytes = file.read_to(offset, len.max(more), used)?;
             run.offset = offset;
         }
-        Ok(run.get(offset, len).map(<[u8]>::to_vec).unwrap_or_default())
+        if self.arena.capacity() < len {
+            self.arena = BytesMut::with_capacity(len.max(ARENA));
+        }
+        self.arena.extend_from_slice(run.get(offset, len).unwrap_or_default());
+        Ok(self.arena.split().freeze())
     }
 }
 

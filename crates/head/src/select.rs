@@ -37,6 +37,7 @@ pub struct HeadRead {
     slice: Option<Slice>,
     left: usize,
     runs: Runs,
+    newest_only: bool,
 }
 
 /// Some series as they were at one moment.
@@ -107,10 +108,16 @@ impl HeadRead {
         self.slice.into_iter().chain(self.slices).flat_map(share)
     }
 
+    /// Whether samples before the newest one of a series in the range may be left out.
+    #[must_use]
+    pub fn newest_only(self, newest_only: bool) -> Self {
+        Self { newest_only, ..self }
+    }
+
     fn new(released_at: u64, slices: Vec<Slice>) -> Self {
         let left = slices.iter().map(|slice| slice.series.len()).sum();
         let slices = slices.into_iter();
-        Self { released_at, slices, slice: None, left, runs: Runs::default() }
+        Self { released_at, slices, slice: None, left, runs: Runs::default(), newest_only: false }
     }
 }
 
@@ -131,7 +138,13 @@ impl Iterator for HeadRead {
                 && let Some(snapshot) = series.next()
             {
                 self.left -= 1;
-                return Some(snapshot.encode(context, &mut self.runs));
+                let newest = self.newest_only.then(|| snapshot.newest(context)).flatten();
+                let chunks = match newest {
+                    Some(newest) => Ok(vec![newest]),
+                    None => snapshot.chunks(context, &mut self.runs),
+                };
+                let labels = context.dictionary.labels(&snapshot.pairs);
+                return Some(chunks.map(|chunks| EncodedSeries { labels, chunks }));
             }
             self.slice = Some(self.slices.next()?);
         }
@@ -194,20 +207,27 @@ impl Snapshot {
         }
     }
 
-    fn encode(self, context: &Context, runs: &mut Runs) -> Result<EncodedSeries> {
-        let Self { pairs, sealed, chunks, open, late } = self;
-        let unsealed = chunks.as_deref().map_or(&[][..], Vec::as_slice);
-        let mut out = Vec::with_capacity(sealed.len() + unsealed.len() + 2);
-        for chunk in context.files.chunks(&sealed).chain(unsealed.iter().cloned()) {
-            if context.takes_chunk(&chunk) {
-                out.push(chunk.loaded(runs)?.encode()?);
-            }
+    /// The newest sample of all, if it is an open float within the range.
+    fn newest(&self, context: &Context) -> Option<EncodedChunk> {
+        let open = self.open.as_ref().filter(|open| open.histograms().is_none())?;
+        let is_newest = self.late.is_none() && open.span()?.1 <= context.range.end;
+        is_newest.then(|| open.floats().last().into_chunk())?
+    }
+
+    fn chunks(&self, context: &Context, runs: &mut Runs) -> Result<Vec<EncodedChunk>> {
+        let sealed = self.sealed.iter().filter(|row| context.takes_row(row));
+        let unsealed = self.chunks.iter().flat_map(|chunks| &**chunks);
+        let unsealed = unsealed.filter(|chunk| context.takes_chunk(chunk));
+        let mut out = Vec::with_capacity(sealed.clone().count() + unsealed.clone().count() + 1);
+        for chunk in sealed.filter_map(|row| context.files.chunk(row)).chain(unsealed.cloned()) {
+            out.push(chunk.loaded(runs)?.into_encoded()?);
         }
-        for buffer in [open, late].into_iter().flatten().flat_map(|b| b.split_windows()) {
-            out.extend(buffer.floats().to_chunk());
+        for buffer in [&self.open, &self.late].into_iter().flatten().flat_map(|b| b.split_windows())
+        {
+            out.extend(buffer.floats().clone().into_chunk());
             out.extend(buffer.histograms().and_then(EncodedChunk::from_histograms));
         }
-        Ok(EncodedSeries { labels: context.dictionary.labels(&pairs), chunks: out })
+        Ok(out)
     }
 }
 

@@ -18,7 +18,7 @@ impl Session {
     /// for each head and block that has it.
     pub(crate) async fn estimate(
         self: &Arc<Self>,
-        Selection { matchers, range, rollups }: &Selection,
+        Selection { matchers, range, rollups, .. }: &Selection,
     ) -> Result<Estimate, Error> {
         let gathered = self.gather_rolled(*range, matchers, rollups, ask(matchers)).await?;
         let add = |sum: Estimate, part: v1::EstimateResponse| Estimate {

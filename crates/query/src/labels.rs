@@ -15,6 +15,7 @@ use futures::future::{Either, select};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind, Labels, Matcher, Page, Seen, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
+use varve_store::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
 
 use crate::Session;
@@ -225,22 +226,24 @@ fn strings(
 ) -> Ask<(Page, Reservation)> {
     let (matchers, budget) = (convert::matchers(selector), Arc::clone(budget));
     let (name, after) = (name.map(str::to_owned), after.to_owned());
-    Arc::new(move |Peer { mut client, patience, .. }, scope| {
+    Arc::new(move |peer, scope| {
         let (scope, matchers, after) = (Some(scope), matchers.clone(), after.clone());
         let (name, budget) = (name.clone(), Arc::clone(&budget));
         Box::pin(async move {
-            let failed = |s| varve_wire::status::error("labels", &s);
-            let answer = match name {
+            let request = match name {
                 None => {
-                    let request = v1::LabelNamesRequest { scope, matchers, limit, after };
-                    patience.wait(client.label_names(request).map_err(failed)).await?
+                    LabelsRequest::Names(v1::LabelNamesRequest { scope, matchers, limit, after })
                 }
-                Some(name) => {
-                    let request = v1::LabelValuesRequest { scope, name, matchers, limit, after };
-                    patience.wait(client.label_values(request).map_err(failed)).await?
-                }
+                Some(name) => LabelsRequest::Values(v1::LabelValuesRequest {
+                    scope,
+                    name,
+                    matchers,
+                    limit,
+                    after,
+                }),
             };
-            let v1::LabelsResponse { header, values, more } = answer.into_inner();
+            let v1::LabelsResponse { header, values, more } =
+                peer.patience.wait(peer.labels(request)).await?;
             let reserved = Reservation::new(&budget, memory(&values))?;
             Ok(Part { released_at: released(header), value: (Page { values, more }, reserved) })
         })

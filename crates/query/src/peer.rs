@@ -13,7 +13,7 @@ use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
 
 use varve_store::frames::read_frame;
-use varve_store::in_process::{InProcessSource, SelectPart};
+use varve_store::in_process::{InProcessSource, LabelsRequest, SelectPart};
 
 /// Whom a question goes to.
 pub(crate) struct Peer {
@@ -45,6 +45,19 @@ impl CallTimeout {
 }
 
 impl Peer {
+    /// Asks for a page of label names or values.
+    pub(crate) async fn labels(
+        mut self,
+        request: LabelsRequest,
+    ) -> Result<v1::LabelsResponse, Error> {
+        let answer = match (self.near, request) {
+            (Some(near), request) => near.labels(request).await,
+            (None, LabelsRequest::Names(request)) => self.client.label_names(request).await,
+            (None, LabelsRequest::Values(request)) => self.client.label_values(request).await,
+        };
+        Ok(answer.map_err(|s| varve_wire::status::error("labels", &s))?.into_inner())
+    }
+
     /// Streams the answer to a select.
     pub(crate) async fn select(
         mut self,

@@ -43,7 +43,7 @@ impl Session {
         let mut all = Answers::default();
         for matchers in selectors {
             let rollups = Rollups { needs, ..Rollups::default() };
-            let selection = Selection { matchers: matchers.clone().into(), range, rollups };
+            let selection = Selection::new(matchers.clone().into(), range, rollups);
             // A series that several of them take comes several times, and is
             // one when it has been put together.
             all.merge(self.answers(&selection, &account).await?)?;
@@ -70,11 +70,11 @@ impl Session {
         selection: &Selection,
         account: &Account,
     ) -> Result<Answers, Error> {
-        let Selection { matchers, range, rollups } = selection;
+        let Selection { matchers, range, rollups, .. } = selection;
         let range = with_start(*range);
         let mut attempt = 1;
         let answers = loop {
-            let ask = select(matchers, &[], account);
+            let ask = select(selection, &[], account);
             let Gathered { parts, blocks, .. } =
                 self.gather_rolled(range, matchers, rollups, ask).await?;
             let mut answers = Answers::new(parts, blocks.resolutions.clone());
@@ -85,7 +85,7 @@ impl Session {
             if late.is_empty() {
                 break answers;
             }
-            let ask = select(matchers, late.hashes(), account);
+            let ask = select(selection, late.hashes(), account);
             match self.ask_planned(blocks.replaced(&late.times), &ask).await {
                 Ok(read) => {
                     answers.add_late(read.parts.into_iter().map(|part| part.value), late);
@@ -112,17 +112,18 @@ pub(crate) fn with_start(range: TimeRange) -> TimeRange {
 /// Asks for series with their samples and rollups; of all where there are no
 /// hashes.
 fn select(
-    matchers: &[Matcher],
+    selection: &Selection,
     hashes: &[u64],
     account: &Account,
 ) -> Ask<(Vec<SelectPart>, Reservation)> {
-    let (matchers, hashes) = (convert::matchers(matchers), hashes.to_vec());
-    let account = account.clone();
+    let (matchers, hashes) = (convert::matchers(&selection.matchers), hashes.to_vec());
+    let (newest_only, account) = (selection.newest_only, account.clone());
     Arc::new(move |peer, scope| {
         let request = v1::SelectRequest {
             scope: Some(scope),
             matchers: matchers.clone(),
             hashes: hashes.clone(),
+            newest_only,
         };
         let Account { budget, reads } = account.clone();
         Box::pin(async move {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use varve_bucket::catalog::{LastKnown, Latest};
+use varve_bucket::catalog::{LastKnown, Latest, RefreshAhead};
 use varve_bucket::{Catalog, Snapshot};
 use varve_cluster::{Pool, Topology};
 use varve_model::{Error, ErrorKind, TenantId};
@@ -31,6 +31,7 @@ pub struct Reader {
     /// When store-gateways last failed, by address.
     pub(crate) failed_gateways: Arc<Mutex<BTreeMap<String, Instant>>>,
     last_known: Option<Arc<LastKnown>>,
+    ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
 }
 
@@ -45,6 +46,7 @@ impl Reader {
         metrics: Metrics,
     ) -> Self {
         let budgets = Arc::new(Budgets::new(&config, metrics.memory.clone()));
+        let ahead = RefreshAhead::new(Catalog::clone(&catalog), config.refresh_ahead.0);
         let (near, failed_gateways, last_known) = Default::default();
         Self {
             config,
@@ -55,6 +57,7 @@ impl Reader {
             near,
             failed_gateways,
             last_known,
+            ahead,
             budgets,
         }
     }
@@ -132,6 +135,7 @@ impl Session {
         if let Some(snapshot) = &*pinned {
             return Ok(Arc::clone(snapshot));
         }
+        self.reader.ahead.note(&self.tenant);
         let newest = match self.reader.last_known.as_ref().zip(self.topology.epoch()) {
             Some((known, epoch)) => {
                 let latest = known.latest(&self.tenant, epoch).await;

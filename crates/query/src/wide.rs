@@ -54,7 +54,7 @@ impl WideRead {
     pub(crate) fn take(&mut self, session: &Arc<Session>) -> (BoxFuture<'static, Read>, bool) {
         let gathered = self.gathered.get_or_insert_with(|| {
             let (matchers, rollups) = (Arc::clone(&self.matchers), Rollups::default());
-            let selection = Selection { matchers, range: self.range, rollups };
+            let selection = Selection::new(matchers, self.range, rollups);
             let session = Arc::clone(session);
             let read = async move {
                 let budget: Arc<dyn MemoryBudget> = session.budget();
@@ -77,6 +77,7 @@ mod tests {
             matchers: [Matcher::equal("__name__", name)].into(),
             range: TimeRange::new(start * 60_000, end * 60_000),
             rollups: Rollups::default(),
+            newest_only: false,
         };
         let all = [("a", 55, 60), ("b", 0, 60), ("a", 30, 60), ("a", -300, 60), ("a", 0, 30)];
         let reads = WideRead::of(all.map(|(name, start, end)| select(name, start, end)).into());

@@ -4,9 +4,10 @@
 //!
 //! [`frames`]: crate::frames
 
-use tonic::{Status, async_trait};
+use tonic::{Request, Response, Status, async_trait};
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_wire::v1;
+use varve_wire::v1::store_server::Store;
 
 use crate::stream::Frames;
 
@@ -40,7 +41,7 @@ impl SelectPart {
 
 /// A source of series within this process.
 #[async_trait]
-pub trait InProcessSource: Send + Sync {
+pub trait InProcessSource: InProcessLabels {
     /// What the call `Store.Select` answers; of a head at least one part, which
     /// says what was released.
     ///
@@ -48,6 +49,35 @@ pub trait InProcessSource: Send + Sync {
     /// As the call: here when the read cannot begin, in place of a part when
     /// it cannot go on.
     async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status>;
+}
+
+/// A question for label names or values.
+#[derive(Debug)]
+pub enum LabelsRequest {
+    /// That of `Store.LabelNames`.
+    Names(v1::LabelNamesRequest),
+    /// That of `Store.LabelValues`.
+    Values(v1::LabelValuesRequest),
+}
+
+/// A source of label names and values within this process: any `Store`, called directly.
+#[async_trait]
+pub trait InProcessLabels: Send + Sync {
+    /// What the call answers.
+    ///
+    /// # Errors
+    /// As the call.
+    async fn labels(&self, request: LabelsRequest) -> Result<Response<v1::LabelsResponse>, Status>;
+}
+
+#[async_trait]
+impl<T: Store> InProcessLabels for T {
+    async fn labels(&self, request: LabelsRequest) -> Result<Response<v1::LabelsResponse>, Status> {
+        match request {
+            LabelsRequest::Names(request) => self.label_names(Request::new(request)).await,
+            LabelsRequest::Values(request) => self.label_values(Request::new(request)).await,
+        }
+    }
 }
 
 /// Gathers series into parts of about [`PART_BYTES`].

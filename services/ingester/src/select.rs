@@ -39,7 +39,9 @@ impl Ingester {
         drop(varve_runtime::spawn_blocking(move || {
             let reads = scope.select(&matchers);
             let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
-            let pieces: Vec<_> = reads.into_iter().flat_map(|read| read.split(PIECE)).collect();
+            let pieces = reads.into_iter().flat_map(|read| read.split(PIECE));
+            let pieces: Vec<_> =
+                pieces.map(|piece| piece.newest_only(request.newest_only)).collect();
             let threads = pieces.len().clamp(1, THREADS);
             let answer = Arc::new(Answer {
                 released_at,

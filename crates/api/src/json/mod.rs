@@ -102,16 +102,17 @@ fn push_plain(out: &mut String, v: f64) -> bool {
     let whole = v as i64;
     let mut digits = itoa::Buffer::new();
     let mut shortest = zmij::Buffer::new();
-    let text = if whole as f64 == v && whole.unsigned_abs() < 1 << 53 && whole != 0 {
+    let text = if whole as f64 == v
+        && whole.unsigned_abs() < 1 << 53
+        && v.to_bits() != (-0.0_f64).to_bits()
+    {
         digits.format(whole)
     } else if (1e-5..1e16).contains(&v.abs()) {
+        // These it writes without an exponent.
         shortest.format_finite(v)
     } else {
         return false;
     };
-    if text.contains('e') {
-        return false;
-    }
     out.push('"');
     out.push_str(text.strip_suffix(".0").unwrap_or(text));
     out.push('"');

@@ -118,9 +118,19 @@ impl FloatStream {
         Samples::new(&self.bytes, self.first, self.count)
     }
 
+    /// The last sample alone, without decoding the others.
+    #[must_use]
+    pub fn last(&self) -> Self {
+        let (State { time, value, start, .. }, mut last) = (self.state, Self::default());
+        if !self.is_empty() {
+            last.push(time, f64::from_bits(value), start);
+        }
+        last
+    }
+
     /// The samples as a chunk for readers in this process; `None` when there are none.
     /// They stay as they are coded, unless some have start timestamps.
-    pub fn to_chunk(&self) -> Option<EncodedChunk> {
+    pub fn into_chunk(self) -> Option<EncodedChunk> {
         if self.has_starts {
             return EncodedChunk::from_floats(&self.columns());
         }
@@ -132,7 +142,7 @@ impl FloatStream {
             count: self.count,
             times: Bytes::new(),
             picked: Bytes::new(),
-            values: Bytes::copy_from_slice(&self.bytes),
+            values: self.bytes.into_boxed_slice().into(),
             starts: Bytes::new(),
         })
     }
@@ -226,6 +236,7 @@ impl<'a> Samples<'a> {
 impl Iterator for Samples<'_> {
     type Item = (i64, f64, i64);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
         let (&control, rest) = self.bytes.split_first()?;

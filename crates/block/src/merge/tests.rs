@@ -100,7 +100,7 @@ proptest! {
             let part = FloatSamples { times, values, starts: Vec::new() };
             chunks.extend(match from % 2 {
                 0 => EncodedChunk::from_floats(&part),
-                _ => FloatStream::from_columns(&part).to_chunk(),
+                _ => FloatStream::from_columns(&part).into_chunk(),
             });
             from = to;
         }
@@ -131,7 +131,7 @@ proptest! {
             .filter_map(|(times, value, first)| {
                 let mut stream = FloatStream::default();
                 times.iter().for_each(|t| stream.push(*t, *value + *t as f64, *first));
-                stream.to_chunk()
+                stream.into_chunk()
             })
             .collect();
         let stored: Vec<EncodedChunk> =

@@ -353,7 +353,8 @@ fn merge_chunks<'a>(
 ) -> Result<(Chunk, Coded)> {
     let fail = |source| HeadError::Samples { labels: who(), source };
     let last_index = chunks.clone().map(|c| c.last_index).max().unwrap_or(0);
-    let encoded: Vec<EncodedChunk> = chunks.map(|c| c.encode()).collect::<Result<_>>()?;
+    let encoded: Vec<EncodedChunk> =
+        chunks.cloned().map(Chunk::into_encoded).collect::<Result<_>>()?;
     let (floats, histograms) = merge::merge_chunks(&encoded, TimeRange::ALL).map_err(fail)?;
     let (kind, one) = match EncodedChunk::from_floats(&floats) {
         Some(one) => (Kind::Float, Some(one)),

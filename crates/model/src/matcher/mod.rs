@@ -4,20 +4,18 @@
 //! Prometheus 3. A pattern that takes a few known values, or only asks for
 //! text at the start, the end or within, is matched without the regex engine.
 
+mod compiled;
 mod expand;
 mod re2;
 mod shape;
 
 use std::fmt;
 
+use compiled::build;
 pub use expand::expand;
 use re2::Names;
 use regex::bytes::Regex;
 use shape::Shape;
-
-/// Levels of the crate's syntax tree: a group, a repetition and a sequence for
-/// each group that the translation allows.
-const NEST_LIMIT: u32 = 3 * re2::MAX_NESTING as u32 + 10;
 
 /// How a matcher compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -147,15 +145,6 @@ pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
 /// As [`compile_regex`].
 pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
     build(&re2::translate(pattern, Names::Loose).map_err(|reason| MatcherError { reason })?)
-}
-
-/// Of bytes, as only there `\B` may be that of ASCII; the text is UTF-8.
-fn build(translated: &str) -> Result<Regex, MatcherError> {
-    regex::bytes::RegexBuilder::new(translated)
-        .size_limit(16 << 20)
-        .nest_limit(NEST_LIMIT)
-        .build()
-        .map_err(|e| MatcherError { reason: e.to_string() })
 }
 
 /// Compiles a pattern; one of a simple shape needs no engine.

@@ -45,7 +45,7 @@ impl Shape {
     pub(super) fn of(pattern: &str) -> Option<Self> {
         let hir = regex_syntax::ParserBuilder::new()
             .dot_matches_new_line(true)
-            .nest_limit(super::NEST_LIMIT)
+            .nest_limit(super::compiled::NEST_LIMIT)
             .build()
             .parse(pattern)
             .ok()?;

@@ -66,3 +66,21 @@ impl Running for Mean {
         }
     }
 }
+
+/// The sums of several columns at once, to the last bit those of [`Sum::add`].
+pub(crate) fn sums<const N: usize>(rows: impl Iterator<Item = [f64; N]> + Clone) -> [Sum; N] {
+    let (mut sums, mut lost) = ([0.0; N], [0.0_f64; N]);
+    // Knuth's two-sum finds what rounding loses without a branch, unless something overflows.
+    for row in rows.clone() {
+        for i in 0..N {
+            let next = sums[i] + row[i];
+            let added = next - sums[i];
+            lost[i] += (sums[i] - (next - added)) + (row[i] - added);
+            sums[i] = next;
+        }
+    }
+    std::array::from_fn(|i| match lost[i].is_finite() {
+        true => Sum { sum: sums[i], c: lost[i] },
+        false => rows.clone().map(|row| row[i]).collect(),
+    })
+}

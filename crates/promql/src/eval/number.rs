@@ -68,7 +68,7 @@ pub(crate) fn binary(op: BinaryOp, a: f64, b: f64) -> f64 {
     }
 }
 
-/// The quantile of some numbers, which are sorted on the way. NaNs sort first.
+/// The quantile of some numbers, which change places on the way. NaNs sort first.
 pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || q.is_nan() {
         return NAN;
@@ -79,20 +79,22 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if q > 1.0 {
         return f64::INFINITY;
     }
-    values.sort_unstable_by(|a, b| match (a.is_nan(), b.is_nan()) {
-        (false, false) => a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal),
-        (a, b) => b.cmp(&a),
-    });
-    let n = values.len() as f64;
-    let rank = q * (n - 1.0);
-    let lower = rank.floor().max(0.0);
-    let upper = (lower + 1.0).min(n - 1.0);
+    let order = |a: &f64, b: &f64| a.partial_cmp(b).unwrap_or_else(|| b.is_nan().cmp(&a.is_nan()));
+    let rank = q * (values.len() as f64 - 1.0);
     let weight = rank - rank.floor();
+    // Go keeps few values in their order, which decides between 0 and -0.
+    if values.len() <= 12 {
+        values.sort_by(order);
+    } else {
+        values.select_nth_unstable_by(rank as usize, order);
+    }
+    let (lower, above) = (values[rank as usize], &values[rank as usize + 1..]);
     // The neighbour may be infinite, which no weight makes nothing of.
     if weight == 0.0 {
-        return values[lower as usize];
+        return lower;
     }
-    values[lower as usize] * (1.0 - weight) + values[upper as usize] * weight
+    let upper = above.iter().copied().min_by(order).unwrap_or(lower);
+    lower * (1.0 - weight) + upper * weight
 }
 
 #[cfg(test)]

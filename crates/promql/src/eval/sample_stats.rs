@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use varve_model::{Counts as Buckets, Error, Histogram};
 
 use super::context::{Context, Hold};
-use super::row::{Cell, Row};
+use super::row::{Row, is_absent};
 use crate::plan::{Grid, Scope, ScopeId, ScopeKind};
 
 /// Counts of one grid, a number a step.
@@ -46,14 +46,13 @@ impl Counts {
     /// Counts the samples of a selector's row; `whole` says whether histograms
     /// count by their size.
     pub(crate) fn row(&mut self, row: &Row, whole: bool) {
-        for step in 0..row.floats.len() {
-            let n = match row.cell(step) {
-                Cell::Absent => continue,
-                Cell::Histogram(h) if whole => size(h),
-                Cell::Float(_) | Cell::Histogram(_) => 1,
-            };
-            self.touched[step] += n;
-            self.read[step] += n;
+        for counts in [&mut self.touched, &mut self.read] {
+            for (count, v) in counts.iter_mut().zip(&row.floats) {
+                *count += u64::from(!is_absent(*v));
+            }
+            for (count, h) in counts.iter_mut().zip(row.histograms.iter().flatten()) {
+                *count += h.as_ref().map_or(0, |h| if whole { size(h) } else { 1 });
+            }
         }
     }
 

@@ -79,6 +79,12 @@ pub(crate) fn rows<'a>(
                 }
             } else {
                 let row = match cut {
+                    None if take == Take::Value
+                        && series.histograms.is_empty()
+                        && select.lookback > 0 =>
+                    {
+                        float_row(grid, select, series)
+                    }
                     None => row(grid, select, series, take, |_| None),
                     Some(windows) => row(grid, select, series, take, |at| windows.cut_at(at)),
                 };
@@ -116,7 +122,21 @@ fn remove_markers(series: &mut Series, windows: &Windows) {
     series.histograms = kept;
 }
 
-/// One series on the grid. Where `cut` tells a window that a step lies within,
+/// The values of a series of floats on the grid. A stale marker is an empty cell as it is.
+fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
+    let (mut row, mut next) = (Row::empty(series.labels.clone(), grid.steps), Cursor::default());
+    for (step, cell) in row.floats.iter_mut().enumerate() {
+        let at = select.lookup.of(grid.time(step));
+        if let Some((t, i)) = newest(&mut next, &series.floats.times, at)
+            && t > at.saturating_sub(select.lookback)
+        {
+            *cell = series.floats.values[i];
+        }
+    }
+    row
+}
+
+/// Any series on the grid. Where `cut` tells a window that a step lies within,
 /// the newest sample of that answers.
 fn row(
     grid: Grid,

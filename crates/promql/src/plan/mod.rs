@@ -401,7 +401,8 @@ impl Select {
     pub(crate) fn selection(&self, grid: &Grid) -> Selection {
         let ranges = vec![self.lookup.ranges(grid, 0)];
         let rollups = Rollups { ranges, ..Reading::SAMPLES.up_to(self.coarsest) };
-        Selection { matchers: self.matchers.clone(), range: self.fetch(grid), rollups }
+        let newest_only = grid.steps == 1 && !self.smoothed;
+        Selection { matchers: self.matchers.clone(), range: self.fetch(grid), rollups, newest_only }
     }
 }
 
@@ -410,7 +411,7 @@ impl RangeSource {
     pub(crate) fn selection(&self, grid: &Grid) -> Option<Selection> {
         let RangeFrom::Series { matchers, rollups, .. } = &self.from else { return None };
         let rollups = Rollups { ranges: vec![self.ranges(grid)], ..rollups.clone() };
-        Some(Selection { matchers: matchers.clone(), range: self.fetch(grid), rollups })
+        Some(Selection::new(matchers.clone(), self.fetch(grid), rollups))
     }
 
     /// The samples that the windows can need on a grid.

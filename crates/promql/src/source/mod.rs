@@ -27,6 +27,15 @@ pub struct Selection {
     pub range: TimeRange,
     /// What may be returned instead of raw samples.
     pub rollups: Rollups,
+    /// Whether only the newest sample of each series in the range is of use.
+    pub newest_only: bool,
+}
+
+impl Selection {
+    /// All samples of a range.
+    pub fn new(matchers: Arc<[Matcher]>, range: TimeRange, rollups: Rollups) -> Self {
+        Self { matchers, range, rollups, newest_only: false }
+    }
 }
 
 /// A selector's request to storage.

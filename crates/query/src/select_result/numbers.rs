@@ -45,17 +45,22 @@ impl Numbers {
     ) -> Result<Vec<u32>, Error> {
         let Self { known, shared, labels } = self;
         let mut numbers = Vec::with_capacity(parts.iter().map(Vec::len).sum());
+        // Within a part each series comes once.
+        let at_least = parts.iter().map(Vec::len).max().unwrap_or(0);
+        known.reserve(at_least);
         for some in parts.iter().flat_map(|part| part.chunks(SERIES_IN_ONE_GO)) {
             pause().await?;
             for one in some.iter().map(Labelled::labels) {
-                let address = one.as_bytes().as_ptr().addr();
-                let number = shared.entry(address).or_insert_with(|| {
+                let mut look_up = || {
                     *known.entry(one.clone()).or_insert_with(|| {
                         labels.push(one.clone());
                         labels.len() as u32 - 1
                     })
+                };
+                numbers.push(match one.is_shared() {
+                    true => *shared.entry(one.as_bytes().as_ptr().addr()).or_insert_with(look_up),
+                    false => look_up(),
                 });
-                numbers.push(*number);
             }
         }
         Ok(numbers)

@@ -14,7 +14,7 @@ use varve_cluster::{LocalNetwork, Pool, RpcConfig, Topology};
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{FloatSamples, METRIC_NAME, Matcher, Series, TenantId, TimeRange};
 use varve_runtime::{Clock, ManualClock};
-use varve_store::in_process::{InProcessSource, SelectPart};
+use varve_store::in_process::{InProcessLabels, InProcessSource, LabelsRequest, SelectPart};
 use varve_store::stream::{Frames, channel};
 use varve_wire::{convert, v1};
 
@@ -126,9 +126,19 @@ fn within(series: &Series, range: TimeRange) -> FloatSamples {
 }
 
 #[async_trait]
+impl InProcessLabels for Data {
+    async fn labels(
+        &self,
+        _: LabelsRequest,
+    ) -> Result<tonic::Response<v1::LabelsResponse>, Status> {
+        Err(Status::unimplemented("these tests select only"))
+    }
+}
+
+#[async_trait]
 impl InProcessSource for Data {
     async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status> {
-        let v1::SelectRequest { scope, matchers, hashes } = request;
+        let v1::SelectRequest { scope, matchers, hashes, .. } = request;
         let scope = scope.expect("a scope");
         let (tenant, range) = convert::read_scope(Some(&scope)).expect("a valid scope");
         let matchers = convert::read_matchers(&matchers).expect("valid matchers");

@@ -6,7 +6,7 @@ use varve_model::{Error, greatest, least};
 use super::super::histogram::range as histograms;
 use super::{Output, Scope, Window};
 use crate::annotations::Annotation;
-use crate::eval::kahan::{Mean, Running, Sum};
+use crate::eval::kahan::{Mean, Running, Sum, sums};
 use crate::eval::number;
 use crate::number::NAN;
 use crate::plan::RangeFn;
@@ -38,8 +38,7 @@ pub(crate) fn sum(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Erro
     if window.floats.is_empty() {
         return Ok(histograms::sum(scope, window));
     }
-    let mut sum = Sum::default();
-    window.floats.values.iter().for_each(|v| sum.add(*v));
+    let [sum] = sums(window.floats.values.iter().map(|v| [*v]));
     Ok(Output::Float(if sum.sum.is_infinite() { sum.sum } else { sum.value() }))
 }
 
@@ -49,6 +48,11 @@ pub(crate) fn avg(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Erro
     }
     if window.floats.is_empty() {
         return Ok(histograms::avg(scope, window));
+    }
+    let ([sum], count) =
+        (sums(window.floats.values.iter().map(|v| [*v])), window.floats.len() as f64);
+    if sum.sum.is_finite() {
+        return Ok(Output::Float(sum.sum / count + sum.c / count));
     }
     let mut mean = Mean::new(window.floats.values[0]);
     window.floats.values[1..].iter().for_each(|v| mean.add(*v));

@@ -4,31 +4,22 @@
 
 use super::{Floats, Output, Scope, Window};
 use crate::annotations::Annotation;
-use crate::eval::kahan::Sum;
+use crate::eval::kahan::{Sum, sums};
 use crate::number::NAN;
 use varve_model::Error;
 
 /// Slope and intercept at `intercept_time` of the least-squares line.
 fn linear(f: &Floats<'_>, intercept_time: i64) -> (f64, f64) {
-    let (mut x_sum, mut y_sum) = (Sum::default(), Sum::default());
-    let (mut xy_sum, mut xx_sum) = (Sum::default(), Sum::default());
     let first = f.values[0];
-    let mut constant = true;
-    for (i, (t, y)) in f.times.iter().zip(f.values).enumerate() {
-        if constant && i > 0 && *y != first {
-            constant = false;
-        }
-        let x = (t - intercept_time) as f64 / 1e3;
-        x_sum.add(x);
-        y_sum.add(*y);
-        xy_sum.add(x * y);
-        xx_sum.add(x * x);
-    }
-    if constant {
+    if f.values[1..].iter().all(|y| *y == first) {
         return if first.is_infinite() { (NAN, NAN) } else { (0.0, first) };
     }
     let n = f.len() as f64;
-    let (x, y, xy, xx) = (x_sum.value(), y_sum.value(), xy_sum.value(), xx_sum.value());
+    let terms = f.times.iter().zip(f.values).map(|(t, y)| {
+        let x = (t - intercept_time) as f64 / 1e3;
+        [x, *y, x * x, x * y]
+    });
+    let [x, y, xx, xy] = sums(terms).map(Sum::value);
     let covariance = xy - x * y / n;
     let variance = xx - x * x / n;
     let slope = covariance / variance;
