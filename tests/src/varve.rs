@@ -5,6 +5,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use varve_wire::v1::ClusterStatus;
+
 use crate::container::Container;
 use crate::http::{self, Response};
 use crate::network::Machine;
@@ -75,11 +77,13 @@ impl Varve {
         self
     }
 
-    /// Uses this configuration.
+    /// Uses this configuration, from its next start on.
     pub fn config(mut self, yaml: &str) -> Self {
         let path = self.dir.join(format!("{}.yaml", self.name));
         std::fs::write(&path, yaml).expect("write configuration");
-        self.args.extend(["--config-file".to_owned(), path.to_string_lossy().into_owned()]);
+        if !self.args.iter().any(|arg| arg == "--config-file") {
+            self.args.extend(["--config-file".to_owned(), path.to_string_lossy().into_owned()]);
+        }
         self
     }
 
@@ -271,4 +275,10 @@ impl Varve {
     pub fn try_ship(&self) -> Response {
         http::post(&self.url("/api/v1/admin/ship"), &[])
     }
+}
+
+/// The cluster as a process tells of it; `None` while it does not answer.
+pub fn status(varve: &Varve) -> Option<ClusterStatus> {
+    let answer = http::get(&varve.url("/api/v1/admin/cluster"), &[]);
+    serde_json::from_value(answer.json()["data"].take()).ok()
 }

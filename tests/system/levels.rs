@@ -94,13 +94,13 @@ fn days_are_compacted_and_answer_as_before() {
     assert!(answer.body.contains("this process is no compactor"), "{}", answer.body);
 }
 
-/// Flips a byte of a block's samples; returns its id.
-fn damage(varve: &Varve, block: &Value) -> String {
+/// Changes a block's file of samples; returns its id.
+fn damage(varve: &Varve, block: &Value, change: fn(&mut Vec<u8>)) -> String {
     let id = block["ulid"].as_str().expect("an id").to_owned();
     let folder: PathBuf = varve.data_dir().join("bucket/anonymous/blocks").join(&id);
     let path = folder.join("samples.parquet");
     let mut bytes = fs::read(&path).expect("read a file of a block");
-    bytes[10] ^= 1;
+    change(&mut bytes);
     fs::write(&path, bytes).expect("damage a file of a block");
     id
 }
@@ -109,7 +109,7 @@ fn damage(varve: &Varve, block: &Value) -> String {
 fn a_damaged_block_is_named_and_holds_up_nothing() {
     let dir = tempfile::tempdir().expect("make a folder");
     let mut varve = shipped(dir.path(), "");
-    let id = damage(&varve, &blocks(&varve)[14]);
+    let id = damage(&varve, &blocks(&varve)[14], |bytes| bytes[10] ^= 1);
     let ask = |varve: &Varve, day: i64| -> Response {
         let time = ((T0 + (day + 1) * DAY) / 1000).to_string();
         let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time)];
@@ -141,4 +141,18 @@ fn a_damaged_block_is_named_and_holds_up_nothing() {
     varve.kill();
     varve.start();
     check(&varve);
+
+    // Rollups do not stand for it, so it does not expire with the other raw samples.
+    varve.kill();
+    let varve = varve.config("limits: {inline: {defaults: {raw_retention: 30d}}}\n").started();
+    assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
+    check(&varve);
+}
+
+#[test]
+fn a_block_with_an_empty_file_is_set_aside() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let varve = shipped(dir.path(), "");
+    let id = damage(&varve, &blocks(&varve)[14], Vec::clear);
+    assert_eq!(varve.compact(&[])[0]["setAside"][0]["ulid"], id.as_str());
 }

@@ -1,12 +1,14 @@
 //! Rollups in the bucket of a running server: answers stay what they were, also for
 //! late samples, and series do not go with their raw samples.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 use varve_model::WINDOW_MS;
-use varve_tests::http::get;
+use varve_runtime::{Clock, SystemClock};
+use varve_tests::http::{get, post};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
@@ -18,6 +20,8 @@ const HOURS: i64 = 6;
 /// The beginning of two hours.
 const T0: i64 = 1_700_000_000_000 / WINDOW_MS * WINDOW_MS;
 const END: i64 = T0 + HOURS * 60 * MINUTE;
+/// Limits by which each day that is over gets rollups of both resolutions.
+const ROLLED_UP: &str = "rollups_after: 1d, rollups_5m_min_samples: 0";
 
 /// Questions, with the resolutions that answer them at the end.
 const QUESTIONS: [(&str, &str); 6] = [
@@ -41,6 +45,48 @@ struct World {
 }
 
 impl World {
+    /// A server whose tenants have these limits, until they get others.
+    fn new(dir: &Path, defaults: &str) -> Self {
+        let limits = dir.join("limits.yaml");
+        let config = format!(
+            "server: {{admin_api: true}}\ningester: {{hold: 0}}\ncatalog: {{fresh_ms: 0}}\n\
+             limits: {{file: '{}'}}\n",
+            limits.display()
+        );
+        let mut world = Self { varve: Varve::new(BINARY, "varve", dir).config(&config), limits };
+        world.set_limits(defaults);
+        world.varve.start();
+        world
+    }
+
+    /// Compacts until no raw samples of the last weeks answer.
+    fn expire_raw(&self, time: i64) {
+        self.set_limits("raw_retention: 30d");
+        wait_for("raw samples expire", Duration::from_secs(60), || {
+            self.varve.compact(&[]);
+            let read = self.ask("quantile_over_time(0.5, load_total[4w])", time).2;
+            (!read.contains("raw")).then_some(())
+        });
+    }
+
+    /// Runs a tool between a folder and the bucket; returns what it prints.
+    fn tool(&self, tool: &str, folder: &Path) -> String {
+        let config = self.limits.with_file_name("tool.yaml");
+        let limits = format!("limits: {{file: '{}'}}", self.limits.display());
+        std::fs::write(&config, limits).expect("write the configuration");
+        let mut command = Command::new(BINARY);
+        command.args(["tools", tool]).arg(folder).arg("--config-file").arg(config);
+        let output = command.arg("--data-dir").arg(self.varve.data_dir()).output().expect("run");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// How many blocks the catalog lists.
+    fn blocks(&self) -> i64 {
+        let list = get(&self.varve.url("/api/v1/status/tsdb/blocks"), &[]).json();
+        list["data"]["blocks"].as_array().expect("a list of blocks").len() as i64
+    }
+
     fn write(&self, i: i64, samples: &[(i64, f64)]) {
         let request =
             body(vec![series(&[("__name__", "load_total"), ("i", &i.to_string())], samples)]);
@@ -73,12 +119,7 @@ impl World {
 #[test]
 fn rollups_answer_as_raw_samples_do() {
     let dir = tempfile::tempdir().expect("make a folder");
-    let limits = dir.path().join("limits.yaml");
-    let config = format!("catalog: {{fresh_ms: 0}}\nlimits: {{file: '{}'}}\n", limits.display());
-    std::fs::write(&limits, "defaults: {rollups_after: 1d, rollups_5m_min_samples: 0}\n")
-        .expect("write limits");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
-    let world = World { varve, limits };
+    let world = World::new(dir.path(), ROLLED_UP);
     (0..2).for_each(|i| world.write(i, &samples(i)));
     assert!(!world.varve.ship().is_empty());
     let off_grid = END - 7 * MINUTE - 1234;
@@ -116,12 +157,7 @@ fn rollups_answer_as_raw_samples_do() {
 
     // Once raw samples have expired, rollups answer alone, late samples included.
     let before = world.answers(END);
-    world.set_limits("raw_retention: 30d");
-    wait_for("raw samples expire", Duration::from_secs(60), || {
-        world.varve.compact(&[]);
-        let read = world.ask("quantile_over_time(0.5, load_total[4h])", END).2;
-        (!read.contains("raw")).then_some(())
-    });
+    world.expire_raw(END);
     for ((text, resolutions), before) in QUESTIONS.into_iter().zip(before) {
         let (answer, infos, read) = world.ask(text, END);
         assert!(!read.contains("raw"), "{text}: {read}");
@@ -170,24 +206,12 @@ fn evenings(days: std::ops::Range<i64>) -> Vec<(i64, f64)> {
 #[test]
 fn weeks_of_rollups_are_joined() {
     let dir = tempfile::tempdir().expect("make a folder");
-    let limits = dir.path().join("limits.yaml");
-    let config = format!(
-        "ingester: {{hold: 0}}\ncatalog: {{fresh_ms: 0}}\nlimits: {{file: '{}'}}\n",
-        limits.display()
-    );
-    std::fs::write(&limits, "defaults: {rollups_after: 1d, rollups_5m_min_samples: 0}\n")
-        .expect("write limits");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
-    let mut world = World { varve, limits };
+    let mut world = World::new(dir.path(), ROLLED_UP);
     (0..2).for_each(|i| world.write(i, &evenings(0..WEEKS * 7)));
     world.varve.ship();
     let answers = |world: &World| OVER_WEEKS.map(|text| world.ask(text, WEEKS_END).0);
     // There is a block of 13 weeks, one of each week, and a raw one of each day that has any.
-    let joined = |world: &World, raw: i64| {
-        let list = get(&world.varve.url("/api/v1/status/tsdb/blocks"), &[]).json();
-        let count = list["data"]["blocks"].as_array().map(Vec::len);
-        assert_eq!(count, Some((1 + WEEKS + raw) as usize), "{list}");
-    };
+    let joined = |world: &World, raw: i64| assert_eq!(world.blocks(), 1 + WEEKS + raw);
     let before = answers(&world);
     world.varve.compact(&[]);
     joined(&world, WEEKS * 7);
@@ -205,22 +229,66 @@ fn weeks_of_rollups_are_joined() {
         assert_eq!(answers(&world), before);
     }
     let before = answers(&world);
-    world.set_limits("raw_retention: 30d");
-    wait_for("raw samples expire", Duration::from_secs(60), || {
-        world.varve.compact(&[]);
-        let read = world.ask("quantile_over_time(0.5, load_total[4w])", WEEKS_END).2;
-        (!read.contains("raw")).then_some(())
-    });
+    world.expire_raw(WEEKS_END);
     world.varve.compact(&[]);
     joined(&world, 0);
     assert_eq!(answers(&world), before);
 
-    world.varve.terminate();
-    let mut rebuild = std::process::Command::new(BINARY);
-    rebuild.args(["tools", "bucket", "rebuild-catalog", "--bucket-url"]);
-    rebuild.arg(world.varve.data_dir().join("bucket"));
-    assert!(rebuild.output().expect("run varve").status.success());
-    world.varve.start();
+    world.varve.rebuild_catalog();
     joined(&world, 0);
     assert_eq!(answers(&world), before);
+}
+
+/// The history of one more cluster comes when raw samples of its time have expired. It has a
+/// series of its own, and more days of one that is there.
+#[test]
+fn history_that_comes_after_expiry_becomes_rollups() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().expect("make a folder"));
+    let mut world = World::new(dirs[0].path(), ROLLED_UP);
+    let whole = World::new(dirs[1].path(), "");
+    (0..3).for_each(|i| whole.write(i, &evenings(0..WEEKS * 7)));
+    whole.varve.ship();
+    world.write(0, &evenings(0..WEEKS * 7));
+    world.write(1, &evenings(5..17));
+    world.varve.ship();
+    world.varve.compact(&[]);
+    world.expire_raw(WEEKS_END);
+    whole.tool("export", dirs[2].path());
+    let said = world.tool("import", dirs[2].path());
+    assert!(said.contains("blocks are older, and will be kept as rollups only"), "{said}");
+
+    let answers = |world: &World| OVER_WEEKS.map(|text| world.ask(text, WEEKS_END).0);
+    assert_eq!(answers(&world), answers(&whole));
+    world.varve.compact(&[]);
+    for _ in 0..2 {
+        assert_eq!((world.blocks(), answers(&world)), (1 + WEEKS, answers(&whole)));
+        let text = "sum_over_time(load_total[35m] offset 1d)";
+        assert_eq!(world.ask(text, WEEKS_END).0, whole.ask(text, WEEKS_END).0);
+        world.varve.rebuild_catalog();
+    }
+}
+
+/// A deletion takes a part of a window, and has not been erased when rollups are due to be joined.
+#[test]
+fn rollups_that_are_joined_lose_no_more_than_is_deleted() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let three_days = (SystemClock.now_ms() - QUARTER_START) / DAY - 3;
+    let world = World::new(dir.path(), &format!("rollups_after: {three_days}d"));
+    world.write(0, &evenings(0..7));
+    world.varve.ship();
+    world.varve.compact(&[]);
+    let time = ((QUARTER_START + DAY - 10 * MINUTE) / 1000).to_string();
+    let one = [("match[]", "load_total"), ("start", &time), ("end", &time)];
+    assert_eq!(post(&world.varve.url("/api/v1/admin/tsdb/delete_series"), &one).status, 204);
+
+    let count = || world.ask(OVER_WEEKS[0], WEEKS_END).0[0]["value"][1].clone();
+    let before = world.blocks();
+    world.set_limits("rollups_after: 1d");
+    wait_for("the other days are rolled up", Duration::from_secs(60), || {
+        world.varve.compact(&[]);
+        (world.blocks() != before).then_some(())
+    });
+    assert_eq!(count(), "83");
+    assert_eq!(post(&world.varve.url("/api/v1/admin/tsdb/clean_tombstones"), &[]).status, 204);
+    assert_eq!((count(), world.blocks()), ("83".into(), 7 + 1));
 }

@@ -163,7 +163,11 @@ impl Bucket {
             let got = store.get_opts(path.inner(), GetOptions::new().with_range(bounded)).await?;
             got.bytes().await
         });
-        let bytes = bytes.await?;
+        let bytes = match bytes.await {
+            // Stores have no error of its own for a range that begins after the end.
+            Err(BucketError::Store { .. }) if self.ends_by(path, range.start).await => Bytes::new(),
+            bytes => bytes?,
+        };
         self.moved("get_range", bytes.len() as u64);
         if bytes.len() as u64 != want {
             return Err(BucketError::Length {
@@ -174,6 +178,12 @@ impl Bucket {
             });
         }
         Ok(bytes)
+    }
+
+    /// Whether an object is known to have no bytes from an offset on. It is asked once.
+    async fn ends_by(&self, path: &ObjectPath, offset: u64) -> bool {
+        let head = tokio::time::timeout(Duration::from_secs(2), self.0.plain.head(path.inner()));
+        matches!(head.await, Ok(Ok(meta)) if meta.size <= offset)
     }
 
     /// Size and time of an object.

@@ -41,6 +41,9 @@ pub(crate) enum Outcome {
     Lost,
     /// A source cannot be read, and is set aside now.
     Damaged(SetAside),
+    /// Samples of rollups among the sources are deleted, and have to be erased first: what
+    /// is made would lack the whole of their windows, and stand for raw samples all the same.
+    Postponed,
 }
 
 /// What blocks are made into.
@@ -49,7 +52,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) targets: Vec<CompactTarget>,
     /// The series that stay.
     pub(crate) filter: &'a SeriesFilter,
-    /// What is known already of deletions that concern the sources.
+    /// What an erasure has found out of deletions that concern the sources.
     pub(crate) look: Look,
 }
 
@@ -70,7 +73,7 @@ type Written = (Vec<FinishedBlock>, TempDir);
 
 impl Compactor {
     /// Compacts blocks up to the end of a day when it is its turn, without the series
-    /// that do not stay.
+    /// that do not stay. Returns whether the catalog has changed, by whichever compactor.
     ///
     /// # Errors
     /// When the bucket or the disk cannot be used. Nothing has changed then, or
@@ -82,18 +85,14 @@ impl Compactor {
         job: &Job,
         wanted: Wanted<'_>,
         done: &mut Compacted,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let outcome = match self.make(tenant, day, job, wanted).await? {
             Ok(made) => {
                 self.exchange(tenant, Change::replace(Cause::Merge, made, &job.blocks)).await?
             }
             Err(outcome) => outcome,
         };
-        if matches!(outcome, Outcome::Done(_)) {
-            done.replaced.extend(job.blocks.iter().map(|block| block.id));
-        }
-        self.note(outcome, done);
-        Ok(())
+        Ok(self.note(outcome, &job.blocks, done))
     }
 
     /// Makes new blocks of others and uploads them, when it is their turn; else
@@ -115,6 +114,10 @@ impl Compactor {
         // What is deleted after this version is deleted of what is made, too: that says so.
         let newest = self.catalog.refresh(tenant).await?;
         let taken = self.look(tenant, &job.blocks, &newest, wanted.look).await?.taken;
+        let has_rollups = job.blocks.iter().any(|block| block.resolution != 0);
+        if has_rollups && taken > wanted.look.taken {
+            return Ok(Err(Outcome::Postponed));
+        }
         let (blocks, _folder) = match self.write(tenant, job, wanted, &newest).await? {
             Ok(written) => written,
             Err(CompactError::Source { block, error }) if is_damage(error.kind()) => {
@@ -161,11 +164,13 @@ impl Compactor {
         }
     }
 
-    /// Counts what became of a compaction, and adds it to what was done.
-    pub(crate) fn note(&self, outcome: Outcome, done: &mut Compacted) {
+    /// Counts what became of a compaction that was to replace `old` blocks, and adds it to
+    /// what was done. Returns whether the catalog has changed.
+    pub(crate) fn note(&self, outcome: Outcome, old: &[BlockEntry], done: &mut Compacted) -> bool {
         match outcome {
             Outcome::Done(blocks) => {
                 self.metrics.compactions.with_label_values(&["done"]).inc();
+                done.replaced.extend(old.iter().map(|block| block.id));
                 done.created.extend(blocks);
             }
             Outcome::Lost => self.metrics.compactions.with_label_values(&["lost"]).inc(),
@@ -173,7 +178,12 @@ impl Compactor {
                 self.metrics.set_aside.inc();
                 done.set_aside.push(block);
             }
+            Outcome::Postponed => {
+                done.is_postponed = true;
+                return false;
+            }
         }
+        true
     }
 
     /// Refuses to compact more than the disk has room for.

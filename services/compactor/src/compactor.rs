@@ -56,6 +56,8 @@ pub struct Compacted {
     pub set_aside: Vec<SetAside>,
     /// Blocks that were dropped by retention.
     pub expired: Vec<Ulid>,
+    /// Whether some work waits for deleted samples to be erased.
+    pub(crate) is_postponed: bool,
 }
 
 /// Why a compactor does not start.
@@ -160,7 +162,12 @@ impl Compactor {
         self.catalog.recover(tenant).await?;
         let mut done = Compacted { expired: self.expire(tenant).await?, ..Compacted::default() };
         let compacted = self.compact_days(tenant, force, &mut turn, &mut done).await;
-        let rolled = self.erase_and_roll_up(tenant, false, &mut done).await;
+        let mut rolled = self.erase_and_roll_up(tenant, false, &mut done).await;
+        if done.is_postponed {
+            let erased = self.erase_and_roll_up(tenant, true, &mut done).await;
+            let compacted = self.compact_days(tenant, force, &mut turn, &mut done).await;
+            (rolled, done.is_postponed) = (rolled.and(erased).and(compacted), false);
+        }
         let thinned = self.thin(tenant, &mut done).await;
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);

@@ -102,7 +102,10 @@ impl Compactor {
             let any = (random_share() * jobs.len() as f64) as usize;
             let job = jobs.swap_remove(any.min(jobs.len() - 1));
             let target = job.blocks.first().map(like).unwrap_or_default();
-            self.compact_blocks(tenant, day, &job, Wanted::new(vec![target], filter), done).await?;
+            let wanted = Wanted::new(vec![target], filter);
+            if !self.compact_blocks(tenant, day, &job, wanted, done).await? {
+                return Ok(());
+            }
         }
     }
 

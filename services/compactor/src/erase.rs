@@ -6,9 +6,9 @@
 //! may concern: where no series matches, the catalog is told so. A deletion is over when
 //! no listed block can hold its samples.
 //!
-//! Raw blocks come first, then rollups that are made of them by the usual way. What is
-//! left are rollups whose raw samples have expired: they lose the windows of which a
-//! sample was deleted.
+//! Raw blocks come first. Rollups lose the days of which raw samples were deleted, and these
+//! are rolled up anew; where raw samples have expired they lose the windows of which a sample
+//! was deleted. Whatever else is to rewrite them has that done first.
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -16,7 +16,7 @@ use varve_block::{BlockEntry, BlockError, BlockReader};
 use varve_bucket::catalog::{Cause, ListedDeletion, MAX_DELETIONS};
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Needs;
-use varve_model::{Deletion, Error, SeriesFilter, TenantId, TimeRange, TimeRanges};
+use varve_model::{Deletion, Error, ErrorKind, SeriesFilter, TenantId, TimeRange, TimeRanges};
 
 use crate::compaction::{Wanted, is_damage, like};
 use crate::plan::{Job, day_end};
@@ -63,10 +63,10 @@ impl Compactor {
         done: &mut Compacted,
     ) -> Result<(), Error> {
         let erased = self.erase_some(tenant, |block| block.resolution == 0, at_once, done).await;
-        let rolled = self.roll_up(tenant, done).await;
         let rest = self.erase_some(tenant, |block| block.resolution != 0, at_once, done).await;
+        let rolled = self.roll_up(tenant, done).await;
         let settled = self.settle(tenant).await;
-        erased.and(rolled).and(rest).and(settled)
+        erased.and(rest).and(rolled).and(settled)
     }
 
     /// Applies deletions to some blocks, if that is due.
@@ -139,7 +139,9 @@ impl Compactor {
         let day = day_end(block.range.end);
         let (job, all) = (Job { blocks: vec![block], parts: 1 }, SeriesFilter::default());
         let wanted = Wanted { look, ..Wanted::new(vec![target], &all) };
-        self.compact_blocks(tenant, day, &job, wanted, done).await
+        let is_done = self.compact_blocks(tenant, day, &job, wanted, done).await?;
+        let overtaken = || Error::new(ErrorKind::Unavailable, "more was deleted meanwhile");
+        is_done.then_some(()).ok_or_else(overtaken)
     }
 
     /// Whether blocks are to be written for the sake of deletions alone.

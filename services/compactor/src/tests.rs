@@ -289,9 +289,9 @@ async fn rollups_follow_raw_samples_and_take_their_place() {
     rig.clock.advance(Duration::from_millis(DAY_MS as u64));
     let (resolutions, seen) = first_day().await;
     assert_eq!(resolutions, [300_000, 3_600_000]);
-    // What comes after that takes no rollup's place.
+    // What comes after that is filled into the rollups, which stand for no newer version.
     rig.ship(4 * WINDOW_MS).await;
-    assert_eq!(first_day().await, (vec![0, 300_000, 3_600_000], seen));
+    assert_eq!(first_day().await, (vec![300_000, 3_600_000], seen));
 }
 
 /// Deleted samples leave the blocks after a while, or at once when somebody asks for

@@ -29,9 +29,8 @@ pub enum CompactError {
         /// The most there may be.
         limit: usize,
     },
-    /// A source has neither raw samples nor the windows that are wanted, or other
-    /// ones than the sources before it.
-    #[error("block {block} cannot be compacted with the others to resolution {resolution}")]
+    /// A source has neither raw samples nor the windows that are wanted.
+    #[error("block {block} cannot be compacted to resolution {resolution}")]
     Resolution {
         /// The source.
         block: Ulid,

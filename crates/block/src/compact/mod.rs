@@ -72,9 +72,10 @@ pub struct CompactTarget {
 
 /// Makes blocks that hold what `sources` hold together: samples, exemplars and
 /// metadata; or rollups of that, without exemplars, for which the sources must
-/// have whole windows. Series that do not stay are left out. At equal times the
-/// greatest sample stays, see [`crate::merge::merge_chunks`]. Each block is written to
-/// a folder of its own in `dir`, named by its id, of which `new_id` makes one a block.
+/// have whole windows. Beside rollups raw samples give the windows that these lack.
+/// Series that do not stay are left out. At equal times the greatest sample stays, see
+/// [`crate::merge::merge_chunks`]. Each block is written to a folder of its own in `dir`,
+/// named by its id, of which `new_id` makes one a block.
 /// None of the files is fsynced; the blocks lie in order of targets, then of time, then
 /// of their hashes. None comes of sources without series.
 ///
@@ -99,10 +100,8 @@ pub async fn compact(
     if sources.len() > MAX_SOURCES {
         return Err(CompactError::TooMany { found: sources.len(), limit: MAX_SOURCES });
     }
-    // Either all are raw, or all have the resolution that is wanted.
-    let first = sources.first().map_or(0, |source| source.entry().resolution);
     for resolution in spec.targets.iter().map(|target| target.resolution) {
-        let fits = |found| found == first && [0, resolution.ms()].contains(&first);
+        let fits = |found| [0, resolution.ms()].contains(&found);
         if let Some(source) = sources.iter().find(|s| !fits(s.entry().resolution)) {
             return Err(CompactError::Resolution { block: source.entry().id, resolution });
         }

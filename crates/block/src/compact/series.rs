@@ -56,21 +56,20 @@ impl<'a> SeriesMerger<'a> {
     ) -> Result<CompactSeries, CompactError> {
         let is_rollup = |target: &&CompactTarget| target.resolution != Resolution::Raw;
         let mut samples = None;
-        if series.rollups.is_empty() && self.targets.iter().flatten().any(is_rollup) {
+        if !series.rows.is_empty() && self.targets.iter().flatten().any(is_rollup) {
             samples = Some(self.decode(&series.rows)?);
         }
         // Rollups do not overlap; of such that do all the same the first counts.
         series.rollups.sort_by_key(|(block, _, rollup)| (rollup.min_time(), *block));
         let mut parts = Vec::with_capacity(self.targets.len());
         for i in 0..self.targets.len() {
-            parts.push(match (self.targets[i], &samples) {
-                (None, _) => Part::default(),
-                (Some(target), _) if target.resolution == Resolution::Raw => {
+            parts.push(match self.targets[i] {
+                None => Part::default(),
+                Some(target) if target.resolution == Resolution::Raw => {
                     let (rows, exemplars) = (&mut series.rows, &mut series.exemplars);
                     self.merge_raw(std::mem::take(rows), std::mem::take(exemplars))?
                 }
-                (Some(target), Some(samples)) => roll_up(target, samples),
-                (Some(target), None) => join(target, &series.rollups)?,
+                Some(target) => roll_up(target, &series.rollups, samples.as_ref())?,
             });
         }
         Ok(CompactSeries { labels: series.labels, parts })
@@ -124,22 +123,22 @@ impl<'a> SeriesMerger<'a> {
     }
 }
 
-fn roll_up(target: &CompactTarget, samples: &Samples) -> Part {
-    let mut rollup = Rollup::default();
-    rollup.extend(target.resolution, &samples.floats, &samples.histograms);
-    Part::of_rollup(target, rollup, samples.times.clone())
-}
-
-/// Joins rollups of the target's resolution, in order of time.
-fn join(
+/// Joins rollups of the target's resolution, which are in order of time, and makes the windows
+/// that they lack of raw samples.
+fn roll_up(
     target: &CompactTarget,
     rollups: &[(Ulid, TimeRange, EncodedRollup)],
+    samples: Option<&Samples>,
 ) -> Result<Part, CompactError> {
     let (mut rollup, mut times) = (Rollup::default(), Vec::new());
     for (block, range, more) in rollups {
         let appended = more.append_to(&mut rollup, *range);
         let appended = appended.and_then(|()| more.all_times(&mut times));
         appended.map_err(|e| CompactError::source(*block, e))?;
+    }
+    if let Some(samples) = samples {
+        times.extend(samples.times.iter().filter(|t| rollup.windows.holding(**t).is_none()));
+        rollup.fill(target.resolution, &samples.floats, &samples.histograms);
     }
     times.sort_unstable();
     times.dedup();

@@ -125,8 +125,8 @@ async fn failures_are_told_and_not_kept() {
     // The object is shorter than its entry says.
     let path = paths::block_file(&tenant(), rig.entry.id, "f");
     rig.store.put(path.inner(), vec![0; 100].into()).await.unwrap();
-    check("f", 5 * PAGE..5 * PAGE + 1, ErrorKind::Unavailable).await;
-    check("f", SIZE - 1..SIZE, ErrorKind::Unavailable).await;
+    check("f", 5 * PAGE..5 * PAGE + 1, ErrorKind::Corrupt).await;
+    check("f", SIZE - 1..SIZE, ErrorKind::Corrupt).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

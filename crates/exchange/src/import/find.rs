@@ -36,10 +36,8 @@ pub(super) async fn find(
     let root = blocks(source, "").await?;
     let mut folders = Vec::new();
     if root.is_empty() {
-        let tenants = match tenant {
-            Some(tenant) => vec![tenant.to_string()],
-            None => source.folders("").await?,
-        };
+        let mut tenants = source.folders("").await?;
+        tenants.retain(|name| tenant.is_none_or(|tenant| tenant.as_str() == name));
         for name in tenants {
             let Ok(tenant) = TenantId::new(&name) else { continue };
             let blocks = blocks(source, &name).await?;
@@ -50,7 +48,9 @@ pub(super) async fn find(
         folders.extend(root.into_iter().map(|id| (tenant.clone(), id)));
     }
     if folders.is_empty() {
-        let detail = "no blocks, neither in it nor in its folders".to_owned();
+        let detail =
+            "no blocks, neither in it nor in the folders of tenants: name what they lie in"
+                .to_owned();
         return Err(ExchangeError::Place { place: source.to_string(), detail });
     }
     let look = |(tenant, path)| look(source, tenant, path);

@@ -1,9 +1,36 @@
-//! Windows of several rollups put together, and windows of some of the time.
+//! Windows of several rollups put together, windows that a rollup lacks, and windows of some
+//! of the time.
 
 use std::ops::Range;
 
-use super::Windows;
-use crate::{HistogramSamples, TimeRanges};
+use super::{Resolution, Rollup, Windows};
+use crate::{Column, FloatSamples, HistogramSamples, TimeRange, TimeRanges};
+
+impl Rollup {
+    /// Adds the windows that it lacks, of any time. Samples in windows that it has are left
+    /// out: columns do not tell which of them they have counted.
+    pub fn fill(
+        &mut self,
+        resolution: Resolution,
+        floats: &FloatSamples,
+        histograms: &HistogramSamples,
+    ) {
+        if self.is_empty() {
+            return self.extend(resolution, floats, histograms);
+        }
+        let (old, mut new) = (std::mem::take(self), Self::default());
+        let there: TimeRanges = old.windows.ranges.iter().copied().collect();
+        let lacking = TimeRanges::from(TimeRange::ALL).without(&there);
+        // A stale marker that had a window for itself is one of its samples.
+        let floats = floats.clone().and(old.floats.clone()).within(&lacking);
+        new.extend(resolution, &floats, &histograms.clone().within(&lacking));
+        *self = Self {
+            floats: old.floats.within(&there).and(new.floats),
+            histograms: old.histograms.and(new.histograms),
+            windows: Windows::join([old.windows, new.windows]),
+        };
+    }
+}
 
 impl Windows {
     /// Keeps those that end in `times`, which cut no window.
@@ -28,7 +55,7 @@ impl Windows {
         for part in parts {
             all.append(part);
         }
-        let is_apart = |pair: &[crate::TimeRange]| pair[0].end <= pair[1].start;
+        let is_apart = |pair: &[TimeRange]| pair[0].end <= pair[1].start;
         if !all.ranges.windows(2).all(is_apart) {
             let mut rows: Vec<usize> = (0..all.len()).collect();
             rows.sort_by_key(|row| all.ranges[*row]);
@@ -107,8 +134,6 @@ fn in_order(samples: HistogramSamples, keep: impl Fn(i64) -> bool) -> HistogramS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rollup::{Resolution, Rollup};
-    use crate::{FloatSamples, TimeRange};
 
     const HOUR: i64 = 3_600_000;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{Counts, Histogram, ResetHint, Span, stale_nan};
+use crate::{Column, Counts, Histogram, ResetHint, Span, stale_nan};
 
 const WINDOW: i64 = 300_000;
 
@@ -123,12 +123,9 @@ fn histograms_that_are_left_out_are_added_up() {
     assert_eq!((rollup.windows.histograms[0], rollup.windows.changes[0]), (8, 7));
 }
 
-proptest! {
-    #[test]
-    fn windows_are_made_one_by_one_or_at_once(
-        gaps in proptest::collection::vec((1..3 * WINDOW / 4, 0u8..12), 0..60),
-        cut in 0..40i64,
-    ) {
+/// Floats, stale markers and histograms over some windows of five minutes.
+fn samples() -> impl Strategy<Value = (FloatSamples, HistogramSamples)> {
+    proptest::collection::vec((1..3 * WINDOW / 4, 0u8..12), 0..60).prop_map(|gaps| {
         let (mut floats, mut histograms) = <(FloatSamples, HistogramSamples)>::default();
         let mut time = 0;
         for (gap, value) in gaps {
@@ -139,18 +136,31 @@ proptest! {
                 _ => floats.push(time, f64::from(value) / 10.0, 0),
             }
         }
-        let mut whole = Rollup::default();
+        (floats, histograms)
+    })
+}
+
+proptest! {
+    #[test]
+    fn windows_are_made_one_by_one_or_at_once((floats, histograms) in samples(), cut in 0..40i64) {
+        let (mut whole, mut parts) = <(Rollup, Rollup)>::default();
         whole.extend(Resolution::FiveMinutes, &floats, &histograms);
-        let mut parts = Rollup::default();
         for (from, to) in [(0, cut * WINDOW), (cut * WINDOW, i64::MAX)] {
-            let within = |t: &i64| from < *t && *t <= to;
-            let (mut f, mut h) = <(FloatSamples, HistogramSamples)>::default();
-            let some = floats.times.iter().zip(&floats.values).filter(|(t, _)| within(t));
-            some.for_each(|(t, v)| f.push(*t, *v, 0));
-            let some = histograms.times.iter().zip(&histograms.values).filter(|(t, _)| within(t));
-            some.for_each(|(t, v)| h.push(*t, Arc::clone(v), 0));
+            let within = |t| from < t && t <= to;
+            let (f, h) = (floats.clone().some(within), histograms.clone().some(within));
             parts.extend(Resolution::FiveMinutes, &f, &h);
         }
+        prop_assert_eq!(whole, parts);
+    }
+
+    #[test]
+    fn windows_that_are_filled_in_make_the_whole((floats, histograms) in samples(), first: u64) {
+        let (mut whole, mut parts) = <(Rollup, Rollup)>::default();
+        whole.extend(Resolution::FiveMinutes, &floats, &histograms);
+        let is_first = |t: i64| first >> ((t - 1) / WINDOW) & 1 == 1;
+        let (f, h) = (floats.clone().some(is_first), histograms.clone().some(is_first));
+        parts.extend(Resolution::FiveMinutes, &f, &h);
+        parts.fill(Resolution::FiveMinutes, &floats, &histograms);
         prop_assert_eq!(whole, parts);
     }
 }

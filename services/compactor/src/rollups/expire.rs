@@ -47,7 +47,8 @@ impl Compactor {
                 break;
             }
             horizon = end;
-            expired.extend(day.raw.iter().cloned());
+            // No rollup stands for what cannot be read: answers go on saying so.
+            expired.extend(day.raw.iter().filter(|block| block.set_aside.is_none()).cloned());
             rollups.extend(ROLLUPS.iter().flat_map(|r| day.of(*r)).map(|b| BlockEntry::clone(b)));
         }
         let change = Change::expire_raw(horizon, &expired).given(&rollups);

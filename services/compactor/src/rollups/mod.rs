@@ -10,6 +10,7 @@
 //! What a rollup knows is said by one number, [`BlockEntry::seen`]. That of a joined one
 //! is a version of which the rollup of each day knew all raw samples.
 
+mod backfill;
 mod expire;
 mod plan;
 
@@ -24,7 +25,7 @@ use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
 
 pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, Due};
-use crate::compaction::{Outcome, Wanted, like};
+use crate::compaction::{Wanted, like};
 use crate::plan::{Job, day_end, day_of, jobs};
 use crate::{Compacted, Compactor, Retention};
 
@@ -57,6 +58,7 @@ impl Compactor {
         }
         let mut round = Round { compactor: self, tenant, retention, done, first_error: None };
         let seen = round.make().await?;
+        round.backfill().await?;
         for resolution in ROLLUPS {
             round.join(resolution, seen).await?;
         }
@@ -124,7 +126,7 @@ impl Round<'_> {
                 // A catalog that is made anew knows by these that only one of both counts.
                 let (replaces, periods) = (blocks.iter().map(|b| b.id).collect(), Vec::new());
                 targets.push(CompactTarget { resolution, seen, periods, replaces });
-                old.extend(blocks);
+                old.extend(blocks.into_iter().cloned());
             }
         }
         if targets.is_empty() {
@@ -135,16 +137,12 @@ impl Round<'_> {
         let wanted = Wanted::new(targets, &filter);
         let outcome = match self.compactor.make(tenant, end, &job, wanted).await? {
             Ok(made) => {
-                let change = Change::replace(Cause::Rollup, made, old.iter().copied());
-                let change = change.given(&job.blocks);
+                let change = Change::replace(Cause::Rollup, made, &old).given(&job.blocks);
                 self.compactor.exchange(tenant, change).await?
             }
             Err(outcome) => outcome,
         };
-        if matches!(outcome, Outcome::Done(_)) {
-            self.done.replaced.extend(old.iter().map(|block| block.id));
-        }
-        self.compactor.note(outcome, self.done);
+        self.compactor.note(outcome, &old, self.done);
         Ok(())
     }
 
@@ -160,15 +158,14 @@ impl Round<'_> {
             for job in joins.flat_map(|join| jobs(join.blocks, true)) {
                 let target = CompactTarget { resolution, seen, ..CompactTarget::default() };
                 let joined = self.compact(&job, target).await;
-                goes_on |= joined.is_ok();
-                self.note(joined);
+                goes_on |= self.note(joined).unwrap_or_default();
             }
         }
         Ok(())
     }
 
     /// Compacts rollups. Series that do not stay leave with the last day of a block.
-    async fn compact(&mut self, job: &Job, target: CompactTarget) -> Result<(), Error> {
+    async fn compact(&mut self, job: &Job, target: CompactTarget) -> Result<bool, Error> {
         let end = job.blocks.iter().map(|block| day_end(block.range.end)).max().unwrap_or_default();
         let filter = self.compactor.filter(self.tenant, end);
         let wanted = Wanted::new(vec![target], &filter);
@@ -191,13 +188,15 @@ impl Round<'_> {
     }
 
     /// Goes on after a failure, which is tried again in the next round.
-    fn note(&mut self, ended: Result<(), Error>) {
-        if let Err(error) = ended {
-            let tenant = self.tenant;
-            tracing::warn!(%tenant, %error, "work on rollups, tried again later");
-            self.compactor.metrics.compactions.with_label_values(&["failed"]).inc();
-            self.first_error.get_or_insert(error);
-        }
+    fn note<T>(&mut self, ended: Result<T, Error>) -> Option<T> {
+        let error = match ended {
+            Ok(done) => return Some(done),
+            Err(error) => error,
+        };
+        tracing::warn!(tenant = %self.tenant, %error, "work on rollups, tried again later");
+        self.compactor.metrics.compactions.with_label_values(&["failed"]).inc();
+        self.first_error.get_or_insert(error);
+        None
     }
 }
 

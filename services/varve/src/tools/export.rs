@@ -94,6 +94,14 @@ async fn export(to: &str, options: ExportOptions, config: &Config) -> Result<(),
     let to = Place::open(to, &config.bucket.client)?;
     let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &Registry::new())?;
     let catalog = Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?;
+    let (tenant, newest) = (&options.tenant, catalog.refresh(&options.tenant).await?);
+    if newest.version() == 0 {
+        return Err(format!("tenant {tenant} has shipped nothing to this bucket (--tenant)").into());
+    }
+    if newest.raw_horizon() > options.start.unwrap_or(i64::MIN) {
+        let expired = minute(newest.raw_horizon());
+        print(&format!("raw samples up to {expired} have expired, and rollups are left out"))?;
+    }
     let scratch = Scratch::create(&config.data_dir.join("export"))?;
     let export = Export::new(catalog, Arc::new(SystemClock), scratch, to, options);
     let (mut blocks, mut samples) = (0, 0);

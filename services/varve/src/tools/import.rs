@@ -115,23 +115,37 @@ fn blocks(jobs: &[Job]) -> usize {
     jobs.iter().map(|job| job.blocks.len()).sum()
 }
 
-/// What a tenant's retention says of blocks that are about to come.
+/// What the retentions of tenants say of blocks that are about to come.
 fn expired(jobs: &[Job], config: &Config) -> Result<Vec<String>, Failure> {
     let (overrides, now) = (config.overrides(&mut Files::default())?, SystemClock.now_ms());
-    let mut old: BTreeMap<&TenantId, (HumanDuration, usize)> = BTreeMap::new();
+    let mut old: BTreeMap<(&TenantId, Fate), (HumanDuration, usize)> = BTreeMap::new();
     for block in jobs.iter().flat_map(|job| &job.blocks) {
-        let keep = overrides.tenant(&block.tenant).retention;
-        if keep.as_ms() > 0 && block.meta.max_time <= now.saturating_sub(keep.as_ms()) {
-            old.entry(&block.tenant).or_insert((keep, 0)).1 += 1;
+        let limits = overrides.tenant(&block.tenant);
+        let age = now.saturating_sub(block.meta.max_time);
+        let fates = [(Fate::Dropped, limits.retention), (Fate::RolledUp, limits.raw_retention)];
+        let is_past = |(_, keep): &(_, HumanDuration)| (1..=age).contains(&keep.as_ms());
+        if let Some((fate, keep)) = fates.into_iter().find(is_past) {
+            old.entry((&block.tenant, fate)).or_insert((keep, 0)).1 += 1;
         }
     }
-    let line = |(tenant, (keep, blocks)): (&TenantId, (HumanDuration, usize))| {
-        format!(
+    let lines = old.into_iter().map(|((tenant, fate), (keep, blocks))| match fate {
+        Fate::Dropped => format!(
             "tenant {tenant} keeps samples for {keep}: {blocks} blocks are older, and what they \
              hold goes with the next round of a compactor (limit retention)"
-        )
-    };
-    Ok(old.into_iter().map(line).collect())
+        ),
+        Fate::RolledUp => format!(
+            "tenant {tenant} keeps raw samples for {keep}: {blocks} blocks are older, and will be \
+             kept as rollups only; a series keeps the windows that it has (limit raw_retention)"
+        ),
+    });
+    Ok(lines.collect())
+}
+
+/// What becomes of a block that is older than a retention.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fate {
+    Dropped,
+    RolledUp,
 }
 
 /// Says now and then how far the work has come.

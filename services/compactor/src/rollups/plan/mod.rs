@@ -90,6 +90,16 @@ pub(super) struct Join {
     pub(super) blocks: Vec<BlockEntry>,
 }
 
+/// Raw blocks of days whose raw samples had expired before, and the rollups of these days.
+#[derive(Debug)]
+pub(super) struct Backfill {
+    /// The end of the first of the days.
+    pub(super) day: i64,
+    pub(super) raw: Vec<BlockEntry>,
+    /// Of both resolutions; each has all of the days.
+    pub(super) rollups: Vec<BlockEntry>,
+}
+
 /// Rollups of one resolution that have days in common.
 struct Span {
     days: TimeRange,
@@ -124,12 +134,30 @@ impl Days {
     }
 
     /// The days in a range, less those whose raw samples have expired: their rollups
-    /// are all that is left, and raw blocks that come there later stay beside them.
+    /// are all that is left, and raw blocks that come there later are a [`Backfill`].
     pub(super) fn open(&self, range: TimeRange) -> impl Iterator<Item = (i64, &Day)> {
         let days = self.days.iter().map(|(end, day)| (*end, day));
         days.skip_while(move |(end, _)| *end <= range.start)
             .take_while(move |(end, _)| *end <= range.end)
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
+    }
+
+    /// The first backfill after a day, with as many raw blocks as one compaction reads.
+    pub(super) fn backfill(&self, after: i64) -> Option<Backfill> {
+        let expired = TimeRange::new(after, self.raw_horizon.min(self.deadlines.closed));
+        let days = self.days.iter().filter(|(end, _)| expired.contains(**end));
+        let mut days = days.filter(|(_, day)| {
+            let is_whole = day.rollups.iter().all(|block| block.set_aside.is_none());
+            is_whole && (1..MAX_SOURCES).contains(&day.rollups.len())
+        });
+        let (end, first) = days.find(|(_, day)| day.readable().next().is_some())?;
+        let alike = days.map(|(_, day)| day).take_while(|day| day.rollups == first.rollups);
+        let raw = first.readable().chain(alike.flat_map(Day::readable));
+        Some(Backfill {
+            day: *end,
+            raw: raw.take(MAX_SOURCES - first.rollups.len()).cloned().collect(),
+            rollups: first.rollups.iter().map(|block| BlockEntry::clone(block)).collect(),
+        })
     }
 
     /// Which days are to be rolled up to a resolution, those of a joined rollup
