@@ -51,7 +51,7 @@ impl Member {
         &self,
         request: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
-        let (to, asks_checkpoints) = (request.to, request.asks_checkpoints);
+        let v1::ReportRequest { to, asks_checkpoints, takes_deltas, .. } = request;
         let failure = request.failure.clone();
         let said = Report::try_from(request);
         let said = said.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
@@ -60,7 +60,10 @@ impl Member {
         let other = || status(ErrorKind::Unavailable, format!("node {to} is not here"));
         let table = table.ok_or_else(other)?;
         let mut response = v1::ReportResponse::default();
-        if said.version < table.version {
+        if takes_deltas {
+            response.deltas = self.state.lock().deltas.since(said.version);
+        }
+        if said.version < table.version && response.deltas.is_empty() {
             response.table = table.encode();
         }
         let is_controller = {

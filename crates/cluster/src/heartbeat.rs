@@ -149,12 +149,12 @@ impl Member {
             self.hear_checkpoint(own, answer.checkpoint_ms).await?;
             self.pool.confirm(true);
         }
-        if newer.is_empty() {
+        if newer.is_empty() && answer.deltas.is_empty() {
             let what = format!("node {to} at {address} has not let this process in yet");
             self.wait_for(what, String::new());
             return Ok(true);
         }
-        match Table::decode(&newer) {
+        match if newer.is_empty() { table.with(&answer.deltas) } else { Table::decode(&newer) } {
             Ok(newer) => self.adopt(newer).await?,
             Err(error) => self.wait_for(format!("node {to} at {address}: {error}"), String::new()),
         }
@@ -179,7 +179,9 @@ impl Member {
     /// A report to a node.
     fn request(&self, table: &Table, to: u64) -> v1::ReportRequest {
         let failure = self.failure.get().cloned().unwrap_or_default();
-        v1::ReportRequest { to, failure, ..self.report(table).into() }
+        // Only a node is sure to know the format of later versions.
+        let takes_deltas = self.number(table).is_some();
+        v1::ReportRequest { to, failure, takes_deltas, ..self.report(table).into() }
     }
 
     /// Before anything else of a node that was here before: looks whether another

@@ -11,6 +11,7 @@ mod checkpoint;
 mod control;
 mod counted;
 mod credentials;
+mod delta;
 mod digests;
 mod folder;
 mod growth;

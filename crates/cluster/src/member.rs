@@ -13,6 +13,7 @@ use varve_runtime::{Clock, RateLimitedLog, random_bytes, random_share};
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
+use crate::delta::Deltas;
 use crate::folder::Folder;
 use crate::peers::Peers;
 use crate::reports::{Held, Report, Reports};
@@ -69,6 +70,8 @@ pub(crate) struct Member {
 pub(crate) struct State {
     /// The newest table that it knows.
     pub(crate) table: Option<Arc<Table>>,
+    /// Those that lead to it.
+    pub(crate) deltas: Deltas,
     /// The node that it reports to; its own number when it is the controller, 0
     /// when it has not looked for one.
     pub(crate) controller: u64,
@@ -105,6 +108,7 @@ impl State {
     pub(crate) fn new(now: Instant, checkpoints: Checkpoints) -> Self {
         Self {
             table: None,
+            deltas: Deltas::default(),
             controller: 0,
             reports: None,
             oldest: HashMap::new(),
@@ -303,7 +307,10 @@ impl Member {
             |address: &Address| table.nodes.iter().any(|node| node.info.address == *address);
         self.pool.keep_only(|address| self.pool.is_own(address) || known(address));
         tracing::info!(version = table.version, nodes = table.nodes.len(), "cluster table");
-        self.state.lock().table = Some(Arc::new(table));
+        let (table, mut state) = (Arc::new(table), self.state.lock());
+        if let Some(old) = state.table.replace(Arc::clone(&table)) {
+            state.deltas.push(&old, &table);
+        }
     }
 
     /// Says that the process is a node, if it is.

@@ -215,6 +215,14 @@ impl Cluster {
         &self.0.info.address
     }
 
+    /// Where other nodes look for this one, if that is not where it is: they learn its address
+    /// by the next version of the table, for which the bucket has to answer.
+    pub fn former_address(&self) -> Option<Address> {
+        let table = self.0.table().filter(|table| table.nodes.len() > 1)?;
+        let known = &table.node_of(&self.0.info.folder)?.info.address;
+        (known != self.address()).then(|| known.clone())
+    }
+
     /// The number of this node; `None` before it has joined.
     pub fn node(&self) -> Option<u64> {
         self.0.number(&*self.0.table()?)

@@ -162,6 +162,12 @@ pub enum TableError {
     TooNew(u32),
 }
 
+impl From<serde_json::Error> for TableError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Damaged(error.to_string())
+    }
+}
+
 impl Table {
     /// The first version, of a process that is alone.
     pub(crate) fn found(
@@ -201,14 +207,16 @@ impl Table {
         struct Any {
             format: u32,
         }
-        let damaged = |e: serde_json::Error| TableError::Damaged(e.to_string());
-        let Any { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+        let Any { format } = serde_json::from_slice(bytes)?;
         if format > FORMAT {
             return Err(TableError::TooNew(format));
         }
-        let table: Self = serde_json::from_slice(bytes).map_err(damaged)?;
-        table.check().map_err(TableError::Damaged)?;
-        Ok(table)
+        serde_json::from_slice::<Self>(bytes)?.checked()
+    }
+
+    /// The same, unless it contradicts itself.
+    pub(crate) fn checked(self) -> Result<Self, TableError> {
+        self.check().map_err(TableError::Damaged).map(|()| self)
     }
 
     /// Its bytes in the bucket.

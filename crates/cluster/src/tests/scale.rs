@@ -1,5 +1,5 @@
-//! What a large cluster costs: calls and requests to the bucket grow with the nodes, and the
-//! time until all is in place does not. `VARVE_CASES=1000` has a thousand nodes.
+//! What a large cluster costs: calls, their bytes and requests to the bucket grow with the nodes,
+//! and the time until all is in place does not. `VARVE_CASES=1000` has a thousand nodes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -14,15 +14,17 @@ use super::world::{ALL, World, simulate};
 struct Cost {
     seconds: u64,
     calls: u64,
+    /// Of tables and their deltas.
+    bytes: u64,
     requests: u64,
 }
 
 async fn cost(world: &World, name: &str, until: impl Future<Output = ()>) -> Cost {
     let begun = Instant::now();
     until.await;
-    let [calls, requests] =
-        [&world.net.calls, &world.store.requests].map(|count| count.swap(0, Ordering::Relaxed));
-    let cost = Cost { seconds: begun.elapsed().as_secs(), calls, requests };
+    let counts = [&world.net.calls, &world.net.bytes, &world.store.requests];
+    let [calls, bytes, requests] = counts.map(|count| count.swap(0, Ordering::Relaxed));
+    let cost = Cost { seconds: begun.elapsed().as_secs(), calls, bytes, requests };
     let (version, bytes) = (world.newest().version, world.newest().encode().len());
     eprintln!("{name}: {cost:?}, version {version} of {bytes} bytes");
     cost
@@ -58,6 +60,12 @@ fn many_nodes_start_at_once_and_lose_a_zone() {
         cost(&world, "former groups ship", sleep(Duration::from_secs(60))).await;
         let idle = cost(&world, "idle", sleep(Duration::from_secs(20))).await;
         assert!(idle.requests == 0 && idle.calls <= 21 * nodes, "{idle:?}");
+
+        let seat = world.add(ALL);
+        world.seats[seat].zone = "zone-1".to_owned();
+        world.start(seat).await;
+        let join = cost(&world, "a node joins", sleep(Duration::from_secs(20))).await;
+        assert!(join.bytes <= 8000 * nodes, "{join:?}");
 
         // The controller is among them.
         for seat in (0..world.seats.len()).step_by(3) {

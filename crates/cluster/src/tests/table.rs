@@ -1,7 +1,9 @@
 //! Tables as bytes, whole and damaged, and the topology that they say.
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
+use crate::delta::Deltas;
 use crate::table::{FIRST_REPLICA, FORMAT, NodeInfo};
 use crate::{Address, Standing, Table, TableError, Topology};
 
@@ -92,23 +94,62 @@ fn tables_that_contradict_themselves_are_refused() {
     check(|table| table.partitions[0] = table.partitions[1].clone());
 }
 
+#[test]
+fn deltas_lead_to_the_same_table_unless_they_are_larger() {
+    let first = Table::found("c".to_owned(), info("a", &["ingester"]), (16, 1), 7);
+    let (mut versions, mut deltas) = (vec![first], Deltas::default());
+    let mut change = |change: fn(&mut Table)| {
+        let old = &versions[versions.len() - 1];
+        let mut new = Table { version: old.version + 1, ..old.clone() };
+        change(&mut new);
+        deltas.push(old, &new);
+        let made = |old: &Table| old.with(&deltas.since(old.version)).unwrap();
+        let reach = versions.iter().filter(|old| made(old) == new).count();
+        assert!(new.with(&deltas.since(old.version)).is_err() || reach == 0);
+        versions.push(new);
+        reach
+    };
+    assert_eq!(change(|table| assert_eq!(table.admit(info("b", &["ingester"]), 8), 2)), 1);
+    assert_eq!(change(|table| table.host(3, &[2, 1])), 2);
+    assert_eq!(change(|table| table.nodes[0].leaving = true), 3);
+    assert_eq!(change(|table| table.give_up(2, None, 9)), 4);
+    assert_eq!(change(|table| (0..16).for_each(|partition| table.host(partition, &[1]))), 1);
+}
+
+/// Bytes of which some are changed, most often to what may stand in JSON, and that may be cut.
+fn damaged(whole: &[u8]) -> impl Strategy<Value = Vec<u8>> + use<> {
+    let changes = prop::collection::vec((0..whole.len(), any::<u8>()), 0..4);
+    (Just(whole.to_vec()), changes, prop::option::of(0..whole.len())).prop_map(
+        |(mut bytes, changes, cut)| {
+            for (at, byte) in changes {
+                let json = b"0123456789,:{}[]\""[usize::from(byte) % 17];
+                bytes[at] = if byte < 128 { json } else { byte };
+            }
+            bytes.truncate(cut.unwrap_or(usize::MAX));
+            bytes
+        },
+    )
+}
+
+/// One that moves a partition of [`table`].
+fn delta() -> Bytes {
+    let (mut new, mut deltas) = (Table { version: 2, ..table() }, Deltas::default());
+    new.host(2, &[2]);
+    deltas.push(&table(), &new);
+    deltas.since(1).remove(0)
+}
+
 proptest! {
+    #[test]
+    fn damaged_deltas_are_refused_or_make_a_whole_table(bytes in damaged(&delta())) {
+        if let Ok(table) = table().with(&[bytes.into()]) {
+            prop_assert_eq!(Topology::of(&table, None).version(), table.version);
+        }
+    }
+
     /// Whatever was done to its bytes, a table is refused or one that can be used.
     #[test]
-    fn damaged_tables_are_refused_or_whole(
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
-        cut in prop::option::of(any::<prop::sample::Index>()),
-    ) {
-        let mut bytes = table().encode().to_vec();
-        for (at, byte) in changes {
-            // Most often what may stand in JSON.
-            let byte = if byte < 128 { b"0123456789,:{}[]\""[usize::from(byte) % 17] } else { byte };
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
-        }
-        if let Some(cut) = cut {
-            bytes.truncate(cut.index(bytes.len()));
-        }
+    fn damaged_tables_are_refused_or_whole(bytes in damaged(&table().encode())) {
         if let Ok(mut table) = Table::decode(&bytes) {
             let again = Table::decode(&table.encode());
             prop_assert_eq!(again, Ok(table.clone()));

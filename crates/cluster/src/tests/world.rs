@@ -127,6 +127,8 @@ pub(super) struct Net {
     /// Calls of a thousand that get lost, on the way there or back.
     pub(super) lost: AtomicU64,
     pub(super) calls: AtomicU64,
+    /// Bytes of tables and their deltas.
+    pub(super) bytes: AtomicU64,
     random: Mutex<StdRng>,
 }
 
@@ -173,7 +175,10 @@ impl Peers for Lines {
     ) -> Result<v1::ReportResponse, Status> {
         let answer = self.reach(to).await?.report(Request::new(report)).await;
         self.travel(to).await;
-        Ok(answer?.into_inner())
+        let answer = answer?.into_inner();
+        let bytes = answer.deltas.iter().chain([&answer.table]).map(|bytes| bytes.len() as u64);
+        self.net.bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
+        Ok(answer)
     }
 
     async fn status(&self, to: &Address) -> Result<v1::ClusterStatus, Status> {
@@ -226,6 +231,7 @@ impl World {
             apart: Mutex::default(),
             lost: AtomicU64::new(0),
             calls: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(!seed)),
         };
         Self {
