@@ -9,7 +9,9 @@ use std::sync::Arc;
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
 
 use crate::HeadAnswer;
+use crate::dictionary::Dictionary;
 use crate::read::overlaps;
+use crate::series::Series;
 use crate::task::Shared;
 
 /// Series that are looked at under one lock. (Tests have few.)
@@ -39,12 +41,10 @@ impl LabelSets {
         };
         Self { shared, tenant: tenant.clone(), range, references, done: None }
     }
-}
 
-impl Iterator for LabelSets {
-    type Item = HeadAnswer<Labels>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+    /// Shows the series of the next slice that may have samples, under the lock. Returns the
+    /// seam's version; `None` after the last slice.
+    pub(crate) fn read(&mut self, look: impl FnOnce(&Dictionary, &[&Series])) -> Option<u64> {
         let left = &self.references[self.done.unwrap_or(0)..];
         if left.is_empty() && self.done.is_some() {
             return None;
@@ -52,12 +52,22 @@ impl Iterator for LabelSets {
         let slice = &left[..left.len().min(SLICE)];
         self.done = Some(self.done.unwrap_or(0) + slice.len());
         let state = self.shared.state.read();
-        let Some(tenant) = state.tenants.get(&self.tenant) else {
-            return Some(HeadAnswer::default());
-        };
+        let Some(tenant) = state.tenants.get(&self.tenant) else { return Some(0) };
         let series = slice.iter().filter_map(|reference| tenant.series.get(*reference));
-        let series = series.filter(|series| overlaps(&state, series, &self.range));
-        let values = series.map(|s| tenant.index.dictionary().labels(&s.pairs)).collect();
-        Some(HeadAnswer { released_at: tenant.released_at, values })
+        let series: Vec<_> = series.filter(|one| overlaps(&state, one, &self.range)).collect();
+        look(tenant.index.dictionary(), &series);
+        Some(tenant.released_at)
+    }
+}
+
+impl Iterator for LabelSets {
+    type Item = HeadAnswer<Labels>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut values = Vec::new();
+        let released_at = self.read(|dictionary, series| {
+            values.extend(series.iter().map(|one| dictionary.labels(&one.pairs)));
+        })?;
+        Some(HeadAnswer { released_at, values })
     }
 }

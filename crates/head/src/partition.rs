@@ -30,6 +30,7 @@ use crate::select::select;
 use crate::state::{Applied, ENDED};
 use crate::stats::PartitionStats;
 use crate::task::{self, Shared};
+use crate::vocabulary;
 use crate::{
     AppendLimits, AppendOutcome, Cut, CutKey, CutRead, DiskUse, FamilyMetadata, HeadAnswer,
     HeadConfig, HeadError, HeadRead, LabelSets, Metrics, Result, SealDigest, SeriesExemplars,
@@ -203,7 +204,7 @@ impl Partition {
         range: TimeRange,
         page: &mut PageBuilder,
     ) -> u64 {
-        self.inner.shared.state.read().label_names(tenant, matchers, range, page)
+        vocabulary::list(&self.inner.shared, tenant, (None, matchers), range, page)
     }
 
     /// Adds the values of one label of the series that match; returns the
@@ -216,7 +217,7 @@ impl Partition {
         range: TimeRange,
         page: &mut PageBuilder,
     ) -> u64 {
-        self.inner.shared.state.read().label_values(tenant, name, matchers, range, page)
+        vocabulary::list(&self.inner.shared, tenant, (Some(name), matchers), range, page)
     }
 
     /// Exemplars in the range of series that match one of the selectors,

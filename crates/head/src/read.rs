@@ -1,9 +1,9 @@
-//! Results of reads of names, values, exemplars and metadata.
+//! Results of reads of exemplars and metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use varve_model::{Exemplar, Labels, Matcher, Metadata, PageBuilder, TenantId, TimeRange};
+use varve_model::{Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
 
 use crate::Result;
 use crate::buffer::Buffer;
@@ -12,7 +12,6 @@ use crate::exemplars::{self, ExemplarBuffer};
 use crate::kind::Kind;
 use crate::series::Series;
 use crate::state::State;
-use crate::vocabulary::Vocabulary;
 
 /// An answer with the seam's version, see [`crate::HeadRead::released_at`].
 #[derive(Clone, Debug, PartialEq)]
@@ -64,57 +63,6 @@ pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> boo
 }
 
 impl State {
-    /// Adds the label names of matching series; see [`HeadAnswer::released_at`].
-    pub(crate) fn label_names(
-        &self,
-        tenant: &TenantId,
-        matchers: &[Matcher],
-        range: TimeRange,
-        page: &mut PageBuilder,
-    ) -> u64 {
-        let Some(tenant) = self.tenants.get(tenant) else { return 0 };
-        let mut there = Vocabulary::new(self, tenant, range);
-        if !matchers.is_empty() {
-            for pair in there.matching(matchers) {
-                page.add(&pair.name);
-            }
-            return tenant.released_at;
-        }
-        let after = page.after().to_owned();
-        for (name, mut pairs) in tenant.index.names(&after) {
-            if pairs.any(|pair| there.has(pair)) && !page.add(name) {
-                break;
-            }
-        }
-        tenant.released_at
-    }
-
-    /// Adds the values of a label of matching series, as above.
-    pub(crate) fn label_values(
-        &self,
-        tenant: &TenantId,
-        name: &str,
-        matchers: &[Matcher],
-        range: TimeRange,
-        page: &mut PageBuilder,
-    ) -> u64 {
-        let Some(tenant) = self.tenants.get(tenant) else { return 0 };
-        let mut there = Vocabulary::new(self, tenant, range);
-        if !matchers.is_empty() {
-            for pair in there.matching(matchers).filter(|pair| *pair.name == *name) {
-                page.add(&pair.value);
-            }
-            return tenant.released_at;
-        }
-        let after = page.after().to_owned();
-        for (value, pair) in tenant.index.values(name, &after) {
-            if there.has(pair) && !page.add(value) {
-                break;
-            }
-        }
-        tenant.released_at
-    }
-
     /// The exemplars of matching series, not decoded.
     pub(crate) fn exemplars(
         &self,

@@ -1,89 +1,98 @@
-//! The label pairs of the series that may have samples in a range.
+//! Label names and values of the series that may have samples in a range.
 //!
-//! Where matchers say which series, these are gone through. Without any nearly every pair
-//! has a series with samples among the first that are looked at, and no other is. Where
-//! too many have none, all series are gone through once.
+//! Without matchers they come from the index: nearly every pair has such a series among the
+//! first that are looked at. With matchers, or where too many have none, the series are gone
+//! through in slices. So no lock is held for long, however many there are.
 
 use std::iter::once;
+use std::sync::Arc;
 
-use varve_model::{Matcher, TimeRange};
+use varve_model::{Matcher, PageBuilder, TenantId, TimeRange};
 
-use crate::dictionary::{Pair, PairId};
+use crate::dictionary::PairId;
+use crate::label_sets::LabelSets;
 use crate::read::overlaps;
 use crate::state::State;
+use crate::task::Shared;
 use crate::tenant::Tenant;
 
-/// Tells which pairs there are.
-pub(crate) struct Vocabulary<'a> {
+/// Series that may be looked at in vain under one lock. (Tests have few.)
+const MISSES: usize = if cfg!(test) { 3 } else { 1 << 14 };
+
+/// Adds the values of a label, or without one all names; returns the seam's version.
+pub(crate) fn list(
+    shared: &Arc<Shared>,
+    tenant: &TenantId,
+    (name, matchers): (Option<&str>, &[Matcher]),
+    range: TimeRange,
+    page: &mut PageBuilder,
+) -> u64 {
+    if matchers.is_empty() {
+        let state = &*shared.state.read();
+        let Some(tenant) = state.tenants.get(tenant) else { return 0 };
+        if (Lookup { state, tenant, range, misses: MISSES }).list(name, page).is_some() {
+            return tenant.released_at;
+        }
+    }
+    let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range);
+    let mut slice = || {
+        slices.read(|dictionary, series| {
+            // Between two slices a number may go to another pair.
+            let mut seen = vec![0_u64; dictionary.len().div_ceil(64)];
+            let is_new = |pair: &&PairId| {
+                let (word, bit) = (seen.get_mut(**pair as usize / 64), 1 << (**pair % 64));
+                word.is_some_and(|word| std::mem::replace(word, *word | bit) & bit == 0)
+            };
+            let pairs = series.iter().flat_map(|series| series.pairs.iter()).filter(is_new);
+            for pair in pairs.filter_map(|pair| dictionary.get(*pair)) {
+                match name {
+                    None => page.add(&pair.name),
+                    Some(name) => *pair.name == *name && page.add(&pair.value),
+                };
+            }
+        })
+    };
+    std::iter::from_fn(&mut slice).max().unwrap_or(0)
+}
+
+/// A lookup in the index. It ends with `None` when too many series had no samples.
+struct Lookup<'a> {
     state: &'a State,
     tenant: &'a Tenant,
     range: TimeRange,
-    /// Series that may still be looked at for single pairs.
-    looks: usize,
-    /// A bit for each pair, once all series were gone through.
-    pairs: Option<Vec<u64>>,
+    misses: usize,
 }
 
-impl<'a> Vocabulary<'a> {
-    pub(crate) fn new(state: &'a State, tenant: &'a Tenant, range: TimeRange) -> Self {
-        Self { state, tenant, range, looks: tenant.series.len(), pairs: None }
-    }
-
-    /// The pairs of the series that match, each once. It takes time for these series, not
-    /// for all pairs that there are.
-    pub(crate) fn matching(
-        &self,
-        matchers: &[Matcher],
-    ) -> impl Iterator<Item = &'a Pair> + use<'a> {
-        let dictionary = self.tenant.index.dictionary();
-        let words = (0..).zip(self.go_through(matchers)).filter(|(_, word)| *word != 0);
-        let pairs = words.flat_map(|(place, word): (PairId, u64)| {
-            (0..64).filter(move |bit| word >> bit & 1 == 1).map(move |bit| 64 * place + bit)
-        });
-        pairs.filter_map(|pair| dictionary.get(pair))
-    }
-
-    /// Whether a series has this pair.
-    pub(crate) fn has(&mut self, pair: PairId) -> bool {
-        if self.pairs.is_none() {
-            if let Some(found) = self.look_for(pair) {
-                return found;
+impl Lookup<'_> {
+    fn list(&mut self, name: Option<&str>, page: &mut PageBuilder) -> Option<()> {
+        let (index, after) = (&self.tenant.index, page.after().to_owned());
+        if let Some(name) = name {
+            for (value, pair) in index.values(name, &after) {
+                if self.has_any(once(pair))? && !page.add(value) {
+                    break;
+                }
             }
-            self.pairs = Some(self.go_through(&[]));
+        } else {
+            for (name, pairs) in index.names(&after) {
+                if self.has_any(pairs)? && !page.add(name) {
+                    break;
+                }
+            }
         }
-        let word = self.pairs.as_ref().and_then(|pairs| pairs.get(pair as usize / 64));
-        word.is_some_and(|word| word >> (pair % 64) & 1 == 1)
+        Some(())
     }
 
-    /// Looks for a series that has a pair, the newest first; `None` when too many were
-    /// looked at.
-    fn look_for(&mut self, pair: PairId) -> Option<bool> {
-        let Some(series) = self.tenant.index.postings(pair) else { return Some(false) };
-        for reference in once(series.last()).chain(series.iter()) {
-            self.looks = self.looks.checked_sub(1)?;
-            if self.is_in_range(reference) {
-                return Some(true);
+    /// Whether a series with one of these pairs has samples. The newest of each comes first.
+    fn has_any(&mut self, pairs: impl Iterator<Item = PairId>) -> Option<bool> {
+        for series in pairs.filter_map(|pair| self.tenant.index.postings(pair)) {
+            for reference in once(series.last()).chain(series.iter()) {
+                let series = self.tenant.series.get(reference);
+                if series.is_some_and(|series| overlaps(self.state, series, &self.range)) {
+                    return Some(true);
+                }
+                self.misses = self.misses.checked_sub(1)?;
             }
         }
         Some(false)
-    }
-
-    /// The pairs of all series that match.
-    fn go_through(&self, matchers: &[Matcher]) -> Vec<u64> {
-        let Self { tenant, .. } = self;
-        let mut found = vec![0; tenant.index.dictionary().len().div_ceil(64)];
-        let series = tenant.index.select(matchers, |reference| tenant.pairs(reference));
-        let series = series.into_iter().filter(|reference| self.is_in_range(*reference));
-        for pair in series.filter_map(|reference| tenant.pairs(reference)).flatten() {
-            if let Some(word) = found.get_mut(*pair as usize / 64) {
-                *word |= 1 << (pair % 64);
-            }
-        }
-        found
-    }
-
-    fn is_in_range(&self, reference: u64) -> bool {
-        let series = self.tenant.series.get(reference);
-        series.is_some_and(|series| overlaps(self.state, series, &self.range))
     }
 }
