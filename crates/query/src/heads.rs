@@ -4,12 +4,9 @@
 //! that it has is in blocks, so that together they have everything.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future;
-use tokio::time::{sleep, timeout};
-use varve_cluster::Address;
-use varve_model::{Error, ErrorKind, TimeRange};
+use varve_model::{Error, TimeRange};
 use varve_wire::v1;
 
 use crate::Session;
@@ -17,9 +14,6 @@ use crate::fan_out::{Ask, Part};
 
 /// How often a read begins anew because an ingester has gone.
 const ATTEMPTS: usize = 5;
-/// How often an ingester that has not answered yet is asked whether it is there, and how
-/// long it may take to say so.
-const PROBE: Duration = Duration::from_secs(1);
 
 impl Session {
     /// Asks them on behalf of a reader of a catalog version; 0 = of none.
@@ -39,7 +33,8 @@ impl Session {
             let calls = leaders.iter().map(|(address, replicas)| {
                 let scope =
                     v1::Scope { beside_version, replicas: replicas.clone(), ..self.scope(range) };
-                self.ask_head(address, scope, ask)
+                // Where others could answer in its place it must be there all the time.
+                self.ask_watched(("ingester", address), scope, ask, !replicas.is_empty())
             });
             let answers = future::try_join_all(calls).await;
             let may_help = leaders.iter().any(|(_, replicas)| !replicas.is_empty());
@@ -57,41 +52,5 @@ impl Session {
     pub(crate) fn note_losses(&self, range: TimeRange) {
         let topology = self.reader.topology();
         self.cover(|c| topology.losses().iter().for_each(|loss| c.lose(*loss, range)));
-    }
-
-    /// The answer of an ingester. Where others could answer in its place it must be there
-    /// all the time.
-    async fn ask_head<T>(
-        &self,
-        address: &Address,
-        scope: v1::Scope,
-        ask: &Ask<T>,
-    ) -> Result<Part<T>, Error> {
-        let is_alone = scope.replicas.is_empty();
-        let answer = self.ask_one(("ingester", address), scope, ask);
-        if is_alone {
-            return answer.await;
-        }
-        tokio::select! {
-            answer = answer => answer,
-            () = self.silence(address) => {
-                let text = format!("ingester {address} does not answer any more");
-                Err(Error::new(ErrorKind::Unavailable, text))
-            }
-        }
-    }
-
-    /// Returns when an ingester no longer says that it is there.
-    async fn silence(&self, address: &Address) {
-        loop {
-            sleep(PROBE).await;
-            let there = async {
-                let request = v1::ReplicasRequest { version: 0, only_version: true };
-                self.client(address).map_err(|_| ())?.replicas(request).await.map_err(|_| ())
-            };
-            if !matches!(timeout(2 * PROBE, there).await, Ok(Ok(_))) {
-                return;
-            }
-        }
     }
 }

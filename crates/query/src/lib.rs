@@ -25,6 +25,7 @@ mod heads;
 mod labels;
 mod late;
 mod leaders;
+mod liveness;
 mod lookups;
 mod metrics;
 mod peer;

@@ -1,7 +1,7 @@
 //! A session: the reads of one request of one tenant, with their pinned catalog
 //! version, memory budget and coverage.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub struct Reader {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) metrics: Metrics,
     pub(crate) near: Option<Arc<dyn InProcessSource>>,
-    /// When store-gateways last failed, by address.
-    pub(crate) failed_gateways: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// The addresses of store-gateways that are asked last.
+    pub(crate) avoided: Arc<Mutex<BTreeSet<String>>>,
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
@@ -47,19 +47,8 @@ impl Reader {
     ) -> Self {
         let budgets = Arc::new(Budgets::new(&config, metrics.memory.clone()));
         let ahead = RefreshAhead::new(Catalog::clone(&catalog), config.refresh_ahead.0);
-        let (near, failed_gateways, last_known) = Default::default();
-        Self {
-            config,
-            topology,
-            pool,
-            catalog,
-            metrics,
-            near,
-            failed_gateways,
-            last_known,
-            ahead,
-            budgets,
-        }
+        let (near, avoided, last_known) = Default::default();
+        Self { config, topology, pool, catalog, metrics, near, avoided, last_known, ahead, budgets }
     }
 
     /// A reader that takes what this process itself holds from `near`.

@@ -2,15 +2,13 @@
 //!
 //! Any gateway can read any block. Rendezvous hashing only decides whose
 //! cache is likely to have it; when that gateway does not answer, the next in
-//! order is asked, and for a minute it comes last.
+//! order is asked ([`liveness`](crate::liveness)).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future;
-use tokio::time::Instant;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
@@ -22,9 +20,6 @@ use varve_wire::{convert, v1};
 use crate::fan_out::{Ask, Gathered, Part};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
-
-/// For how long a gateway that has failed is asked last.
-const AVOIDED: Duration = Duration::from_secs(60);
 
 /// The blocks that may have an answer.
 pub(crate) struct BlockPlan {
@@ -142,11 +137,7 @@ impl Session {
     ) -> Result<Gathered<Part<T>>, Error> {
         let gateways = self.topology.store_gateways();
         let names: Vec<String> = gateways.iter().map(Address::to_string).collect();
-        let avoided = {
-            let mut failed = self.reader.failed_gateways.lock();
-            failed.retain(|_, at| at.elapsed() < AVOIDED);
-            failed.clone()
-        };
+        let avoided = self.reader.avoided.lock().clone();
 
         let mut left: Vec<usize> = plan.asked().collect();
         let mut parts = Vec::new();
@@ -159,15 +150,16 @@ impl Session {
             for block in left.drain(..) {
                 let id = plan.blocks[block].id.to_bytes();
                 let mut order = rendezvous(&id, &names);
-                order.sort_by_key(|name| avoided.contains_key(*name));
+                order.sort_by_key(|name| avoided.contains(*name));
                 let choice = order[preference];
                 let at = names.iter().position(|n| n == choice).unwrap_or(0);
                 groups.entry(at).or_default().push(block);
             }
-            let plan = &plan;
+            let (plan, has_others) = (&plan, preference + 1 < gateways.len());
             let calls = groups.into_iter().map(|(at, blocks)| async move {
+                let gateway = ("store_gateway", &gateways[at]);
                 let answer = match self.scope_of(plan, &blocks) {
-                    Ok(scope) => self.ask_one(("store_gateway", &gateways[at]), scope, ask).await,
+                    Ok(scope) => self.ask_watched(gateway, scope, ask, has_others).await,
                     Err(e) => Err(e),
                 };
                 (at, blocks, answer)
@@ -176,10 +168,7 @@ impl Session {
                 match answer {
                     Ok(part) => parts.push(part),
                     Err(e) if e.kind.is_retryable() => {
-                        self.reader
-                            .failed_gateways
-                            .lock()
-                            .insert(names[at].clone(), Instant::now());
+                        self.reader.avoid(&gateways[at]);
                         left.extend(blocks);
                         failed = Some(e);
                     }
