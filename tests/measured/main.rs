@@ -9,6 +9,7 @@ mod containers;
 mod label_scale;
 mod lists;
 mod overload;
+mod pauses;
 mod query_limits;
 
 /// The binary under test, built by cargo for this program.

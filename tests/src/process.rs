@@ -120,11 +120,12 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        let ended = self.status().map(|how| format!(", which had ended: {how}"));
         self.kill();
         if std::thread::panicking() {
             let output = self.output();
             let tail: Vec<&str> = output.lines().rev().take(30).collect();
-            eprintln!("--- the last lines of {}", self.name);
+            eprintln!("--- the last lines of {}{}", self.name, ended.unwrap_or_default());
             tail.iter().rev().for_each(|l| eprintln!("{l}"));
         }
     }

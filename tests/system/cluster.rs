@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use varve_tests::http;
 use varve_tests::network::Network;
 use varve_tests::process::wait_for;
-use varve_tests::varve::Varve;
-use varve_wire::v1::{ClusterStatus, NodeStatus};
+use varve_tests::varve::{Varve, status};
+use varve_wire::v1::NodeStatus;
 
 use crate::BINARY;
 use crate::fleet::Urls;
@@ -124,10 +123,4 @@ impl Cluster {
             ship: distributor.url("/api/v1/admin/ship"),
         }
     }
-}
-
-/// The cluster as a process tells of it; `None` while it does not answer.
-pub(crate) fn status(varve: &Varve) -> Option<ClusterStatus> {
-    let answer = http::get(&varve.url("/api/v1/admin/cluster"), &[]);
-    serde_json::from_value(answer.json()["data"].take()).ok()
 }

@@ -8,8 +8,9 @@ use std::thread;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use varve_tests::seed::seed;
+use varve_tests::varve::status;
 
-use crate::cluster::{A, B, Cluster, status};
+use crate::cluster::{A, B, Cluster};
 use crate::fleet::{CONFIG, Fleet};
 use crate::kills::millis;
 

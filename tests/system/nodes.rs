@@ -11,10 +11,10 @@ use varve_tests::flood::pods;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{Varve, status};
 
 use crate::BINARY;
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::shortage::Away;
 
 const T0: i64 = 1_700_000_000_000;
@@ -137,6 +137,50 @@ fn all_die_and_start_while_the_bucket_is_away() {
     away.wire.join();
     cluster.all.iter().for_each(|varve| check(varve, 3));
     cluster.settle();
+}
+
+#[test]
+fn a_node_that_moves_while_the_bucket_is_away_is_not_ready() {
+    let away = Away::start();
+    let dir = tempfile::tempdir().expect("make a folder");
+    let mut cluster = three(Cluster::new(dir.path(), &away.bucket).bucket("gs://away"));
+    cluster.all = cluster.all.into_iter().map(|varve| varve.grpc_port(0)).collect();
+    let mut cluster = cluster.started();
+    away.wire.cut();
+    cluster.all[1].kill();
+    cluster.all[1].launch();
+    waits(&mut cluster.all[1], "restart no other node");
+    away.wire.join();
+    cluster.all[1].wait_until_ready();
+    cluster.settle();
+}
+
+#[test]
+fn a_process_that_waits_for_its_bucket_heeds_a_signal() {
+    let away = Away::start();
+    away.wire.cut();
+    let dir = tempfile::tempdir().expect("make a folder");
+    let mut varve =
+        Varve::new(BINARY, "varve", dir.path()).config(&away.bucket).bucket("gs://away");
+    varve.launch();
+    waits(&mut varve, "the bucket");
+    assert!(varve.process().terminate(SOON).success());
+}
+
+#[test]
+fn blocks_are_read_soon_while_a_node_stands_still() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let config = "ingester: {hold: 0}\nrpc: {keepalive: 10m}\n";
+    let mut cluster = three(Cluster::new(dir.path(), config)).started();
+    write(&cluster.all[0], 0);
+    cluster.all[0].ship();
+    check(&cluster.all[0], 1);
+    cluster.all[2].process().signal("STOP");
+    let begun = std::time::Instant::now();
+    check(&cluster.all[0], 1);
+    // Without a watch it takes `querier.reads.call_timeout`, a minute.
+    assert!(begun.elapsed() < Duration::from_secs(45), "{:?}", begun.elapsed());
+    cluster.all[2].process().signal("CONT");
 }
 
 /// Waits until a process that is not ready says why.

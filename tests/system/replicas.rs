@@ -10,10 +10,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use varve_tests::process::wait_for;
 use varve_tests::seed::seed;
-use varve_tests::varve::Varve;
+use varve_tests::varve::{Varve, status};
 
 use crate::BINARY;
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::fleet::{CONFIG, Fleet};
 use crate::kills::millis;
 

@@ -64,3 +64,16 @@ fn writes_go_on_beside_little_room() {
     check(2 << 10, 110, 64);
     check(20 << 10, 1030, 8);
 }
+
+#[test]
+fn a_full_disk_is_a_problem_of_the_cluster() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let varve = Varve::new(BINARY, "varve", dir.path());
+    let Some(volume) = Volume::mount(&varve.data_dir(), 300) else { return };
+    let varve = varve.started();
+    volume.fill_but(5);
+    let told = wait_for("it is told", SOON, || {
+        varve.cluster(&["status"]).ok().filter(|told| told.contains("is full"))
+    });
+    assert!(told.contains("503") && told.contains("ingester.disk_high_water"), "{told}");
+}

@@ -16,8 +16,9 @@ use varve_tests::process::wait_for;
 use varve_tests::report::report;
 use varve_tests::seed::seed;
 use varve_tests::tmpfs::Tmpfs;
+use varve_tests::varve::status;
 
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::fleet::{CONFIG, Fleet};
 use crate::kills::millis;
 use crate::nodes::copy;

@@ -2,7 +2,8 @@
 //!
 //! Before a term begins a candidate asks whether it would be elected, so that a
 //! member that was cut off does not disturb a leader when it is back. Who hears a
-//! leader votes for nobody, unless the leader wants it.
+//! leader votes for nobody, unless the leader wants it. Of two that ask at once with equal logs
+//! the one with the lower number goes on.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +66,14 @@ impl Raft {
             return Ok(());
         }
         let VoteRequest { last_term, last_index, pre, .. } = request;
-        let has_all = Position { term: last_term, index: last_index } >= self.base.log.end();
+        let end = Position { term: last_term, index: last_index };
+        // Two that ask at once would each vote for itself, and the term have no leader.
+        let asks_too = pre && matches!(self.role, Role::Candidate { pre: true, .. });
+        let is_alike = term == self.term + 1 && end == self.base.log.end();
+        if asks_too && is_alike && self.base.config.own < from {
+            return self.campaign(true, false).await;
+        }
+        let has_all = end >= self.base.log.end();
         let is_free = term > self.term || (term == self.term && self.may_vote_for(from));
         let granted = has_all && is_free;
         if granted && pre {

@@ -28,7 +28,10 @@ impl Ingester {
         };
         let hosted = self.opened(replica, Standing::Current).await?;
         if let Some(group) = &hosted.group {
-            let _ = timeout(FIRST_LEADER, group.has_leader()).await;
+            // A sender that does not know of a new group has not woken its first member.
+            if group.status().term > 0 || request.version >= topology.version() {
+                let _ = timeout(FIRST_LEADER, group.has_leader()).await;
+            }
             if !group.leads() || self.topology.borrow().standing(replica) != Standing::Current {
                 return Ok(self.not_leader(Some(group)));
             }

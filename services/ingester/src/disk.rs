@@ -128,18 +128,28 @@ impl DiskGuard {
 
     /// Takes in an append of so many bytes, if there is room.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<()> {
+        self.check().inspect_err(|_| self.refused.notify_one())?;
+        self.since.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Whether there is room for appends.
+    fn check(&self) -> Result<()> {
         let level = self.level();
         if self.fullness(level) < 1.0 {
-            self.since.fetch_add(bytes as u64, Ordering::Relaxed);
             return Ok(());
         }
-        self.refused.notify_one();
         let [used, reserve, limit] = [level.used, level.reserve, self.mark].map(|s| s * 100.0);
         Err(IngesterError::DiskFull { used, reserve, limit })
     }
 }
 
 impl Ingester {
+    /// Why the disk takes no appends, for people; `None` while it does.
+    pub fn disk_trouble(&self) -> Option<String> {
+        self.disk.check().err().map(|full| full.to_string())
+    }
+
     /// Takes in an append of so many bytes, if the disk has room.
     pub(crate) fn check_disk(&self, bytes: usize) -> Result<()> {
         self.disk.reserve(bytes).inspect_err(|_| self.metrics.refused_disk.inc())

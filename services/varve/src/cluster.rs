@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use reqwest::{Certificate, Client, RequestBuilder, Response};
+use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
 use serde::Deserialize;
 use varve_wire::v1::{ClusterStatus, NodeStatus};
 
@@ -50,6 +50,9 @@ pub(crate) struct Server {
     /// Authorities (PEM) that sign its certificate, beside those that this machine trusts.
     #[arg(long, env = "VARVE_CA_FILE")]
     ca_file: Option<PathBuf>,
+    /// Certificate and key (PEM), where it asks clients for theirs.
+    #[arg(long, env = "VARVE_IDENTITY_FILE")]
+    identity_file: Option<PathBuf>,
 }
 
 impl ClusterCommand {
@@ -65,6 +68,15 @@ impl ClusterCommand {
             Self::Drain { node, cancel, server } => {
                 let query = [("node", node.to_string()), ("cancel", cancel.to_string())];
                 server.post("drain", &query).await?;
+                let is_ingester = |node: &&NodeStatus| node.roles.iter().any(|r| r == "ingester");
+                let nodes = server.status().await?.nodes;
+                let staying =
+                    nodes.iter().filter(is_ingester).filter(|n| !n.leaving && n.node != node);
+                if !cancel && staying.count() < 3 {
+                    print(
+                        "fewer than three ingesters stay: unless cluster.replication is set, each partition has one replica until there are three again",
+                    )?;
+                }
                 print(&match cancel {
                     true => format!("node {node} stays"),
                     false => format!(
@@ -106,10 +118,15 @@ impl Server {
     }
 
     fn client(&self) -> Result<Client, Failure> {
+        let read = |path: &PathBuf| {
+            std::fs::read(path).map_err(|e| format!("read {}: {e}", path.display()))
+        };
         let mut builder = Client::builder();
         if let Some(path) = &self.ca_file {
-            let text = std::fs::read(path).map_err(|e| format!("read {}: {e}", path.display()))?;
-            builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&text)?);
+            builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&read(path)?)?);
+        }
+        if let Some(path) = &self.identity_file {
+            builder = builder.identity(Identity::from_pem(&read(path)?)?);
         }
         Ok(builder.build()?)
     }

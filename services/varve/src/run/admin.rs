@@ -14,6 +14,7 @@ use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
 use varve_compactor::Compactor;
 use varve_distributor::Overrides;
+use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_ruler::Ruler;
 use varve_runtime::Shutdown;
@@ -43,6 +44,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) compactor: OnceLock<Arc<Compactor>>,
     /// The same of a ruler.
     pub(crate) ruler: OnceLock<Ruler>,
+    /// The same of an ingester.
+    pub(crate) ingester: OnceLock<Ingester>,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -57,7 +60,13 @@ impl Admin for ProcessAdmin {
             let waits = failure.or_else(|| self.cluster.get().and_then(Cluster::waits_for));
             return Err(waits.unwrap_or_else(|| "roles are starting or stopping".to_owned()));
         }
-        Ok(self.bucket_trouble().map(|trouble| format!("{}: {}", trouble.what, trouble.error)))
+        // So a rolling restart stops before a majority cannot be found.
+        if let Some(problem) = self.moved() {
+            return Err(format!("{}: {}", problem.what, problem.remedy));
+        }
+        let bucket =
+            self.bucket_trouble().map(|bucket| format!("{}: {}", bucket.what, bucket.error));
+        Ok(bucket.or_else(|| self.ingester.get()?.disk_trouble()))
     }
 
     fn config_yaml(&self) -> String {
@@ -132,7 +141,7 @@ impl Admin for ProcessAdmin {
 }
 
 impl ProcessAdmin {
-    /// What is wrong with this process, its bucket, and what its ruler knows of.
+    /// What is wrong with this process, its disk and bucket, and what its ruler knows of.
     pub(super) fn problems(&self) -> Vec<ClusterProblem> {
         let failure = self.shutdown.failure().map(|why| ClusterProblem {
             what: format!("a process stops: {why}"),
@@ -145,7 +154,29 @@ impl ProcessAdmin {
             remedy: format!("{}; it says: {}", trouble.remedy, trouble.error),
         });
         let of_rules = self.ruler.get().map(Ruler::problems).unwrap_or_default();
-        failure.into_iter().chain(trouble).chain(of_rules).collect()
+        let own = [failure, self.moved(), self.full_disk(), trouble];
+        own.into_iter().flatten().chain(of_rules).collect()
+    }
+
+    fn moved(&self) -> Option<ClusterProblem> {
+        let cluster = self.cluster.get()?;
+        let (former, own) = (cluster.former_address()?, cluster.address());
+        Some(ClusterProblem {
+            what: format!("other nodes look for {own} at {former}"),
+            hurts: "its replicas are missing".to_owned(),
+            remedy:
+                "they learn its address when the bucket answers; restart no other node until then"
+                    .to_owned(),
+        })
+    }
+
+    fn full_disk(&self) -> Option<ClusterProblem> {
+        let why = self.ingester.get()?.disk_trouble()?;
+        Some(ClusterProblem {
+            what: format!("the disk of {} is full", self.cluster.get()?.address()),
+            hurts: "writes to the partitions that it leads are answered 503".to_owned(),
+            remedy: format!("make room in its data folder, or drain it; it says: {why}"),
+        })
     }
 
     fn bucket_trouble(&self) -> Option<Trouble> {

@@ -18,6 +18,7 @@ mod store;
 mod store_api;
 mod table_store;
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -101,6 +102,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
         catalog: OnceLock::new(),
         compactor: OnceLock::new(),
         ruler: OnceLock::new(),
+        ingester: OnceLock::new(),
         shutdown: shutdown.clone(),
     });
     let router = varve_api::router(varve_api::Services {
@@ -166,7 +168,15 @@ async fn serve(config: Config) -> Result<(), Failure> {
     }
     let token = shutdown.register(STAGE_CACHES, "cluster");
     tokio::spawn(cluster::take_part(cluster.clone(), token, shutdown.clone()));
-    let topology = cluster.joined().await?;
+    // Process 1 of a container gets no signal that it does not ask for.
+    let mut signal = pin!(stop_signal()?);
+    let topology = tokio::select! {
+        joined = cluster.joined() => joined?,
+        name = &mut signal => {
+            tracing::info!(signal = name, "stopping before it has joined");
+            return Ok(());
+        }
+    };
     let _ = admin.topology.set(topology.clone());
     cluster::show(&registry, cluster.clone(), topology.clone())?;
 
@@ -194,7 +204,6 @@ async fn serve(config: Config) -> Result<(), Failure> {
     admin.ready.store(true, Ordering::Release);
     tracing::info!(roles = ?base.config.roles, bucket = base.bucket.url(), files, "ready");
 
-    let signal = stop_signal()?;
     tokio::select! {
         name = signal => tracing::info!(signal = name, "stopping"),
         () = base.shutdown.requested() => tracing::info!("stopping by itself"),

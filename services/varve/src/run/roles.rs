@@ -67,6 +67,7 @@ pub(super) async fn start(
         routes.add_service(running.raft);
         let ingester = running.ingester.clone();
         base.cluster.set_held(move || ingester.held());
+        let _ = admin.ingester.set(running.ingester.clone());
         stores.heads = Some(running.ingester);
     }
     if base.config.has(Role::StoreGateway) {
