@@ -15,6 +15,7 @@ use crate::message::messages as m;
 use crate::message::messages::metric::Data;
 use crate::names::{Suffix, metric_name, unit_name};
 use crate::resource::Target;
+use crate::scope::{colliding, scope_labels};
 use crate::{Options, Rejected};
 
 /// Most characters that an exemplar's labels may have; attributes beyond it are left out.
@@ -49,10 +50,12 @@ pub fn convert(request: &m::ExportRequest, options: &Options) -> Converted {
         let resource = from.resource.clone().unwrap_or_default();
         let target = Target::new(&resource.attributes, options);
         writer.times = None;
+        let colliding = colliding(&from.scope_metrics, options);
         for scope in &from.scope_metrics {
-            let scope_labels = scope_labels(scope, options);
+            let (labels, none) = (scope_labels(scope, options), Pairs::new());
             for metric in &scope.metrics {
-                writer.metric(metric, &target, &scope_labels);
+                let is_named = options.promote_scope_metadata || colliding.contains(&*metric.name);
+                writer.metric(metric, &target, if is_named { &labels } else { &none });
             }
         }
         if let Some(times) = writer.times {
@@ -62,22 +65,6 @@ pub fn convert(request: &m::ExportRequest, options: &Options) -> Converted {
     }
     let Writer { series, rejected, points, .. } = writer;
     Converted { series: series.finish(), targets: targets.finish(), rejected, points }
-}
-
-fn scope_labels(metrics: &m::ScopeMetrics, options: &Options) -> Pairs {
-    if !options.promote_scope_metadata {
-        return Pairs::new();
-    }
-    let scope = metrics.scope.clone().unwrap_or_default();
-    let attributes = scope.attributes.iter().filter_map(|a| {
-        let prefixed = m::KeyValue { key: format!("otel_scope_{}", a.key), value: a.value.clone() };
-        labels([&prefixed], options).ok()
-    });
-    let mut pairs: Pairs = attributes.flatten().collect();
-    pairs.insert("otel_scope_name".to_owned(), scope.name);
-    pairs.insert("otel_scope_version".to_owned(), scope.version);
-    pairs.insert("otel_scope_schema_url".to_owned(), metrics.schema_url.clone());
-    pairs
 }
 
 struct Writer<'a> {

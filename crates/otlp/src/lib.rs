@@ -12,6 +12,7 @@ mod names;
 mod options;
 mod rejected;
 mod resource;
+mod scope;
 #[cfg(test)]
 mod tests;
 

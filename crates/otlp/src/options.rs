@@ -25,7 +25,7 @@ pub struct Options {
     /// Whether histograms become native ones with custom buckets.
     pub convert_histograms_to_nhcb: bool,
     /// Whether name, version, schema and attributes of the instrumentation scope are
-    /// labels. Without them two scopes with one metric write the same series.
+    /// labels. Without it only metrics whose points would collide get name and version.
     pub promote_scope_metadata: bool,
     /// Whether `key` is put before labels that begin with one underscore.
     pub label_name_underscore_sanitization: bool,

@@ -167,6 +167,24 @@ fn what_identifies_a_resource_is_on_its_series_and_the_rest_in_target_info() {
 }
 
 #[test]
+fn scopes_are_labels_only_where_points_would_collide() {
+    let scope = |name: &str, value: f64| {
+        let metrics =
+            [gauge("both", &json!({}), value), gauge("apart", &json!({"of": name}), value)];
+        json!({"scope": {"name": name}, "metrics": metrics})
+    };
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [scope("a", 1.0), scope("b", 2.0)]}]});
+    let request = decode(body.to_string().as_bytes(), Encoding::Json).unwrap();
+    let expected = [
+        r#"apart{of="a"} 1"#,
+        r#"apart{of="b"} 2"#,
+        r#"both{otel_scope_name="a"} 1"#,
+        r#"both{otel_scope_name="b"} 2"#,
+    ];
+    assert_eq!(texts(&convert(&request, &Options::default()).series), expected);
+}
+
+#[test]
 fn histograms_and_summaries() {
     let point = json!({"timeUnixNano": T, "count": 6, "sum": 10, "explicitBounds": [1e-7, 2, "Infinity"],
         "bucketCounts": [1, "2", 3, 0], "exemplars": [
