@@ -91,6 +91,17 @@ impl Known {
         self.passwords.is_empty() && self.users.is_empty() && self.jwt.is_none()
     }
 
+    /// What the bearer of a JWT may do. An issuer does not speak for those who have a password
+    /// or a token here: its people may choose their names.
+    fn of_jwt(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
+        let has_token = self.tokens.values().any(|user| self.users[*user].name == name);
+        if has_token || self.passwords.contains_key(name) {
+            let text = format!("{name} is known by a password or a token, not by a JWT");
+            return Err(Error::new(ErrorKind::Forbidden, text));
+        }
+        self.identity(name, groups)
+    }
+
     /// What somebody may do whose name is proven.
     fn identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
         let fits = |user: &&User| match user.group.as_str() {
@@ -158,7 +169,7 @@ impl Authenticator {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         if let (Some(jwt), Some(token)) = (&known.jwt, text(ID_TOKEN)) {
             let Claims { name, groups } = jwt.check(token.trim(), &self.issuers).await?;
-            return known.identity(&name, &groups);
+            return known.of_jwt(&name, &groups);
         }
         let header = text(AUTHORIZATION.as_str()).unwrap_or_default();
         let (scheme, credentials) = header.split_once(' ').unwrap_or_default();
@@ -183,7 +194,7 @@ impl Authenticator {
                 match &known.jwt {
                     Some(jwt) if is_jwt(credentials) => {
                         let Claims { name, groups } = jwt.check(credentials, &self.issuers).await?;
-                        known.identity(&name, &groups)
+                        known.of_jwt(&name, &groups)
                     }
                     _ => Err(unknown("the token is not known")),
                 }

@@ -161,6 +161,22 @@ fn with_jwt(jwt: &str) -> Authenticator {
 }
 
 #[tokio::test]
+async fn an_issuer_does_not_speak_for_who_has_a_token() {
+    let (dir, signer) = (tempfile::tempdir().unwrap(), Signer::new("one"));
+    let [keys, token] = ["keys.json", "token"].map(|name| dir.path().join(name));
+    std::fs::write(&keys, json!({"keys": [signer.public()]}).to_string()).unwrap();
+    std::fs::write(&token, "a-token-of-some-length").unwrap();
+    let config = json!({
+        "jwt": {"key_file": keys, "issuer": "me", "audience": "varve"},
+        "users": [{"name": "root", "token_file": token, "tenants": ["*"], "allow": ["admin"]}],
+    });
+    let callers = Authenticator::new(None, section(&config.to_string())).unwrap().unwrap();
+    let claims = json!({"iss": "me", "aud": "varve", "exp": seconds(600), "sub": "root"});
+    let known = who(&callers, "x-id-token", &signer.token("ES256", &claims)).await;
+    assert_eq!(known, Err(ErrorKind::Forbidden));
+}
+
+#[tokio::test]
 async fn tokens_of_an_issuer_count_while_they_are_valid() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
