@@ -21,6 +21,7 @@ mod end_to_end;
 mod federation;
 mod fleet;
 mod forty_days;
+mod grafana;
 mod ha_pairs;
 mod history;
 mod kills;

@@ -34,7 +34,7 @@ const ODD: [&[(&str, &str)]; 5] = [
 ];
 
 /// The same samples in Varve and the judge, the newest of them a moment ago.
-fn start(dir: &Path, tenant: &str) -> Option<(Varve, Oracle)> {
+pub(crate) fn start(dir: &Path, tenant: &str) -> Option<(Varve, Oracle)> {
     let varve = Varve::new(BINARY, "varve", dir).started();
     let url = varve.url(&format!("/tenant/{tenant}/api/v1/write"));
     let options = OracleOptions { forward: Some((url, "v2")), ..OracleOptions::default() };

@@ -43,7 +43,7 @@ pub(crate) async fn flags(
         ("web.cors.origin", ".*".to_owned()),
         ("web.enable-admin-api", settings.admin_api.to_string()),
         ("web.enable-lifecycle", "false".to_owned()),
-        ("web.enable-otlp-receiver", "false".to_owned()),
+        ("web.enable-otlp-receiver", "true".to_owned()),
         ("web.enable-remote-write-receiver", state.writes.to_string()),
         ("web.listen-address", settings.listen.to_string()),
     ];

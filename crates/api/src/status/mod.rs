@@ -53,8 +53,11 @@ fn build_fields(build: &BuildInfo) -> [(&'static str, &str); 8] {
     ]
 }
 
+/// With Mimir's `features`, by which Grafana finds that it can edit rules here.
 pub(crate) async fn build_info(State(build): State<Arc<BuildInfo>>) -> Response {
-    success(|out| push_strings(out, build_fields(&build)))
+    let mut data: serde_json::Value = build_fields(&build).into_iter().collect();
+    data["features"] = serde_json::json!({"ruler_config_api": "true"});
+    success(|out| out.push_str(&data.to_string()))
 }
 
 /// `/version`: the same without the envelope.
