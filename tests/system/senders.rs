@@ -66,6 +66,38 @@ fn clusters_that_write_under_one_name_are_told_of() {
 
     wait_for("it is silent", Duration::from_secs(60), || alert("SenderSilent"));
     assert_eq!(found("SenderSilent"), sender);
+
+    let told = varve.cluster(&["status"]).expect("the cluster's state");
+    assert!(told.contains("Nothing has come of Prometheus"), "{told}");
+
+    // As the documentation has it: without the replica.
+    let forget = varve.url("/api/v1/admin/senders/forget");
+    assert_eq!(http::post(&forget, &[("prometheus", "monitoring/k8s")]).status, 200);
+    assert_eq!(http::get(&varve.url("/api/v1/senders"), &[]).body.matches("k8s").count(), 0);
+}
+
+#[test]
+fn a_sender_that_is_behind_or_refused_is_named() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let limits = "{inline: {defaults: {ingestion_rate: 1, ingestion_burst: 5}}}";
+    let config = format!("ruler: {{silent_after: 20s}}\nlimits: {limits}\n");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let write = |samples: &[(i64, f64)]| {
+        let up = series(&[("__name__", "up"), ("cluster", "eu")], samples);
+        send(&varve.write_url(), "anonymous", body(vec![up])).status
+    };
+    let now = SystemClock.now_ms();
+    let old = now - 600_000;
+    assert_eq!(write(&[(now + 86_400_000, 1.0)]), 400);
+    assert_eq!([write(&[(old, 1.0)]), write(&[(old, 2.0)])], [204, 204]);
+    wait_for("it is behind, and over its rate", Duration::from_secs(60), || {
+        write(&[(old, 1.0); 4]);
+        let told =
+            ["alerts", "senders"].map(|of| http::get(&varve.url(&format!("/api/v1/{of}")), &[]));
+        let told = told.map(|answer| answer.body).concat();
+        let all = ["SenderBehind", "far_future", "duplicate_timestamp", "rate_limited"];
+        all.iter().all(|part| told.contains(part)).then_some(())
+    });
 }
 
 #[test]

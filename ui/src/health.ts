@@ -71,16 +71,19 @@ const NODES: Column[] = [
   ["Since", "n"],
 ];
 
-/** A server that is silent, or of which there are several under one name. */
+/** A server that is silent or behind, or of which there are several under one name. */
 function ofSender({ labels, annotations }: Alerts["alerts"][number]): Problem {
   const { cluster = "", prometheus = "" } = labels;
   const what = annotations.summary ?? "";
-  if (labels.alertname !== "SenderSilent") return { what, hurts: "queries over these clusters", remedy: "" };
+  if (labels.alertname === "SendersMixed") return { what, hurts: "queries over these clusters", remedy: "" };
+  const hurts = `dashboards and alerts of ${cluster || prometheus}`;
+  if (labels.alertname === "SenderBehind")
+    return { what, hurts, remedy: "see on the page Senders what is refused" };
   const forget = new URL("api/v1/admin/senders/forget", root);
   forget.search = new URLSearchParams({ cluster, prometheus }).toString();
   return {
     what,
-    hurts: `dashboards and alerts of ${cluster || prometheus}`,
+    hurts,
     remedy: "see that it runs, and what its log says of remote write; if it is no more:",
     command: `curl -X POST '${forget}'`,
   };
@@ -95,7 +98,7 @@ async function ofTenant(signal: AbortSignal): Promise<Problem[]> {
     call<{ blocks: Block[] }>("status/tsdb/blocks", {}, signal).catch(none),
   ]);
   const senders = (alerts?.data.alerts ?? []).filter(({ labels }) =>
-    /^Senders?(Silent|Mixed)$/.test(labels.alertname ?? ""),
+    /^Senders?(Silent|Behind|Mixed)$/.test(labels.alertname ?? ""),
   );
   const failing = (rules?.data.groups ?? []).flatMap((group) =>
     group.rules.filter((rule) => rule.health === "err").map((rule) => ({ ...rule, group: group.name })),
@@ -208,7 +211,9 @@ export function health(within: HTMLElement, signal: AbortSignal): void {
     try {
       others ??= await ofTenant(signal);
       const cluster = await call<Cluster>("admin/cluster", {}, signal);
-      draw(cluster.data, [...cluster.data.problems, ...others]);
+      const own = others;
+      const rest = cluster.data.problems.filter(({ what }) => !own.some((known) => known.what === what));
+      draw(cluster.data, [...rest, ...own]);
     } catch (error) {
       if (!signal.aborted) show(problems, failure(error));
     }

@@ -135,9 +135,12 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
 
 fn respond(protocol: Protocol, written: Written) -> Response {
     let Written { samples, histograms, exemplars, refused, failure } = written;
-    // A sender of 1.0 counts all samples of a 400 as lost; Prometheus does not
-    // tell it of exemplars either.
-    let lost = refused.samples > 0 || refused.exemplars > 0 && protocol == Protocol::V2;
+    let lost = match protocol {
+        // Its sender counts all samples of a 400 as lost, and some repeat a time in each request.
+        // Prometheus does not tell it of exemplars either.
+        Protocol::V1 => refused.samples > refused.repeated,
+        Protocol::V2 => refused.samples > 0 || refused.exemplars > 0,
+    };
     let mut response = match failure {
         Some(WriteFailure { mut error, retry_after }) => {
             if !refused.message.is_empty() {

@@ -31,6 +31,8 @@ pub struct Written {
 pub struct Refused {
     /// Samples of either kind.
     pub samples: u64,
+    /// Those of them that have the time of a stored one, and another value.
+    pub repeated: u64,
     /// Exemplars of series that are not refused themselves.
     pub exemplars: u64,
     /// How many of what, why, and the first few by name; empty when nothing is

@@ -99,7 +99,7 @@ impl Planner<'_> {
             if count == 0 && raw.metadata.is_none() {
                 return Ok(());
             }
-            let newest = newest_time(raw);
+            let newest = newest_time(raw, self.times.newest);
             let (id, route) = match known {
                 Some(entry) => {
                     plan.brought.add(entry.sender, samples, newest);
@@ -243,9 +243,10 @@ impl Pending {
     }
 }
 
-fn newest_time(raw: &RawSeries<'_>) -> i64 {
+/// Of the samples that are not too far in the future.
+fn newest_time(raw: &RawSeries<'_>, limit: i64) -> i64 {
     let histograms = raw.histograms.iter().map(|h| h.time);
-    raw.floats.iter().map(|s| s.time).chain(histograms).max().unwrap_or(0)
+    raw.floats.iter().map(|s| s.time).chain(histograms).filter(|t| *t <= limit).max().unwrap_or(0)
 }
 
 fn first_time(raw: &RawSeries<'_>) -> Option<i64> {

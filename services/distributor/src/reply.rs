@@ -11,10 +11,10 @@ use varve_api::{Refused, WriteFailure, Written};
 use varve_model::{Error, ErrorKind};
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 
-use crate::WriteError;
 use crate::forward::Outcome;
 use crate::refusal::{Refusal, Refusals};
 use crate::validate::cut;
+use crate::{Reason, WriteError};
 
 /// How much of a series is shown, in bytes.
 const SERIES: usize = 100;
@@ -55,6 +55,7 @@ pub(crate) fn written(
         exemplars: outcome.exemplars,
         refused: Refused {
             samples: refusals.samples(),
+            repeated: refusals.counts.get(&Reason::Duplicate).copied().unwrap_or(0),
             exemplars: refusals.exemplars,
             message: message(refusals, request, fingerprints),
         },

@@ -9,7 +9,6 @@ use varve_model::TenantId;
 use varve_wire::v1;
 use xxhash_rust::xxh64::xxh64;
 
-use crate::Reason;
 use crate::refusal::Refusals;
 
 /// The labels by which the Prometheus Operator, and people, name a server.
@@ -70,7 +69,7 @@ struct Came {
     samples: u64,
     newest_ms: i64,
     seen_ms: i64,
-    refused: BTreeMap<Reason, u64>,
+    refused: BTreeMap<&'static str, u64>,
     last_refusal: String,
 }
 
@@ -124,10 +123,22 @@ impl Senders {
             // Nearly always there is one sender.
             if Some(*number) == most && !refusals.is_empty() {
                 for (reason, count) in &refusals.counts {
-                    *came.refused.entry(*reason).or_default() += count;
+                    *came.refused.entry(reason.as_str()).or_default() += count;
                 }
                 message.clone_into(&mut came.last_refusal);
             }
+        }
+    }
+
+    /// Notes a request of which nothing is taken, as its tenant is over its rate.
+    pub(crate) fn note_rate(&self, brought: &Brought, message: &str, now_ms: i64) {
+        let all = self.all();
+        for (number, samples, _) in &brought.0 {
+            let Some(sender) = all.get(usize::from(*number)) else { continue };
+            let mut came = sender.came.lock();
+            came.seen_ms = came.seen_ms.max(now_ms);
+            *came.refused.entry("rate_limited").or_default() += samples;
+            message.clone_into(&mut came.last_refusal);
         }
     }
 
@@ -136,7 +147,7 @@ impl Senders {
         let shown = |sender: &Arc<Sender>| {
             let came = sender.came.lock().clone();
             let Identity { tenant, cluster, prometheus, replica } = sender.identity.clone();
-            let refused = came.refused.iter().map(|(reason, n)| (reason.as_str().to_owned(), *n));
+            let refused = came.refused.iter().map(|(reason, n)| ((*reason).to_owned(), *n));
             v1::Sender {
                 tenant: tenant.to_string(),
                 cluster,

@@ -135,7 +135,11 @@ impl Distributor {
         let received = plan.received;
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
-        self.check_rate(tenant, &limits, received)?;
+        self.check_rate(tenant, &limits, received).inspect_err(|why| {
+            if is_sent {
+                self.senders.note_rate(&plan.brought, &why.to_string(), self.clock.now_ms());
+            }
+        })?;
 
         let forwarder = Forwarder {
             partitions: &*self.partitions,

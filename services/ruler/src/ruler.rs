@@ -135,7 +135,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 }
 
 impl Ruler {
-    /// What keeps rules from being evaluated, or their alerts from being heard of.
+    /// What keeps rules from being evaluated, or their alerts from being heard of, and what is wrong
+    /// with senders.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |what, hurts: &str, remedy: &str| ClusterProblem {
             what,
@@ -151,14 +152,7 @@ impl Ruler {
             let hurts = "whoever waits for what these rules find; what was in force stays so";
             problem(what, hurts, "mend it: it is read again by itself")
         });
-        let grown = self.grown().into_iter().map(|(tenant, what)| {
-            let hurts = "memory of ingesters, and queries of these series";
-            let remedy = format!(
-                "see on the page Series which metric it is, and leave it out by write_relabel_configs in the limits of tenant {tenant}"
-            );
-            problem(what, hurts, &remedy)
-        });
-        unheard.chain(unreadable).chain(grown).collect()
+        unheard.chain(unreadable).chain(self.sender_problems()).collect()
     }
 
     /// Evaluates the groups that are its own, until shutdown. What is under way then is

@@ -21,6 +21,9 @@ pub(super) async fn backfill(
 ) -> Result<Response, ApiError> {
     let range = form.range()?.filter(|range| range.start > i64::MIN && range.end < i64::MAX);
     let range = range.ok_or_else(|| ApiError::bad_data("start and end are needed"))?;
+    if range.is_empty() {
+        return Err(ApiError::bad_data("end must not be before start"));
+    }
     if range.end.saturating_sub(range.start) > MAX_RANGE {
         return Err(ApiError::bad_data("at most 31 days can be evaluated at once"));
     }

@@ -451,7 +451,7 @@ impl Writer for Fake {
         self.0.push(format!("{tenant} write {:?}", request.protocol()));
         let refused = |samples, exemplars| {
             let message = "out of order".to_owned();
-            Refused { samples, exemplars, message }
+            Refused { samples, repeated: 0, exemplars, message }
         };
         let busy = || WriteFailure {
             error: Error::new(ErrorKind::Unavailable, "no leader"),

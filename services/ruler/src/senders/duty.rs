@@ -23,6 +23,21 @@ const AT_ONCE: usize = 8;
 const MEASURE: i64 = 4;
 /// How long that may take in all: who is silent must be told though queries hang.
 const LOOK: Duration = Duration::from_secs(2);
+/// The alerts about senders: their names, whom it hurts, and what to do.
+const ALERTS: [(&str, &str, &str); 4] = [
+    (
+        silent::SILENT,
+        "its dashboards and alerts",
+        "see that it runs, and what its log says of remote write; if it is no more, forget it on the page Health",
+    ),
+    (silent::BEHIND, "its dashboards and alerts", "see on the page Senders what is refused"),
+    (mixed::ALERT, "queries over these clusters", "give each a label cluster of its own"),
+    (
+        grown::ALERT,
+        "memory of ingesters, and queries of these series",
+        "see on the page Series which metric it is, and leave it out by the limit write_relabel_configs",
+    ),
+];
 
 impl Ruler {
     /// Learns now and then which clusters have brought nothing recent; where this ruler watches
@@ -103,7 +118,7 @@ impl Ruler {
         let alerts = watch.alerts(now);
         let every = (self.0.watch_every(), shared.resend_delay);
         for alerts in alerts.values_mut() {
-            for name in [silent::ALERT, mixed::ALERT, grown::ALERT] {
+            for (name, ..) in ALERTS {
                 let named =
                     alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
                 let expr = expr(name, &self.0.config);
@@ -119,15 +134,22 @@ impl Ruler {
         Ok(watch.shown(now))
     }
 
-    /// Servers whose series have grown by much, where this ruler watches: whose they are, and
-    /// what is to be told.
-    pub(crate) fn grown(&self) -> Vec<(String, String)> {
-        let all = self.0.of_senders.lock();
-        let found = all.iter().flat_map(|(tenant, alerts)| {
-            let known = alerts::known(alerts, grown::ALERT).into_values();
-            known.flat_map(|found| found.annotations.into_values()).map(|it| (tenant.clone(), it))
-        });
-        found.collect()
+    /// What the alerts about senders say, where this ruler watches.
+    pub(crate) fn sender_problems(&self) -> Vec<v1::ClusterProblem> {
+        let mut problems = Vec::new();
+        for (tenant, alerts) in &*self.0.of_senders.lock() {
+            for (name, hurts, remedy) in ALERTS {
+                let known = alerts::known(alerts, name).into_values();
+                problems.extend(known.flat_map(|found| found.annotations.into_values()).map(
+                    |what| {
+                        let (hurts, remedy) =
+                            (hurts.to_owned(), format!("{remedy} (tenant {tenant})"));
+                        v1::ClusterProblem { what, hurts, remedy }
+                    },
+                ));
+            }
+        }
+        problems
     }
 
     /// Forgets a sender.

@@ -256,14 +256,19 @@ impl Watch {
         silence > self.silent_after
     }
 
-    /// Forgets a sender until it writes again; says whether there was one.
+    /// Forgets a sender until it writes again, without a replica all of its pair; says whether
+    /// there was one.
     pub(crate) fn forget(&mut self, sender: &v1::Sender, now: i64) -> bool {
-        let identity = Identity::of(sender);
-        let Some(came) = self.senders.remove(&identity) else { return false };
-        self.metrics.forget(identity.values(), came.refused.keys());
-        self.forgotten.insert(identity, now);
-        self.saved = i64::MIN;
-        true
+        let meant = Identity::of(sender);
+        let named = if meant.replica.is_empty() { ..3 } else { ..4 };
+        let is_meant = |known: &Identity, _: &mut _| known.values()[named] == meant.values()[named];
+        let mut is_known = false;
+        for (identity, came) in self.senders.extract_if(.., is_meant) {
+            self.metrics.forget(identity.values(), came.refused.keys());
+            self.forgotten.insert(identity, now);
+            (self.saved, is_known) = (i64::MIN, true);
+        }
+        is_known
     }
 
     /// All senders as they are shown.

@@ -1,4 +1,5 @@
-//! Senders of which nothing comes any more: alerts, and clusters whose rules wait meanwhile.
+//! Senders of which nothing comes any more, or nothing recent: alerts, and clusters whose rules
+//! wait meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,41 +10,54 @@ use varve_wire::v1;
 use super::{Identity, Watch};
 use crate::alerts::Found;
 
-/// Alerts by their labels, named so.
-pub(super) const ALERT: &str = "SenderSilent";
+/// The names of the alerts.
+pub(super) const SILENT: &str = "SenderSilent";
+pub(super) const BEHIND: &str = "SenderBehind";
+
+/// A server, or the best of an HA pair, of which one may be away. Times are in milliseconds.
+#[derive(Default)]
+struct Server {
+    is_heard: bool,
+    seen: i64,
+    newest: i64,
+}
 
 impl Watch {
-    /// Alerts for the servers that are silent, by tenant.
+    /// Alerts for the servers that are silent or behind, by tenant.
     pub(super) fn silent(&self, now: i64) -> BTreeMap<String, BTreeMap<Labels, Found>> {
         let mut found: BTreeMap<String, BTreeMap<Labels, Found>> = BTreeMap::new();
-        let mut servers: BTreeMap<(&str, &str, &str), (bool, i64)> = BTreeMap::new();
+        let mut servers: BTreeMap<(&str, &str, &str), Server> = BTreeMap::new();
         for (identity, came) in &self.senders {
             let Identity { tenant, cluster, prometheus, .. } = identity;
             // One without a name may be anybody's trial.
             if !cluster.is_empty() || !prometheus.is_empty() {
-                // Of an HA pair one may be away.
-                let pair = servers.entry((tenant, cluster, prometheus)).or_insert((true, 0));
-                *pair = (pair.0 && self.is_silent(came, now), pair.1.max(came.seen_ms));
+                let pair = servers.entry((tenant, cluster, prometheus)).or_default();
+                pair.is_heard |= !self.is_silent(came, now);
+                pair.seen = pair.seen.max(came.seen_ms);
+                pair.newest = pair.newest.max(came.newest_ms);
             }
         }
-        for ((tenant, cluster, prometheus), (is_silent, seen)) in servers {
+        for ((tenant, cluster, prometheus), Server { is_heard, seen, newest }) in servers {
+            let (name, severity, what, since) = match is_heard {
+                false => (SILENT, "critical", "Nothing has come", seen),
+                true if seen - newest <= self.silent_after => continue,
+                true => (BEHIND, "warning", "Samples are missing", newest),
+            };
             let pairs = [
-                ("alertname", ALERT),
-                ("severity", "critical"),
+                ("alertname", name),
+                ("severity", severity),
                 ("cluster", cluster),
                 ("prometheus", prometheus),
             ];
-            let Some(labels) = Labels::from_pairs(pairs).ok().filter(|_| is_silent) else {
-                continue;
-            };
-            let seconds = (now - seen) / 1_000;
+            let Ok(labels) = Labels::from_pairs(pairs) else { continue };
+            let seconds = (now - since) / 1_000;
             let names = [("Prometheus", prometheus), ("cluster", cluster)];
             let names = names.into_iter().filter(|(_, name)| !name.is_empty());
             let names: Vec<String> = names.map(|(of, name)| format!("{of} {name:?}")).collect();
             let text = format!(
-                "Nothing has come of {} since {}Z. What its rules have found goes on.",
+                "{what} of {} since {}Z. What its rules have found goes on.",
                 names.join(" of "),
-                Civil::from_unix(seen.div_euclid(1_000))
+                Civil::from_unix(since.div_euclid(1_000))
             );
             let annotations = BTreeMap::from([("summary".to_owned(), text)]);
             let of = found.entry(tenant.to_owned()).or_default();
