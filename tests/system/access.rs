@@ -177,6 +177,14 @@ fn who_sees_one_cluster_finds_no_other() {
     check("/api/v1/label/cluster/values", &[], true);
     check("/api/v1/label/__name__/values", &[], false);
     check("/federate", &[("match[]", "{__name__=~\".+\"}")], true);
+    let rule =
+        "{name: g, interval: 1s, query_offset: 0s, rules: [{record: r, expr: 'up + on () up'}]}";
+    let upload = http::client().post(varve.url("/tenant/a/prometheus/config/v1/rules/n"));
+    assert_eq!(http::send(upload.bearer_auth(token("root")).body(rule)).status, 202);
+    wait_for("the error of a rule names series", Duration::from_secs(60), || {
+        get(&varve, "root", "/tenant/a/api/v1/rules", &[]).body.contains("elm").then_some(())
+    });
+    check("/api/v1/rules", &[], false);
     assert!(!get(&varve, "ann", "/api/v1/senders", &[]).body.contains("elm"));
     assert_eq!(get(&varve, "ann", "/api/v1/query", &[("query", "info(up)")]).status / 100, 4);
     assert_eq!(result(&varve, "root", "up").len(), 0, "another tenant");

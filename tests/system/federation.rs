@@ -300,6 +300,36 @@ fn random_queries_over_five_clusters_are_answered_as_over_one() {
     assert!(report.with_data * 100 >= report.asked * 50, "{}", report.summary());
 }
 
+/// Random queries seldom have these, and each goes wrong when results are put together.
+#[test]
+fn what_does_not_add_up_is_made_of_samples() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let us = Varve::new(BINARY, "us", dir.path()).started();
+    let config = section("region", "eu", &[("us", "varve", &us.url(""))]);
+    let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
+    write((&eu.write_url(), "anonymous"), 1, None);
+    write((&us.write_url(), "anonymous"), 2, None);
+    let end = at(STEP * STEPS);
+    let point = json!({"timeUnixNano": format!("{end}000000000"), "count": "1", "zeroCount": "1"});
+    let histogram = json!({"aggregationTemporality": 2, "dataPoints": [point]});
+    let metrics = [json!({"name": "temperature", "exponentialHistogram": histogram})];
+    let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
+    let post =
+        http::client().post(us.url("/v1/metrics")).header("Content-Type", "application/json");
+    assert_eq!(http::send(post.body(request.to_string())).status, 200);
+
+    for (query, expected) in [
+        ("count(topk(scalar(count(up)) - 1, up))", json!("3")),
+        ("avg(up * 1e308)", json!("1e+308")),
+        // Floats meet a histogram in one cluster: of the other nothing is left either.
+        ("sum(temperature)", Value::Null),
+    ] {
+        let answer = ask(&eu, "/api/v1/query", &[("query", query), ("time", &end)]);
+        assert_eq!(answer.status, 200, "{query}: {}", answer.body);
+        assert_eq!(answer.json()["data"]["result"][0]["value"][1], expected, "{}", answer.body);
+    }
+}
+
 /// As in Mimir: the header names several, and a label tells them apart.
 #[test]
 fn several_tenants_answer_as_one() {
@@ -370,6 +400,10 @@ fn a_cluster_that_is_away_is_an_error_or_told_of() {
         assert_eq!(ask(&clusters.eu, "/api/v1/query", &other).status, 200);
         let values = ask(&clusters.eu, "/api/v1/label/region/values", &[("partial_response", "1")]);
         assert_eq!(values.json()["data"], json!(["edge", "eu"]), "{}", values.body);
+        for list in ["/api/v1/metadata", "/api/v1/query_exemplars"] {
+            let answer = ask(&clusters.eu, list, &[("query", "up"), lacking[2]]);
+            assert!(answer.body.contains("is missing from this answer"), "{}", answer.body);
+        }
         clusters.us.kill();
         // After some failures nobody waits for it.
         wait_for("it is away", Duration::from_secs(20), || {
@@ -469,4 +503,16 @@ fn a_cluster_whose_clock_is_ahead_answers_with_its_newest_metric() {
     let young = series(&[("__name__", "young")], &[(here as i64 * 1000, 7.0)]);
     assert_eq!(send(&us.write_url(), "anonymous", body(vec![young])).status, 204);
     assert_eq!(queries.map(|query| result(&eu, query)[0]["value"][1].take()), ["7"; 3]);
+}
+
+#[test]
+fn a_login_in_the_url_of_a_cluster_is_refused_unseen() {
+    let dir = tempfile::tempdir().expect("make a folder");
+    let file = dir.path().join("varve.yaml");
+    let config = section("region", "eu", &[("us", "varve", "http://ann:secret@127.0.0.1:1")]);
+    std::fs::write(&file, config).expect("write the configuration");
+    let mut check = std::process::Command::new(BINARY);
+    let output = check.args(["config", "check", "--config-file"]).arg(file).output().expect("run");
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert!(told.contains("headers.Authorization") && !told.contains("secret"), "{told}");
 }

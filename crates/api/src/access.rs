@@ -131,19 +131,20 @@ pub(crate) async fn admit(
             return refusal;
         }
     };
-    if let Err(why) = check(&identity, needs) {
-        return refuse(request, ApiError::new(StatusCode::FORBIDDEN, "forbidden", why)).await;
+    let is_administration =
+        matches!(needs, Needs::Whole(Right::Admin) | Needs::Everything(Right::Admin));
+    let uri = is_administration.then(|| request.uri().clone());
+    let response = match check(&identity, needs) {
+        Err(why) => refuse(request, ApiError::new(StatusCode::FORBIDDEN, "forbidden", why)).await,
+        Ok(()) => {
+            request.extensions_mut().insert(Arc::clone(&identity));
+            next.run(request).await
+        }
+    };
+    if let Some(uri) = uri {
+        let status = response.status().as_u16();
+        tracing::info!(user = identity.name, %uri, status, "administration");
     }
-    request.extensions_mut().insert(Arc::clone(&identity));
-    let is_change = *request.method() != Method::GET
-        && matches!(needs, Needs::Whole(Right::Admin) | Needs::Everything(Right::Admin));
-    if !is_change {
-        return next.run(request).await;
-    }
-    let uri = request.uri().clone();
-    let response = next.run(request).await;
-    let status = response.status().as_u16();
-    tracing::info!(user = identity.name, %uri, status, "administration");
     response
 }
 
@@ -156,6 +157,11 @@ async fn refuse(request: Request, error: ApiError) -> Response {
 pub(crate) struct Sight(Arc<[Matcher]>);
 
 impl Sight {
+    /// Whether that is all series of the tenant.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether something with these labels is among them.
     pub(crate) fn has<'a>(&self, label: impl Fn(&str) -> Option<&'a String>) -> bool {
         self.0.iter().all(|m| m.matches(label(m.name()).map_or("", String::as_str)))

@@ -119,8 +119,9 @@ impl Querier for Confined {
         tenant: TenantId,
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
+        clusters: crate::ClusterOptions,
     ) -> Result<Answer<Vec<SeriesExemplars>>, Error> {
-        self.querier.exemplars(tenant, self.selectors(selectors), range).await
+        self.querier.exemplars(tenant, self.selectors(selectors), range, clusters).await
     }
 
     async fn series(

@@ -143,6 +143,8 @@ pub struct MetadataQuery {
     pub limit: usize,
     /// Most entries a metric; 0 = all.
     pub limit_per_metric: usize,
+    /// How other clusters are asked.
+    pub clusters: ClusterOptions,
 }
 
 /// The exemplars of one series, in order of time.
@@ -409,6 +411,7 @@ pub trait Querier: Send + Sync {
         tenant: TenantId,
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
+        clusters: ClusterOptions,
     ) -> Result<Answer<Vec<SeriesExemplars>>, Error>;
 
     /// The label sets of matching series, each once, in any order.

@@ -170,7 +170,7 @@ pub(crate) async fn exemplars(state: QueryState, Tenant(tenant): Tenant, form: F
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let result = state.querier.exemplars(tenant, selectors, range).await?;
+    let result = state.querier.exemplars(tenant, selectors, range, form.clusters()?).await?;
     Ok(answer(result, |out, series| {
         push_list(out, &series, |out, s| {
             out.push_str("{\"seriesLabels\":");

@@ -99,7 +99,7 @@ pub(crate) async fn metadata(state: QueryState, Tenant(tenant): Tenant, form: Fo
     let at_most = |n: i64| usize::try_from(n).unwrap_or(0);
     let limit = at_most(limit.unwrap_or(0));
     let limit_per_metric = at_most(per_metric);
-    let query = MetadataQuery { metric, limit, limit_per_metric };
+    let query = MetadataQuery { metric, limit, limit_per_metric, clusters: form.clusters()? };
     let result = state.querier.metadata(tenant, query).await?;
     Ok(answer(result, |out, metrics| {
         let most = if limit == 0 { usize::MAX } else { limit };

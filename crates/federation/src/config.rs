@@ -148,6 +148,14 @@ impl Config {
         if self.value.is_empty() || self.clusters.iter().any(|cluster| cluster.value.is_empty()) {
             return error(format!("each cluster needs a value of {}, this one too", self.label));
         }
+        // Errors and warnings of queries show URLs.
+        let has_login = |url: Url| !url.username().is_empty() || url.password().is_some();
+        if let Some(one) = self.clusters.iter().find(|c| Url::parse(&c.url).is_ok_and(has_login)) {
+            let value = &one.value;
+            return error(format!(
+                "the URL of {value} has a login: give it by headers.Authorization"
+            ));
+        }
         self.store_api.tenant_table()?;
         let mut seen = BTreeSet::new();
         match self.clusters.iter().find(|cluster| !seen.insert(&cluster.url)) {

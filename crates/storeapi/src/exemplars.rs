@@ -35,7 +35,8 @@ impl Exemplars for Endpoint {
             return Ok(Response::new(stream::empty().boxed()));
         }
         let range = self.raw(&tenant, (start, end)).await?;
-        let found = self.querier.exemplars(tenant, selectors, range).await.map_err(refused)?;
+        let found = self.querier.exemplars(tenant, selectors, range, Default::default());
+        let found = found.await.map_err(refused)?;
         let warnings = found.warnings.into_iter().map(Frame::Warning);
         let labels = |labels: &Labels| Some(LabelSet { labels: put_labels(labels) });
         let exemplar = |one: &Exemplar| thanos::Exemplar {

@@ -31,7 +31,7 @@ impl Metadata for Endpoint {
             metric: Some(metric).filter(|metric| !metric.is_empty()),
             // Below 0 there is none.
             limit: usize::try_from(limit).unwrap_or(0),
-            limit_per_metric: 0,
+            ..MetadataQuery::default()
         };
         let found = self.querier.metadata(tenant, query).await.map_err(refused)?;
         let meta = |one: &varve_model::Metadata| Meta {

@@ -256,9 +256,10 @@ impl Querier for Service {
         tenant: TenantId,
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
+        clusters: ClusterOptions,
     ) -> Result<Answer<Vec<SeriesExemplars>>, Error> {
         self.counted("query_exemplars", async {
-            let sources = self.sources(&tenant, &ClusterOptions::default());
+            let sources = self.sources(&tenant, &clusters);
             let find = || sources.lists(self).exemplars(selectors.clone(), range);
             let found = sources.whole(find).await?;
             let series = found
@@ -379,7 +380,7 @@ impl Querier for Service {
     ) -> Result<Answer<BTreeMap<String, Vec<Metadata>>>, Error> {
         let at_most = |n: usize| if n == 0 { usize::MAX } else { n };
         self.counted("metadata", async {
-            let sources = self.sources(&tenant, &ClusterOptions::default());
+            let sources = self.sources(&tenant, &query.clusters);
             let find = || sources.lists(self).metadata(query.metric.clone());
             let found = sources.whole(find).await?;
             let cut = |set: std::collections::BTreeSet<Metadata>| {

@@ -59,6 +59,9 @@ async fn groups(
     let mut groups = rules.groups(tenant).await?;
     for rule in groups.iter_mut().flat_map(|group| &mut group.rules) {
         rule.alerts.retain(|alert| sight.has(|name| alert.labels.get(name)));
+        if !sight.is_whole() && !rule.last_error.is_empty() {
+            "it may name series that the caller does not see".clone_into(&mut rule.last_error);
+        }
     }
     Ok(groups)
 }

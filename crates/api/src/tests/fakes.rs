@@ -305,6 +305,7 @@ impl Querier for Fake {
         tenant: TenantId,
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
+        _: crate::ClusterOptions,
     ) -> Result<Answer<Vec<SeriesExemplars>>, Error> {
         self.0.push(format!("{tenant} exemplars {selectors:?} {} {}", range.start, range.end));
         let exemplar =

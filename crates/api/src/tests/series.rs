@@ -105,7 +105,6 @@ async fn metadata_is_limited() {
         assert_eq!(got.body, ok(&want), "{params}");
     }
     get(&router, "/api/v1/metadata?metric=a").await;
-    let want =
-        "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0 }";
+    let want = "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0, clusters: ClusterOptions { may_lack: None, replica_labels: None } }";
     assert_eq!(seen.last(), want);
 }
