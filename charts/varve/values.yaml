@@ -37,7 +37,7 @@ global:
   imagePullSecrets: []
 
 image:
-  # No registry has an image yet: build one with the Dockerfile, and name yours here.
+  # No registry has an image yet: build one with the Containerfile, and name yours here.
   registry: ""
   repository: varve
   # Empty = the chart's appVersion.
