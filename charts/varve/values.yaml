@@ -1,7 +1,10 @@
-# Number of pods, each with all roles. From three on, three of them keep each sample until
+# Number of pods with a volume. From three on, three of them keep each sample until
 # it is in the bucket, and one may be away. Before you lower it, drain the node that goes
 # (docs/operations/kubernetes.md).
 replicas: 3
+
+# Their roles, of which ingester is one; the others are then for workers. Empty = all.
+roles: []
 
 bucket:
   # The bucket that all pods share, and by which they are one cluster: s3://bucket/prefix,
@@ -33,7 +36,7 @@ limits: {}
 global:
   # A registry that images come from, for all charts of an umbrella.
   imageRegistry: ""
-  # Names of Secrets with its credentials.
+  # Secrets with its credentials, as [registry] or [{name: registry}].
   imagePullSecrets: []
 
 image:
@@ -46,8 +49,8 @@ image:
   pullPolicy: IfNotPresent
 
 volume:
-  # Room on each pod for the samples of some hours, and for blocks under way. It cannot be
-  # changed by an upgrade: enlarge the claims themselves.
+  # Room on each pod for the samples of some hours, and for blocks under way. An upgrade alone
+  # cannot change it (docs/operations/kubernetes.md).
   size: 50Gi
   # Empty = the Kubernetes cluster's default.
   storageClass: ""
@@ -60,12 +63,25 @@ resources: {}
   # limits: {memory: 8Gi}
 
 serviceAccount:
+  # Whether the chart makes it; eksctl or Terraform may have.
+  create: true
+  # Empty = that of the StatefulSet. EKS Pod Identity goes by this name.
+  name: ""
   # By which a cloud lets pods use the bucket without a Secret, such as
-  # eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
+  # eks.amazonaws.com/role-arn, azure.workload.identity/client-id or
+  # iam.gke.io/gcp-service-account.
   annotations: {}
 
-# Further labels of the pods, such as azure.workload.identity/use: "true".
+# Further labels of the pods, such as azure.workload.identity/use: "true", and annotations.
 podLabels: {}
+podAnnotations: {}
+
+# Further environment variables, as in Kubernetes: [{name: AZURE_CLIENT_ID, value: …}]
+env: []
+
+# Whether pods listen on IPv6, too. They must where their first address is of that kind, and
+# cannot on machines whose kernel has it turned off.
+ipv6: false
 
 # Labels of the machines on which pods may run, taints that they tolerate, and other rules.
 nodeSelector: {}
@@ -73,14 +89,14 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 
-# Processes of some roles beside the pods above, which have all: for queries or writes that
-# need more than those can give. They keep nothing on disk.
+# Processes of some roles beside the pods above: for queries or writes that need more than
+# those can give. They keep nothing on disk. Grafana is given the first that are queriers.
 workers: {}
   # queriers:
   #   roles: [querier, store-gateway]
   #   replicas: 2
-  #   resources: {limits: {memory: 8Gi}}
-  #   # Between replicas and so many, by the cores that they use.
+  #   resources: {requests: {cpu: "2"}, limits: {memory: 8Gi}}
+  #   # Between replicas and so many, by how much they use of the cores that they request.
   #   autoscaling: {maxReplicas: 10, targetCPUUtilizationPercentage: 70}
 
 # How long a pod may take to stop: 5 s until nothing is sent to it any more, then up to
@@ -98,8 +114,12 @@ access:
 service:
   # ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
-  # Such as service.beta.kubernetes.io/aws-load-balancer-type: external.
+  # Such as service.beta.kubernetes.io/aws-load-balancer-scheme: internal.
   annotations: {}
+  # The port on each machine, for NodePort; 0 = any.
+  nodePort: 0
+  # Who makes the load balancer, such as service.k8s.aws/nlb; empty = the cloud's default.
+  loadBalancerClass: ""
   # Who may reach a load balancer, as 10.0.0.0/8.
   loadBalancerSourceRanges: []
 

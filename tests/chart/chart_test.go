@@ -105,26 +105,33 @@ replicas: 5
 bucket: {url: 's3://metrics/varve', existingSecret: keys}
 config: {cluster: {zone: a}, federation: {store_api: {listen: "0.0.0.0:10901"}}}
 limits: {defaults: {max_series: 10000000}}
-global: {imageRegistry: mirror.example.org, imagePullSecrets: [registry]}
+global: {imageRegistry: mirror.example.org, imagePullSecrets: [registry, {name: mirror}]}
 image: {repository: team/varve, tag: v1}
 volume: {size: 1Ti, storageClass: fast}
 resources: {requests: {cpu: 500m}, limits: {memory: 8Gi}}
-serviceAccount: {annotations: {eks.amazonaws.com/role-arn: arn}}
+serviceAccount: {name: varve, annotations: {eks.amazonaws.com/role-arn: arn}}
 podLabels: {azure.workload.identity/use: "true"}
+podAnnotations: {a: b}
+env: [{name: A, value: b}]
+ipv6: true
 nodeSelector: {disk: ssd}
 tolerations: [{key: metrics, operator: Exists}]
 affinity: {podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: []}}
 priorityClassName: important
 access: {secrets: [logins, nodes], https: true}
-service: {type: LoadBalancer, annotations: {a: b}, loadBalancerSourceRanges: [10.0.0.0/8]}
+service: {type: LoadBalancer, annotations: {a: b}, nodePort: 30909, loadBalancerClass: c, loadBalancerSourceRanges: [10.0.0.0/8]}
 ingress: {enabled: true, ingressClassName: nginx, annotations: {a: b}, hosts: [a.example.org, b.example.org], tls: [{secretName: x, hosts: [a.example.org]}]}
 route: {main: {enabled: true, hostnames: [c.example.org], parentRefs: [{name: gateway}]}}
 workers:
-  queriers: {roles: [querier, store-gateway], resources: {limits: {memory: 2Gi}}, autoscaling: {maxReplicas: 9}}
+  queriers: {roles: [querier, store-gateway], resources: {requests: {cpu: 1}}, autoscaling: {maxReplicas: 9}}
   writers: {roles: [distributor], replicas: 2}
 defaultRules: {create: true}
 serviceMonitor: {enabled: true, labels: {release: other}, endpoint: {authorization: {credentials: {name: logins, key: scraper}}}}
 `
+
+func without(names []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name })
+}
 
 func TestObjectsHaveOnlyFieldsThatKubernetesKnows(t *testing.T) {
 	const monitor = "monitoring.coreos.com/v1/ServiceMonitor"
@@ -146,6 +153,7 @@ func TestObjectsHaveOnlyFieldsThatKubernetesKnows(t *testing.T) {
 		{shared, "", always},
 		{shared, monitor, monitored},
 		{shared + "serviceMonitor: {enabled: false}", monitor, always},
+		{shared + "serviceAccount: {create: false}", "", without(always, "ServiceAccount varve")},
 		{everything, "", all},
 	} {
 		objects, err := render(t, test.values, test.kind)
@@ -178,7 +186,7 @@ func TestValuesReachVarveAndGrafana(t *testing.T) {
 		t.Errorf("Thanos' querier finds no port in %v", ports)
 	}
 	sources := objects["ConfigMap varve-datasources"].(*core.ConfigMap).Data["varve.yaml"]
-	url := "url: https://varve.monitoring.svc:9009/prometheus\n"
+	url := "url: https://varve-queriers.monitoring.svc:9009/prometheus\n"
 	if strings.Count(sources, url) != 3 || strings.Contains(sources, "isDefault") {
 		t.Errorf("not three data sources beside the default one:\n%s", sources)
 	}
@@ -224,6 +232,24 @@ func TestWorkersAreApart(t *testing.T) {
 	}
 }
 
+func TestClientsReachPodsThatTakeWrites(t *testing.T) {
+	const workers = "workers: {a: {roles: [querier]}, b: {roles: [distributor]}}\n"
+	for roles, expected := range map[string]string{
+		"roles: []":                      "varve",
+		"roles: [ingester, distributor]": "varve",
+		"roles: [ingester]":              "varve-b",
+	} {
+		objects, err := render(t, shared+workers+roles)
+		if err != nil {
+			t.Fatal(err)
+		}
+		selector := objects["Service varve"].(*core.Service).Spec.Selector
+		if selector["app.kubernetes.io/name"] != expected {
+			t.Errorf("%s: selects %v", roles, selector)
+		}
+	}
+}
+
 func TestRefusalsSayWhatIsWrong(t *testing.T) {
 	for values, expected := range map[string]string{
 		"":                         "set bucket.url to a bucket that all pods share",
@@ -231,6 +257,14 @@ func TestRefusalsSayWhatIsWrong(t *testing.T) {
 		"bucket: {ulr: s3://a}":    "'ulr' not allowed",
 		"bucket: {url: /srv/data}": "/bucket/url",
 		shared + "replicas: many":  "/replicas",
+
+		shared + "roles: [querier]":                       "/roles",
+		shared + "roles: [ingester, querier]":             "no pod takes writes",
+		shared + "roles: [ingester, distributor]":         "no Service answers queries",
+		shared + "workers: {nodes: {roles: [querier]}}":   "nodes",
+		"{replicas: 1, workers: {a: {roles: [querier]}}}": "set bucket.url",
+
+		shared + "workers: {a: {roles: [querier], autoscaling: {maxReplicas: 2}}}": "requests.cpu",
 	} {
 		_, err := render(t, values)
 		if err == nil || !strings.Contains(err.Error(), expected) {

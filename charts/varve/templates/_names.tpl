@@ -10,6 +10,16 @@ app.kubernetes.io/name: varve
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
+{{/* The same of workers: (root, name). The StatefulSet would take pods with its labels for its own. */}}
+{{- define "varve.workerSelector" -}}
+app.kubernetes.io/name: varve-{{ index . 1 }}
+app.kubernetes.io/instance: {{ (index . 0).Release.Name }}
+{{- end -}}
+
+{{- define "varve.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (include "varve.name" .) }}
+{{- end -}}
+
 {{- define "varve.labels" -}}
 {{ include "varve.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion }}

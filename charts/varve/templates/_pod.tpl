@@ -4,7 +4,7 @@
 {{- $resources := .resources }}
 {{- $selector := .selector }}
 {{- with .root -}}
-serviceAccountName: {{ include "varve.name" . }}
+serviceAccountName: {{ include "varve.serviceAccount" . }}
 automountServiceAccountToken: false
 # Variables such as VARVE_PORT, which Kubernetes makes of services, are not for Varve.
 enableServiceLinks: false
@@ -23,7 +23,7 @@ priorityClassName: {{ . }}
 {{- with .Values.global.imagePullSecrets }}
 imagePullSecrets:
   {{- range . }}
-  - name: {{ . }}
+  - name: {{ if kindIs "map" . }}{{ .name }}{{ else }}{{ . }}{{ end }}
   {{- end }}
 {{- end }}
 {{- with .Values.nodeSelector }}
@@ -62,7 +62,7 @@ containers:
       {{- with .Values.bucket.url }}
       - --bucket-url={{ . }}
       {{- end }}
-      - --http-listen=0.0.0.0:9009
+      - --http-listen={{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}:9009
       # Also what it tells others: an address that is one pod's only.
       - --grpc-listen=$(POD_IP):9095
     env:
@@ -77,6 +77,9 @@ containers:
         valueFrom:
           fieldRef:
             fieldPath: metadata.labels['topology.kubernetes.io/zone']
+      {{- end }}
+      {{- with .Values.env }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
     {{- with .Values.bucket.existingSecret }}
     envFrom:
@@ -120,21 +123,38 @@ containers:
         mountPath: /data
       - name: config
         mountPath: /etc/varve
-      {{- range .Values.access.secrets }}
-      - name: secret-{{ . }}
-        mountPath: /etc/varve-secrets/{{ . }}
+      {{- range $index, $name := .Values.access.secrets }}
+      - name: secret-{{ $index }}
+        mountPath: /etc/varve-secrets/{{ $name }}
         readOnly: true
       {{- end }}
 volumes:
   - name: config
     configMap:
       name: {{ include "varve.name" . }}
-  {{- range .Values.access.secrets }}
-  - name: secret-{{ . }}
+  {{- /* By number: the name of a Secret may have dots, that of a volume may not. */}}
+  {{- range $index, $name := .Values.access.secrets }}
+  - name: secret-{{ $index }}
     secret:
-      secretName: {{ . }}
+      secretName: {{ $name }}
   {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* What all pods have beside the labels of their kind: (root, labels). */}}
+{{- define "varve.podMetadata" -}}
+labels:
+  {{- .labels | nindent 2 }}
+  app.kubernetes.io/part-of: varve
+  {{- with .root.Values.podLabels }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+annotations:
+  # Varve reads its configuration when it starts, so a change restarts the pods.
+  checksum/config: {{ include "varve.config" .root | sha256sum }}
+  {{- with .root.Values.podAnnotations }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 {{- end -}}
 
 {{- define "varve.image" -}}

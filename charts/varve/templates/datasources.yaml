@@ -9,5 +9,5 @@ metadata:
     grafana_datasource: "1"
 data:
   {{ include "varve.name" . }}.yaml: |
-    {{- .Files.Get "datasources.yaml" | replace "http://varve:9009" (include "varve.url" .) | trim | nindent 4 }}
+    {{- .Files.Get "datasources.yaml" | replace "http://varve:9009" (include "varve.queryUrl" .) | trim | nindent 4 }}
 {{- end }}

@@ -1,9 +1,4 @@
 {{- if .Values.networkPolicy.enabled }}
-# Pods of all releases in this namespace may be one cluster, as those of several zones are.
-{{- $own := list "varve" }}
-{{- range $name, $_ := .Values.workers }}
-{{- $own = append $own (printf "varve-%s" $name) }}
-{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -13,19 +8,15 @@ metadata:
 spec:
   podSelector:
     matchLabels:
+      app.kubernetes.io/part-of: varve
       app.kubernetes.io/instance: {{ .Release.Name }}
-    matchExpressions:
-      - key: app.kubernetes.io/name
-        operator: In
-        values: {{ toJson $own }}
   policyTypes: [Ingress]
   ingress:
+    # Pods of all releases in this namespace may be one cluster, as those of several zones are.
     - from:
         - podSelector:
-            matchExpressions:
-              - key: app.kubernetes.io/name
-                operator: In
-                values: {{ toJson $own }}
+            matchLabels:
+              app.kubernetes.io/part-of: varve
       ports:
         - port: grpc
     - ports:

@@ -1,7 +1,8 @@
+{{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "varve.name" . }}
+  name: {{ include "varve.serviceAccount" . }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
@@ -9,3 +10,4 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 automountServiceAccountToken: false
+{{- end }}

@@ -9,9 +9,14 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
+  # All pods are one job, named as the release: alerts are about the whole cluster.
+  jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels:
       {{- include "varve.selector" . | nindent 6 }}
+    # The pods of that Service are in another, too.
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [clients]}
   endpoints:
     - port: http
       scheme: {{ include "varve.scheme" . }}

@@ -5,30 +5,33 @@ metadata:
   name: {{ include "varve.name" . }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
+    app.kubernetes.io/component: clients
   {{- with .Values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerClass }}
+  loadBalancerClass: {{ . }}
+  {{- end }}
   {{- with .Values.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   selector:
-    {{- include "varve.selector" . | nindent 4 }}
+    {{- include "varve.frontSelector" . | nindent 4 }}
   ports:
     - name: http
       port: 9009
       targetPort: http
-    {{- with dig "federation" "store_api" "listen" "" .Values.config }}
-    # For Thanos' querier. Each pod answers for all.
-    - name: store-api
-      port: {{ splitList ":" . | last }}
-    {{- end }}
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
+    {{- include "varve.storePort" . | nindent 4 }}
 ---
-# For the pods among themselves, which the StatefulSet wants to have. A pod is ready only
-# when others have reached it.
+# For the pods among themselves, which the StatefulSet wants to have, and for Prometheus to
+# find them. A pod is ready only when others have reached it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,3 +47,6 @@ spec:
     - name: grpc
       port: 9095
       targetPort: grpc
+    - name: http
+      port: 9009
+      targetPort: http

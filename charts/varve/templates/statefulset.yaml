@@ -1,5 +1,5 @@
-{{- if and (not .Values.bucket.url) (gt (int .Values.replicas) 1) }}
-{{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; or, to try Varve without one, replicas to 1" }}
+{{- if and (not .Values.bucket.url) (or (gt (int .Values.replicas) 1) .Values.workers) }}
+{{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; or, to try Varve without one, replicas to 1 and no workers" }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -19,17 +19,10 @@ spec:
       {{- include "varve.selector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "varve.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      annotations:
-        # Varve reads its configuration when it starts, so a change restarts the pods.
-        checksum/config: {{ include "varve.config" . | sha256sum }}
+      {{- dict "root" . "labels" (include "varve.labels" .) | include "varve.podMetadata" | nindent 6 }}
     spec:
       {{- $selector := include "varve.selector" . }}
-      {{- dict "root" . "resources" .Values.resources "selector" $selector | include "varve.pod" | nindent 6 }}
+      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "selector" $selector | include "varve.pod" | nindent 6 }}
   volumeClaimTemplates:
     - metadata:
         name: data

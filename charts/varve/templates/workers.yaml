@@ -1,8 +1,7 @@
 {{- range $name, $worker := .Values.workers }}
 {{- with $ }}
 {{- $full := printf "%s-%s" (include "varve.name" .) $name }}
-{{- /* Other labels than those of the StatefulSet, which would take these pods for its own. */}}
-{{- $selector := printf "app.kubernetes.io/name: varve-%s\napp.kubernetes.io/instance: %s" $name .Release.Name }}
+{{- $selector := include "varve.workerSelector" (list . $name) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,13 +17,7 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- $selector | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      annotations:
-        checksum/config: {{ include "varve.config" . | sha256sum }}
+      {{- dict "root" . "labels" $selector | include "varve.podMetadata" | nindent 6 }}
     spec:
       {{- dict "root" . "roles" $worker.roles "resources" $worker.resources "selector" $selector | include "varve.pod" | nindent 6 }}
         # Caches and work under way: a new pod is a new node.
@@ -44,7 +37,13 @@ spec:
     - name: http
       port: 9009
       targetPort: http
+    {{- if has "querier" $worker.roles }}
+    {{- include "varve.storePort" . | nindent 4 }}
+    {{- end }}
 {{- with $worker.autoscaling }}
+{{- if not (or (dig "resources" "requests" "cpu" "" $worker) (dig "resources" "limits" "cpu" "" $worker)) }}
+{{- fail (printf "set workers.%s.resources.requests.cpu: autoscaling goes by the share of it that is used" $name) }}
+{{- end }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
