@@ -50,9 +50,17 @@ func found(pattern, text string) []string {
 	return groups
 }
 
+// Some examples are to be given after varve.yaml, and all may be.
+func TestExamplesAreValuesOfTheChart(t *testing.T) {
+	first := examples(t, "varve.yaml")["varve.yaml"]
+	for name, example := range examples(t, "varve-*.yaml") {
+		t.Run(name, func(t *testing.T) { installed(t, first+"---\n"+example) })
+	}
+}
+
 func TestExamplesNameWhatTheChartInstalls(t *testing.T) {
-	for name, varve := range examples(t, "varve*.yaml") {
-		objects := installed(t, varve)
+	for _, name := range []string{"varve.yaml", "varve-trial.yaml"} {
+		objects := installed(t, examples(t, name)[name])
 		service := objects["Service varve"].(*core.Service)
 		if service.Spec.Ports[0].Port != 9009 {
 			t.Fatalf("%s: ports %v", name, service.Spec.Ports)

@@ -1,0 +1,24 @@
+# Each role in pods of its own, so that they grow apart. On top of varve.yaml:
+#
+#   helm upgrade --install varve charts/varve -n monitoring \
+#     -f charts/varve/examples/varve.yaml -f charts/varve/examples/varve-roles.yaml
+#
+# Senders keep their address: the Service varve leads to the distributors. Queries and the pages
+# in the browser are at varve-queriers, which Grafana's data sources name.
+
+roles: [ingester]
+
+workers:
+  distributors:
+    roles: [distributor]
+    replicas: 2
+    resources: {requests: {cpu: "1", memory: 2Gi}, limits: {memory: 2Gi}}
+    autoscaling: {maxReplicas: 10}
+  queriers:
+    roles: [querier, store-gateway]
+    replicas: 2
+    resources: {requests: {cpu: "2", memory: 16Gi}, limits: {memory: 16Gi}}
+    autoscaling: {maxReplicas: 10}
+  background:
+    roles: [compactor, ruler]
+    resources: {requests: {cpu: "1", memory: 4Gi}, limits: {memory: 4Gi}}
