@@ -1,5 +1,5 @@
 # The recipes of the house. CI runs the same ones.
-.PHONY: run check fix settings ui parts judge chart test stores upgrade storms explore bench clean-data
+.PHONY: run check fix settings ui parts judge chart kubernetes test stores upgrade storms explore bench clean-data
 
 run: ## every role in one process, on ./varve-data
 	cargo run --release
@@ -27,6 +27,11 @@ judge: ## Prometheus' engine, storage and API, against which answers are held
 
 chart: ## render the Helm chart, and hold it against Kubernetes' types
 	CGO_ENABLED=0 go -C tests/chart test -p 2 -count=1 -vet=off .
+
+kubernetes: parts ## install the chart in a real Kubernetes, and upgrade, scale and break it under load (root only)
+	bash tests/helm/install.sh
+	cargo rustc --release --locked -p varve --bin varve -- -C target-feature=+crt-static
+	bash tests/helm/run.sh target/release/varve $(TESTS)
 
 test: ## everything; parts that are not installed are skipped loudly
 	cargo test --release --workspace

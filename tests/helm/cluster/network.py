@@ -1,0 +1,83 @@
+"""Addresses and names. Each pod has a network namespace, between which the test's own routes."""
+
+import itertools
+import signal
+
+from .host import STATE, run, start
+
+HOST = "10.244.0.1"
+PODS = "10.244.0.0/16"
+SERVICES = "10.96.0.0/16"
+
+_HOSTS = STATE / "hosts"
+# No address is given twice, so that a pod that comes back has another.
+_numbers = itertools.count(2)
+
+
+def resolver(namespace):
+    """The file resolv.conf of a namespace's pods, as the kubelet writes it."""
+    path = STATE / f"resolv.{namespace}.conf"
+    if not path.exists():
+        search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
+        path.write_text(f"nameserver {HOST}\nsearch {search}\noptions ndots:5\n")
+    return path
+
+
+class Network:
+    def __init__(self):
+        run("ip", "link", "set", "lo", "up")
+        run("ip", "address", "add", f"{HOST}/32", "dev", "lo")
+        run("ip", "route", "add", SERVICES, "dev", "lo", "src", HOST)
+        run("sysctl", "net.ipv4.ip_forward=1")
+        # The test asks for names as a pod does.
+        run("mount", "--bind", resolver("default"), "/etc/resolv.conf")
+        _HOSTS.touch()
+        self._dns = start(
+            *("dns", "dnsmasq", "--keep-in-foreground", "--conf-file=", "--pid-file="),
+            *("--user=root", "--log-facility=-", "--no-resolv", "--no-hosts", "--local=/#/"),
+            *(f"--addn-hosts={_HOSTS}", f"--listen-address={HOST}", "--bind-interfaces"),
+        )
+
+    def name(self, services):
+        """Has DNS know these Services."""
+        hosts = "".join(
+            f"{address} {meta['name']}.{meta['namespace']}.svc.cluster.local\n"
+            for meta, address in ((s["metadata"], s["spec"]["clusterIP"]) for s in services)
+            if address != "None"
+        )
+        if hosts != _HOSTS.read_text():
+            _HOSTS.write_text(hosts)
+            self._dns.send_signal(signal.SIGHUP)
+
+
+class Link:
+    """The network namespace of one pod."""
+
+    def __init__(self):
+        number = next(_numbers)
+        self.address = f"10.244.{number // 256}.{number % 256}"
+        self.namespace = STATE / f"network-{number}"
+        self._device = f"pod{number}"
+        self.namespace.touch()
+        run("unshare", f"--net={self.namespace}", "true")
+        outside = f"""
+            link add {self._device} up type veth peer name eth0 netns {self.namespace}
+            address add {HOST}/32 dev {self._device}
+            route add {self.address} dev {self._device}"""
+        inside = f"""
+            link set lo up
+            link set eth0 up
+            address add {self.address}/32 dev eth0
+            route add default via {HOST} dev eth0 onlink"""
+        run("ip", "-batch", "-", stdin=outside)
+        run("nsenter", f"--net={self.namespace}", "ip", "-batch", "-", stdin=inside)
+
+    def hosts(self, name):
+        """The file hosts of the pod, as the kubelet writes it."""
+        path = self.namespace.with_suffix(".hosts")
+        path.write_text(f"127.0.0.1 localhost\n::1 localhost\n{self.address} {name}\n")
+        return path
+
+    def cut(self):
+        run("ip", "link", "delete", self._device)
+        run("umount", self.namespace)
