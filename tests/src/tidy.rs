@@ -179,3 +179,25 @@ fn no_work_is_promised_without_an_owner() {
     }
     report(broken);
 }
+
+/// The table of docs/formats/cluster.md has the version of each format that nodes share.
+#[test]
+fn shared_formats_change_with_that_of_the_cluster() {
+    let page = read(&root().join("docs/formats/cluster.md"));
+    let rows = page.lines().filter_map(|line| match line.split('`').collect::<Vec<_>>()[..] {
+        [_, file, _, constant, version] if file.starts_with("crates/") => {
+            Some((file, constant, version.trim_matches([' ', '|'])))
+        }
+        _ => None,
+    });
+    let rows: Vec<_> = rows.collect();
+    assert!(rows.len() >= 6, "{rows:?}");
+    let has_changed = |(file, constant, version): &(&str, &str, &str)| {
+        let (name, value) = (format!("const {constant}: "), format!(" = {version};"));
+        let source = read(&root().join(file));
+        !source.lines().any(|line| line.contains(&name) && line.ends_with(&value))
+    };
+    let told =
+        |(file, ..): (&str, _, _)| format!("{file}: see \"Formats\" in docs/formats/cluster.md");
+    report(rows.into_iter().filter(has_changed).map(told).collect());
+}
