@@ -88,6 +88,8 @@ fn argument(expr: &Expr) -> Option<Expr> {
     let vector = |e: &&Expr| e.value_type() == ValueType::Vector;
     match &expr.kind {
         ExprKind::Paren(e) => argument(e),
+        // It reads no value, and has a result for a histogram, which has no sine.
+        ExprKind::Call(c) if c.func.name == "timestamp" => None,
         ExprKind::Call(c) => match &c.args[..] {
             [one] => Some(one).filter(vector).cloned(),
             _ => None,
