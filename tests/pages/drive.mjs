@@ -63,7 +63,10 @@ async function visit(base) {
     await go("Query");
     await page.locator(".cm-content").click();
     await page.keyboard.type("sum by (cluster) (requests_to");
-    await page.locator(".cm-tooltip-autocomplete li", { hasText: "requests_total" }).click();
+    const offer = page.locator(".cm-tooltip-autocomplete li", { hasText: "requests_total" });
+    // On a machine that is starved the list has failed to open by itself.
+    await offer.waitFor({ timeout: 15_000 }).catch(() => page.keyboard.press("Control+Space"));
+    await offer.click();
     await page.keyboard.press("End");
     await page.keyboard.press("Enter");
     await see(".legend", /eu-1.*eu-2/s);

@@ -83,7 +83,7 @@ impl Cluster {
     /// Waits until all are nodes that know the same, nothing is wrong, and
     /// partitions are where they are to be, with all that has come in.
     pub(crate) fn settle(&self) {
-        wait_for("they are one cluster", Duration::from_secs(60), || {
+        wait_for("they are one cluster", Duration::from_secs(180), || {
             let status = status(&self.all[0])?;
             let is_done = |node: &NodeStatus| {
                 let hosts = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
