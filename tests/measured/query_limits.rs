@@ -201,8 +201,9 @@ fn a_query_that_nobody_waits_for_ends_and_gives_its_memory_back() {
     };
     // Windows within one series.
     check("a", HEAVY);
-    // Many series at each step.
-    check("wide", &format!("quantile(0.9, (load @ {}) * time())", T0 / 1000 + 1));
+    // Many series at each step; a fast machine has done one such term before the cut.
+    let term = |tenth| format!("quantile(0.{tenth}, (load @ {}) * time())", T0 / 1000 + 1);
+    check("wide", &(1..=9).map(term).collect::<Vec<_>>().join(" + "));
 }
 
 /// A thousand clients at once, each with queries of its own size, against a
