@@ -84,7 +84,26 @@ impl Site {
             10..13 => self.heal(),
             _ => self.restart(),
         }
-        (0..self.random.random_range(0..300)).try_for_each(|_| self.sim.step().map(drop))
+        let ticks = self.random.random_range(0..300);
+        self.pass(ticks)
+    }
+
+    /// All ingesters lose their disks and are given up. New ones come while the querier
+    /// reaches nothing but the bucket.
+    pub(crate) fn replace_all_unseen(&mut self) -> Result {
+        let machines = self.machines.clone();
+        machines[..INGESTERS].iter().for_each(|machine| self.lose_disk(machine));
+        self.pass(4000)?;
+        let querier = &machines[INGESTERS + 1];
+        for other in &machines[..=INGESTERS] {
+            self.sim.partition(&*querier.name, &*other.name);
+        }
+        self.restart();
+        self.pass(3000)
+    }
+
+    fn pass(&mut self, ticks: i32) -> Result {
+        (0..ticks).try_for_each(|_| self.sim.step().map(drop))
     }
 
     /// Ends all faults, and waits for an answer with a new sample of each partition.

@@ -62,7 +62,7 @@ fn schedule(seed: u64) -> String {
 #[test]
 fn nothing_acknowledged_is_lost_or_left_out() {
     let first = seed::given().unwrap_or(0);
-    let seeds = first..first + varve_testkit::cases(100);
+    let seeds = first..first + varve_testkit::cases(1000);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for own in (0..threads).map(|at| seeds.clone().skip(at).step_by(threads)) {
@@ -74,4 +74,11 @@ fn nothing_acknowledged_is_lost_or_left_out() {
 #[test]
 fn a_seed_gives_the_same_run() {
     assert_eq!(schedule(3), schedule(3));
+}
+
+#[test]
+fn a_querier_that_knows_no_group_finds_the_new_ones() -> turmoil::Result {
+    let mut site = Site::start(0)?;
+    site.replace_all_unseen()?;
+    site.recover().map(drop)
 }

@@ -1,13 +1,13 @@
 //! Five ingesters on machines of their own, to which everything happens at once: they die,
 //! stand still, run out of disk, and do not reach each other or the others, sometimes in one
 //! direction, while one of them is drained, replaced, or brought back from a backup.
-//! Writers and readers
-//! ([`crate::fleet`]) are refused meanwhile, perhaps, but never told anything wrong, and
-//! nothing that was acknowledged is lost. `make storms` goes on for an hour.
+//! Writers and readers ([`crate::fleet`]) are refused meanwhile, perhaps, but never told
+//! anything wrong, and nothing that was acknowledged is lost. It goes on for five minutes,
+//! `make storms` for an hour.
 
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -29,6 +29,8 @@ const BACKED_UP: usize = INGESTERS - 1;
 const QUERIER: usize = INGESTERS + 2;
 /// What happens before all are well again.
 const STRIKES: usize = 14;
+/// Storms begin for so long, and until each of the four kinds has come.
+const LASTS: Duration = Duration::from_secs(300);
 const SOON: Duration = Duration::from_secs(180);
 
 /// What has happened to an ingester.
@@ -60,10 +62,11 @@ fn storms_lose_nothing() {
     let backup = dir.path().join("backup");
     fleet.goes_on(&threads);
     site.back_up(&backup);
-    for storm in 0..4 {
+    let begun = Instant::now();
+    for storm in (0..).take_while(|storm| *storm < 4 || begun.elapsed() < LASTS) {
         fleet.goes_on(&threads);
         let at = site.random.random_range(0..BACKED_UP);
-        let leaver = match storm {
+        let leaver = match storm % 4 {
             0 => None,
             1 => Some(site.cluster.drain(at)),
             2 => Some(site.lose_disk(at)),

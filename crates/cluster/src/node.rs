@@ -143,6 +143,7 @@ impl Cluster {
             )));
         }
         pool.set_own_address(address.clone());
+        pool.tables.get_or_init(|| Arc::clone(&store));
         pool.confirm(node.is_none() || table.as_ref().is_none_or(|table| table.nodes.len() == 1));
         let (zone, now) = (cluster.zone, Instant::now());
         let info = NodeInfo { folder: folder.id.clone(), address, zone, roles, format: FORMAT };

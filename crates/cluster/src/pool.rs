@@ -16,10 +16,11 @@ use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel as Bare, Endpoint};
 use tower::service_fn;
+use varve_model::Error;
 use varve_runtime::config::HumanDuration;
 use varve_tls::{Connector, PeerTls};
 
-use crate::{Address, Credentials, LocalNetwork, Topology};
+use crate::{Address, Credentials, LocalNetwork, TableStore, Topology};
 
 /// Bytes of one answer that may come before they are read.
 const CALL_WINDOW: u32 = 4 << 20;
@@ -73,6 +74,8 @@ pub struct Pool {
     confirmed: AtomicBool,
     /// Notified when another process follows a newer topology.
     pub(crate) behind: Notify,
+    /// Where the versions of the topology are; unset when it is fixed.
+    pub(crate) tables: OnceLock<Arc<dyn TableStore>>,
     channels: Mutex<HashMap<Address, Channel>>,
 }
 
@@ -89,6 +92,7 @@ impl Pool {
             own,
             confirmed,
             behind: Notify::new(),
+            tables: OnceLock::new(),
             channels,
         }
     }
@@ -149,6 +153,15 @@ impl Pool {
             let _ = timeout(CATCH_UP, topology.wait_for(|t| t.version() >= version)).await;
         }
         Arc::clone(&topology.borrow())
+    }
+
+    /// Whether the bucket has a newer version of the topology: one request.
+    ///
+    /// # Errors
+    /// When the bucket does not answer.
+    pub async fn is_outdated(&self, topology: &Topology) -> Result<bool, Error> {
+        let Some(tables) = self.tables.get() else { return Ok(false) };
+        tables.has_newer(topology.version()).await
     }
 
     /// What calls between nodes carry.

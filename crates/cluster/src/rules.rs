@@ -113,7 +113,7 @@ fn update_nodes(next: &mut Table, table: &Table, reports: &Reports, now: Instant
 
 /// Notes which former groups have shipped everything, and forgets those that hold nothing:
 /// a majority says so, and knows that nothing may come in.
-fn forget_former(next: &mut Table, table: &Table, reports: &Reports, now: Instant) {
+pub(crate) fn forget_former(next: &mut Table, table: &Table, reports: &Reports, now: Instant) {
     for partition in next.partitions.iter_mut().filter(|partition| !partition.former.is_empty()) {
         partition.former.retain_mut(|group| {
             let says = |node| {
@@ -122,7 +122,9 @@ fn forget_former(next: &mut Table, table: &Table, reports: &Reports, now: Instan
             };
             let said = group.replicas.iter().filter_map(|r| Some((r.id, says(r.node)?)));
             let said: Vec<_> = said.collect();
-            group.shipped |= said.iter().any(|(id, held)| held.shipped.contains(id));
+            // The next group does not tell one that has shipped of the move (rule T-6).
+            let knows = said.len() * 2 > group.replicas.len();
+            group.shipped |= knows && said.iter().any(|(id, held)| held.shipped.contains(id));
             let empty = said.iter().filter(|(id, held)| !held.replicas.contains(id)).count();
             empty * 2 <= group.replicas.len()
         });

@@ -192,6 +192,12 @@ impl Topology {
         self.current.get(partition as usize)?.as_ref()
     }
 
+    /// Whether some partition has no group that takes its appends: there is no ingester, or
+    /// its group was given up and the next one is not placed yet.
+    pub fn has_vacancy(&self) -> bool {
+        self.current.contains(&None)
+    }
+
     /// All groups that may hold something.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
         self.current.iter().flatten().chain(&self.former)

@@ -23,10 +23,12 @@ impl dyn TableStore {
 
     /// The newest version after one that is known; `None` when that is the newest.
     pub(crate) async fn newer(&self, known: u64) -> Result<Option<Table>, Error> {
-        match soon(self.get(&name(known + 1))).await? {
-            Some(_) => self.newest().await,
-            None => Ok(None),
-        }
+        if self.has_newer(known).await? { self.newest().await } else { Ok(None) }
+    }
+
+    /// Whether there is a version after one that is known.
+    pub(crate) async fn has_newer(&self, known: u64) -> Result<bool, Error> {
+        Ok(soon(self.get(&name(known + 1))).await?.is_some())
     }
 
     /// One version.

@@ -3,7 +3,8 @@
 //!
 //! A reader hears a majority of each group that it knows. If a partition has a newer group
 //! that has acknowledged anything, one of them names a newer topology (rule T-6), and the
-//! reader asks again when it has that.
+//! reader asks again when it has that. Where a partition has no group, nobody would tell, so
+//! the reader asks the bucket (rule T-7).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,10 +112,13 @@ impl Session {
         let mut topology = self.reader.topology();
         loop {
             let ingesters = topology.ingesters();
-            if ingesters.iter().all(|address| pool.is_own(address)) {
+            let answers = if self.may_lack_a_group(&topology).await? {
+                Answers { version: topology.version() + 1, ..Answers::default() }
+            } else if ingesters.iter().all(|address| pool.is_own(address)) {
                 return Ok(ingesters.iter().map(|address| (address.clone(), Vec::new())).collect());
-            }
-            let answers = self.ask_who_leads(&topology).await;
+            } else {
+                self.ask_who_leads(&topology).await
+            };
             let Some(missing) = answers.missing(&topology, &self.topology) else {
                 return Ok(answers.into_leaders());
             };
@@ -127,6 +131,16 @@ impl Session {
             }
             topology = pool.catch_up(&self.reader.topology, answers.version).await;
         }
+    }
+
+    /// Whether a partition that has no group by `topology` may have one by now.
+    async fn may_lack_a_group(&self, topology: &Topology) -> Result<bool, Error> {
+        let unknown = |error: Error| {
+            let text = format!("recent samples cannot be read: the cluster table: {error}");
+            Error::new(ErrorKind::Unavailable, text)
+        };
+        Ok(topology.has_vacancy()
+            && self.reader.pool.is_outdated(topology).await.map_err(unknown)?)
     }
 
     /// Asks all ingesters, until the leaders of all groups are known, or a newer topology.

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use tokio::time::Instant;
 
 use crate::reports::{Report, Reports};
-use crate::rules::{controllers, next};
+use crate::rules::{controllers, forget_former, next};
 use crate::spread::{Hosts, moves};
 use crate::table::{FORMAT, NodeInfo, Replica};
 use crate::{Address, Held, Table, Topology};
@@ -274,6 +274,30 @@ fn a_leaving_node_goes_when_it_holds_nothing() {
 
     last.nodes[0].leaving = true;
     assert_eq!(next(&last, &all_report(&last, now), now, 1), None, "nobody else is there");
+}
+
+#[test]
+fn a_group_counts_as_shipped_when_most_of_it_know_that_it_is_former() {
+    let now = Instant::now();
+    let mut moved = settled(table(&["a", "b", "c", "d", "e"], 1, 3), &[], now);
+    let former = moved.partitions[0].replicas.clone();
+    let nodes: Vec<u64> = former.iter().map(|replica| replica.node).collect();
+    moved.host(0, &nodes);
+    moved.version += 1;
+    let has_shipped = |silent: &[u64]| {
+        let mut reports = report(&moved, silent, now);
+        for Replica { id, node } in former.iter().filter(|r| !silent.contains(&r.node)) {
+            let mut said =
+                says(moved.node(*node).unwrap().info.clone(), *node, moved.version, &[*id]);
+            said.held.as_mut().unwrap().shipped.insert(*id);
+            reports.record(said, now);
+        }
+        let mut next = moved.clone();
+        forget_former(&mut next, &moved, &reports, now);
+        next.partitions[0].former[0].shipped
+    };
+    assert!(has_shipped(&nodes[2..]));
+    assert!(!has_shipped(&nodes[1..]));
 }
 
 #[test]
