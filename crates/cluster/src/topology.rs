@@ -247,3 +247,10 @@ impl Group {
         member.map(|member| member.replica)
     }
 }
+
+impl GroupMember {
+    /// Whether its node was given up, or it was taken out of its group.
+    pub fn is_given_up(&self) -> bool {
+        self.address == nowhere(0)
+    }
+}

@@ -44,7 +44,8 @@ impl Ingester {
     ///
     /// It may have reported that it holds nothing, and a group of which a majority says so is
     /// forgotten: such a group must never take a batch. It is none if it has had a leader, whose
-    /// voters hold it. It takes none if the only other replica of three knows of the move.
+    /// voters hold it. It takes none if all other replicas know of the move, or the one that
+    /// asks does and is with this one the majority of three.
     pub(crate) async fn may_join_late(
         &self,
         group: &Group,
@@ -56,7 +57,11 @@ impl Ingester {
         match &message.content {
             Some(Content::EntriesRequest(_)) => true,
             Some(Content::VoteRequest(request)) if request.last_index > 0 => true,
-            _ => group.members.len() == 3 && self.tell(&sender.address, version).await,
+            _ if group.members.len() == 3 => self.tell(&sender.address, version).await,
+            _ => {
+                let left = group.members.iter().filter(|member| !member.is_given_up());
+                !join_all(left.map(|m| self.tell(&m.address, version))).await.contains(&false)
+            }
         }
     }
 
