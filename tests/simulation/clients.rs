@@ -25,6 +25,8 @@ use crate::process::{PARTITIONS, Process, SimClock};
 
 /// The time between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Selects of one query. What it has found out for the first may have changed by the last.
+const SELECTS: usize = 3;
 /// How long a write may take.
 const DEADLINE: Duration = Duration::from_secs(2);
 
@@ -107,12 +109,15 @@ impl Clients {
         let metrics = varve_query::Metrics::new(&registry)?;
         let reader = Reader::new(QueryConfig::default(), topology, pool, catalog, metrics);
         loop {
-            sleep(PAUSE).await;
             let writes = self.ledger.borrow().acknowledged.len();
             let session = reader.session(tenant());
-            match read_all(&session).await {
-                Ok(found) => self.ledger.borrow_mut().check(writes, &found, &session.coverage())?,
-                Err(error) => self.ledger.borrow_mut().refuse("reader", &error),
+            for _ in 0..SELECTS {
+                let (found, coverage) = (read_all(&session).await, session.coverage());
+                match found {
+                    Ok(found) => self.ledger.borrow_mut().check(writes, &found, &coverage)?,
+                    Err(error) => self.ledger.borrow_mut().refuse("reader", &error),
+                }
+                sleep(PAUSE).await;
             }
         }
     }

@@ -78,7 +78,10 @@ fn a_seed_gives_the_same_run() {
 
 #[test]
 fn a_querier_that_knows_no_group_finds_the_new_ones() -> turmoil::Result {
-    let mut site = Site::start(0)?;
-    site.replace_all_unseen()?;
-    site.recover().map(drop)
+    // In some schedules it looks into the bucket by itself before anything is written.
+    (0..10).try_for_each(|seed| {
+        let mut site = Site::start(seed)?;
+        site.replace_all_unseen()?;
+        site.recover().map(drop)
+    })
 }

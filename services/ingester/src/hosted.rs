@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::JoinSet;
@@ -38,6 +38,9 @@ pub(crate) struct Hosted {
     pub active: parking_lot::Mutex<BTreeMap<TenantId, u64>>,
     /// Set when the former groups of its partition know of this one.
     pub handed_over: OnceCell<()>,
+    /// Whether it has had all that was acknowledged at some time since it was opened. Until
+    /// then it may have less than an earlier process has told a reader of.
+    pub is_readable: AtomicBool,
     /// How far it is with leaving.
     leaving: AtomicU8,
 }
@@ -166,6 +169,7 @@ impl Opener {
                     waiting: Mutex::default(),
                     active: parking_lot::Mutex::default(),
                     handed_over: OnceCell::new(),
+                    is_readable: AtomicBool::new(false),
                     leaving: AtomicU8::new(0),
                 })
             });

@@ -1,5 +1,6 @@
 //! Telling readers which replicas are here, and of which they get all.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,6 +25,7 @@ impl Ingester {
         let needed = hosted.iter().filter(|hosted| !hosted.is(Leaving::Unneeded));
         let replicas = needed.map(|hosted| async {
             let has_all = timeout(PATIENCE, has_all(hosted)).await.unwrap_or(false);
+            hosted.is_readable.fetch_or(has_all, Ordering::SeqCst);
             v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, has_all }
         });
         let replicas = join_all(replicas).await;

@@ -1,6 +1,7 @@
 //! The scope of a read, checked: tenant, range and partitions.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::OwnedSemaphorePermit;
 use varve_head::{HeadRead, Partition};
@@ -33,7 +34,8 @@ impl Ingester {
     /// Checks a scope, which is about some replicas, or all that are here.
     ///
     /// # Errors
-    /// When it names no tenant; `NotOpen` when a replica is not here.
+    /// When it names no tenant; `NotOpen` when a replica is not here, or has been opened anew
+    /// since the reader was told that it has all (invariant Q-5).
     pub(crate) fn read_scope(&self, scope: Option<&v1::Scope>) -> Result<Scope> {
         let (tenant, range) = convert::read_scope(scope)?;
         let replicas = self.replicas.read();
@@ -41,8 +43,9 @@ impl Ingester {
             [] => replicas.values().map(|hosted| Arc::clone(&hosted.partition)).collect(),
             some => {
                 let find = |replica: &u64| {
-                    let hosted = replicas.get(replica).ok_or(IngesterError::NotOpen(*replica))?;
-                    Ok(Arc::clone(&hosted.partition))
+                    let hosted = replicas.get(replica);
+                    let hosted = hosted.filter(|hosted| hosted.is_readable.load(Ordering::SeqCst));
+                    Ok(Arc::clone(&hosted.ok_or(IngesterError::NotOpen(*replica))?.partition))
                 };
                 some.iter().map(find).collect::<Result<_>>()?
             }
