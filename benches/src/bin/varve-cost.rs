@@ -65,9 +65,9 @@ enum Question {
         /// Samples of each run.
         #[arg(long, default_value_t = 30_000_000)]
         samples: u64,
-        /// Samples of a request.
-        #[arg(long, default_value_t = 2000)]
-        request: u64,
+        /// Numbers of samples of a request.
+        #[arg(long, value_delimiter = ',', default_value = "2000")]
+        request: Vec<u64>,
     },
     /// How much memory does an active series take?
     Memory {
@@ -139,6 +139,9 @@ enum Question {
         /// Series.
         #[arg(long, default_value_t = 20_000)]
         series: u32,
+        /// Seconds between two scrapes, and between two steps; it divides ten minutes.
+        #[arg(long, default_value_t = 15)]
+        interval: u32,
         /// Varve has shipped the first half of the hour.
         #[arg(long)]
         half_shipped: bool,
@@ -249,7 +252,7 @@ fn main() -> io::Result<()> {
     };
     match flags.question {
         Question::Write { series, samples, request } => {
-            write::ask(&bench, &series, samples, request)
+            write::ask(&bench, &series, samples, &request)
         }
         Question::Memory { series, interval, rate, changes } => {
             memory::ask(&bench, &memory::Shape { series, interval, rate, changes })
@@ -264,8 +267,8 @@ fn main() -> io::Result<()> {
         Question::Queries { series, hours, repetitions, only } => {
             queries::ask(&bench, queries::Shape { series, hours, repetitions, only })
         }
-        Question::Recent { series, half_shipped, repetitions } => {
-            recent::ask(&bench, recent::Shape { series, half_shipped, repetitions })
+        Question::Recent { series, interval, half_shipped, repetitions } => {
+            recent::ask(&bench, recent::Shape { series, interval, half_shipped, repetitions })
         }
         Question::History { parts, series, days, long_series, long_days, repetitions, thanos } => {
             let shape =

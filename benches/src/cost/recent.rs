@@ -1,6 +1,6 @@
 //! What does the last hour cost to look at?
 //!
-//! An hour is written at 15 s, so that Varve's head is as in daily use: five pieces of ten
+//! An hour is written so that Varve's head is as in daily use: five pieces of ten
 //! minutes are sealed, the last one is open. The [`PANELS`] are asked over that hour, and
 //! what Grafana asks for its variables.
 
@@ -16,8 +16,8 @@ use super::timing::{Timing, geometric};
 use crate::clock::now_ms;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Scrapes between two seals.
-const PIECE: u32 = 40;
+/// Seconds between two seals.
+const PIECE: u32 = 600;
 const LISTS: [&str; 3] = ["labels", "label/__name__/values", "label/pod/values"];
 
 /// What is asked for.
@@ -25,6 +25,8 @@ const LISTS: [&str; 3] = ["labels", "label/__name__/values", "label/pod/values"]
 pub struct Shape {
     /// Series.
     pub series: u32,
+    /// Seconds between two scrapes, and between two steps.
+    pub interval: u32,
     /// Whether Varve has shipped the first half of the hour.
     pub half_shipped: bool,
     /// Repetitions of each query after the first.
@@ -40,7 +42,8 @@ pub fn ask(bench: &Bench, shape: Shape) -> io::Result<()> {
     let servers = bench.servers.iter().map(|kind| filled(bench, shape, *kind, end_ms));
     let servers = servers.collect::<io::Result<Vec<Server>>>()?;
     let (start, end) = ((end_ms - HOUR_MS) / 1000, end_ms / 1000);
-    let panels = PANELS.map(|panel| (panel.expr, Panel { step: 15, ..panel }.path(end_ms, 1)));
+    let step = shape.interval;
+    let panels = PANELS.map(|panel| (panel.expr, Panel { step, ..panel }.path(end_ms, 1)));
     let lists = LISTS.map(|list| (list, format!("/api/v1/{list}?start={start}&end={end}")));
     let questions = [&panels[..], &lists].concat();
     panels.iter().try_for_each(|(expr, path)| compare(&servers, expr, path))?;
@@ -56,7 +59,7 @@ pub fn ask(bench: &Bench, shape: Shape) -> io::Result<()> {
     let name = if shape.half_shipped { "cost-recent-half-shipped" } else { "cost-recent" };
     let mut report = bench.report(name, "What does the last hour cost to look at?");
     report.notes.push(format!(
-        "{} series, an hour at 15 s, steps of 15 s. Varve has sealed five pieces of ten minutes{}; \
+        "{} series, an hour at {step} s, steps of {step} s. Varve has sealed five pieces of ten minutes{}; \
          the last one is open. All servers run at once and are asked in turn, without caches of \
          answers; medians of {} repetitions.",
         shape.series,
@@ -89,8 +92,9 @@ fn filled(bench: &Bench, shape: Shape, kind: Kind, end_ms: i64) -> io::Result<Se
         let flags = [
             format!("--series={}", shape.series),
             format!("--start={}", end_ms - HOUR_MS),
-            format!("--skip={}", piece * PIECE),
-            format!("--scrapes={}", (piece + 1) * PIECE),
+            format!("--interval={}", shape.interval),
+            format!("--skip={}", piece * PIECE / shape.interval),
+            format!("--scrapes={}", (piece + 1) * PIECE / shape.interval),
         ];
         Bench::end_load(bench.start_load(&server.write_url(), &flags)?)?;
         match (kind, piece) {

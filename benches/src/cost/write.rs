@@ -10,16 +10,16 @@ use super::bench::{Bench, Run, median, say};
 use super::plot;
 use super::server::Kind;
 
-/// Measures each server at each number of series, and writes the page.
+/// Measures each server at each number of series and size of requests, and writes the page.
 ///
 /// # Errors
 /// When a run fails.
-pub fn ask(bench: &Bench, series: &[u32], samples: u64, request: u64) -> io::Result<()> {
+pub fn ask(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io::Result<()> {
     let mut report = bench.report("cost-write", "What does a sample cost to write?");
     report.notes = vec![
         format!(
             "About {} million samples a run of Kubernetes-like data (11 labels, 15 s), sent as \
-             fast as they are taken over {} connections, {request} a request. CPU is the server's, \
+             fast as they are taken over {} connections. CPU is the server's, \
              user and system, until the forced end: Varve has shipped to its bucket (a local \
              folder), VictoriaMetrics has flushed and merged, Prometheus has written a snapshot. \
              Varve acknowledges after fdatasync and seals every {} s; VictoriaMetrics and \
@@ -36,6 +36,7 @@ pub fn ask(bench: &Bench, series: &[u32], samples: u64, request: u64) -> io::Res
     ];
     report.head = [
         "series",
+        "samples a request",
         "server",
         "M samples",
         "CPU s / M",
@@ -50,7 +51,8 @@ pub fn ask(bench: &Bench, series: &[u32], samples: u64, request: u64) -> io::Res
     .map(str::to_owned)
     .to_vec();
     let (mut cpu, mut speed) = (Vec::new(), Vec::new());
-    for (turn, count) in series.iter().enumerate() {
+    let shapes = series.iter().flat_map(|count| requests.iter().map(move |size| (count, *size)));
+    for (turn, (count, request)) in shapes.enumerate() {
         let scrapes = (samples / u64::from(*count)).max(2);
         let flags = [
             ("--series", u64::from(*count)),
@@ -63,18 +65,21 @@ pub fn ask(bench: &Bench, series: &[u32], samples: u64, request: u64) -> io::Res
         for round in 0..bench.rounds {
             for kind in bench.turn(turn + round) {
                 let run = bench.run(bench.setup(kind, "write"), &flags)?;
-                say(&format!("{count} series: {}", row(*count, kind, &[&run]).join(" | ")));
+                say(&format!(
+                    "{count} series: {}",
+                    row((*count, request), kind, &[&run]).join(" | ")
+                ));
                 runs.push(run);
             }
         }
         let of = |kind: Kind| runs.iter().filter(move |r| r.kind == kind).collect::<Vec<_>>();
         for kind in &bench.servers {
-            report.rows.push(row(*count, *kind, &of(*kind)));
+            report.rows.push(row((*count, request), *kind, &of(*kind)));
         }
         let group = |value: fn(&Run) -> f64| {
             let one = |kind: &Kind| of(*kind).iter().map(|r| value(r)).collect::<Vec<_>>();
             let values = bench.servers.iter().map(|kind| Some(median(one(kind)))).collect();
-            (format!("{count} series"), values)
+            (format!("{count} series, by {request}"), values)
         };
         cpu.push(group(cpu_per_million));
         speed.push(group(|r| r.load.number("samples_per_second") / 1e6));
@@ -101,10 +106,11 @@ fn cpu_per_million(run: &Run) -> f64 {
     run.cpu.as_secs_f64() / millions(run)
 }
 
-fn row(series: u32, kind: Kind, runs: &[&Run]) -> Vec<String> {
+fn row((series, request): (u32, u64), kind: Kind, runs: &[&Run]) -> Vec<String> {
     let middle = |value: fn(&Run) -> f64| median(runs.iter().map(|r| value(r)).collect());
     vec![
         series.to_string(),
+        request.to_string(),
         kind.name().to_owned(),
         format!("{:.1}", middle(millions)),
         format!("{:.3}", middle(cpu_per_million)),
