@@ -43,6 +43,10 @@ fn refusals_name_the_setting() {
             "did you mean \"promql-duration-expr\"",
         ),
         ("limits: {inline: {defaults: {max_serie: 1}}}", "max_series"),
+        (
+            "ruler: {alerting: {alertmanagers: [{static_configs: [{targets: ['http://a:1']}]}]}}",
+            "must be HOST:PORT",
+        ),
     ] {
         let error = check(dir.path(), yaml, &[]).expect_err(yaml);
         assert!(error.contains(expected), "{yaml}: {error}");

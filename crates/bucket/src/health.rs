@@ -81,7 +81,10 @@ impl Health {
             ),
         };
         let remedy = match failed.is_denied {
-            true => format!("allow its key {}", rights(url, reads.is_some())),
+            true => format!(
+                "renew its key if that has expired, else allow it {}",
+                rights(url, reads.is_some())
+            ),
             false => {
                 "see that it is there, and that its key is valid and may read and write".into()
             }

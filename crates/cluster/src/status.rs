@@ -194,7 +194,7 @@ fn silent(
     };
     if stuck == 0 {
         let remedy = format!(
-            "others do its work; start it again, or if its disk is gone: varve cluster forget {number}"
+            "start it again (others do its work meanwhile), or if its disk is gone: varve cluster forget {number}"
         );
         return problem(what, "", &remedy);
     }

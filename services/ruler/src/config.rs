@@ -206,6 +206,13 @@ impl AlertmanagerConfig {
         if self.basic_auth.is_some() && self.authorization.is_some() {
             return error("at most one of basic_auth and authorization can be set");
         }
+        let mut targets = self.static_configs.iter().flat_map(|set| &set.targets);
+        // Relabelling may make an address of anything.
+        if let Some(target) = targets.find(|t| t.contains('/') && self.relabel_configs.is_empty()) {
+            return error(&format!(
+                "the target {target:?} must be HOST:PORT; set scheme and path_prefix"
+            ));
+        }
         for dns in &self.dns_sd_configs {
             match (&*dns.kind, dns.port) {
                 ("A" | "AAAA", 0) => return error("dns_sd_configs of type A or AAAA need a port"),

@@ -28,7 +28,7 @@ const ALERTS: [(&str, &str, &str); 4] = [
     (
         silent::SILENT,
         "its dashboards and alerts",
-        "see that it runs, and what its log says of remote write; if it is no more, forget it on the page Health",
+        "see that it runs, and what its log says of remote write; if it is no more, the page Health has the command to forget it",
     ),
     (silent::BEHIND, "its dashboards and alerts", "see on the page Senders what is refused"),
     (mixed::ALERT, "queries over these clusters", "give each a label cluster of its own"),

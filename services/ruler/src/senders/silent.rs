@@ -55,7 +55,7 @@ impl Watch {
             let names = names.into_iter().filter(|(_, name)| !name.is_empty());
             let names: Vec<String> = names.map(|(of, name)| format!("{of} {name:?}")).collect();
             let text = format!(
-                "{what} of {} since {}Z. What its rules have found goes on.",
+                "{what} of {} since {}Z. Alerts about it keep their state.",
                 names.join(" of "),
                 Civil::from_unix(since.div_euclid(1_000))
             );
