@@ -78,7 +78,8 @@ impl Session {
         self.cover(Coverage::answered);
         let heads = self.ask_heads(snapshot.version(), range, &ask);
         let blocks = async { self.ask_planned(planned?, &ask).await };
-        let (heads, mut blocks) = futures::join!(heads, blocks);
+        // Blocks first: a head in this process may be read by this very thread.
+        let (mut blocks, heads) = futures::join!(blocks, heads);
         let heads = heads?;
 
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use varve_cluster::Channel;
 use varve_model::{Error, ErrorKind};
@@ -66,7 +65,7 @@ impl Peer {
         let failed = |s: Status| varve_wire::status::error("select", &s);
         if let Some(near) = self.near {
             let parts = near.select(request).await.map_err(failed)?;
-            return Ok(ReceiverStream::new(parts).map_err(failed).boxed());
+            return Ok(parts.map_err(failed).boxed());
         }
         let frames = self.client.select(request).await.map_err(failed)?.into_inner();
         let parts = frames.map(move |frame| read_frame(frame.map_err(failed)?));

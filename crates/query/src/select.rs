@@ -12,7 +12,7 @@ use varve_wire::{convert, v1};
 
 use crate::fan_out::{Ask, Gathered, Part};
 use crate::late::LateSeries;
-use crate::select_result::{Answers, Extent, SelectResult};
+use crate::select_result::{Answers, Extent, Order, SelectResult};
 use crate::{Session, error};
 
 /// How often a select is made anew because blocks were collected meanwhile.
@@ -48,7 +48,8 @@ impl Session {
             // one when it has been put together.
             all.merge(self.answers(&selection, &account).await?)?;
         }
-        let result = SelectResult::new(all, range, Extent::Range, renamed, &account.budget).await?;
+        let order = renamed.map_or(Order::Labels, Order::Renamed);
+        let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
         Ok(stream::iter(Arc::new(result).batches(range, 1, account.budget)).boxed())
     }
 
@@ -56,12 +57,13 @@ impl Session {
     pub(crate) async fn coded(
         self: &Arc<Self>,
         selection: &Selection,
+        order: Order,
         budget: &Arc<dyn MemoryBudget>,
         reads: &Arc<Reads>,
     ) -> Result<SelectResult, Error> {
         let account = Account { budget: Arc::clone(budget), reads: Arc::clone(reads) };
         let answers = self.answers(selection, &account).await?;
-        SelectResult::new(answers, selection.range, Extent::Windows, None, budget).await
+        SelectResult::new(answers, selection.range, Extent::Windows, order, budget).await
     }
 
     /// The answers of all sources, with the memory reserved for them.

@@ -15,7 +15,7 @@ use varve_promql::source::{
 };
 
 use crate::Session;
-use crate::select_result::SelectResult;
+use crate::select_result::{Order, SelectResult};
 use crate::wide::WideRead;
 
 /// The share of a query's memory that a read ahead may take. One that needs
@@ -76,7 +76,8 @@ impl Source {
     ) -> impl Future<Output = Read> + Send + use<> {
         let (selection, reads) = (request.selection.clone(), Arc::clone(&request.reads));
         let session = Arc::clone(&self.session);
-        async move { session.coded(&selection, &budget, &reads).await.map(Arc::new) }
+        let order = if request.in_any_order { Order::Any } else { Order::Labels };
+        async move { session.coded(&selection, order, &budget, &reads).await.map(Arc::new) }
     }
 
     /// What is read for a select; for the same selects only once.

@@ -8,6 +8,7 @@ use varve_model::{Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, Rollups, Selection};
 
 use crate::Session;
+use crate::select_result::Order;
 use crate::source::Read;
 
 /// The longest range that comes of joining those of several selects, in milliseconds: longer
@@ -58,7 +59,10 @@ impl WideRead {
             let session = Arc::clone(session);
             let read = async move {
                 let budget: Arc<dyn MemoryBudget> = session.budget();
-                session.coded(&selection, &budget, &Arc::default()).await.map(Arc::new)
+                session
+                    .coded(&selection, Order::Labels, &budget, &Arc::default())
+                    .await
+                    .map(Arc::new)
             };
             read.boxed().shared()
         });

@@ -19,7 +19,7 @@ mod steps;
 mod telemetry;
 mod turns;
 
-pub use blocking::spawn_blocking;
+pub use blocking::{may_block, spawn_alone, spawn_blocking};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use connections::Connections;
 pub use failpoint::{configure_failpoints_from_env, fail};

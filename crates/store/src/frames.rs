@@ -5,7 +5,6 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use varve_block::{
     ChunkKind, EncodedChunk, EncodedRollup, EncodedSeries, EncodedWindows, Integers,
@@ -14,12 +13,11 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, Labels};
 use varve_wire::{convert, v1};
 
-use crate::in_process::SelectPart;
-use crate::stream::Frames;
+use crate::in_process::{PartStream, SelectPart};
 
 /// The parts of an answer as frames, each made when it is asked for.
-pub fn written(parts: Frames<SelectPart>) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
-    ReceiverStream::new(parts).map_ok(write_frame).boxed()
+pub fn written(parts: PartStream) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
+    parts.map_ok(write_frame).boxed()
 }
 
 /// The frame of a part.

@@ -4,12 +4,11 @@
 //!
 //! [`frames`]: crate::frames
 
+use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, async_trait};
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
-
-use crate::stream::Frames;
 
 /// About how many bytes a part may hold before the next one is begun. One
 /// series is never split, so a part can be larger by one series.
@@ -39,6 +38,9 @@ impl SelectPart {
     }
 }
 
+/// The answer to a select.
+pub type PartStream = BoxStream<'static, Result<SelectPart, Status>>;
+
 /// A source of series within this process.
 #[async_trait]
 pub trait InProcessSource: InProcessLabels {
@@ -48,7 +50,7 @@ pub trait InProcessSource: InProcessLabels {
     /// # Errors
     /// As the call: here when the read cannot begin, in place of a part when
     /// it cannot go on.
-    async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status>;
+    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status>;
 }
 
 /// A question for label names or values.

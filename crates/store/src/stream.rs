@@ -5,7 +5,8 @@
 //! each channel keeps a place for a last word, which is an error unless the
 //! task says that it has finished.
 
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 /// The sending side's promise to say how the stream ended.
@@ -24,6 +25,32 @@ pub fn channel<T>() -> (mpsc::Sender<Result<T, Status>>, StreamEnd<T>, Frames<T>
     let (send, receive) = mpsc::channel(FRAMES_AHEAD + 1);
     let last_word = send.clone().try_reserve_owned().ok();
     (send, StreamEnd { last_word }, receive)
+}
+
+/// The sending side of a stream, for a thread that may block.
+pub struct Outlet<T> {
+    send: mpsc::Sender<Result<T, Status>>,
+    end: StreamEnd<T>,
+}
+
+impl<T> Outlet<T> {
+    /// Both sides of a [`channel`].
+    pub fn new() -> (Self, ReceiverStream<Result<T, Status>>) {
+        let (send, end, frames) = channel();
+        (Self { send, end }, ReceiverStream::new(frames))
+    }
+
+    /// Sends all frames and ends the stream. It waits only while there is no room, and makes
+    /// no more frames when the reader has gone away.
+    pub fn pour(self, frames: impl IntoIterator<Item = Result<T, Status>>) {
+        let put = |frame| match self.send.try_send(frame) {
+            Err(TrySendError::Full(frame)) => self.send.blocking_send(frame).is_ok(),
+            sent => sent.is_ok(),
+        };
+        if frames.into_iter().all(put) {
+            self.end.finish();
+        }
+    }
 }
 
 /// The limit of a request, which says 0 when there is none.

@@ -5,8 +5,7 @@ use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 use varve_store::frames;
-use varve_store::in_process::{InProcessSource, SelectPart};
-use varve_store::stream::Frames;
+use varve_store::in_process::{InProcessSource, PartStream};
 use varve_wire::v1;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
@@ -54,7 +53,7 @@ impl Ingest for Ingester {
 
 #[async_trait]
 impl InProcessSource for Ingester {
-    async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status> {
+    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
         self.counted("select", self.run_select(request, false).await)
     }
 }

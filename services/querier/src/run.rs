@@ -144,12 +144,11 @@ impl Service {
         let _guard = CancelOnDrop(cancel.clone());
         let engine = self.engine.clone();
         let budget: Arc<dyn MemoryBudget> = session.budget();
-        let runtime = tokio::runtime::Handle::current();
         let running = self.metrics.running.clone();
         let token = cancel.clone();
-        let evaluation = tokio::task::spawn_blocking(move || {
+        let evaluation = varve_runtime::spawn_alone(async move || {
             running.inc();
-            let result = runtime.block_on(engine.run(&query, source, budget, token));
+            let result = engine.run(&query, source, budget, token).await;
             running.dec();
             result
         });

@@ -1,12 +1,11 @@
 //! The faces of a store-gateway, over gRPC and within the process: decode,
 //! call, encode, count.
 
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 use varve_store::frames;
-use varve_store::in_process::{InProcessSource, SelectPart};
-use varve_store::stream::Frames;
+use varve_store::in_process::{InProcessSource, PartStream};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 
@@ -14,10 +13,10 @@ use crate::Gateway;
 
 #[async_trait]
 impl InProcessSource for Gateway {
-    async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status> {
+    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
         let answer = self.run_select(request);
         self.metrics.request("select", &answer);
-        answer
+        Ok(ReceiverStream::new(answer?).boxed())
     }
 }
 

@@ -44,6 +44,8 @@ pub(crate) struct Context<'a> {
     limits: ReadLimits,
     /// What the part's selector shares with others, where it does.
     shared: Arc<HashMap<PartId, Shared>>,
+    /// The selectors whose series may come in any order.
+    pub(crate) counted: Arc<HashSet<PartId>>,
     /// Whether functions of ranges gather their series before they hand them on.
     pub(crate) gathers: bool,
     /// Whether they should have, as some became the same.
@@ -137,6 +139,7 @@ impl<'a> Context<'a> {
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
             limits: if options.query_cost { query.limits } else { ReadLimits::default() },
             shared: Arc::new(shared(plan)),
+            counted: Arc::new(plan.counted(&common_parts)),
             gathers,
             should_gather: Arc::default(),
             meters: query
@@ -239,7 +242,8 @@ impl<'a> Context<'a> {
             selection.rollups = shared.rollups.clone();
         }
         let reads = self.meter(part).map(|meter| Arc::clone(&meter.reads)).unwrap_or_default();
-        SelectRequest { selection, budget: self.memory.of(part), reads, uses }
+        let in_any_order = uses == 1 && self.counted.contains(&part);
+        SelectRequest { selection, budget: self.memory.of(part), reads, uses, in_any_order }
     }
 
     /// What a part has cost, when parts are measured.

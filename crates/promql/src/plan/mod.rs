@@ -8,6 +8,7 @@
 mod build;
 mod calls;
 mod common;
+mod counted;
 mod info;
 mod inputs;
 mod invariant;

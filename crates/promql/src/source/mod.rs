@@ -50,6 +50,8 @@ pub struct SelectRequest {
     /// How many selects of the query ask for the same series and range, this
     /// one included: what is read for one can serve all.
     pub uses: usize,
+    /// Whether the answer to the query is the same in whatever order the series come.
+    pub in_any_order: bool,
 }
 
 /// What selects have read from storage, so far.
@@ -112,8 +114,9 @@ impl Estimate {
 /// Series read by the engine.
 ///
 /// The contract of a stream: every series comes once and whole (all its
-/// samples in the range, merged and deduplicated, in order of time), in no
-/// particular order. An error ends it.
+/// samples in the range, merged and deduplicated, in order of time). Ties and the
+/// last digits of sums depend on the order of series, so a source keeps to one unless the
+/// request is [`SelectRequest::in_any_order`]. An error ends the stream.
 ///
 /// For some of the time a series may have windows of rollups instead of raw
 /// samples, each window whole: where [`Rollups::cut`] has nothing against it, and

@@ -35,8 +35,18 @@ const BATCHES: usize = 8;
 /// A batch of fewer samples is not worth another thread.
 const LEAST_WORK: usize = 1 << 13;
 
-/// Coded series, each with all that came of it, in the order of labels, and
-/// the memory that they are charged with.
+/// The order of the series of a select.
+pub(crate) enum Order {
+    /// That of labels: one for all selects, so that what depends on order (`limitk`, ties,
+    /// the last digit of a sum) is the same whenever it is asked, and within one query.
+    Labels,
+    /// That of the labels which they are given here, and have from then on.
+    Renamed(Renaming),
+    /// As they came.
+    Any,
+}
+
+/// Coded series, each with all that came of it, and the memory that they are charged with.
 pub(crate) struct SelectResult {
     raw: Grouped<EncodedSeries>,
     /// Of the same series, where rollups answer some of the time.
@@ -61,16 +71,13 @@ impl Drop for SelectResult {
 }
 
 impl SelectResult {
-    /// Finds out which are one series, and sorts: in one order for all selects,
-    /// so that what depends on order (`limitk`, ties, the last digit of a sum)
-    /// is the same whenever it is asked, and within one query. Of windows at the
-    /// ends of `range` comes what `extent` says. Series may be `renamed` before they are
-    /// sorted.
+    /// Finds out which are one series, and puts them in order. Of windows at the ends of
+    /// `range` comes what `extent` says.
     pub(crate) async fn new(
         answers: Answers,
         range: TimeRange,
         extent: Extent,
-        renamed: Option<Renaming>,
+        order: Order,
         budget: &Arc<dyn MemoryBudget>,
     ) -> Result<Self, Error> {
         let Answers { mut raw, rolled, resolutions, late, mut charges } = answers;
@@ -82,11 +89,14 @@ impl SelectResult {
         let mut numbers = Numbers::default();
         let raw_numbers = numbers.of(&raw).await?;
         let rolled_numbers = numbers.of(&rolled).await?;
-        let name =
-            |labels: Labels| renamed.as_ref().map_or_else(|| labels.clone(), |name| name(&labels));
-        let labels: Vec<(Labels, u32)> = numbers.labels.into_iter().map(name).zip(0..).collect();
+        let mut labels: Vec<(Labels, u32)> = numbers.labels.into_iter().zip(0..).collect();
         let count = labels.len();
-        let labels = sorted(labels, |a, b| a.0.cmp(&b.0), pause).await?;
+        if let Order::Renamed(name) = &order {
+            labels.iter_mut().for_each(|(labels, _)| *labels = name(labels));
+        }
+        if !matches!(order, Order::Any) {
+            labels = sorted(labels, |a, b| a.0.cmp(&b.0), pause).await?;
+        }
         let (labels, order): (Vec<Labels>, Vec<u32>) = labels.into_iter().unzip();
         let raw = Grouped::new(raw, &raw_numbers, count).arranged(&order);
         let rolled = (!rolled.is_empty()).then(|| {

@@ -45,9 +45,11 @@ impl Numbers {
     ) -> Result<Vec<u32>, Error> {
         let Self { known, shared, labels } = self;
         let mut numbers = Vec::with_capacity(parts.iter().map(Vec::len).sum());
-        // Within a part each series comes once.
-        let at_least = parts.iter().map(Vec::len).max().unwrap_or(0);
-        known.reserve(at_least);
+        // A map that grows reads all its label sets anew. Those that are shared come from
+        // several blocks, and within a part each series comes once.
+        let is_own = |part: &&Vec<T>| part.first().is_some_and(|one| !one.labels().is_shared());
+        let largest = parts.iter().map(Vec::len).max().unwrap_or(0);
+        known.reserve(largest.max(parts.iter().filter(is_own).map(Vec::len).sum()));
         for some in parts.iter().flat_map(|part| part.chunks(SERIES_IN_ONE_GO)) {
             pause().await?;
             for one in some.iter().map(Labelled::labels) {

@@ -180,3 +180,30 @@ async fn a_lost_block_is_named() {
     assert_eq!(error.kind, ErrorKind::Corrupt, "{error}");
     assert!(error.message.contains(&block.id.to_string()), "{error}");
 }
+
+#[tokio::test]
+async fn groups_of_counted_series_stand_in_one_order_however_the_series_come() {
+    let world = World::new("counted");
+    let one = |(i, job): (&str, &str)| {
+        let mut floats = FloatSamples::default();
+        floats.push(T0, 1.0, 0);
+        let labels = Labels::from_pairs([("__name__", "m"), ("i", i), ("job", job)]);
+        Series { labels: labels.expect("valid labels"), floats, ..Series::default() }
+    };
+    let mut all = [("1", "b"), ("2", "c"), ("3", "a"), ("4", "c"), ("5", "b")].map(one);
+    for _ in 0..all.len() {
+        all.rotate_left(1);
+        *world.data.head.lock() = all.to_vec();
+        for (text, label, expected) in [
+            ("count by (job) (m)", "job", "bca"),
+            ("group without (i) (m)", "job", "bca"),
+            // Another part takes the same rows.
+            ("count(m) < 0 or limitk(2, m)", "i", "12"),
+        ] {
+            let value = world.ask(&Query::instant(text, T0)).await.0.value;
+            let QueryValue::Vector(samples) = value else { panic!("no vector") };
+            let found: String = samples.iter().map(|sample| sample.labels.get(label)).collect();
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+}

@@ -14,8 +14,9 @@ use varve_cluster::{LocalNetwork, Pool, RpcConfig, Topology};
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{FloatSamples, METRIC_NAME, Matcher, Series, TenantId, TimeRange};
 use varve_runtime::{Clock, ManualClock};
-use varve_store::in_process::{InProcessLabels, InProcessSource, LabelsRequest, SelectPart};
-use varve_store::stream::{Frames, channel};
+use varve_store::in_process::{
+    InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart,
+};
 use varve_wire::{convert, v1};
 
 use crate::{Metrics, QueryConfig, Reader, Session};
@@ -137,7 +138,7 @@ impl InProcessLabels for Data {
 
 #[async_trait]
 impl InProcessSource for Data {
-    async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status> {
+    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
         let v1::SelectRequest { scope, matchers, hashes, .. } = request;
         let scope = scope.expect("a scope");
         let (tenant, range) = convert::read_scope(Some(&scope)).expect("a valid scope");
@@ -172,10 +173,7 @@ impl InProcessSource for Data {
                 part.rollups.extend(found.into_iter().flatten());
             }
         }
-        let (send, end, receive) = channel();
-        send.try_send(Ok(part)).expect("has room");
-        end.finish();
-        Ok(receive)
+        Ok(Box::pin(futures::stream::iter([Ok(part)])))
     }
 }
 

@@ -5,8 +5,7 @@ use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 use varve_ingester::Ingester;
-use varve_store::in_process::{InProcessSource, SelectPart};
-use varve_store::stream::Frames;
+use varve_store::in_process::{InProcessSource, PartStream};
 use varve_store_gateway::Gateway;
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
@@ -33,7 +32,7 @@ macro_rules! dispatch {
 
 #[async_trait]
 impl InProcessSource for Stores {
-    async fn select(&self, request: v1::SelectRequest) -> Result<Frames<SelectPart>, Status> {
+    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
         dispatch!(self, InProcessSource::select, request, request.scope)
     }
 }

@@ -1,8 +1,12 @@
 //! The groups of an aggregation.
 
-use varve_model::{LabelMap, Labels, is_metadata_label};
+use std::future::ready;
 
+use varve_model::{Error, LabelMap, Labels, is_metadata_label};
+
+use super::super::context::Context;
 use super::super::row::Row;
+use crate::order::sorted;
 use crate::plan::Aggregation;
 
 /// The groups seen so far.
@@ -59,6 +63,29 @@ impl<'a> Groups<'a> {
     /// The labels of the groups, and whether their names are to be dropped.
     pub(super) fn into_labels(self) -> Vec<(Labels, bool)> {
         self.groups.into_iter().map(|g| (g.labels, g.drop_name)).collect()
+    }
+}
+
+/// Of each group the series that is first by its labels. Where series come in any order,
+/// groups stand by these as they would had the series been sorted.
+#[derive(Default)]
+pub(super) struct Firsts(Vec<Labels>);
+
+impl Firsts {
+    /// Takes a series in; a group's number is at most that of groups so far.
+    pub(super) fn note(&mut self, group: usize, series: &Labels) {
+        match self.0.get_mut(group) {
+            Some(first) if *series < *first => first.clone_from(series),
+            Some(_) => {}
+            None => self.0.push(series.clone()),
+        }
+    }
+
+    /// Sorts the rows of the groups.
+    pub(super) async fn sort(self, ctx: &Context<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+        let rows: Vec<(Labels, Row)> = self.0.into_iter().zip(rows).collect();
+        let rows = sorted(rows, |a, b| a.0.cmp(&b.0), || ready(ctx.check())).await?;
+        Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 }
 

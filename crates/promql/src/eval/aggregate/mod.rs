@@ -13,7 +13,7 @@ use futures::StreamExt;
 use varve_model::Error;
 
 use self::fold::{Fold, Folds};
-use self::groups::Groups;
+use self::groups::{Firsts, Groups};
 use super::context::Context;
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
@@ -88,6 +88,7 @@ async fn fold<F: Fold>(
     let mut groups = Groups::new(a);
     let mut folds = Folds::new(ctx, fold, steps, a.arg.span);
     let mut hold = ctx.hold(0, 0)?;
+    let mut firsts = ctx.counted.contains(&a.arg.part).then(Firsts::default);
     let mut stream = super::vector(ctx, &a.arg);
     while let Some(batch) = stream.next().await {
         let batch = batch?;
@@ -98,9 +99,13 @@ async fn fold<F: Fold>(
                 hold.merge(ctx.hold(F::memory(steps) + row.labels.memory(), 0)?);
                 hold.assign(node.part);
             }
+            firsts.iter_mut().for_each(|firsts| firsts.note(group, &row.labels));
             folds.add(group, row)?;
         }
     }
     let rows = folds.finish(groups.into_labels())?;
-    ctx.batch(rows)
+    match firsts {
+        Some(firsts) => ctx.batch(firsts.sort(ctx, rows).await?),
+        None => ctx.batch(rows),
+    }
 }

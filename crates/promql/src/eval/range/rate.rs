@@ -166,8 +166,9 @@ pub(crate) fn extrapolated(
 }
 
 /// The first value as a part of the increase.
+#[inline(always)]
 pub(super) fn zero(first: f64, increase: f64) -> Option<f64> {
-    (increase > 0.0 && first >= 0.0).then(|| first / increase)
+    (increase > 0.0 && first >= 0.0).then_some(first / increase)
 }
 
 /// How the samples lie in their range.
@@ -200,40 +201,52 @@ impl Edges {
     /// when there are too few samples. `zero` is the first value as a part of
     /// the increase, when a counter's zero can be told from it.
     pub(crate) fn factor(&self, range_seconds: f64, kind: Kind, zero: Option<f64>) -> Option<f64> {
-        let seconds = |ms: i64| ms as f64 / 1000.0;
-        let mut to_start = seconds(self.first - self.range.0);
-        let mut to_end = seconds(self.range.1 - self.last);
-        let mut sampled = seconds(self.last - self.first);
-        let gaps = self.samples - 1;
-        let average = if gaps > 0 { sampled / gaps as f64 } else { 0.0 };
-        let threshold = average * 1.1;
+        let (before, after) = (self.first - self.range.0, self.range.1 - self.last);
+        let (sampled, gaps) = (self.last - self.first, self.samples - 1);
+        let reach = Reach::of_millis(before as f64, sampled as f64, after as f64, gaps as f64);
         if kind.counter && self.starts_inside() {
-            to_start = 0.0;
-            sampled = seconds(self.last - self.start);
-        } else if gaps == 0 {
-            return None;
-        } else {
-            if to_start >= threshold {
-                to_start = average / 2.0;
-            }
-            if kind.counter {
-                let to_zero = zero.map_or(to_start, |z| sampled * z);
-                if to_zero < to_start {
-                    to_start = to_zero;
-                }
-            }
+            let sampled = (self.last - self.start) as f64 / 1000.0;
+            return Some(Reach { to_start: 0.0, sampled, ..reach }.factor(
+                range_seconds,
+                kind,
+                None,
+            ));
         }
-        if to_end >= threshold {
-            to_end = average / 2.0;
-        }
-        let mut factor = 1.0;
-        if sampled != 0.0 {
-            factor = (sampled + to_start + to_end) / sampled;
-        }
-        if kind.per_second {
-            factor /= range_seconds;
-        }
-        Some(factor)
+        (gaps > 0).then(|| reach.factor(range_seconds, kind, zero))
+    }
+}
+
+/// How far the samples of a range reach, in seconds.
+#[derive(Clone, Copy)]
+pub(super) struct Reach {
+    /// From the range's start to the first sample.
+    to_start: f64,
+    /// From there to the last one.
+    sampled: f64,
+    /// From there to the range's end.
+    to_end: f64,
+    /// From one sample to the next.
+    average: f64,
+}
+
+impl Reach {
+    /// Of the three times in milliseconds, and the number of gaps between samples.
+    #[inline(always)]
+    pub(super) fn of_millis(to_start: f64, sampled: f64, to_end: f64, gaps: f64) -> Self {
+        let (to_start, sampled, to_end) = (to_start / 1000.0, sampled / 1000.0, to_end / 1000.0);
+        Self { to_start, sampled, to_end, average: if gaps > 0.0 { sampled / gaps } else { 0.0 } }
+    }
+
+    /// See [`Edges::factor`]. It only chooses between numbers, so that it can be vectorized.
+    #[inline(always)]
+    pub(super) fn factor(self, range_seconds: f64, kind: Kind, zero: Option<f64>) -> f64 {
+        let Self { sampled, average, .. } = self;
+        let bounded = |gap: f64| if gap >= average * 1.1 { average / 2.0 } else { gap };
+        let (to_start, to_end) = (bounded(self.to_start), bounded(self.to_end));
+        let to_zero = zero.filter(|_| kind.counter).map_or(to_start, |zero| sampled * zero);
+        let to_start = if to_zero < to_start { to_zero } else { to_start };
+        let factor = if sampled == 0.0 { 1.0 } else { (sampled + to_start + to_end) / sampled };
+        if kind.per_second { factor / range_seconds } else { factor }
     }
 }
 
