@@ -198,7 +198,7 @@ async fn groups_of_counted_series_stand_in_one_order_however_the_series_come() {
             ("count by (job) (m)", "job", "bca"),
             ("group without (i) (m)", "job", "bca"),
             // Another part takes the same rows.
-            ("count(m) < 0 or limitk(2, m)", "i", "12"),
+            ("count(m) < 0 or m", "i", "12345"),
         ] {
             let value = world.ask(&Query::instant(text, T0)).await.0.value;
             let QueryValue::Vector(samples) = value else { panic!("no vector") };
