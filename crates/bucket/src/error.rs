@@ -3,7 +3,7 @@
 //! The catalog's own errors are in `catalog/error.rs`.
 
 use tokio::task::JoinError;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, with_causes};
 
 use crate::paths::ObjectPath;
 
@@ -77,7 +77,7 @@ pub enum BucketError {
         source: std::io::Error,
     },
     /// The store refused or failed.
-    #[error("{operation} {path}: {} ({attempts} attempts)", causes(.source))]
+    #[error("{operation} {path}: {} ({attempts} attempts)", with_causes(.source))]
     Store {
         /// What was tried.
         operation: &'static str,
@@ -135,22 +135,6 @@ impl From<BucketError> for Error {
     fn from(error: BucketError) -> Self {
         Self::new(error.kind(), error.to_string())
     }
-}
-
-/// An error with what caused it: that a connection was refused or a certificate
-/// is not trusted stands at the end of the chain, not in its first link.
-fn causes(error: &dyn std::error::Error) -> String {
-    let mut told = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        let cause_told = cause.to_string();
-        if !told.contains(&cause_told) {
-            told.push_str(": ");
-            told.push_str(&cause_told);
-        }
-        next = cause.source();
-    }
-    told
 }
 
 /// The result of an operation on a bucket.

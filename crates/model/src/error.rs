@@ -91,3 +91,19 @@ impl ErrorKind {
         }
     }
 }
+
+/// An error with what caused it: that a connection was refused or a certificate
+/// is not trusted stands at the end of the chain, not in its first link.
+pub fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut told = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        let cause_told = cause.to_string();
+        if !told.contains(&cause_told) {
+            told.push_str(": ");
+            told.push_str(&cause_told);
+        }
+        next = cause.source();
+    }
+    told
+}

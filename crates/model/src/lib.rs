@@ -28,7 +28,7 @@ pub mod varint;
 
 pub use column::Column;
 pub use deletion::Deletion;
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, with_causes};
 pub use exemplar::Exemplar;
 pub use extremes::{greatest, least};
 pub use ha_dedup::HaDedup;

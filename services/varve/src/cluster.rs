@@ -1,12 +1,12 @@
 //! `varve cluster …`: asks a running process about its cluster, or has it change that.
 
-use std::error::Error;
 use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
 use serde::Deserialize;
+use varve_model::with_causes;
 use varve_wire::v1::{ClusterStatus, NodeStatus};
 
 use crate::cli::{Failure, print};
@@ -140,8 +140,10 @@ impl Server {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        let answer =
-            request.send().await.map_err(|e| format!("ask {}: {}", self.url, cause(&e)))?;
+        let answer = request.send().await.map_err(|error| match error.is_builder() {
+            true => format!("{:?} is no URL like http://127.0.0.1:9009", self.url),
+            false => format!("ask {}: {}", self.url, with_causes(&error)),
+        })?;
         let status = answer.status();
         if status.is_success() {
             return Ok(answer);
@@ -149,16 +151,6 @@ impl Server {
         let refusal = answer.json::<Refusal>().await.map(|refusal| refusal.error);
         Err(refusal.unwrap_or_else(|_| format!("{} answers {status}", self.url)).into())
     }
-}
-
-/// Why a request has had no answer. The innermost error says most, such as that a connection
-/// was refused.
-fn cause(error: &reqwest::Error) -> String {
-    if error.is_builder() {
-        return "that is no URL like http://127.0.0.1:9009".to_owned();
-    }
-    let causes = std::iter::successors(error.source(), |error| (*error).source());
-    causes.last().unwrap_or(error).to_string()
 }
 
 /// What a node takes with it.

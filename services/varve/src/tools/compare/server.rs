@@ -6,6 +6,7 @@ use reqwest::Client;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use varve_model::with_causes;
 
 use crate::cli::Failure;
 
@@ -99,7 +100,7 @@ impl Server {
     ) -> Result<T, String> {
         let failed = |why: &dyn std::fmt::Display| format!("the {} server: {why}", self.name);
         let request = self.client.post(format!("{}/api/v1/{path}", self.url)).form(form);
-        let answer = request.send().await.map_err(|e| failed(&e))?;
+        let answer = request.send().await.map_err(|e| failed(&with_causes(&e)))?;
         let status = answer.status();
         let reply: Reply<T> = answer.json().await.map_err(|_| failed(&status))?;
         reply.data.ok_or_else(|| failed(&reply.error))
