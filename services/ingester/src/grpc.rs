@@ -90,8 +90,7 @@ impl Store for Ingester {
         &self,
         request: Request<v1::UsageRequest>,
     ) -> Result<Response<Self::UsageStream>, Status> {
-        let frames = self.run_usage(request.into_inner()).await;
-        self.answer("usage", frames.map(ReceiverStream::new))
+        self.answer("usage", self.run_usage(request.into_inner()).await)
     }
 
     async fn series(

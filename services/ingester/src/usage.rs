@@ -1,6 +1,8 @@
 //! What recent series take, by the values of a label.
 
-use varve_store::stream::{Frames, channel};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use varve_store::stream::Outlet;
 use varve_store::usage::frames;
 use varve_wire::{convert, v1};
 
@@ -14,12 +16,12 @@ impl Ingester {
     pub(crate) async fn run_usage(
         &self,
         request: v1::UsageRequest,
-    ) -> Result<Frames<v1::UsageFrame>> {
+    ) -> Result<ReceiverStream<Result<v1::UsageFrame, Status>>> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
         // It takes the same snapshot as a select.
         let permit = self.permit("a usage request").await?;
-        let (send, end, receive) = channel();
+        let (outlet, receive) = Outlet::new();
         drop(varve_runtime::spawn_blocking(move || {
             let _permit = permit;
             let reads = scope.select(&matchers);
@@ -28,12 +30,7 @@ impl Ingester {
             let first = frames(&request.by, released_at, []);
             let pieces = reads.into_iter().flat_map(|read| read.split(PIECE));
             let found = pieces.flat_map(|piece| frames(&request.by, released_at, piece.usage()));
-            for frame in first.into_iter().chain(found) {
-                if send.blocking_send(Ok(frame)).is_err() {
-                    return;
-                }
-            }
-            end.finish();
+            outlet.pour(first.into_iter().chain(found).map(Ok));
         }));
         Ok(receive)
     }
