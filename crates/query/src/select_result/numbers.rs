@@ -45,8 +45,8 @@ impl Numbers {
     ) -> Result<Vec<u32>, Error> {
         let Self { known, shared, labels } = self;
         let mut numbers = Vec::with_capacity(parts.iter().map(Vec::len).sum());
-        // A map that grows reads all its label sets anew. Those that are shared come from
-        // several blocks, and within a part each series comes once.
+        // A map that grows hashes all its label sets again, so it begins with room for the
+        // largest part, or for all that share no labels: most of these are different series.
         let is_own = |part: &&Vec<T>| part.first().is_some_and(|one| !one.labels().is_shared());
         let largest = parts.iter().map(Vec::len).max().unwrap_or(0);
         known.reserve(largest.max(parts.iter().filter(is_own).map(Vec::len).sum()));
