@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{join, join_all};
 use prometheus::Registry;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::service::Routes;
 use varve_bucket::{CacheConfig, FileCache};
-use varve_cluster::Cluster;
+use varve_cluster::{Cluster, Group, Topology};
 use varve_distributor::{GrpcPartitions, Partitions};
 use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_query::{QueryConfig, Reader, Session};
@@ -41,6 +42,8 @@ pub(crate) enum Command {
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) ledger: RefCell<Ledger>,
+    /// The former groups that the distributor knows of.
+    pub(crate) former: RefCell<Vec<Arc<Group>>>,
     /// Each is repeated until it is done.
     pub(crate) commands: RefCell<VecDeque<Command>>,
 }
@@ -52,9 +55,9 @@ fn tenant() -> TenantId {
 impl Clients {
     /// The role of a distributor, which also takes the commands.
     pub(crate) async fn distribute(&self, process: Process) -> turmoil::Result {
-        let partitions = GrpcPartitions::new(process.topology, process.pool, DEADLINE);
+        let partitions = GrpcPartitions::new(process.topology.clone(), process.pool, DEADLINE);
         let writers = join_all((0..PARTITIONS).map(|number| self.write(&partitions, number)));
-        join(writers, self.administer(&process.cluster)).await;
+        join(writers, self.administer(&process.cluster, &process.topology)).await;
         Ok(())
     }
 
@@ -82,9 +85,12 @@ impl Clients {
         }
     }
 
-    async fn administer(&self, cluster: &Cluster) {
+    async fn administer(&self, cluster: &Cluster, topology: &watch::Receiver<Arc<Topology>>) {
         loop {
             sleep(PAUSE).await;
+            let topology = Arc::clone(&topology.borrow());
+            let former = topology.groups().filter(|g| topology.group(g.partition) != Some(g));
+            self.former.replace(former.cloned().collect());
             let Some(command) = self.commands.borrow().front().copied() else { continue };
             let done = match command {
                 Command::Drain(node) => cluster.drain(node, false).await,

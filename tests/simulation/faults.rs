@@ -123,6 +123,19 @@ impl Site {
         Err(format!("stuck without a fault: {:#?}", self.ledger().refusals).into())
     }
 
+    /// Waits until all that has moved has shipped, and its groups are listed no more.
+    pub(crate) fn settle(&mut self) -> Result {
+        let begun = self.sim.elapsed();
+        while !self.clients.former.borrow().is_empty() {
+            if self.sim.elapsed() >= begun + RECOVERY {
+                return Err(format!("never forgotten: {:?}", self.clients.former.borrow()).into());
+            }
+            self.restart();
+            self.sim.step()?;
+        }
+        Ok(())
+    }
+
     fn ledger(&self) -> std::cell::RefMut<'_, Ledger> {
         self.clients.ledger.borrow_mut()
     }

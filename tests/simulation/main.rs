@@ -46,7 +46,7 @@ fn one_schedule() -> turmoil::Result {
     let mut site = Site::start(seed::seed("one_schedule"))?;
     (0..FAULTS).try_for_each(|_| site.strike())?;
     eprintln!("{:?}", site.recover()?);
-    Ok(())
+    site.settle()
 }
 
 /// Runs a schedule; returns its tally.

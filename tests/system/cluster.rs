@@ -1,10 +1,11 @@
 //! Processes with one bucket, which are one cluster.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use varve_tests::network::Network;
 use varve_tests::process::wait_for;
+use varve_tests::report::report;
 use varve_tests::varve::{Varve, status};
 use varve_wire::v1::NodeStatus;
 
@@ -83,8 +84,13 @@ impl Cluster {
     /// Waits until all are nodes that know the same, nothing is wrong, and
     /// partitions are where they are to be, with all that has come in.
     pub(crate) fn settle(&self) {
+        let begun = Instant::now();
+        let mut is_told = false;
         wait_for("they are one cluster", Duration::from_secs(180), || {
             let status = status(&self.all[0])?;
+            if begun.elapsed() > Duration::from_secs(60) && !std::mem::replace(&mut is_told, true) {
+                report(format!("not at rest after a minute: {status:?}"));
+            }
             let is_done = |node: &NodeStatus| {
                 let hosts = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
                 let knows = node.answers && node.version == status.version;
