@@ -72,9 +72,10 @@ impl Rig {
 
         let bucket = store.data_dir().join("bucket");
         let querier = |name: &str, timeout: &str| {
-            let varve = Varve::new(BINARY, name, dir).roles("querier");
+            // Else what was freed in the last second is resident, too: the faster, the more.
+            let varve = Varve::new(BINARY, name, dir).env("MIMALLOC_PURGE_DELAY", "0");
             let config = format!("querier: {{timeout: {timeout}}}\n");
-            varve.bucket(&bucket.to_string_lossy()).config(&config).started()
+            varve.roles("querier").bucket(&bucket.to_string_lossy()).config(&config).started()
         };
         let (querier, impatient) = (querier("querier", "2m"), querier("impatient", "2s"));
         Self { store, wire, querier, impatient }
@@ -111,6 +112,8 @@ fn whole(rig: &mut Rig, path: &str, params: &[(&str, &str)]) -> Vec<Value> {
     let mut reading = begin(&rig.querier, path, params, "identity");
     let coverage = reading.header("x-varve-coverage");
     assert_eq!((&coverage["complete"], &coverage["blocks"]), (&true.into(), &4.into()), "{path}");
+    // All queues on the way fill up.
+    std::thread::sleep(Duration::from_secs(1));
     let text = reading.rest().expect("a whole answer");
     let peaks = [&mut rig.store, &mut rig.querier].map(|varve| varve.process().peak_memory());
     let grown = [0, 1].map(|i| peaks[i].saturating_sub(before[i]));

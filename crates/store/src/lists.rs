@@ -10,8 +10,8 @@ use crate::stream::at_most;
 
 /// Bytes of names or values in one page, about.
 const PAGE_BYTES: usize = 2 << 20;
-/// Bytes of label sets in one frame, about.
-const FRAME_BYTES: usize = 1 << 20;
+/// Bytes of label sets in one frame, about. A dozen are on their way to a slow reader.
+const FRAME_BYTES: usize = 256 << 10;
 /// Label sets that are remembered at most, so that they are not sent again.
 const REMEMBERED: usize = 1 << 19;
 
