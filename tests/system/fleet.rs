@@ -23,6 +23,8 @@ const READERS: u64 = 2;
 const SOON: Duration = Duration::from_secs(60);
 /// When it is looked again whether what an answer lacked is lost.
 const LATER: Duration = Duration::from_secs(3);
+/// A range query has at most 11,000 points, as in Prometheus.
+const MOST_STEPS: i64 = 10_000;
 
 /// Everything is quick here: a seal seven times a second, a cut and a ship of
 /// each window twice, collection every second; segments of the log are small.
@@ -220,6 +222,7 @@ impl Fleet {
     ) -> Result<usize, varve_tests::http::Response> {
         let ledger = &self.ledgers[writer as usize];
         let to = self.tick() + 1;
+        let span = if shape == 2 { span.min(MOST_STEPS) } else { span };
         let ticks = ((to - span).max(0), to);
         let check = |shape, data: &serde_json::Value, asked| match shape {
             0 => ledger.check_raw(data, ticks, asked),
