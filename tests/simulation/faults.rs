@@ -48,7 +48,9 @@ impl Site {
                 name: format!("machine-{at}"),
                 disk: SimDisk::new(random.random()).into(),
                 store: Arc::new(FaultyStore::new(bucket.clone())),
+                is_full: false.into(),
                 node: None.into(),
+                retains_log: random.random_bool(0.7),
                 dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
             });
             machine.store.delay(TICK);
@@ -66,7 +68,7 @@ impl Site {
     pub(crate) fn strike(&mut self) -> Result {
         let ingester = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS)]);
         let any = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS + 2)]);
-        let fault = self.random.random_range(0..16);
+        let fault = self.random.random_range(0..17);
         tracing::info!(at = ?self.sim.elapsed(), fault, ingester = ingester.name, any = any.name);
         match fault {
             0 => self.kill(&ingester, Crash::Process),
@@ -81,7 +83,8 @@ impl Site {
             6 => any.store.outage(true),
             7 | 8 => self.command(ingester.node.get().map(Command::Drain)),
             9 if self.loses_disks => self.lose_disk(&ingester),
-            10..13 => self.heal(),
+            10 => ingester.fill(true),
+            11..14 => self.heal(),
             _ => self.restart(),
         }
         let ticks = self.random.random_range(0..300);
@@ -179,6 +182,7 @@ impl Site {
     fn heal(&self) {
         for (at, one) in self.machines.iter().enumerate() {
             one.store.outage(false);
+            one.fill(false);
             for other in &self.machines[..at] {
                 self.sim.release(&*one.name, &*other.name);
                 self.sim.repair(&*one.name, &*other.name);
@@ -190,7 +194,11 @@ impl Site {
 /// The process of the machine at a place.
 async fn boot(at: usize, machine: Rc<Machine>, clients: Rc<Clients>) -> Result {
     match at {
-        ..INGESTERS => process::run(machine, "ingester", process::ingest).await,
+        ..INGESTERS => {
+            let ended = process::run(Rc::clone(&machine), "ingester", process::ingest).await;
+            // It cannot start on a full disk.
+            ended.or_else(|error| if machine.is_full.get() { Ok(()) } else { Err(error) })
+        }
         INGESTERS => process::run(machine, "distributor", |p| clients.distribute(p)).await,
         _ => process::run(machine, "store-gateway", |p| clients.query(p)).await,
     }

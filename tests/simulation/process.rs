@@ -47,12 +47,24 @@ impl Clock for SimClock {
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) disk: RefCell<SimDisk>,
+    pub(crate) is_full: Cell<bool>,
     /// Its way to the bucket.
     pub(crate) store: Arc<FaultyStore>,
     /// The node that its process is, once that has joined.
     pub(crate) node: Cell<Option<u64>>,
+    /// Whether its log keeps what is sealed for replicas that were away.
+    pub(crate) retains_log: bool,
     /// The data folder; only blocks under construction are real files.
     pub(crate) dir: TempDir,
+}
+
+impl Machine {
+    /// Others take all the room that is left on its disk, or give it back.
+    pub(crate) fn fill(&self, is_full: bool) {
+        let disk = self.disk.borrow();
+        disk.set_capacity(if is_full { disk.used() } else { u64::MAX });
+        self.is_full.set(is_full);
+    }
 }
 
 /// What the roles of a process that has joined are built from.
@@ -98,6 +110,7 @@ pub(crate) async fn run(
     tokio::spawn(serve(TcpListener::bind(("0.0.0.0", PORT)).await?, routes.clone()));
 
     let (member, token) = (cluster.clone(), shutdown.register(2, "cluster"));
+    let own = Rc::clone(&machine);
     let role = async {
         let topology = cluster.joined().await?;
         machine.node.set(cluster.node());
@@ -107,6 +120,11 @@ pub(crate) async fn run(
         biased;
         ended = member.run(token) => match ended {
             Err(ClusterError::Left(_)) => Ok(()),
+            // A disk that was full during a drain does not know that its node has left.
+            Err(ClusterError::Refused(why)) if why.contains("start with another data folder") => {
+                own.disk.replace(SimDisk::new(0));
+                Ok(())
+            }
             ended => Ok(ended?),
         },
         ended = role => ended,
@@ -139,6 +157,7 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         hold: ms(1000),
         log_segment: ByteSize(32 << 10),
         log_stepped: true,
+        retained_log: ByteSize(if machine.retains_log { 1 << 30 } else { 0 }),
         ..Default::default()
     };
     let deps = varve_ingester::Deps {

@@ -78,9 +78,11 @@ pub(crate) fn next(table: &Table, reports: &Reports, now: Instant, now_ms: i64) 
     next.format = next.format.max(known.unwrap_or(0));
     let all_know = reports.answering(table, now).all(|(_, said)| said.version >= table.version);
     if next == *table && all_know {
+        let hosts = hosts_of(table, reports, now);
         forget_former(&mut next, table, reports, now);
+        next.dissolve(&hosts.lost);
         let_go(&mut next, reports, now);
-        for (partition, nodes) in moves(table, &hosts_of(table, reports, now)) {
+        for (partition, nodes) in moves(table, &hosts) {
             next.host(partition, &nodes);
         }
     }

@@ -355,6 +355,17 @@ impl Table {
         self.take_out(replica.node, |group| group.contains(&replica));
     }
 
+    /// Dissolves the former groups that can commit nothing any more, as no majority is left
+    /// beside replicas that were given up and those that are `lost` and cannot follow. Each
+    /// replica ships what it has for itself, so nothing is lost by it (rule T-8).
+    pub(crate) fn dissolve(&mut self, lost: &BTreeSet<u64>) {
+        let follows = |replica: &&Replica| replica.node != 0 && !lost.contains(&replica.id);
+        for partition in &mut self.partitions {
+            let former = std::mem::take(&mut partition.former).into_iter();
+            partition.former = former.flat_map(|group| group.or_apart(follows)).collect();
+        }
+    }
+
     /// Takes a node out of some of its groups. Says whether one ends by that of which
     /// something may be in no block.
     fn take_out(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) -> bool {
@@ -413,13 +424,17 @@ impl Former {
             return vec![self];
         };
         lost.node = 0;
-        let left: Vec<Replica> = self.replicas.iter().filter(|r| r.node != 0).copied().collect();
-        if left.len() * 2 > self.replicas.len() {
+        self.or_apart(|replica| replica.node != 0)
+    }
+
+    /// The same group while a majority of its replicas `counts`, else each that has a node alone.
+    fn or_apart(self, counts: impl Fn(&&Replica) -> bool) -> Vec<Self> {
+        if self.replicas.iter().filter(counts).count() * 2 > self.replicas.len() {
             return vec![self];
         }
-        let Self { since, shipped, .. } = self;
+        let Self { since, shipped, replicas } = self;
         let alone = |replica| Self { since, shipped, replicas: vec![replica] };
-        left.into_iter().map(alone).collect()
+        replicas.into_iter().filter(|replica| replica.node != 0).map(alone).collect()
     }
 }
 

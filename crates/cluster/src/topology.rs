@@ -241,6 +241,11 @@ impl Topology {
 }
 
 impl Group {
+    /// The lowest number of its replicas, which no other group has.
+    pub fn number(&self) -> u64 {
+        self.members.iter().map(|member| member.replica).min().unwrap_or(0)
+    }
+
     /// Its replica at an ingester.
     pub fn member_at(&self, address: &Address) -> Option<u64> {
         let member = self.members.iter().find(|member| member.address == *address);

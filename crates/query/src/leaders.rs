@@ -41,10 +41,12 @@ struct Answers {
 }
 
 impl Answers {
-    fn add(&mut self, address: &Address, answer: v1::ReplicasResponse) {
+    fn add(&mut self, address: &Address, answer: v1::ReplicasResponse, topology: &Topology) {
         self.answered.insert(address.clone());
         self.version = self.version.max(answer.version);
         for v1::ReplicaStatus { replica, group, has_all } in answer.replicas {
+            // Its ingester may not know the group yet, or not that it is dissolved.
+            let group = topology.group_of(replica).map_or(group, |group| group.number());
             if has_all {
                 self.leaders.insert(group, (address.clone(), replica));
             } else {
@@ -63,7 +65,7 @@ impl Answers {
         }
         let has_shipped = |replica| first.group_of(replica).is_some_and(|group| group.has_shipped);
         for group in topology.groups() {
-            let number = group.members.iter().map(|member| member.replica).min().unwrap_or(0);
+            let number = group.number();
             if has_shipped(number) {
                 continue;
             }
@@ -156,7 +158,7 @@ impl Session {
             && answers.missing(topology, &self.topology).is_some()
             && let Some(answer) = asked.next().await
         {
-            answer.into_iter().for_each(|(address, answer)| answers.add(address, answer));
+            answer.into_iter().for_each(|(address, answer)| answers.add(address, answer, topology));
         }
         answers
     }
@@ -193,10 +195,10 @@ mod tests {
         let (topology, group) = three();
         let mut answers = Answers::default();
         assert!(answers.missing(&topology, &topology).is_some());
-        answers.add(&address("b"), says(1, &[(group + 1, group, false)]));
-        answers.add(&address("c"), says(1, &[(group + 2, group, false)]));
+        answers.add(&address("b"), says(1, &[(group + 1, group, false)]), &topology);
+        answers.add(&address("c"), says(1, &[(group + 2, group, false)]), &topology);
         assert_eq!(answers.missing(&topology, &topology).as_deref(), Some("partition 0 (a:1)"));
-        answers.add(&address("c"), says(1, &[(group + 2, group, true)]));
+        answers.add(&address("c"), says(1, &[(group + 2, group, true)]), &topology);
         assert_eq!(answers.missing(&topology, &topology), None);
         assert_eq!(answers.into_leaders(), [(address("c"), vec![group + 2])]);
     }
@@ -205,12 +207,21 @@ mod tests {
     fn nothing_is_missing_of_a_partition_that_a_majority_does_not_know() {
         let (topology, group) = three();
         let mut answers = Answers::default();
-        answers.add(&address("a"), says(1, &[]));
+        answers.add(&address("a"), says(1, &[]), &topology);
         assert!(answers.missing(&topology, &topology).is_some());
-        answers.add(&address("b"), says(1, &[]));
+        answers.add(&address("b"), says(1, &[]), &topology);
         assert_eq!(answers.missing(&topology, &topology), None);
-        answers.add(&address("c"), says(1, &[(group + 2, group, false)]));
+        answers.add(&address("c"), says(1, &[(group + 2, group, false)]), &topology);
         assert!(answers.missing(&topology, &topology).is_some(), "it is electing a leader");
+    }
+
+    #[test]
+    fn a_replica_counts_for_the_group_that_the_reader_knows() {
+        let (topology, group) = three();
+        let mut answers = Answers::default();
+        answers.add(&address("a"), says(1, &[]), &topology);
+        answers.add(&address("b"), says(1, &[(group + 1, 0, false)]), &topology);
+        assert_eq!(answers.missing(&topology, &topology).as_deref(), Some("partition 0 (c:1)"));
     }
 
     /// A partition has moved, and its former leader has not heard of it.
@@ -218,11 +229,11 @@ mod tests {
     fn a_majority_is_heard_of_which_one_knows_of_a_move() {
         let (topology, group) = three();
         let mut answers = Answers::default();
-        answers.add(&address("a"), says(1, &[(group, group, true)]));
+        answers.add(&address("a"), says(1, &[(group, group, true)]), &topology);
         let missing = |answers: &Answers| answers.missing(&topology, &topology).unwrap();
         assert_eq!(missing(&answers), "partition 0 (b:1, c:1)");
-        answers.add(&address("b"), says(2, &[(group + 1, group, false)]));
-        answers.add(&address("c"), says(2, &[(group + 2, group, false)]));
+        answers.add(&address("b"), says(2, &[(group + 1, group, false)]), &topology);
+        answers.add(&address("c"), says(2, &[(group + 2, group, false)]), &topology);
         assert_eq!(missing(&answers), "version 2 of the cluster table");
     }
 }

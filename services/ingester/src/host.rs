@@ -48,7 +48,7 @@ impl Ingester {
             kept.spawn(self.clone().keep(hosted));
         }
         let mut asked = Vec::new();
-        let mut unknown = self.unknown.lock().await.clone();
+        let mut unknown = self.unknown.lock().clone();
         loop {
             tokio::select! {
                 biased;
@@ -58,13 +58,13 @@ impl Ingester {
                     if let Err(error) = self.part_with(&hosted, &mut kept).await {
                         tracing::warn!(replica = hosted.replica, %error, "it is left on the disk");
                     }
-                    unknown = self.unknown.lock().await.clone();
+                    unknown = self.unknown.lock().clone();
                 }
                 () = self.learns(&unknown), if !unknown.is_empty() => {
                     for hosted in self.open_known().await? {
                         kept.spawn(self.clone().keep(hosted));
                     }
-                    unknown = self.unknown.lock().await.clone();
+                    unknown = self.unknown.lock().clone();
                 }
                 1.. = wanted.recv_many(&mut asked, usize::MAX) => {
                     self.open_wanted(std::mem::take(&mut asked), &mut kept).await;
@@ -102,7 +102,7 @@ impl Ingester {
         let topology = Arc::clone(&self.topology.borrow());
         let mut held = Held::default();
         // Of these nobody can say.
-        held.replicas.extend(self.unknown.try_lock().iter().flat_map(|unknown| unknown.iter()));
+        held.replicas.extend(self.unknown.lock().iter());
         for hosted in self.hosted() {
             let is_current = topology.standing(hosted.replica) == Standing::Current;
             let holds = if is_current { !hosted.is_empty() } else { !hosted.is(Leaving::Unneeded) };
@@ -254,10 +254,10 @@ impl Ingester {
         }
     }
 
-    /// Removes a replica that nobody needs. What is left of a group goes on alone.
+    /// Removes a replica that nobody needs. What is left of a group goes on alone, and is listed
+    /// all the while: readers and the controller take one that is not to hold nothing.
     async fn part_with(&self, hosted: &Arc<Hosted>, kept: &mut Kept) -> Result<()> {
         let replica = hosted.replica;
-        self.replicas.write().remove(&replica);
         hosted.close().await;
         let topology = Arc::clone(&self.topology.borrow());
         if !self.concerns(&topology, replica) {
@@ -267,7 +267,8 @@ impl Ingester {
                 replica,
                 "another takes the place of this replica"
             );
-            self.unknown.lock().await.insert(replica);
+            self.unknown.lock().insert(replica);
+            self.replicas.write().remove(&replica);
             return Ok(());
         }
         if let Some(group) = topology.group_of(replica).cloned() {
@@ -277,6 +278,7 @@ impl Ingester {
             }
             return Ok(());
         }
+        self.replicas.write().remove(&replica);
         self.opener.remove(replica).await?;
         tracing::info!(partition = hosted.id, replica, "removed");
         Ok(())

@@ -146,7 +146,7 @@ impl Opener {
             };
             let members = of.iter().flat_map(|group| group.members.iter().map(|m| m.replica));
             let members: Vec<u64> = members.collect();
-            let group_number = members.iter().min().copied().unwrap_or(replica);
+            let group_number = of.as_ref().map_or(replica, |group| group.number());
             let (group, log): (_, Arc<dyn PartitionLog>) = if members.len() > 1 {
                 let (timing, retained) = (self.timing, Arc::clone(&self.retained));
                 let config = GroupConfig { own: replica, members, timing, retained };

@@ -91,7 +91,7 @@ pub struct Inner {
     pub(crate) replicas: RwLock<BTreeMap<u64, Arc<Hosted>>>,
     /// What the disk has of replicas that the topology does not know yet, or no longer as
     /// those of this ingester.
-    pub(crate) unknown: Mutex<BTreeSet<u64>>,
+    pub(crate) unknown: parking_lot::Mutex<BTreeSet<u64>>,
     pub(crate) opener: Opener,
     /// Asks for replicas to be opened.
     pub(crate) wanted: mpsc::Sender<Wanted>,
@@ -153,19 +153,19 @@ impl Ingester {
     /// When one of them is corrupt or cannot be read.
     pub(crate) async fn open_known(&self) -> Result<Vec<Arc<Hosted>>> {
         let topology = Arc::clone(&self.topology.borrow());
-        let mut unknown = self.unknown.lock().await;
+        let mut known = self.unknown.lock().clone();
+        known.retain(|replica| self.concerns(&topology, *replica));
         let mut wanted = Vec::new();
-        for replica in std::mem::take(&mut *unknown) {
+        for &replica in &known {
             match topology.standing(replica) {
                 Standing::Gone => self.opener.remove(replica).await?,
-                _ if !self.concerns(&topology, replica) => {
-                    unknown.insert(replica);
-                }
                 _ => wanted.push((replica, topology.group_of(replica).cloned())),
             }
         }
         let opened = self.opener.open(&self.config, wanted).await?;
         self.replicas.write().extend(opened.iter().map(|h| (h.replica, Arc::clone(h))));
+        // Not before: what is in neither is taken to hold nothing.
+        self.unknown.lock().retain(|replica| !known.contains(replica));
         Ok(opened)
     }
 }
@@ -228,7 +228,7 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
             topology: deps.topology,
             address: deps.address,
             replicas: RwLock::default(),
-            unknown: Mutex::new(unknown),
+            unknown: parking_lot::Mutex::new(unknown),
             opener,
             wanted,
             log,

@@ -21,6 +21,8 @@ impl Ingester {
         if request.only_version {
             return v1::ReplicasResponse { replicas: Vec::new(), version: topology.version() };
         }
+        // A disk that was full may have logs of groups that its table does not name.
+        let unknown = self.unknown.lock().clone();
         let hosted = self.hosted();
         let needed = hosted.iter().filter(|hosted| !hosted.is(Leaving::Unneeded));
         let replicas = needed.map(|hosted| async {
@@ -28,7 +30,9 @@ impl Ingester {
             hosted.is_readable.fetch_or(has_all, Ordering::SeqCst);
             v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, has_all }
         });
-        let replicas = join_all(replicas).await;
+        let mut replicas = join_all(replicas).await;
+        let unopened = |replica| v1::ReplicaStatus { replica, group: replica, has_all: false };
+        replicas.extend(unknown.into_iter().map(unopened));
         // What has ended has moved, and another ingester knows to where: this one may not have
         // heard of it yet.
         let is_behind = hosted.iter().any(|hosted| {

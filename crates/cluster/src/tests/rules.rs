@@ -192,6 +192,31 @@ fn a_group_that_has_lost_a_replica_for_good_is_renewed() {
 }
 
 #[test]
+fn a_former_group_whose_follower_is_lost_beside_one_given_up_is_dissolved() {
+    let now = Instant::now();
+    let mut table = settled(table(&["a", "b", "c", "d"], 1, 0), &[], now);
+    let [leader, follower, third] = table.partitions[0].replicas[..] else { panic!("{table:?}") };
+    table.host(0, &[1, 2, 3]);
+    table.version += 1;
+    let former_after = |table: &Table| {
+        let mut reports = Reports::new(now);
+        for node in &table.nodes {
+            let mut said = says(node.info.clone(), node.number, table.version, &[]);
+            let held = said.held.as_mut().unwrap();
+            held.replicas.extend([leader.id, follower.id, third.id]);
+            held.lost.insert(follower.id);
+            reports.record(said, now);
+        }
+        let next = next(table, &reports, now, 1).unwrap_or_else(|| table.clone());
+        assert_eq!(next.losses, []);
+        next.partitions[0].former.iter().map(|group| group.replicas.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(former_after(&table), [[leader, follower, third]]);
+    table.give_up(third.node, Some(0), 0);
+    assert_eq!(former_after(&table)[..2], [[leader], [follower]]);
+}
+
+#[test]
 fn replicas_whose_majority_is_given_up_ship_alone() {
     let now = Instant::now();
     let mut table = settled(table(&["a", "b", "c", "d"], 4, 0), &[], now);
