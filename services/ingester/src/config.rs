@@ -62,8 +62,8 @@ pub struct Config {
     /// one, which takes up to twice as long.
     pub election_timeout: HumanDuration,
     /// Bytes of the log that are kept, though nothing here needs them, for replicas that
-    /// were away. One that needs more gets a new group, and its partition's samples ship
-    /// early.
+    /// were away; an eighth of the disk at most. One that needs more gets a new group, and its
+    /// partition's samples ship early.
     pub retained_log: ByteSize,
 }
 

@@ -26,6 +26,8 @@ const WORTH: u64 = 32;
 /// when appends are refused, also where it gives back so many bytes. With less
 /// the disk is full of something else.
 const WORTH_REFUSED: u64 = 16 << 20;
+/// Logs take at most this part of the disk for replicas that are away.
+const RETAINED: u64 = 8;
 /// For each byte of an append: what it adds to the reserve, as far as can be
 /// told before it is decoded (it may be as much again in memory).
 const RESERVED: u64 = 5;
@@ -116,6 +118,15 @@ impl DiskGuard {
         (full >= SHORT && held >= worth).then_some(worth)
     }
 
+    /// How many of the bytes that are wanted logs may keep for replicas that are away.
+    fn retains(&self, wanted: u64) -> u64 {
+        match self.seen().total {
+            _ if self.is_short() => 0,
+            0 => wanted,
+            total => wanted.min(total / RETAINED),
+        }
+    }
+
     /// Whether appends are refused.
     pub(crate) fn refuses(&self) -> bool {
         self.fullness(self.level()) >= 1.0
@@ -162,7 +173,7 @@ impl Ingester {
         let (mut reserve, mut held, mut block) = (0, 0, 0);
         let hosted = self.hosted();
         let groups = hosted.iter().filter(|hosted| hosted.group.is_some()).count().max(1) as u64;
-        let retained = if self.disk.is_short() { 0 } else { self.config.retained_log.0 / groups };
+        let retained = self.disk.retains(self.config.retained_log.0) / groups;
         self.opener.retained.store(retained, Ordering::Relaxed);
         for hosted in hosted {
             let taken = hosted.partition.disk_use();
@@ -213,6 +224,16 @@ mod tests {
         assert_eq!(disk.level(), Level { used: 0.54, reserve: 0.3 });
         disk.see(seen(1000, 400, 100), 20);
         assert_eq!(disk.level(), Level { used: 0.62, reserve: 0.2 });
+    }
+
+    #[test]
+    fn what_is_retained_does_not_fill_the_disk() {
+        let disk = DiskGuard::new(0.9);
+        assert_eq!(disk.retains(5000), 5000, "a disk of unknown size");
+        disk.see(seen(1000, 500, 0), 0);
+        assert_eq!([disk.retains(100), disk.retains(5000)], [100, 125]);
+        disk.see(seen(1000, 100, 0), 0);
+        assert_eq!(disk.retains(100), 0);
     }
 
     #[test]
