@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use varve_disk::{Disk, RealDisk};
 use varve_head::{AppendLimits, HeadConfig, Metrics, Partition};
-use varve_log::{SegmentLog, SegmentLogConfig};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::{Clock, ManualClock};
+use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 /// As the server has it.

@@ -9,12 +9,12 @@ use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
 use varve_disk::{Disk, SimDisk, read_file};
 use varve_head::{AppendLimits, HeadConfig, Metrics, Partition};
-use varve_log::{SegmentLog, SegmentLogConfig};
 use varve_model::{
     Counts, Exemplar, Histogram, Labels, PageBuilder, ResetHint, Span, TenantId, TimeRange,
     WINDOW_MS,
 };
 use varve_runtime::ManualClock;
+use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 const LOG: &str = "/data/log";

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use varve_log::EntryKind;
 use varve_model::{Labels, TenantId};
+use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::copies::TakenOut;

@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 
 use varve_block::BlockError;
-use varve_log::LogError;
 use varve_model::{ErrorKind, Labels, TenantId};
+use varve_wal::LogError;
 
 /// An error of a partition's head.
 #[derive(Debug, thiserror::Error)]

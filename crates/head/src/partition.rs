@@ -13,9 +13,9 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use varve_disk::Disk;
-use varve_log::{EntryKind, PartitionLog};
 use varve_model::{Matcher, PageBuilder, TenantId, TimeRange};
 use varve_runtime::Clock;
+use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
 use crate::append::{self, Reserved};

@@ -4,7 +4,7 @@
 //! of their own while one is applied: a core more is at work.
 
 use tokio::sync::mpsc;
-use varve_log::LogEvent;
+use varve_wal::LogEvent;
 
 use crate::partition::Inner;
 use crate::seal::Job;

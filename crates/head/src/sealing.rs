@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use parking_lot::RwLockWriteGuard;
 use tokio::sync::OwnedMutexGuard;
-use varve_log::EntryKind;
 use varve_runtime::failpoint;
+use varve_wal::EntryKind;
 
 use crate::Result;
 use crate::entry::SealEntry;

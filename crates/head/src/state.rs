@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use varve_log::{Entry, EntryKind};
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::failpoint;
+use varve_wal::{Entry, EntryKind};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use crate::chunk::Chunk;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 use tokio::sync::{mpsc, watch};
-use varve_log::{Entry, EntryKind, LogError, LogEvent};
+use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 
 use crate::decoded_batches::{DecodedBatch, DecodedBatches};
 use crate::partition::Inner;

@@ -15,7 +15,7 @@ use futures::future::{Either, select};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind, Labels, Matcher, Page, Seen, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
-use varve_store::in_process::LabelsRequest;
+use varve_store_rpc::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
 
 use crate::Session;
@@ -153,7 +153,7 @@ impl Session {
         let (mut after, mut left, mut count) = (String::new(), at_most(limit), FIRST_PAGE);
         loop {
             let limit = count.min(left) as u64;
-            let mut page = varve_store::lists::page(&after, limit);
+            let mut page = varve_store_rpc::lists::page(&after, limit);
             for selector in each(selectors) {
                 let ask = strings(name, &selector, &after, limit, &budget);
                 for (part, _charge) in self.gather(range, &selector, ask).await? {

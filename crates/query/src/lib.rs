@@ -10,7 +10,7 @@
 //!
 //! [`Reader`] knows the cluster; a [`Session`] is one request of one tenant
 //! and is what the engine reads from. [`seam`] holds the rule that makes heads
-//! and blocks add up, `varve_store` what processes exchange.
+//! and blocks add up, `varve_store_rpc` what processes exchange.
 
 pub mod seam;
 

@@ -11,8 +11,8 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
 
-use varve_store::frames::read_frame;
-use varve_store::in_process::{InProcessSource, LabelsRequest, SelectPart};
+use varve_store_rpc::frames::read_frame;
+use varve_store_rpc::in_process::{InProcessSource, LabelsRequest, SelectPart};
 
 /// Whom a question goes to.
 pub(crate) struct Peer {

@@ -7,7 +7,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::rollup::Needs;
 use varve_model::{Error, Matcher, Renaming, TimeRange};
 use varve_promql::source::{MemoryBudget, Reads, Reservation, Rollups, Selection, SeriesBatch};
-use varve_store::in_process::SelectPart;
+use varve_store_rpc::in_process::SelectPart;
 use varve_wire::{convert, v1};
 
 use crate::fan_out::{Ask, Gathered, Part};

@@ -13,7 +13,7 @@ use varve_bucket::catalog::{LastKnown, Latest, RefreshAhead};
 use varve_bucket::{Catalog, Snapshot};
 use varve_cluster::{Pool, Topology};
 use varve_model::{Error, ErrorKind, TenantId};
-use varve_store::in_process::InProcessSource;
+use varve_store_rpc::in_process::InProcessSource;
 
 use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use tokio::time::Instant;
-use varve_log::{LogError, Position};
+use varve_wal::{LogError, Position};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{VoteRequest, VoteResponse};
 

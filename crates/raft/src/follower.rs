@@ -1,7 +1,7 @@
 //! Following a leader: its entries, in the place of what differs.
 
 use tokio::time::Instant;
-use varve_log::{EntryKind, LogError, PartitionLog, Position};
+use varve_wal::{EntryKind, LogError, PartitionLog, Position};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{EntriesRequest, EntriesResponse, RaftEntry};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
-use varve_log::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica};
+use varve_wal::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica};
 use varve_wire::v1::RaftMessage;
 
 use crate::raft::{Event, Raft};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use varve_log::{EntryKind, LogError};
+use varve_wal::{EntryKind, LogError};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{EntriesRequest, EntriesResponse, RaftEntry, Takeover};
 

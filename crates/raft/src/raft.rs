@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
-use varve_log::{LogError, Replica, Vote};
+use varve_wal::{LogError, Replica, Vote};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{EntriesResponse, RaftMessage};
 use xxhash_rust::xxh3::xxh3_64;

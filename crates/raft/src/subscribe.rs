@@ -1,7 +1,7 @@
 //! Feeds one subscriber with the entries that are committed.
 
 use tokio::sync::{mpsc, watch};
-use varve_log::{LogError, LogEvent, Replica};
+use varve_wal::{LogError, LogEvent, Replica};
 
 use crate::Status;
 

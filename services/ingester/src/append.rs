@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use varve_cluster::Standing;
 use varve_head::{AppendLimits, AppendOutcome, HeadError, RefusalReason};
-use varve_log::LogError;
 use varve_raft::Group;
+use varve_wal::LogError;
 use varve_wire::v1;
 
 use crate::Ingester;

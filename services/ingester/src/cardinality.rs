@@ -1,6 +1,6 @@
 //! Cardinality of a tenant's recent series, partition by partition.
 
-use varve_store::stream::at_most;
+use varve_store_rpc::stream::at_most;
 use varve_wire::v1;
 
 use crate::Ingester;

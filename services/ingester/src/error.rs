@@ -6,9 +6,9 @@ use tonic::Status;
 use varve_block::BlockError;
 use varve_bucket::{BucketError, CatalogError};
 use varve_head::HeadError;
-use varve_log::LogError;
 use varve_model::ErrorKind;
 use varve_runtime::OverBudget;
+use varve_wal::LogError;
 use varve_wire::{convert::ConvertError, status};
 
 /// An error of an ingester.

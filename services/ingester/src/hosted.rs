@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use varve_cluster::{FIRST_REPLICA, Group as Replicas};
 use varve_disk::Disk;
 use varve_head::{HeadConfig, Partition};
-use varve_log::{PartitionLog, SegmentLog};
 use varve_model::TenantId;
 use varve_model::WINDOW_MS;
 use varve_raft::{Group, GroupConfig, Timing};
 use varve_runtime::{Clock, random_bytes};
+use varve_wal::{PartitionLog, SegmentLog};
 
 use crate::Config;
 use crate::error::{IngesterError, Result};

@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use varve_bucket::Catalog;
 use varve_cluster::{Address, MAX_MESSAGE, Pool, Standing, Topology};
 use varve_disk::{Disk, RealDisk};
-use varve_log::{SegmentLog, SegmentLogConfig};
 use varve_raft::Timing;
 use varve_runtime::{Clock, ShutdownToken};
+use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::v1::ingest_server::IngestServer;
 use varve_wire::v1::raft_server::RaftServer;
 use varve_wire::v1::store_server::StoreServer;
@@ -198,7 +198,7 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
                 segment_bytes: config.log_segment.0,
                 queue_bytes: usize::try_from(config.log_queue.0).unwrap_or(usize::MAX),
                 stepped: config.log_stepped,
-                metrics: varve_log::Metrics::new(&deps.registry)?,
+                metrics: varve_wal::Metrics::new(&deps.registry)?,
                 ..defaults
             };
             let (disk, dir) = (Arc::clone(&deps.disk), deps.data_dir.join("log"));

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use varve_block::Estimate;
 use varve_head::Partition;
 use varve_model::Labels;
-use varve_store::lists::{self, SeriesFrames};
-use varve_store::stream::{Frames, at_most, channel};
+use varve_store_rpc::lists::{self, SeriesFrames};
+use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
 use crate::Ingester;

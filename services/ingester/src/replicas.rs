@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use varve_cluster::Standing;
-use varve_log::PartitionLog;
+use varve_wal::PartitionLog;
 use varve_wire::v1;
 
 use crate::Ingester;

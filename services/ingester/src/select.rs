@@ -12,8 +12,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use varve_head::HeadRead;
 use varve_runtime::{may_block, spawn_blocking};
-use varve_store::in_process::{PartBuilder, PartStream, SelectPart};
-use varve_store::stream::Outlet;
+use varve_store_rpc::in_process::{PartBuilder, PartStream, SelectPart};
+use varve_store_rpc::stream::Outlet;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;

@@ -2,8 +2,8 @@
 
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use varve_store::stream::Outlet;
-use varve_store::usage::frames;
+use varve_store_rpc::stream::Outlet;
+use varve_store_rpc::usage::frames;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;

@@ -4,8 +4,8 @@
 use futures::stream::{BoxStream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
-use varve_store::frames;
-use varve_store::in_process::{InProcessSource, PartStream};
+use varve_store_rpc::frames;
+use varve_store_rpc::in_process::{InProcessSource, PartStream};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 

@@ -8,8 +8,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Status;
 use varve_block::{BlockReader, Estimate};
 use varve_model::{Matcher, Page, PageBuilder};
-use varve_store::lists::{self, SeriesFrames};
-use varve_store::stream::{Frames, at_most, channel};
+use varve_store_rpc::lists::{self, SeriesFrames};
+use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
 use crate::Gateway;

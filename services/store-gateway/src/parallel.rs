@@ -4,7 +4,7 @@
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
-use varve_store::stream::{Frames, channel};
+use varve_store_rpc::stream::{Frames, channel};
 
 /// Where a task puts what it has read.
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, Status>>;

@@ -7,8 +7,8 @@ use tonic::Status;
 use varve_block::BlockReader;
 use varve_model::rollup::Needs;
 use varve_model::{Matcher, TimeRange, TimeRanges};
-use varve_store::in_process::{PartBuilder, SelectPart};
-use varve_store::stream::Frames;
+use varve_store_rpc::in_process::{PartBuilder, SelectPart};
+use varve_store_rpc::stream::Frames;
 use varve_wire::{convert, v1};
 
 use crate::Gateway;

@@ -2,8 +2,8 @@
 
 use futures::TryStreamExt;
 use tonic::Status;
-use varve_store::stream::Frames;
-use varve_store::usage::frames;
+use varve_store_rpc::stream::Frames;
+use varve_store_rpc::usage::frames;
 use varve_wire::v1;
 
 use crate::Gateway;

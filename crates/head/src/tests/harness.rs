@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use varve_block::EncodedSeries;
 use varve_disk::{Crash, Disk, SimDisk};
-use varve_log::{PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_model::{
     Counts, Exemplar, Histogram, Labels, Matcher, ResetHint, Span, TenantId, TimeRange, stale_nan,
 };
 use varve_runtime::ManualClock;
+use varve_wal::{PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::faulty::{Fault, Faulty};

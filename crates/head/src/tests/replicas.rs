@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 use varve_disk::{Crash, Disk, SimDisk, read_file};
-use varve_log::PartitionLog;
 use varve_model::{ErrorKind, TimeRange, WINDOW_MS};
 use varve_runtime::ManualClock;
+use varve_wal::PartitionLog;
 
 use super::faulty::STEPS;
 use super::harness::{Bench, MINUTE, T0, dir, floats, tenant};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
-use varve_log::{Entry, EntryKind, LogError, LogEvent, PartitionLog, Position};
+use varve_wal::{Entry, EntryKind, LogError, LogEvent, PartitionLog, Position};
 
 /// One replica's view of the log; clones are the same replica.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_model::{Error, ErrorKind};
 use varve_promql::source::Reservation;
-use varve_store::in_process::SelectPart;
+use varve_store_rpc::in_process::SelectPart;
 
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;

@@ -14,7 +14,7 @@ use varve_cluster::{LocalNetwork, Pool, RpcConfig, Topology};
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{FloatSamples, METRIC_NAME, Matcher, Series, TenantId, TimeRange};
 use varve_runtime::{Clock, ManualClock};
-use varve_store::in_process::{
+use varve_store_rpc::in_process::{
     InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart,
 };
 use varve_wire::{convert, v1};

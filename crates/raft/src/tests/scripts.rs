@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::sleep;
 use varve_disk::Crash;
-use varve_log::{EntryKind, PartitionLog};
+use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{
     EntriesRequest, EntriesResponse, RaftEntry, RaftMessage, Takeover, VoteResponse,

@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use varve_disk::Crash;
-use varve_log::{EntryKind, PartitionLog};
+use varve_wal::{EntryKind, PartitionLog};
 
 use super::world::{ELECTION, Net, World, simulate};
 use crate::{Group, Timing};

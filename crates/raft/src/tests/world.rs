@@ -13,8 +13,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use varve_disk::{Crash, SimDisk};
-use varve_log::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_runtime::Steps;
+use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::v1::RaftMessage;
 
 use crate::{Group, GroupConfig, Network, Timing};

@@ -21,7 +21,7 @@ use varve_ingester::{Config, Deps, Ingester, IngesterError, Running, start};
 use varve_model::{FloatSamples, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, Shutdown};
-use varve_store::frames::read_frame;
+use varve_store_rpc::frames::read_frame;
 use varve_testkit::FaultyStore;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::v1::ingest_server::Ingest;

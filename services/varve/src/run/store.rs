@@ -5,8 +5,8 @@ use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 use varve_ingester::Ingester;
-use varve_store::in_process::{InProcessSource, PartStream};
 use varve_store_gateway::Gateway;
+use varve_store_rpc::in_process::{InProcessSource, PartStream};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use varve_api::{Querier, Rules};
 use varve_cluster::serve_tcp;
 use varve_runtime::Connections;
-use varve_storeapi::Endpoint;
+use varve_thanos_api::Endpoint;
 use varve_tls::Acceptor;
 
 use super::{Base, STAGE_LISTENERS};

@@ -15,7 +15,7 @@ use varve_block::{BlockEntry, BlockError, BlockFiles, BlockReader, EncodedChunk,
 use varve_bucket::{Bucket, Catalog, paths};
 use varve_ingester::Ingester;
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
-use varve_store::frames::read_frame;
+use varve_store_rpc::frames::read_frame;
 use varve_wire::v1::store_server::Store;
 use varve_wire::{convert, v1};
 

@@ -2,7 +2,7 @@
 //! finds that something is lost.
 //!
 //! The places are those of the table in docs/decisions/0008; the log's own
-//! are under test in `crates/log` too, where lives are shorter.
+//! are under test in `crates/wal` too, where lives are shorter.
 
 use varve_disk::Unsynced;
 

@@ -175,7 +175,7 @@ impl SegmentLog {
             Running::Stepped(Box::new(writer))
         } else {
             let handle = std::thread::Builder::new()
-                .name("varve-log".to_owned())
+                .name("varve-wal".to_owned())
                 .spawn(move || writer.run())
                 .map_err(|e| LogError::io("start the writer of", dir, e))?;
             Running::Thread(handle)
