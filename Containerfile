@@ -1,13 +1,14 @@
-# Varve's image: one static program, the authorities that it trusts, and a folder for its data.
-# It is built on the platform that it is for, or on an emulation of that:
+# The Varve image contains a static binary, CA certificates and a data directory. It is built
+# natively for each target platform, or under emulation:
 #
 #   docker buildx build -f Containerfile --platform linux/amd64,linux/arm64 -t varve:0.1.0 .
 #
-# `make kubernetes` runs its pods in what the last stage holds (tests/helm/cluster/images.py).
+# `make kubernetes` runs its pods with the contents of the last stage
+# (tests/helm/cluster/images.py).
 FROM rust:1.95-trixie AS build
 WORKDIR /varve
 COPY . .
-# The flag is for the program alone: procedural macros cannot be linked so.
+# Pass the flag only to the binary, because procedural macros cannot be linked statically.
 RUN cargo rustc --release --locked -p varve --bin varve -- -C target-feature=+crt-static \
  && mkdir /empty
 

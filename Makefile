@@ -1,56 +1,66 @@
-# The recipes of the house. CI runs the same ones.
-.PHONY: run check fix settings ui parts judge chart kubernetes test stores upgrade storms explore bench clean-data
+# Development tasks. `make help` lists them; CI runs the same targets.
+.PHONY: run help check fix test test-long test-deps oracle reference book ui chart kubernetes \
+	thanos-acceptance upgrade chaos explore bench clean-data
 
-run: ## every role in one process, on ./varve-data
+run: ## Run all roles in one process, with data in ./varve-data
 	cargo run --release
 
-check: ## what CI checks before it tests; edits nothing
+help: ## List these targets
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-18s %s\n", $$1, $$2 }' Makefile
+
+check: ## Check formatting, lints and API docs without changing files
 	cargo fmt --all --check
 	cargo clippy --release --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --release --workspace --no-deps
 
-fix: ## format, and apply what clippy can
+fix: ## Format the code and apply Clippy's fixes
 	cargo fmt --all
 	cargo clippy --release --workspace --all-targets --fix --allow-dirty
 
-settings: ## write docs/operations/settings.md from the code
-	VARVE_BLESS=1 cargo test --release -p varve --test system settings::
+test: ## Run the quick test tier and list skipped tests (TESTS=filter selects tests)
+	@bash tests/run.sh quick $(TESTS)
 
-ui: ## build the pages in the browser, whose files are committed
-	cd ui && npm ci && npm run build
+test-long: ## Run all tests, with full-size simulations and chaos tests
+	@bash tests/run.sh long $(TESTS)
 
-parts: ## the real servers and clients that the tests use
-	bash tests/install-parts.sh
+test-deps: ## Install the external programs that the tests use (Debian or Ubuntu)
+	bash tests/install-deps.sh
 
-judge: ## Prometheus' engine, storage and API, against which answers are held
+oracle: ## Build the test oracle: Prometheus' engine, storage and API
 	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/release/deps/oracle .
 
-chart: ## render the Helm chart, and hold it against Kubernetes' types
+reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages in docs/reference
+	VARVE_BLESS=1 bash tests/run.sh quick reference::
+
+book: ## Build the documentation into target/book and check its links
+	bash tests/book.sh
+
+ui: ## Build the web UI into ui/dist, which is committed
+	cd ui && npm ci && npm run build
+
+chart: ## Render the Helm chart and validate it against the Kubernetes API types
 	CGO_ENABLED=0 go -C tests/chart test -p 2 -count=1 -vet=off .
 
-kubernetes: parts ## install the chart in a real Kubernetes, and upgrade, scale and break it under load (root only)
+kubernetes: test-deps ## Install, upgrade, scale and disrupt the chart in a real Kubernetes (needs root)
 	bash tests/helm/install.sh
 	cargo rustc --release --locked -p varve --bin varve -- -C target-feature=+crt-static
 	bash tests/helm/run.sh target/release/varve $(TESTS)
 
-test: ## everything; parts that are not installed are skipped loudly
-	cargo test --release --workspace
-
-stores: ## Thanos' own acceptance tests for stores, against a Varve
+thanos-acceptance: ## Run Thanos' StoreAPI acceptance tests against Varve
 	cargo build --release
 	bash tests/thanos/run.sh target/release/varve
 
-upgrade: ## replace a cluster of an earlier build (FROM=commit) by this one, under load
+upgrade: ## Upgrade a cluster under load from an earlier build (FROM=commit)
 	bash tests/upgrade.sh
 
-storms: ## kill, stop, cut off and replace real processes under load, for an hour (root only)
-	bash tests/storms.sh
+chaos: ## Run the chaos test with new seeds for an hour (needs root)
+	bash tests/chaos.sh
 
-explore: ## random tests with new seeds, then random PromQL, until something fails
+explore: ## Run the randomized tests with new seeds until one fails
 	bash tests/explore.sh
 
-bench: ## the chunk codec on real scrape data (VARVE_SCRAPE_DATA)
+bench: ## Run the microbenchmarks (the chunk benchmark needs VARVE_SCRAPE_DATA)
 	cargo bench -p varve-benches
 
-clean-data: ## forget what `make run` has stored
+clean-data: ## Delete the data that `make run` stored
 	rm -rf varve-data

@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
 # Alertmanager 0.35.1 (Go module github.com/prometheus/alertmanager v0.35.1).
 #
-# Two Alertmanagers are a cluster with default settings, and get each alert at the same
-# moment. A route has a `group_interval` of 5 s, less than the 15 s that the second one waits
-# for the first (`--cluster.peer-timeout`). An alert fires, and ends. One expects to be told
-# once that it fires, and once that it has ended.
+# Expected: When an alert fires and resolves, the receiver gets one firing and one resolved
+# notification. Two clustered Alertmanagers with default settings receive each alert simultaneously.
+# The route's `group_interval` is 5 s, which is shorter than the 15 s that the second instance waits
+# for the first (`--cluster.peer-timeout`).
 #
-# Seen: after the end, the receiver is told once more that the alert fires, and then of its end
-# again. The second Alertmanager compares what it knew before it waited with what the first has
-# told meanwhile.
+# Observed: After the alert resolves, the receiver gets another firing notification and another
+# resolved notification. The second instance compares its state from before the wait with the
+# notifications that the first instance sent during the wait.
 set -euo pipefail
 dir=$(mktemp -d)
 pids=()
 trap 'kill "${pids[@]}" 2>/dev/null || true; wait 2>/dev/null || true; rm -rf "$dir"' EXIT
 cd "$dir"
-# The module comes without its pages, which the program embeds: a copy with an empty one.
+# The module omits the web UI that the binary embeds, so build a copy with an empty index.html.
 source=$(go mod download -json github.com/prometheus/alertmanager@v0.35.1 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
 cp -R "$source" source
 chmod -R u+w source
@@ -33,13 +33,13 @@ import threading
 import time
 import urllib.request
 
-heard = []
+received = []
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"]))
-        heard.append(json.loads(body)["status"])
+        received.append(json.loads(body)["status"])
         self.send_response(200)
         self.end_headers()
 
@@ -71,7 +71,7 @@ try:
         started.append(subprocess.Popen(command + [f"--cluster.peer=127.0.0.1:{gossip[0]}"] * i))
     time.sleep(20)
 
-    def tell(ends):
+    def send_alert(ends):
         alert = [{"labels": {"alertname": "A"}, "startsAt": begun_at, "endsAt": ends.isoformat()}]
         for port in web:
             url = f"http://127.0.0.1:{port}/api/v2/alerts"
@@ -82,14 +82,14 @@ try:
         return datetime.datetime.now(datetime.timezone.utc)
 
     begun_at = now().isoformat()
-    tell(now() + datetime.timedelta(hours=1))
+    send_alert(now() + datetime.timedelta(hours=1))
     time.sleep(22)
-    tell(now())
+    send_alert(now())
     time.sleep(40)
 finally:
     for process in started:
         process.kill()
-print("told:", " ".join(heard))
-sys.exit(heard != ["firing", "resolved", "firing", "resolved"])
+print("notifications:", " ".join(received))
+sys.exit(received != ["firing", "resolved", "firing", "resolved"])
 PY
 python3 finding.py

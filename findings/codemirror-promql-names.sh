@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# @prometheus-io/codemirror-promql 0.314.0 (npm), the checks behind the query field of
-# Prometheus' web page, beside Prometheus' own parser (version 3.16, Go module v0.316.0).
+# @prometheus-io/codemirror-promql 0.314.0 (npm), the linter of Prometheus' query editor, compared
+# with Prometheus' own parser (version 3.16, Go module v0.316.0).
 #
-# One expects that two conditions on a metric's name are as good as two on any other label:
-# all metrics of node_exporter that are no counters, say.
+# Expected: A selector can have two matchers on the metric name, as on any other label. For example,
+# it can select all node_exporter metrics that are not counters.
 #
-# Seen: the server takes that. The editor underlines it with "metric name must not be set
-# twice", which the server says only of a name that stands before the braces, too.
+# Observed: The server accepts the query. The editor reports "metric name must not be set twice",
+# which the server returns only if a name also precedes the braces.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -25,7 +25,7 @@ const { Parser } = require("@prometheus-io/codemirror-promql/dist/cjs/parser");
 
 const [doc] = process.argv.slice(2);
 const state = EditorState.create({ doc, extensions: [promQLLanguage(LanguageType.PromQL)] });
-// On a busy machine the editor parses the end later; the next state has all of it.
+// The editor may defer parsing on a busy machine. The next state has the complete syntax tree.
 ensureSyntaxTree(state, doc.length, 10_000);
 const parser = new Parser(state.update({}).state);
 parser.analyze();
@@ -54,7 +54,7 @@ go build -o check .
 
 cd ..
 { server/check "$query"; node editor/check.cjs "$query"; } | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 server: <nil>
 editor: metric name must not be set twice: node_.+ or .+_total
 SEEN

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# @grafana/promql-builder 0.0.6 (npm), which writes PromQL for dashboards as code. Needs promtool.
+# @grafana/promql-builder 0.0.6 (npm), which generates PromQL for dashboards as code. This script
+# requires promtool.
 #
-# One expects that what is put together from the builder's own parts is the query that they name.
+# Expected: The builder generates the query that its method calls describe.
 #
-# Seen: the strings of label_replace() and count_values() have no quotes, a negation is written
-# as `-[object Object]`, and a subquery without a step lacks its colon; Prometheus refuses all
-# four. Two more change without an error. Infinity becomes `null`, to Prometheus the name of a
-# metric. And `without` with no labels is left out, so that series which should stay apart are
-# summed into one.
+# Observed: The string arguments of label_replace() and count_values() are unquoted, a negation is
+# printed as `-[object Object]`, and a subquery without a step lacks its colon. Prometheus rejects
+# all four. Two more queries silently change meaning. Infinity becomes `null`, which Prometheus
+# parses as a metric name. `without` with no labels is omitted, so separate series are summed into
+# one.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -18,7 +19,7 @@ const { spawnSync } = require("child_process");
 const { writeFileSync } = require("fs");
 const q = require("@grafana/promql-builder");
 
-const judge = (expr) => {
+const validate = (expr) => {
   writeFileSync("rules.yml", JSON.stringify({ groups: [{ name: "g", rules: [{ record: "r", expr }] }] }));
   const { status, error } = spawnSync("promtool", ["check", "rules", "rules.yml"]);
   if (error) throw error;
@@ -32,10 +33,10 @@ for (const [meant, built] of [
   ["max_over_time((up)[1h:])", q.maxOverTime(q.subquery(up()).range("1h"))],
   ["up < Inf", q.lt(up(), q.n(Infinity))],
   ["sum without () (up)", q.sum(up()).without([])],
-]) console.log(`${meant}: ${judge(meant)}\n  ${built}: ${judge(`${built}`)}`);
+]) console.log(`${meant}: ${validate(meant)}\n  ${built}: ${validate(`${built}`)}`);
 JS
 node build.cjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 label_replace(up, "host", "$1", "instance", "(.*):.*"): taken
   label_replace(up, host, $1, instance, (.*):.*): refused
 count_values("state", up): taken

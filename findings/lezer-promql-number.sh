@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# @prometheus-io/lezer-promql 0.315.0 (npm), the grammar behind the query field of
-# Prometheus' web page, beside Prometheus' own parser (version 3.16, Go module v0.316.0).
+# @prometheus-io/lezer-promql 0.315.0 (npm), the grammar of Prometheus' query editor, compared with
+# Prometheus' own parser (version 3.16, Go module v0.316.0).
 #
-# One expects that the editor's grammar takes what the server takes.
+# Expected: The editor's grammar accepts every query that the server accepts.
 #
-# Seen: `5.` and `1.e3` are numbers to the server, and `offset` may be the name of a
-# metric. To the grammar all three are mistakes, which an editor underlines.
+# Observed: The server parses `5.` and `1.e3` as numbers, and `offset` as a metric name. The grammar
+# reports all three as syntax errors.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -53,7 +53,7 @@ go build -o check .
 cd ..
 queries=('5.' '1.e3' 'offset' '5.0')
 { server/check "${queries[@]}"; node editor/check.mjs "${queries[@]}"; } | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 server: 5. is fine
 server: 1.e3 is fine
 server: offset is fine

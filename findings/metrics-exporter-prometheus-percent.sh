@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # metrics-exporter-prometheus 0.19.0 (Rust crate), with metrics 0.25.
 #
-# A gauge is described as a percentage and set to 50. With recommended naming, which
-# appends units to names, one expects cpu_percent with 50, or cpu_ratio with 0.5, as
-# Prometheus' conventions have ratios go from 0 to 1.
+# Expected: A gauge with the unit percent and the value 50 is exported as cpu_percent 50 or
+# cpu_ratio 0.5 when recommended naming appends units. By Prometheus convention, ratios range from 0
+# to 1.
 #
-# Seen: cpu_ratio is 50. The name changes with the unit, and the value does not.
+# Observed: The gauge is exported as cpu_ratio 50. The name is converted, but the value is not.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -35,7 +35,7 @@ fn main() {
 }
 RUST
 cargo run --quiet | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 # HELP cpu_ratio Processor time in use.
 # TYPE cpu_ratio gauge
 cpu_ratio 50

@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
 # metricsql v0.87.5 (Go), the query language of VictoriaMetrics.
 #
-# metricsql.Optimize() makes queries cheaper: of `a{job="x"} + b` it makes
-# `a{job="x"} + b{job="x"}`, as no other series of b can match. One expects that the
-# answer stays the same. For count_values(), which adds a label of its own to its
-# result, the optimizer knows that it must leave the argument alone.
+# Expected: metricsql.Optimize() does not change a query's result. It rewrites `a{job="x"} + b` to
+# `a{job="x"} + b{job="x"}`, because no other series of b can match. It correctly skips the argument
+# of count_values(), which adds its own label to the result.
 #
-# Seen: it does not know that of other functions that add a label. rollup() gives
-# series with rollup="max", and quantiles_over_time("q", ...) such with q="0.99". A
-# filter on that label is moved to the stored series within, which do not have it,
-# so that nothing is left to compute from.
+# Observed: The optimizer does not skip other functions that add a label. rollup() returns series
+# with rollup="max", and quantiles_over_time("q", ...) returns series with q="0.99". A filter on
+# such a label is pushed down to the stored series, which lack the label, so the result is empty.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -42,7 +40,7 @@ func main() {
 }
 GO
 go run . | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 count_values("q", took) > limit{q="5"}
   becomes count_values("q", took) > limit{q="5"}
 rollup(took[1h]) > limit{rollup="max"}

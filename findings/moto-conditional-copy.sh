@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# moto 5.2.7 (emulator of Amazon S3 for Python), with boto3 1.45.5.
+# moto 5.2.7 (PyPI), an Amazon S3 emulator, with boto3 1.45.5.
 #
-# S3 has conditions for writes: a copy with If-None-Match: * must not replace an
-# object, a copy with x-amz-copy-source-if-match must not take a source of another
-# ETag, and a multipart upload must not be completed over an object that does not
-# have the ETag of If-Match. moto knows the first and the last for a plain PUT, and
-# answers 412. One expects 412 here, too.
+# Expected: Three conditional writes fail with 412: a copy with If-None-Match: * onto an existing
+# object, a copy whose source does not match x-amz-copy-source-if-match, and the completion of a
+# multipart upload over an object that does not match If-Match. moto enforces the first and last
+# condition for a plain PUT.
 #
-# Seen: all three answer 200, and the object is replaced. A test of "create it only
-# if it is not there" by copying passes or fails for the wrong reason.
+# Observed: All three return 200 and replace the object. A test of create-if-absent by copying
+# passes or fails for the wrong reason.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -62,6 +61,6 @@ with mock_aws():
         left = s3.get_object(Bucket="bucket", Key="old")["Body"].read().decode()
         seen.append((status, left))
         print(f"{write.__name__:8} {next(iter(condition)):17} {status}, the object is the {left} one")
-sys.exit(0 if seen == [(412, "old")] * 2 + [(200, "new")] * 3 else "the behaviour has changed")
+sys.exit(0 if seen == [(412, "old")] * 2 + [(200, "new")] * 3 else "the behavior has changed")
 PY
 env/bin/python check.py

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# OpenTelemetry Collector 0.165.0 (Go module of the processor deltatocumulative, v0.165.0).
+# OpenTelemetry Collector 0.165.0 (Go module of the deltatocumulative processor, v0.165.0).
 #
-# An application counts its errors, reports the increments (delta temporality), and has an
-# error every ten minutes. The processor makes a running total of them for Prometheus. One
-# expects it to rise by one with each error.
+# Expected: The cumulative total increases by one with each error. The application reports its error
+# count with delta temporality and has one error every ten minutes.
 #
-# Seen: it is 1 after each error, so that `increase` over any time is 0. The processor forgets
-# a total that has not changed for five minutes (`max_stale`), and begins anew. Errors that
-# come every four minutes are counted.
+# Observed: The total is 1 after each error, so `increase` is always 0. The processor drops a total
+# that has not changed for five minutes (`max_stale`) and restarts it. Errors that occur every four
+# minutes are counted correctly.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -64,7 +63,7 @@ func total(pause time.Duration) (values []int64) {
 	return values
 }
 
-// Time passes at once in a bubble of synctest.
+// synctest uses a fake clock, so the sleeps return immediately.
 func Test(t *testing.T) {
 	for _, pause := range []time.Duration{4 * time.Minute, 10 * time.Minute} {
 		synctest.Test(t, func(*testing.T) {
@@ -88,7 +87,7 @@ require (
 MOD
 go mod tidy 2> /dev/null
 go test -vet=off -v . | grep '^seen: ' | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: an error every 4m0s makes [1 2 3 4]
 seen: an error every 10m0s makes [1 1 1 1]
 SEEN

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# @opentelemetry/exporter-prometheus 0.223.2 (npm), read by the parser of Prometheus' Go
-# library (github.com/prometheus/common v0.74.0).
+# @opentelemetry/exporter-prometheus 0.223.2 (npm), with the output read by Prometheus' Go parser
+# (github.com/prometheus/common v0.74.0).
 #
-# An attribute `http.method` becomes the label http_method. A counter with that
-# attribute and one named `http_method` is valid, and OpenTelemetry's specification
-# says what becomes of it: one label with both values, joined by a semicolon.
+# Expected: A counter with the attributes `http.method` and `http_method` gets one label
+# http_method. As the OpenTelemetry specification requires, the label contains both values, joined
+# by a semicolon.
 #
-# Seen: the exporter writes the label twice in one series, and the parser refuses the
-# page.
+# Observed: The exporter writes the label twice in one series, and the parser rejects the output.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -59,7 +58,7 @@ for which in one both; do
   grep ^requests page
   ./parse < page
 done | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 requests_total{http_method="GET"} 1
 taken
 requests_total{http_method="GET",http_method="get"} 1

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# opentelemetry-exporter-prometheus-remote-write 0.66b1 (PyPI), with the SDK of OpenTelemetry.
+# opentelemetry-exporter-prometheus-remote-write 0.66b1 (PyPI), with the OpenTelemetry SDK.
 #
-# One expects a histogram to arrive at Prometheus as a histogram there: series NAME_bucket, each
-# with the count of all values up to its `le`, so that histogram_quantile() answers.
+# Expected: A histogram is sent as NAME_bucket series with cumulative counts for each `le`, so that
+# histogram_quantile() works.
 #
-# Seen: the buckets are series NAME, without `_bucket`; each counts only the values between its
-# bound and the one before, also that of `+Inf`; and the bucket up to 0, with which the SDK's
-# own boundaries begin, has no `le` at all.
+# Observed: The bucket series are named NAME, without `_bucket`. Their counts are not cumulative,
+# even for `+Inf`. The bucket with the bound 0, which is the SDK's first default boundary, has no
+# `le` label.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -46,7 +46,7 @@ for series in seen[0].timeseries:
     print(labels.pop("__name__"), labels, series.samples[0].value)
 PY
 "$dir/env/bin/python" "$dir/run.py" | tee "$dir/seen"
-diff "$dir/seen" - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff "$dir/seen" - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 size {} 1.0
 size {'le': '5'} 2.0
 size {'le': '10'} 1.0

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# pangolier 0.4.2 (PyPI), which builds PromQL from Python's operators.
+# pangolier 0.4.2 (PyPI), which builds PromQL from Python operators.
 #
-# One expects the query to compute what the Python expression says: of `total - (free + cached)`
-# the memory in use, say.
+# Expected: The query computes the same value as the Python expression, such as the used memory in
+# `total - (free + cached)`.
 #
-# Seen: parentheses are kept only around an operator that binds less tightly than its neighbour.
-# Between equals they are dropped on either side, which gives a valid query with another answer:
-# with 16, 4 and 2 the first below is 14 in place of 10.
+# Observed: Parentheses are kept only around an operator with lower precedence. At equal precedence,
+# they are dropped on both sides, which yields a valid query with a different result. For 16, 4 and
+# 2, the first query below returns 14 instead of 10.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -26,7 +26,7 @@ for meant, built in [
     print(meant, "is written as", built.to_str())
 PY
 env/bin/python build.py | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 total - (free + cached) is written as total - free + cached
 total / (free * cached) is written as total / free * cached
 (total ^ free) ^ cached is written as total ^ free ^ cached

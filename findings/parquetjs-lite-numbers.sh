@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# parquetjs-lite 0.8.7 (npm), with Parquet files that PyArrow 26.0.1 wrote.
+# parquetjs-lite 0.8.7 (npm), with Parquet files written by PyArrow 26.0.1.
 #
-# Two files have the same columns, an integer and a float. One has them in a
-# dictionary, as most writers do unless told otherwise, the other plain. One expects
-# that the encoding of a file does not show in what is read.
+# Expected: A file's encoding does not affect the values that are read. Two files have the same
+# integer and float columns. One uses dictionary encoding, the default of most writers, and the
+# other uses plain encoding.
 #
-# Seen: from a dictionary numbers come as strings, so that 2.5 + 1 is "2.51"; from
-# the plain file they are numbers.
+# Observed: Dictionary-encoded numbers are returned as strings, so 2.5 + 1 is "2.51". Plain-encoded
+# numbers are returned as numbers.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -36,7 +36,7 @@ const { ParquetReader } = require("parquetjs-lite");
 })();
 JS
 node check.cjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 dictionary: string, string, and 2.5 + 1 is "2.51"
 plain: number, number, and 2.5 + 1 is 3.5
 SEEN

@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# parse-prometheus-text-format 1.1.1 (npm).
+# parse-prometheus-text-format 1.1.1 (npm), which converts the Prometheus text format to objects.
 #
-# It turns Prometheus' text format into objects. A histogram without labels becomes
-# one with its buckets, count and sum. Of a histogram with the label `path` one
-# expects one such object for each path.
+# Expected: A histogram with a `path` label yields one object per path, each with buckets, count and
+# sum, like a histogram without labels.
 #
-# Seen: there is a single object. The label is gone, so are count and sum, and each
-# bucket has the number of the path that came last.
+# Observed: The parser returns a single object without the label, count or sum. Each bucket has the
+# value of the last path.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -29,7 +28,7 @@ for (const text of [type + series("", 2, 3), type + series('path="/a"', 2, 3) + 
 }
 JS
 node check.cjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 [{"buckets":{"1":"2","+Inf":"3"},"count":"3","sum":"3"}]
 [{"buckets":{"1":"70","+Inf":"90"}}]
 SEEN

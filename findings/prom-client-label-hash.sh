@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# prom-client 15.1.3 (npm), the usual client library for Node.js.
+# prom-client 15.1.3 (npm), the standard client library for Node.js.
 #
-# A counter has the labels `from` and `to`. Two increments with different values of
-# them make two series, one expects.
+# Expected: Incrementing a counter with two different value pairs for its labels `from` and `to`
+# creates two series.
 #
-# Seen: the library finds a series by its labels as one text, `from:a,to:b,`, in which
-# commas are not escaped. Where a value has a comma and the name of the next label,
-# two series have the same text: the second is not there, and the first has its count.
+# Observed: The library identifies a series by a string such as `from:a,to:b,`, without escaping
+# commas. If a value contains a comma and the next label's name, two series get the same key. The
+# second series is missing, and its count is added to the first.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -26,7 +26,7 @@ const { Counter, Registry } = require("prom-client");
 })();
 JS
 node check.cjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 # HELP hops_total Hops.
 # TYPE hops_total counter
 hops_total{from="a",to="b,to:c"} 11

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# prom-client 15.1.3 (npm) pushing to Pushgateway v1.11.5 (github.com/prometheus/pushgateway).
+# prom-client 15.1.3 (npm), pushing to Pushgateway v1.11.5 (github.com/prometheus/pushgateway).
 #
-# One expects metrics to be kept under the job and the groupings that the client was given, or an
-# error.
+# Expected: Metrics are stored under the given job and grouping labels, or the push fails.
 #
-# Seen: a job "backup/db/main" is taken and kept as job "backup" with a label db="main", so that
-# two jobs may overwrite each other; one slash less is an error. The client escapes slashes, which
-# the gateway undoes before it takes the path apart; it wants such values in base64, a form that
-# the client never uses. And of a push with an empty grouping nothing is kept, although the client
-# reports success: the gateway answers with a redirect, which the client does not follow.
+# Observed: The job "backup/db/main" is stored as the job "backup" with the label db="main", so two
+# jobs can overwrite each other. With one slash, the push fails. The client percent-encodes slashes,
+# but the gateway decodes them before it splits the path. It requires base64 for such values, which
+# the client never uses. A push with an empty grouping value reports success but stores nothing,
+# because the client does not follow the gateway's redirect.
 set -euo pipefail
 dir=$(mktemp -d)
 gateway=
@@ -36,13 +35,13 @@ const kept = async () => {
     { jobName: "backup", groupings: { db: "", zone: "a" } },
     { jobName: "backup/db/main" },
   ]) {
-    const said = await gateway.push(group).then(() => "success", (error) => error.message.trim());
-    console.log(`${JSON.stringify(group)}: ${said}; kept: ${await kept()}`);
+    const outcome = await gateway.push(group).then(() => "success", (error) => error.message.trim());
+    console.log(`${JSON.stringify(group)}: ${outcome}; kept: ${await kept()}`);
   }
 })();
 JS
 node push.cjs "$port" | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 {"jobName":"backup/db"}: push failed with status 400, odd number of components in label string "/db"; kept: nothing
 {"jobName":"backup","groupings":{"db":"","zone":"a"}}: success; kept: nothing
 {"jobName":"backup/db/main"}: success; kept: size{db="main",instance="",job="backup"} 1

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # prometheus-api-client 0.7.2 (PyPI), with pandas 2.3.3.
 #
-# `count_values("value", x)` answers with series that differ in the label `value`. One
-# expects a data frame in which they can be told apart, or an error.
+# Expected: The series of `count_values("value", x)`, which differ in the label `value`, can be
+# distinguished in the data frame, or the client raises an error.
 #
-# Seen: the frames put labels and samples into columns side by side, and the sample's value
-# replaces the label of that name without a word. Which row counts what is lost.
+# Observed: Labels and samples become columns of the same frame, and the sample value silently
+# overwrites the label named `value`. The rows can no longer be identified.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -24,7 +24,7 @@ for label in ["code", "value"]:
     print(label, "range", MetricRangeDataFrame(matrix).to_dict("records"))
 PY
 env/bin/python frames.py | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 code instant [{'code': '200', 'value': 7.0}, {'code': '503', 'value': 2.0}]
 code range [{'code': '200', 'value': 7.0}, {'code': '503', 'value': 2.0}]
 value instant [{'value': 7.0}, {'value': 2.0}]

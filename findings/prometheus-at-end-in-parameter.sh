@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # Prometheus 3.16.0 (Go module github.com/prometheus/prometheus v0.316.0).
 #
-# `x @ end()` is the value of x at the end of a range query, the same at each step.
-# One expects that this holds within the parameter of an aggregation, too, such as
-# the 5 of `topk(5, y)`.
+# Expected: `x @ end()` returns the value of x at the end of the range query at every step. This
+# also holds in an aggregation parameter, such as the first argument of topk.
 #
-# Seen: there the modifier is forgotten. x is 1, 2, 3, 4, 5 at the five steps, and
-# topk(scalar(x @ end()), y) takes one series at the first step and five at the last.
+# Observed: The modifier is ignored in the parameter. With x = 1, 2, 3, 4, 5 at the five steps,
+# topk(scalar(x @ end()), y) returns one series at the first step and five at the last.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -57,7 +56,7 @@ load 10s
 }
 GO
 go test -vet=off -count=1 -v . | grep '^seen: ' | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: scalar(x @ end()) is 5 5 5 5 5
 seen: count(topk(scalar(x @ end()), y)) is 1 2 3 4 5
 SEEN

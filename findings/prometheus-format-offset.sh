@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # Prometheus 3.16.0 (Go module github.com/prometheus/prometheus v0.316.0).
 #
-# /api/v1/format_query and `promtool promql format` write a query in a neat form. One
-# expects that the neat form means the same.
+# Expected: /api/v1/format_query and `promtool promql format` preserve the meaning of a query.
 #
-# Seen: `foo offset +(5m) + 1`, which adds 1 to foo, loses the sign before the
-# parenthesis. What is written is read as foo with an offset of 5m + 1, and
-# nothing is added. With `@` in the query the text is not even read again.
+# Observed: `foo offset +(5m) + 1`, which adds 1 to foo, loses the sign before the parenthesis. The
+# output parses as foo with an offset of 5m + 1, without the addition. With `@` in the query, the
+# output does not parse at all.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -42,7 +41,7 @@ func main() {
 }
 GO
 go run . | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 foo offset +(5m) + 1, *parser.BinaryExpr, is written foo offset (5m) + 1, *parser.VectorSelector
 foo offset (5m) @ 0 / bar, *parser.BinaryExpr, is written foo @ 0.000 offset (5m) / bar, which is refused
 SEEN

@@ -1,14 +1,12 @@
 #!/usr/bin/env bash
 # Prometheus 3.16.0 (Go module github.com/prometheus/prometheus v0.316.0).
 #
-# A native histogram h has the same observations at minute 0 and at minute 2, so one
-# expects that `h == h offset 2m`, asked at minute 2, has a result, whatever happens
-# afterwards.
+# Expected: If a native histogram h has the same observations at minutes 0 and 2, `h == h offset 2m`
+# returns a result at minute 2, regardless of later samples.
 #
-# Seen: it has one until a later sample has an observation in a new bucket. That sample
-# shares a chunk with the one at minute 2, and storage gives all histograms of a chunk
-# the same buckets, empty ones included. `==` then counts the empty bucket as a
-# difference, and the answer about the past is gone.
+# Observed: The result disappears once a later sample has an observation in a new bucket. That
+# sample shares a chunk with the sample at minute 2, and all histograms in a chunk get the same
+# buckets, including empty ones. `==` treats the empty bucket as a difference.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -33,7 +31,7 @@ func TestEquality(t *testing.T) {
 	engine := promqltest.NewTestEngine(t, false, 5*time.Minute, 10000)
 	const text = "h == h offset 2m"
 	for name, later := range map[string]string{"no later sample": "", "a later sample": "{{schema:0 count:3 sum:4 buckets:[1 2]}}"} {
-		// The number in between makes storage begin another chunk.
+		// The float sample between the histograms forces a new chunk.
 		store := promqltest.LoadedStorage(t, `
 load 1m
   h {{schema:0 count:1 sum:1 buckets:[1]}} 1 {{schema:0 count:1 sum:1 buckets:[1]}} `+later+"\n")
@@ -51,7 +49,7 @@ load 1m
 }
 GO
 go test -vet=off -count=1 -v . | grep '^seen: ' | sort | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: h == h offset 2m at minute 2, a later sample: 0
 seen: h == h offset 2m at minute 2, no later sample: 1
 SEEN

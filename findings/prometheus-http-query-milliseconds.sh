@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# prometheus-http-query 0.9.0 (Rust crate), a client of Prometheus' HTTP API.
+# prometheus-http-query 0.9.0 (Rust crate), a client for the Prometheus HTTP API.
 #
-# Prometheus' list of targets has the time limit of a scrape as text, such as "1s" or
-# "500ms". The crate turns it into a duration, and one expects half a second.
+# Expected: The scrape timeout "500ms" in the list of targets is parsed as half a second.
 #
-# Seen: a millisecond is taken for an hour. "500ms" becomes 1,800,000 seconds.
+# Observed: Milliseconds are parsed as hours, so "500ms" becomes 1,800,000 seconds.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -25,7 +24,7 @@ use prometheus_http_query::response::Targets;
 
 fn main() {
     for timeout in ["1s", "500ms"] {
-        let answer = serde_json::json!({
+        let response = serde_json::json!({
             "activeTargets": [{
                 "discoveredLabels": {},
                 "labels": {"job": "finding"},
@@ -41,13 +40,13 @@ fn main() {
             }],
             "droppedTargets": [],
         });
-        let targets: Targets = serde_json::from_value(answer).unwrap();
+        let targets: Targets = serde_json::from_value(response).unwrap();
         println!("{timeout} is {} s", targets.active()[0].scrape_timeout().as_seconds_f64());
     }
 }
 RUST
 cargo run --quiet | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 1s is 1 s
 500ms is 1800000 s
 SEEN

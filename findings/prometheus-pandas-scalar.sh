@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # prometheus-pandas 0.3.3 (PyPI), with pandas 2.3.3 and NumPy 2.3.4.
 #
-# Prometheus answers `scalar(x)` or `1 + 1` with a pair of time and value. The client declares a
-# float64 for such a query, and of a vector it keeps only the values. One expects the number.
+# Expected: A scalar result, such as `scalar(x)` or `1 + 1`, is converted to a number. Prometheus
+# returns a pair of timestamp and value. The client declares a float64 for such queries, and keeps
+# only the values of a vector.
 #
-# Seen: the whole pair is converted, to an array of the time and the value. Arithmetic goes on
-# without an error, so that the mean of "2" is 850 million.
+# Observed: The whole pair is converted to an array of timestamp and value. Arithmetic on it raises
+# no error, so the mean of "2" is 850 million.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -25,7 +26,7 @@ for data in [
     print(f"{data['resultType']}: {type(got).__name__} {got.tolist()}, mean {got.mean()}")
 PY
 env/bin/python convert.py | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 vector: Series [2.0], mean 2.0
 scalar: ndarray [1700000000.0, 2.0], mean 850000001.0
 SEEN

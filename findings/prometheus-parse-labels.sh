@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# prometheus-parse 0.2.5 (Rust crate), a parser of Prometheus' text format.
+# prometheus-parse 0.2.5 (Rust crate), a parser for the Prometheus text format.
 #
-# One expects that a page which Prometheus takes is read in full, or refused.
+# Expected: Input that Prometheus accepts is either parsed completely or rejected.
 #
-# Seen: parts of it are left out without an error. A label whose value has `=` is
-# gone, so that two histograms become one with the buckets of both. A value ends at
-# its first comma, a series with `}` in a value is not there, and neither is one
-# with a colon in its name, as recording rules have.
+# Observed: Data is dropped silently. A label whose value contains `=` is dropped, which merges two
+# histograms. A value is truncated at its first comma. Series are dropped if a value contains `}` or
+# the name contains a colon, as recording rule names do.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -39,7 +38,7 @@ fn main() {
 }
 RUST
 cargo run --quiet | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 asked{path="/a"} Untyped(3.0)
 took{} Histogram([HistogramCount { less_than: inf, count: 4.0 }, HistogramCount { less_than: inf, count: 5.0 }])
 SEEN

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# prometheus-query 3.5.1 (npm), a client of Prometheus' HTTP API.
+# prometheus-query 3.5.1 (npm), a client for the Prometheus HTTP API.
 #
-# Prometheus writes values as strings, infinity as "+Inf". `x / 0` has it, and so has
-# histogram_quantile() with a quantile above 1. One expects Infinity in JavaScript.
+# Expected: The value "+Inf" is parsed as Infinity. Prometheus returns it for `x / 0`, and for
+# histogram_quantile() with a quantile above 1.
 #
-# Seen: the client gives NaN for +Inf and for -Inf, in results as in alerts. A check
-# such as `value > limit` is then false for the largest value there is.
+# Observed: The client returns NaN for +Inf and -Inf, in both query results and alerts. A check such
+# as `value > limit` is then false for the largest possible value.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -17,7 +17,7 @@ const http = require("http");
 const { PrometheusDriver } = require("prometheus-query");
 
 const values = ["1.5", "+Inf", "-Inf", "NaN"];
-const answers = {
+const responses = {
   "/api/v1/query": {
     resultType: "vector",
     result: values.map((value) => ({ metric: { value }, value: [1700000000, value] })),
@@ -28,7 +28,7 @@ const answers = {
 };
 const server = http.createServer((request, response) => {
   response.setHeader("Content-Type", "application/json");
-  response.end(JSON.stringify({ status: "success", data: answers[request.url.split("?")[0]] }));
+  response.end(JSON.stringify({ status: "success", data: responses[request.url.split("?")[0]] }));
 });
 server.listen(0, "127.0.0.1", async () => {
   const client = new PrometheusDriver({ endpoint: `http://127.0.0.1:${server.address().port}` });
@@ -40,7 +40,7 @@ server.listen(0, "127.0.0.1", async () => {
 });
 JS
 node check.cjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 result 1.5 is read as 1.5
 result +Inf is read as NaN
 result -Inf is read as NaN

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# prometheus-reqwest-remote-write 0.5.0 (crates.io), with metrics of the crate prometheus 0.14.0.
+# prometheus-reqwest-remote-write 0.5.0 (Rust crate), with metrics from prometheus 0.14.0.
 #
-# One expects what a registry has to arrive as it would by a scrape, with the custom labels added.
+# Expected: A registry's metrics are sent as a scrape would return them, with the custom labels
+# added.
 #
-# Seen: the buckets of a histogram have the histogram's own name, without `_bucket`. And where a
-# counter has a label of the name of a custom one, the series has that label twice, which
-# remote write does not allow; of a histogram the custom one takes its place.
+# Observed: Histogram buckets use the histogram's name without `_bucket`. If a counter already has a
+# label with the name of a custom label, the series has that label twice, which remote write
+# forbids. For a histogram, the custom label replaces the original.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -46,7 +47,7 @@ fn main() {
 }
 RUST
 cargo run --quiet | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 __name__=jobs_total zone=own zone=custom 1
 __name__=seconds le=1 zone=custom 1
 __name__=seconds le=+Inf zone=custom 1

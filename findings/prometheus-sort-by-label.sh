@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Prometheus 3.16.0 (Go module github.com/prometheus/prometheus v0.316.0).
 #
-# sort_by_label(m, "a") sorts series by their label a. Where some series lack the
-# label, one expects that the others are in order all the same.
+# Expected: sort_by_label(m, "a") sorts the series that have the label a, even if other series lack
+# it.
 #
-# Seen: with sixteen series, of which five lack the label, the other eleven come out
-# of order. A series without the label counts as neither before nor after any other,
-# and a sort by such a rule has no defined end.
+# Observed: With sixteen series, five of which lack the label, the other eleven are out of order. A
+# series without the label compares as neither less nor greater than any other, so the sort order is
+# undefined.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -38,7 +38,7 @@ func TestSort(t *testing.T) {
 		}
 	}
 	engine := promqltest.NewTestEngine(t, false, 5*time.Minute, 10000)
-	for range 20 { // Series come from storage in another order each time.
+	for range 20 { // Storage returns the series in a different order each time.
 		store := promqltest.LoadedStorage(t, load)
 		query, err := engine.NewInstantQuery(context.Background(), store, nil, `sort_by_label(m, "a")`, time.Unix(0, 0))
 		if err != nil {
@@ -62,4 +62,4 @@ func TestSort(t *testing.T) {
 	}
 }
 GO
-go test -vet=off -count=1 -v . | grep '^seen: ' || { echo "the behaviour has changed" >&2; exit 1; }
+go test -vet=off -count=1 -v . | grep '^seen: ' || { echo "the behavior has changed" >&2; exit 1; }

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Prometheus 3.16.0 (Go module github.com/prometheus/prometheus v0.316.0).
 #
-# `x @ 30 offset -30s` is x at second 60. One expects that timestamp() of it is 60, the
-# time of the sample that the selector gives.
+# Expected: `x @ 30 offset -30s` selects the sample at second 60, so timestamp() of it is 60.
 #
-# Seen: it is 30. Within timestamp() the offset is forgotten once there is an `@`.
+# Observed: The result is 30. Inside timestamp(), the offset is ignored if the selector has `@`.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -43,7 +42,7 @@ func TestTimestamp(t *testing.T) {
 }
 GO
 go test -vet=off -count=1 -v . | grep '^seen: ' | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: x @ 30 offset -30s is 60
 seen: timestamp(x @ 30 offset -30s) is 30
 SEEN

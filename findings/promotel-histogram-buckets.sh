@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# @platformatic/promotel 0.2.2 (npm), which turns Prometheus' text format into OTLP.
+# @platformatic/promotel 0.2.2 (npm), which converts the Prometheus text format to OTLP.
 #
-# A histogram has five observations: two up to 1, two more up to 5, one above. In OTLP one
-# expects the bounds 1 and 5 with the counts 2, 2 and 1. Of the gauges `worker` and
-# `worker_count` one expects two metrics.
+# Expected: A histogram with two observations up to 1, two more up to 5 and one above has the bounds
+# 1 and 5 and the counts 2, 2 and 1. The gauges `worker` and `worker_count` remain two metrics.
 #
-# Seen: the histogram has no bounds and one bucket, as each line of a bucket replaces the one
-# before; no quantile can be had from it. And `_count` is cut off a name whatever its declared
-# type: worker_count is gone, and its value is a second point of `worker`.
+# Observed: The histogram has no bounds and one bucket, because each bucket line overwrites the
+# previous one. No quantile can be computed from it. The suffix `_count` is also removed regardless
+# of the metric type, so worker_count becomes a second data point of `worker`.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -30,7 +29,7 @@ for (const { name, histogram, gauge } of request.resource_metrics[0].scope_metri
 }
 JS
 node convert.mjs | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 wait_seconds: bounds [], counts [5]
 worker: 1
 worker: 8

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# promql-parser 0.12.0 (PromQL in Rust; here its Python package).
+# promql-parser 0.12.0 (a Rust PromQL parser, used here through its Python package).
 #
-# A parsed expression can be written as text again. One expects text that means the
-# same: a tool that adds a label to a query parses it, changes it and prints it.
+# Expected: Printing a parsed expression preserves its meaning. Tools rely on this when they parse a
+# query, add a label and print it again.
 #
-# Seen: str() gives another query, or none. A subquery without a step is written as
-# a range, `@ -1.5` as `@ 0.000`, an offset of 1 ms as none, and backslashes and
-# quotes within strings are not escaped.
+# Observed: str() returns a different or invalid query. A subquery without a step is printed as a
+# range, `@ -1.5` as `@ 0.000`, and an offset of 1 ms as zero. Backslashes and quotes in strings are
+# not escaped.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -34,6 +34,6 @@ for query, expected in {
         again = f"refused: {error}"
     print(f"{query:24} is written {text:22} which is {again}")
     changed |= text != expected
-sys.exit("the behaviour has changed" if changed else 0)
+sys.exit("the behavior has changed" if changed else 0)
 PY
 env/bin/python check.py

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# PyArrow 26.0.1, filters of a dataset over Parquet.
+# PyArrow 26.0.1, filtering a Parquet dataset.
 #
-# A column has 5 in three rows of four, and NaN in the fourth. One expects that a
-# filter keeps the same rows whether it is given to the dataset or to the table
-# that was read from the same file.
+# Expected: A filter returns the same rows from a dataset and from a table read from the same file.
+# The column contains 5 in three of four rows, and NaN in the fourth.
 #
-# Seen: the file's statistics say that the column goes from 5 to 5, as they leave
-# NaN out, and the dataset concludes that every value is 5. So `x != 5` and
-# is_nan(x) give no rows of the dataset, and 1,000 of the table.
+# Observed: The file's statistics exclude NaN and report a range from 5 to 5, so the dataset assumes
+# that every value is 5. `x != 5` and is_nan(x) return no rows from the dataset, but 1,000 from the
+# table.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -34,6 +33,6 @@ seen = []
 for name, condition in {"x == 5": x == 5, "x != 5": x != 5, "is_nan(x)": compute.is_nan(x)}.items():
     seen.append((dataset.to_table(filter=condition).num_rows, table.filter(condition).num_rows))
     print(f"{name:10} dataset {seen[-1][0]}, table {seen[-1][1]}")
-sys.exit(0 if seen == [(3000, 3000), (0, 1000), (0, 1000)] else "the behaviour has changed")
+sys.exit(0 if seen == [(3000, 3000), (0, 1000), (0, 1000)] else "the behavior has changed")
 PY
 env/bin/python check.py

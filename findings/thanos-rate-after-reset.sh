@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Thanos 0.42.4 (Go module github.com/thanos-io/thanos v0.42.4).
 #
-# A counter restarts at 0, and a range begins with that sample. Prometheus does not
-# extrapolate `increase` to before it, as a counter cannot have been below 0. One expects
-# Thanos' querier to say the same of the same raw samples.
+# Expected: The Thanos querier returns the same result as Prometheus for the same raw samples. If a
+# range starts with a counter's reset to 0, Prometheus does not extrapolate `increase` before that
+# sample, because a counter cannot be negative.
 #
-# Seen: it extrapolates. For `rate` and `increase` it adds the values from before the
-# restart to those after it, so that the range does not begin with 0 any more. Other
-# functions (here `delta`) agree.
+# Observed: Thanos extrapolates. For `rate` and `increase`, it adds the value before the reset to
+# all later samples, so the range no longer starts at 0. Other functions, such as `delta`, agree
+# with Prometheus.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-# Its module replaces some of what it needs, which counts only in the main one: a copy.
+# Thanos uses replace directives, which apply only in the main module, so build in a copy.
 source=$(go mod download -json github.com/thanos-io/thanos@v0.42.4 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
 cp -R "$source" thanos
 chmod -R u+w thanos
@@ -50,9 +50,9 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
-	folder := must(os.MkdirTemp("", "finding"))
-	defer os.RemoveAll(folder)
-	db := must(tsdb.Open(folder, nil, nil, tsdb.DefaultOptions(), nil))
+	dir := must(os.MkdirTemp("", "finding"))
+	defer os.RemoveAll(dir)
+	db := must(tsdb.Open(dir, nil, nil, tsdb.DefaultOptions(), nil))
 	defer db.Close()
 	appender := db.Appender(context.Background())
 	// A sample every 10 s; the counter restarts at second 100.
@@ -77,7 +77,7 @@ func main() {
 	thanos := create(false, nil, nil, 0, false, false, nil, query.NoopSeriesStatsReporter)
 
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1000, Timeout: time.Minute, LookbackDelta: time.Minute})
-	// Of the range (95, 145] the first sample is the 0 of second 100.
+	// The first sample in the range (95, 145] is the 0 at second 100.
 	for _, text := range []string{"delta(x[50s])", "increase(x[50s])"} {
 		for _, side := range []struct {
 			name    string
@@ -92,7 +92,7 @@ func main() {
 }
 GO
 CGO_ENABLED=0 go run -tags slicelabels ./finding | grep '^seen: ' | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: delta(x[50s]) of Prometheus: 50
 seen: delta(x[50s]) of Thanos: 50
 seen: increase(x[50s]) of Prometheus: 45

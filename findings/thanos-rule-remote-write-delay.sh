@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Thanos 0.42.4 (Go module github.com/thanos-io/thanos v0.42.4).
 #
-# `thanos rule` with `--remote-write.config` evaluates a rule each second and writes the results
-# to a server. One expects them there within some seconds, as those of a Prometheus are, and at
-# the latest when it has ended after SIGTERM.
+# Expected: `thanos rule` with `--remote-write.config` sends the results of a rule that runs every
+# second within a few seconds, as Prometheus does. It sends all remaining results when it exits
+# after SIGTERM.
 #
-# Seen: it writes every 15 seconds. What it has evaluated since is not written when it ends, nor
-# when it starts again on the same folder. Nothing tells the part that sends of new results; it
-# looks for them every 15 seconds.
+# Observed: It writes every 15 seconds. Results since the last write are sent neither at shutdown
+# nor after a restart with the same data directory. The remote write queue is not notified of new
+# results and polls for them every 15 seconds.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-# Its module replaces some of what it needs, which counts only in the main one: a copy.
+# Thanos uses replace directives, which apply only in the main module, so build in a copy.
 source=$(go mod download -json github.com/thanos-io/thanos@v0.42.4 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
 cp -R "$source" thanos
 chmod -R u+w thanos
@@ -94,7 +94,7 @@ mkdir ../run
 CGO_ENABLED=0 go build -tags netgo,slicelabels -o ../run/ ./cmd/thanos ./finding
 cd ../run
 ./finding | tee seen
-diff seen - <<'SEEN' || { echo "the behaviour has changed" >&2; exit 1; }
+diff seen - <<'SEEN' || { echo "the behavior has changed" >&2; exit 1; }
 seen: time between two writes: 15s
 seen: at least 5 results of the first run are missing: true
 SEEN

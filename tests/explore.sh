@@ -1,19 +1,20 @@
 #!/usr/bin/env bash
-# Random tests with seeds that nobody has tried, round after round, until one
-# fails. Each round prints the settings that repeat it.
-#   ROUNDS=10   how many rounds (default: without end)
+# Runs the randomized tests with a new seed in each round, until a test fails.
+# Each round prints the environment variables that reproduce it.
+#   ROUNDS=10   number of rounds (default: unlimited)
 set -euo pipefail
 cd "$(dirname "$0")/.."
-draw() { od -An -N4 -tu4 /dev/urandom | tr -d ' '; }
-cargo build --release --bin varve --bin varve-differ
+export VARVE_TEST_TIER=long
+random_seed() { od -An -N4 -tu4 /dev/urandom | tr -d ' '; }
+cargo build --release -p varve -p varve-tests --bin varve --bin varve-differ
 for ((round = 1; round <= ${ROUNDS:-1000000}; round++)); do
-  seed=$(draw)
+  seed=$(random_seed)
   printf '\n== round %d: PROPTEST_RNG_SEED=%s VARVE_SEED=%s VARVE_SIM_SEED=%s\n' "$round" "$seed" "$seed" "$seed"
-  # Properties of the libraries, then crashes of the simulated disk.
+  # Run the libraries' property tests, then the ingester's crash simulation.
   PROPTEST_RNG_SEED=$seed cargo test --release --workspace --exclude varve --exclude varve-ingester
   VARVE_SIM_SEED=$seed VARVE_SIM_CRASHES=20000 \
-    cargo test --release -p varve-ingester --test ingester crashes_lose_nothing
-  # Kills of real processes, then random queries beside Prometheus' engine.
-  VARVE_SEED=$seed cargo test --release -p varve --test system kills::
+    cargo test --release -p varve-ingester --test ingester crashes_never_lose_acknowledged_samples
+  # Kill real processes at random, then compare random queries with the oracle.
+  VARVE_SEED=$seed cargo test --release -p varve --test system random_kills:: -- --include-ignored
   target/release/varve-differ --seed "$seed" --rounds 10
 done

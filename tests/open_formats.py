@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Reads a block with other people's Parquet readers.
+"""Checks that third-party Parquet readers can read a block.
 
-    open_formats.py BLOCK_DIRECTORY
+Usage: open_formats.py BLOCK_DIRECTORY
 
-Every Parquet file is read by pyarrow and by DuckDB: rows, and for each column
-a sum that both must agree on, then the counts that block.json claims. Exits
-with 1 and says what differs.
+Reads every Parquet file with pyarrow and DuckDB. Both must return the same row
+count and the same sum for each column, and the counts must match block.json.
+On a mismatch, prints the difference and exits with status 1.
 """
 
 import json
@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 
 def arrow_sum(column):
-    """A number per column: the sum of numbers, the bytes of texts."""
+    """Returns the sum of a numeric column, or the total bytes of a string or binary column."""
     kind = column.type
     if pa.types.is_dictionary(kind):
         kind = kind.value_type
@@ -33,7 +33,7 @@ def arrow_sum(column):
     return total
 
 
-def duck_sum(db, path, name, kind):
+def duckdb_sum(db, path, name, kind):
     column = '"' + name.replace('"', '""') + '"'
     if kind == "VARCHAR":
         column = f"octet_length(encode({column}))"
@@ -43,22 +43,24 @@ def duck_sum(db, path, name, kind):
 
 
 def check_file(db, path):
-    """Compares the readers' views of one file; returns its rows."""
+    """Checks that both readers agree on a file's contents, and returns its row count."""
     table = pq.read_table(path)
     rows = db.execute(f"SELECT count(*) FROM '{path}'").fetchone()[0]
     assert rows == table.num_rows, f"{path.name}: duckdb {rows} rows, pyarrow {table.num_rows}"
-    described = db.execute(f"DESCRIBE SELECT * FROM '{path}'").fetchall()
-    kinds = {row[0]: row[1] for row in described}
+    schema = db.execute(f"DESCRIBE SELECT * FROM '{path}'").fetchall()
+    kinds = {row[0]: row[1] for row in schema}
     assert list(kinds) == table.column_names, f"{path.name}: duckdb's columns are {list(kinds)}"
     sums = {}
     for name in table.column_names:
-        theirs = arrow_sum(table[name])
-        ours = duck_sum(db, path, name, kinds[name])
-        close = abs(theirs - ours) <= 1e-9 * max(1.0, abs(theirs))
-        assert close, f"{path.name}: {name} sums to {theirs} in pyarrow, {ours} in duckdb"
-        sums[name] = theirs
-    shown = ", ".join(f"{k}={v}" for k, v in list(sums.items())[:8])
-    print(f"{path.name}: {rows} rows; {shown}")
+        from_arrow = arrow_sum(table[name])
+        from_duckdb = duckdb_sum(db, path, name, kinds[name])
+        close = abs(from_arrow - from_duckdb) <= 1e-9 * max(1.0, abs(from_arrow))
+        assert close, (
+            f"{path.name}: {name} sums to {from_arrow} in pyarrow, {from_duckdb} in duckdb"
+        )
+        sums[name] = from_arrow
+    summary = ", ".join(f"{k}={v}" for k, v in list(sums.items())[:8])
+    print(f"{path.name}: {rows} rows; {summary}")
     return rows
 
 
@@ -70,26 +72,26 @@ def main(block):
     for name, file in meta["files"].items():
         path = block / name
         size = path.stat().st_size
-        assert size == file["size"], f"{name}: {size} bytes, block.json says {file['size']}"
+        assert size == file["size"], f"{name}: {size} bytes, block.json specifies {file['size']}"
         rows[name] = check_file(db, path)
 
-    def ask(query):
+    def scalar(query):
         return db.execute(query).fetchone()[0]
 
     series, samples = block / "series.parquet", block / "samples.parquet"
     labels, shared = block / "labels.parquet", block / "timestamps.parquet"
-    claims = {
+    checks = {
         "series": (counts["series"], rows["series.parquet"]),
         "chunks": (counts["chunks"], rows["samples.parquet"]),
         "exemplars": (counts["exemplars"], rows.get("exemplars.parquet", 0)),
-        "samples": (counts["samples"], ask(f"SELECT coalesce(sum(count), 0) FROM '{samples}'")),
+        "samples": (counts["samples"], scalar(f"SELECT coalesce(sum(count), 0) FROM '{samples}'")),
         "histograms": (
             counts["histograms"],
-            ask(f"SELECT coalesce(sum(count), 0) FROM '{samples}' WHERE kind = 1"),
+            scalar(f"SELECT coalesce(sum(count), 0) FROM '{samples}' WHERE kind = 1"),
         ),
-        "rows that series point to": (
+        "rows referenced by series": (
             counts["chunks"],
-            ask(
+            scalar(
                 f"SELECT count(*) FROM (SELECT *, file_row_number AS at "
                 f"FROM read_parquet('{samples}', file_row_number = true)) AS c "
                 f"JOIN '{series}' AS s ON c.series = s.series "
@@ -98,21 +100,21 @@ def main(block):
         ),
     }
     if labels.exists():
-        claims["named series"] = (
-            ask(f"SELECT coalesce(sum(series), 0) FROM '{labels}' WHERE name = '__name__'"),
-            ask(f"SELECT count(*) FROM '{series}' WHERE l___name__ <> ''"),
+        checks["named series"] = (
+            scalar(f"SELECT coalesce(sum(series), 0) FROM '{labels}' WHERE name = '__name__'"),
+            scalar(f"SELECT count(*) FROM '{series}' WHERE l___name__ <> ''"),
         )
     if shared.exists():
-        claims["shared vectors"] = (
-            ask(f"SELECT count(*) FROM '{samples}' WHERE ts_id >= 0"),
-            ask(
+        checks["chunks with shared timestamps"] = (
+            scalar(f"SELECT count(*) FROM '{samples}' WHERE ts_id >= 0"),
+            scalar(
                 f"SELECT count(*) FROM '{samples}' AS s JOIN '{shared}' AS t ON s.ts_id = t.id "
                 f"WHERE s.ts_first + s.count <= t.count"
             ),
         )
-    for name, (claimed, found) in claims.items():
-        assert claimed == found, f"{name}: {claimed} claimed, {found} found"
-        print(f"{name}: {found}")
+    for name, (expected, actual) in checks.items():
+        assert expected == actual, f"{name}: expected {expected}, got {actual}"
+        print(f"{name}: {actual}")
 
 
 if __name__ == "__main__":

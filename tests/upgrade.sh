@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Replaces a cluster of an earlier build by this one, node by node, while it is written to
-# and read.
-#   FROM=HEAD~20   the earlier build (default: the last commit on the main branch's remote)
+# Upgrades a cluster from an earlier build to the current build, one node at a time, under write
+# and query load.
+#   FROM=HEAD~20   commit of the earlier build (default: the upstream of the current branch)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 from=$(git rev-parse --verify "${FROM:-@{upstream\}}^{commit}")
@@ -11,4 +11,4 @@ git archive "$from" | tar -x -C "$place/source"
 printf '== from %s\n' "$(git log -1 --format='%h %s' "$from")"
 cargo build --release --manifest-path "$place/source/Cargo.toml" --target-dir "$place/build" -p varve --bin varve
 VARVE_UPGRADE_FROM=$PWD/$place/build/release/varve \
-  cargo test --release -p varve --test system processes_restart_one_after_the_other
+  cargo test --release -p varve --test system rolling_restart_loses_no_samples

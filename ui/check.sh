@@ -1,7 +1,7 @@
 #!/bin/sh
-# Whether the sources of the pages are in order, and what is built in ui/dist is what they
-# give, and small enough.
-# `make ui` builds them.
+# Checks the formatting and types of the UI sources, and that ui/dist is up to date and within
+# its size limit.
+# Run `make ui` to rebuild ui/dist.
 set -eu
 cd "$(dirname "$0")"
 fresh=$(mktemp -d)
@@ -11,10 +11,10 @@ npm run --silent check
 OUT=$fresh npm run --silent build
 for file in app.js app.css licenses.txt; do
     cmp "$fresh/$file" "dist/$file" || {
-        echo "ui/dist/$file is not what ui/src gives: run make ui" >&2
+        echo "ui/dist/$file is out of date: run make ui" >&2
         exit 1
     }
 done
 size=$(gzip -9c dist/app.js | wc -c)
 echo "ui/dist/app.js: $size bytes compressed"
-[ "$size" -le 250000 ] || { echo "more than 250,000" >&2; exit 1; }
+[ "$size" -le 250000 ] || { echo "ui/dist/app.js exceeds the limit of 250,000 compressed bytes" >&2; exit 1; }

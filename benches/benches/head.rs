@@ -1,10 +1,9 @@
-//! How long appends wait while a head of many series seals, cuts, ships and
-//! answers a select of everything.
+//! Measures append latency while a large head seals, cuts, releases shipped samples, and serves a
+//! select of all series.
 //!
-//! `cargo bench -p varve-benches --bench head -- --series 1000000` fills one
-//! partition, then sends a small append every few milliseconds through each of
-//! its works, and prints how long those took. Kept answers are in
-//! `results/head.md`.
+//! `cargo bench -p varve-benches --bench head -- --series 1000000` fills one partition. It then
+//! sends a small append every few milliseconds during each operation, and prints the latencies.
+//! Results are in `results/head.md`.
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -19,23 +18,23 @@ use varve_runtime::{Clock, ManualClock};
 use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-/// As the server has it.
+/// The allocator that the server uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const START_MS: i64 = 238_889 * WINDOW_MS;
 const STEP_MS: i64 = 15_000;
-/// Series of one append.
-const BATCH: u64 = 2000;
-/// Series of one of the appends that are measured.
-const PROBE: u64 = 10;
-const PAUSE: Duration = Duration::from_millis(2);
+/// Number of series per append when filling the head.
+const FILL_BATCH_SERIES: u64 = 2000;
+/// Number of series per measured append.
+const PROBE_SERIES: u64 = 10;
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
-struct Rig {
+struct Fixture {
     partition: Arc<Partition>,
     clock: Arc<ManualClock>,
     series: u64,
-    /// Scrapes so far.
+    /// Number of scrapes appended so far.
     scrapes: i64,
 }
 
@@ -44,39 +43,39 @@ async fn main() {
     let mut arguments = std::env::args().skip_while(|a| a != "--series");
     let series = arguments.nth(1).map_or(100_000, |n| n.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
-    let mut rig = Rig::new(dir.path(), series).await;
-    println!("{series} series, {} MiB\n", resident() >> 20);
-    println!("| what | took ms | appends | median ms | 99 % ms | longest ms |");
+    let mut fixture = Fixture::new(dir.path(), series).await;
+    println!("{series} series, {} MiB\n", resident_bytes() >> 20);
+    println!("| Operation | Duration (ms) | Appends | p50 (ms) | p99 (ms) | Max (ms) |");
     println!("|---|---|---|---|---|---|");
-    rig.scrape(4).await;
-    rig.probe("nothing", tokio::time::sleep(Duration::from_secs(3))).await;
-    rig.seal("a first seal").await;
+    fixture.scrape(4).await;
+    fixture.probe("idle", tokio::time::sleep(Duration::from_secs(3))).await;
+    fixture.seal("first seal").await;
     for _ in 0..4 {
-        rig.scrape(4).await;
-        rig.seal("a seal").await;
+        fixture.scrape(4).await;
+        fixture.seal("seal").await;
     }
-    rig.scrape(4).await;
-    let partition = Arc::clone(&rig.partition);
+    fixture.scrape(4).await;
+    let partition = Arc::clone(&fixture.partition);
     let end = partition.uncut().first().unwrap().window_end;
-    rig.probe("a cut", async { partition.cut(end, true).await.unwrap().unwrap() }).await;
+    fixture.probe("cut", async { partition.cut(end, true).await.unwrap().unwrap() }).await;
     let cut = partition.unfinished_cuts()[0];
     let versions = BTreeMap::from([(tenant(), 1)]);
     partition.shipped(&cut, versions).await.unwrap();
-    let before = resident();
-    let read = rig.probe("a snapshot of all", async {
+    let before = resident_bytes();
+    let read = fixture.probe("snapshot of all series", async {
         let partition = Arc::clone(&partition);
         let all = move || partition.select(&tenant(), &[], TimeRange::ALL);
         tokio::task::spawn_blocking(all).await.unwrap()
     });
     let read = read.await;
-    let snapshot = resident().saturating_sub(before) / series;
+    let snapshot = resident_bytes().saturating_sub(before) / series;
     drop(read);
-    rig.clock.advance(Duration::from_secs(3600));
-    rig.seal("a seal that releases all").await;
-    println!("\na snapshot takes {snapshot} bytes a series");
+    fixture.clock.advance(Duration::from_secs(3600));
+    fixture.seal("seal that releases all series").await;
+    println!("\nA snapshot uses {snapshot} bytes per series.");
 }
 
-impl Rig {
+impl Fixture {
     async fn new(dir: &std::path::Path, series: u64) -> Self {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let log =
@@ -86,17 +85,17 @@ impl Rig {
         let (log, head) = (log.unwrap().partition(0), HeadConfig::default());
         let clocks: Arc<dyn Clock> = clock.clone();
         let partition = Partition::open(dir.join("head"), disk, log, head, clocks, metrics);
-        let mut rig = Self { partition: partition.await.unwrap(), clock, series, scrapes: 0 };
-        rig.scrape(1).await;
-        rig
+        let mut fixture = Self { partition: partition.await.unwrap(), clock, series, scrapes: 0 };
+        fixture.scrape(1).await;
+        fixture
     }
 
-    /// One or more samples of every series.
+    /// Appends `times` samples to every series.
     async fn scrape(&mut self, times: u64) {
         for _ in 0..times {
             let time = START_MS + 1 + self.scrapes * STEP_MS;
-            for first in (1..=self.series).step_by(BATCH as usize) {
-                let references = first..=self.series.min(first + BATCH - 1);
+            for first in (1..=self.series).step_by(FILL_BATCH_SERIES as usize) {
+                let references = first..=self.series.min(first + FILL_BATCH_SERIES - 1);
                 let batch = batch(references, time, self.scrapes == 0);
                 let limits = AppendLimits::default();
                 let outcome = self.partition.append(batch.encode(), limits).await.unwrap();
@@ -106,47 +105,47 @@ impl Rig {
         }
     }
 
-    async fn seal(&self, what: &str) {
+    async fn seal(&self, operation: &str) {
         let partition = Arc::clone(&self.partition);
-        self.probe(what, async move { partition.seal().await.unwrap() }).await;
+        self.probe(operation, async move { partition.seal().await.unwrap() }).await;
     }
 
-    /// Appends small batches while a work goes on.
-    async fn probe<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
+    /// Appends small batches while `work` runs, and prints their latencies as a table row.
+    async fn probe<T>(&self, operation: &str, work: impl Future<Output = T>) -> T {
         let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
         let (partition, base) = (Arc::clone(&self.partition), START_MS + 1);
         let time = base + (self.scrapes - 1) * STEP_MS;
         let probe = tokio::spawn(async move {
-            let mut took = Vec::new();
+            let mut latencies = Vec::new();
             let mut n = 0;
             while stopped.try_recv().is_err() {
                 n += 1;
-                let batch = batch(1..=PROBE, time + n, false).encode();
-                let begun = Instant::now();
+                let batch = batch(1..=PROBE_SERIES, time + n, false).encode();
+                let started = Instant::now();
                 partition.append(batch, AppendLimits::default()).await.unwrap();
-                took.push(begun.elapsed());
-                tokio::time::sleep(PAUSE).await;
+                latencies.push(started.elapsed());
+                tokio::time::sleep(PROBE_INTERVAL).await;
             }
-            took
+            latencies
         });
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let begun = Instant::now();
-        let done = work.await;
-        let whole = begun.elapsed();
+        let started = Instant::now();
+        let output = work.await;
+        let elapsed = started.elapsed();
         let _ = stop.send(());
-        let mut took = probe.await.unwrap();
-        took.sort_unstable();
+        let mut latencies = probe.await.unwrap();
+        latencies.sort_unstable();
         let ms = |d: Duration| d.as_secs_f64() * 1000.0;
-        let at = |share: f64| ms(took[((took.len() - 1) as f64 * share) as usize]);
+        let quantile_ms = |q: f64| ms(latencies[((latencies.len() - 1) as f64 * q) as usize]);
         println!(
-            "| {what} | {:.0} | {} | {:.2} | {:.2} | {:.0} |",
-            ms(whole),
-            took.len(),
-            at(0.5),
-            at(0.99),
-            at(1.0)
+            "| {operation} | {:.0} | {} | {:.2} | {:.2} | {:.0} |",
+            ms(elapsed),
+            latencies.len(),
+            quantile_ms(0.5),
+            quantile_ms(0.99),
+            quantile_ms(1.0)
         );
-        done
+        output
     }
 }
 
@@ -154,7 +153,7 @@ fn tenant() -> TenantId {
     TenantId::new("bench").unwrap()
 }
 
-/// One sample each; references are given out from 1 on.
+/// Builds a batch with one sample per series. The head assigns references starting at 1.
 fn batch(references: impl Iterator<Item = u64>, time: i64, new: bool) -> WriteBatch {
     let mut batch = WriteBatch::new(tenant());
     for reference in references {
@@ -166,7 +165,7 @@ fn batch(references: impl Iterator<Item = u64>, time: i64, new: bool) -> WriteBa
     batch
 }
 
-/// Labels of a Kubernetes target with 100 series.
+/// Returns the labels of a series. Each group of 100 series belongs to one Kubernetes pod.
 fn labels(reference: u64) -> Labels {
     let pod = reference / 100;
     let labels = [
@@ -185,8 +184,8 @@ fn labels(reference: u64) -> Labels {
     Labels::from_pairs(labels).unwrap()
 }
 
-/// Bytes of memory that the process has.
-fn resident() -> u64 {
+/// Returns the resident memory of this process in bytes.
+fn resident_bytes() -> u64 {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: u64 = text.split(' ').nth(1).and_then(|n| n.parse().ok()).unwrap_or(0);
     pages * 4096

@@ -1,10 +1,8 @@
-//! How many bytes rollups take beside the raw samples that they stand for, on real
-//! scrapes.
+//! Measures the size of rollups relative to the raw samples on recorded scrapes.
 //!
-//! `VARVE_SCRAPE_DATA=scrape-1s.bin.xz cargo bench -p varve-benches --bench rollup`
-//! prints a table: the files of a block of raw samples, and of the rollups of both
-//! resolutions. What was recorded every second is taken for scrapes every 30 s, so
-//! that 32 minutes are 16 hours. Kept answers are in `results/rollup.md`.
+//! `VARVE_SCRAPE_DATA=scrape-1s.bin.xz cargo bench -p varve-benches --bench rollup` prints the file
+//! sizes of a raw block and of its rollups at both resolutions. The 1 s recording is stretched to a
+//! 30 s interval, so 32 minutes become 16 hours. Results are in `results/rollup.md`.
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeSet;
@@ -16,12 +14,12 @@ use varve_block::{BlockSpec, BlockWriter, FinishedBlock, block_order};
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{FloatSamples, HistogramSamples, Labels, TenantId, TimeRange, WINDOW_MS};
 
-/// Between two scrapes, as recorded and as they are taken, in milliseconds.
-const RECORDED: i64 = 1_000;
-const INTERVAL: i64 = 30_000;
+/// The scrape interval of the recording. It is stretched to `STRETCHED_INTERVAL_MS`.
+const RECORDED_INTERVAL_MS: i64 = 1_000;
+const STRETCHED_INTERVAL_MS: i64 = 30_000;
 const DAY: TimeRange = TimeRange { start: 0, end: 12 * WINDOW_MS };
 
-/// As the server has it.
+/// The allocator that the server uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -31,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let first = first.copied().unwrap_or_default();
     let mut series = Vec::new();
     for r in &recorded {
-        series.push((Labels::from_pairs(r.labels())?, slower(&r.samples, first)));
+        series.push((Labels::from_pairs(r.labels())?, stretch(&r.samples, first)));
     }
     series.sort_by(|a, b| block_order(&a.0, &b.0));
 
@@ -57,12 +55,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The same samples with more time between them. Each comes as late or early as it
-/// was.
-fn slower(samples: &FloatSamples, first: i64) -> FloatSamples {
+/// Stretches samples to the longer scrape interval, preserving the jitter of each timestamp.
+fn stretch(samples: &FloatSamples, first: i64) -> FloatSamples {
     let time = |t: &i64| {
-        let scrape = (t - first + RECORDED / 2).div_euclid(RECORDED);
-        t - first + RECORDED + scrape * (INTERVAL - RECORDED)
+        let scrape = (t - first + RECORDED_INTERVAL_MS / 2).div_euclid(RECORDED_INTERVAL_MS);
+        t - first + RECORDED_INTERVAL_MS + scrape * (STRETCHED_INTERVAL_MS - RECORDED_INTERVAL_MS)
     };
     FloatSamples { times: samples.times.iter().map(time).collect(), ..samples.clone() }
 }
@@ -74,13 +71,16 @@ fn print(blocks: &[FinishedBlock]) {
         let cell = |size: &u64| format!(" {size} | {:.3} |", *size as f64 / raw);
         println!("| {name} |{}", sizes.iter().map(cell).collect::<String>());
     };
-    println!("| | raw | / raw | 5m | / raw | 1h | / raw |\n|---|---|---|---|---|---|---|");
+    println!(
+        "| File | Raw (bytes) | Ratio to raw | 5m (bytes) | Ratio to raw | 1h (bytes) | Ratio to \
+         raw |\n|---|---|---|---|---|---|---|"
+    );
     for name in files {
         let size = |b: &FinishedBlock| b.meta.files.get(name).map_or(0, |file| file.size);
         row(name, blocks.iter().map(size).collect());
     }
-    row("all", blocks.iter().map(|b| b.entry.size()).collect());
+    row("total", blocks.iter().map(|b| b.entry.size()).collect());
     let samples: Vec<u64> = blocks.iter().map(|b| b.meta.counts.samples).collect();
     let share = |n: &u64| format!(" {n} | {:.3} |", *n as f64 / samples[0] as f64);
-    println!("| samples |{}", samples.iter().map(share).collect::<String>());
+    println!("| sample count |{}", samples.iter().map(share).collect::<String>());
 }

@@ -1,5 +1,6 @@
-//! Every bench: one question per file, measured answers in `results/`. What
-//! several of them need is here; README.md says how to run each.
+//! Benchmarks and the code that they share.
+//!
+//! `README.md` explains how to run each benchmark, and `results/` holds the measurements.
 
 pub mod clock;
 pub mod cost;

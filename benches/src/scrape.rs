@@ -1,8 +1,8 @@
-//! Real scrapes: the file that `VARVE_SCRAPE_DATA` names, xz-compressed.
+//! Reads recorded scrapes from an xz-compressed file, such as the one named by `VARVE_SCRAPE_DATA`.
 //!
-//! Little-endian: `u32` series count; for each a `u8` target, a `u32` length
-//! and the name as text, a `u32` sample count n, n × `i64` milliseconds,
-//! n × `f64`.
+//! The format is little-endian and starts with a `u32` series count. Each series has a `u8` target,
+//! a `u32` name length, the name, a `u32` sample count n, n `i64` timestamps in milliseconds, and n
+//! `f64` values.
 
 use std::io;
 use std::path::Path;
@@ -12,17 +12,17 @@ use varve_model::FloatSamples;
 
 /// One recorded series.
 #[derive(Debug)]
-pub struct Recorded {
-    /// The scrape target it comes from; its series share their times.
+pub struct RecordedSeries {
+    /// The number of the scrape target. All series of a target share their timestamps.
     pub target: u8,
-    /// As in the exposition format: `name{label="value",…}`.
+    /// The series in exposition format: `name{label="value",…}`.
     pub name: String,
-    /// Times in ms and values.
+    /// The samples, with timestamps in milliseconds.
     pub samples: FloatSamples,
 }
 
-impl Recorded {
-    /// Names and values of its labels, that of the metric first.
+impl RecordedSeries {
+    /// Returns the labels as name and value pairs, starting with `__name__`.
     pub fn labels(&self) -> Vec<(String, String)> {
         let (name, rest) = self.name.split_once('{').unwrap_or((&self.name, ""));
         let mut labels = vec![("__name__".to_owned(), name.to_owned())];
@@ -36,30 +36,30 @@ impl Recorded {
     }
 }
 
-/// Reads the series of the file that `VARVE_SCRAPE_DATA` names.
+/// Reads all series from the file named by `VARVE_SCRAPE_DATA`.
 ///
 /// # Errors
-/// As [`read`], and when nothing is named.
-pub fn load() -> io::Result<Vec<Recorded>> {
+/// Fails if the variable is not set, or if [`read`] fails.
+pub fn load() -> io::Result<Vec<RecordedSeries>> {
     let path = std::env::var_os("VARVE_SCRAPE_DATA")
         .ok_or_else(|| io::Error::other("set VARVE_SCRAPE_DATA to the path of scrape-1s.bin.xz"))?;
     read(Path::new(&path))
 }
 
-/// Reads all series of a file through `xz -dc`.
+/// Reads all series from a file, decompressing it with `xz -dc`.
 ///
 /// # Errors
-/// When there is no such file, no `xz`, or the file has another form.
-pub fn read(path: &Path) -> io::Result<Vec<Recorded>> {
+/// Fails if the file or `xz` is missing, or if the file is malformed.
+pub fn read(path: &Path) -> io::Result<Vec<RecordedSeries>> {
     let output = Command::new("xz").arg("-dc").arg(path).output()?;
     if !output.status.success() {
-        return Err(io::Error::other(format!("xz cannot read {}", path.display())));
+        return Err(io::Error::other(format!("failed to decompress {} with xz", path.display())));
     }
-    let cut = || io::Error::new(io::ErrorKind::UnexpectedEof, "the scrape data ends early");
-    parse(&output.stdout).ok_or_else(cut)
+    let truncated = || io::Error::new(io::ErrorKind::UnexpectedEof, "scrape data is truncated");
+    parse(&output.stdout).ok_or_else(truncated)
 }
 
-fn parse(mut bytes: &[u8]) -> Option<Vec<Recorded>> {
+fn parse(mut bytes: &[u8]) -> Option<Vec<RecordedSeries>> {
     let mut all = Vec::new();
     for _ in 0..count(&mut bytes)? {
         let target = *take(&mut bytes, 1)?.first()?;
@@ -69,7 +69,7 @@ fn parse(mut bytes: &[u8]) -> Option<Vec<Recorded>> {
         let times = words(&mut bytes, n)?.map(i64::from_le_bytes).collect();
         let values = words(&mut bytes, n)?.map(f64::from_le_bytes).collect();
         let samples = FloatSamples { times, values, starts: Vec::new() };
-        all.push(Recorded { target, name, samples });
+        all.push(RecordedSeries { target, name, samples });
     }
     Some(all)
 }
@@ -89,7 +89,7 @@ fn words<'a>(bytes: &mut &'a [u8], n: usize) -> Option<impl Iterator<Item = [u8;
     Some(take(bytes, n.checked_mul(8)?)?.as_chunks::<8>().0.iter().copied())
 }
 
-/// Reads to the closing quote; returns the value and what follows.
+/// Unescapes text up to the closing quote. Returns the value and the remaining text.
 fn unquote(text: &str) -> (String, &str) {
     let (mut value, mut escaped) = (String::new(), false);
     for (at, c) in text.char_indices() {
@@ -114,14 +114,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_become_labels() {
+    fn labels_are_parsed_from_series_name() {
         let cases: [(&str, &[(&str, &str)]); 2] = [
             ("up", &[("__name__", "up")]),
             (r#"a{b="c",d="x\"y,z=\"}"}"#, &[("__name__", "a"), ("b", "c"), ("d", "x\"y,z=\"}")]),
         ];
         for (name, expected) in cases {
             let name = name.to_owned();
-            let labels = Recorded { target: 0, name, samples: FloatSamples::default() }.labels();
+            let labels =
+                RecordedSeries { target: 0, name, samples: FloatSamples::default() }.labels();
             let labels: Vec<_> = labels.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
             assert_eq!(labels, expected);
         }

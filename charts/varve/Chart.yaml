@@ -1,8 +1,8 @@
 apiVersion: v2
 name: varve
-description: Long-term storage for Prometheus metrics, in a bucket
+description: Horizontally scalable long-term storage for Prometheus, backed by object storage
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# The first in which a hook may sleep; that is how a pod waits to be left out of the service.
+# 1.30 is the first version with sleep hooks, which pods use to wait for removal from the Service.
 kubeVersion: ">=1.30.0-0"

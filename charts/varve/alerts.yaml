@@ -1,5 +1,5 @@
-# Alerts about Varve itself, for the Prometheus that scrapes it: Varve cannot tell of its own end.
-# What to do about each stands in docs/operations/runbooks.md.
+# Alerts about Varve itself. Varve cannot alert on its own outage, so evaluate these rules in a
+# separate Prometheus server. docs/operations/runbooks.md has a runbook for each alert.
 groups:
   - name: varve
     rules:
@@ -8,69 +8,81 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} of Varve cannot be scraped."
+          summary: "A Varve process is down."
+          description: "Prometheus cannot scrape {{ $labels.instance }} of job {{ $labels.job }}."
       - alert: VarveClusterProblem
         expr: max by (job) (varve_cluster_problems) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Something is wrong with the cluster of {{ $labels.job }}: `varve cluster status` says what, and what to type."
-      - alert: VarveBucketAway
-        expr: min by (job) (varve_bucket_usable) == 0
+          summary: "The Varve cluster reports problems."
+          description: "{{ $labels.job }} reports {{ $value }} problem(s). Run `varve cluster status` to see their impact and suggested fixes."
+      - alert: VarveBucketUnavailable
+        expr: min by (job) (varve_bucket_up) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} cannot use its bucket: queries wait for it, and disks fill."
-      - alert: VarveDiskFull
+          summary: "Varve cannot access its object storage bucket."
+          description: "Bucket requests from {{ $labels.job }} are failing. Queries that need blocks may fail, and ingester disks are filling up."
+      - alert: VarveDiskAlmostFull
         expr: varve_ingester_disk_used_ratio > 0.85
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is in use; at 95 % it takes no writes."
+          summary: "An ingester's disk is almost full."
+          description: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. By default, the ingester refuses writes at 95%."
       - alert: VarveNotShipping
         expr: sum by (job, instance) (increase(varve_ingester_ship_failures_total[30m])) > 0 and on (job, instance) sum by (job, instance) (varve_ingester_unshipped_cuts) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has samples that it cannot bring to the bucket."
-      - alert: VarveWritesFail
+          summary: "An ingester cannot ship blocks to the bucket."
+          description: "{{ $labels.instance }} has been failing to ship blocks for an hour. The samples remain on its local disk."
+      - alert: VarveWritesFailing
         expr: sum by (job) (rate(varve_distributor_requests_total{outcome!~"written|refused"}[5m])) / sum by (job) (rate(varve_distributor_requests_total[5m])) > 0.05
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all writes to {{ $labels.job }} fail; senders repeat them."
+          summary: "Write requests to Varve are failing."
+          description: "{{ $value | humanizePercentage }} of write requests to {{ $labels.job }} are failing. Senders retry requests that fail with a 5xx status."
       - alert: VarveSamplesRefused
         expr: sum by (job, reason) (rate(varve_distributor_refused_total{reason!="duplicate_timestamp"}[10m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} refuses samples for good: {{ $labels.reason }}."
-      - alert: VarveSeriesFlood
-        expr: max by (job, tenant, sender_cluster, sender_prometheus) (varve_sender_flood_series) > 0
+          summary: "Varve is permanently refusing samples."
+          description: "{{ $labels.job }} is refusing samples with the reason {{ $labels.reason }}. Senders do not retry these samples."
+      - alert: VarveCardinalitySpike
+        expr: max by (job, tenant, sender_cluster, sender_prometheus) (varve_sender_series_growth) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.sender_cluster }} {{ $labels.sender_prometheus }} has {{ $value | humanize }} series more than an hour ago."
-      - alert: VarveQueriesFail
+          summary: "A sender's series count is growing rapidly."
+          description: "Prometheus {{ $labels.sender_prometheus }} in cluster {{ $labels.sender_cluster }} has {{ $value | humanize }} more series than an hour ago."
+      - alert: VarveQueriesFailing
         expr: sum by (job) (rate(varve_querier_queries_total{outcome=~"unavailable|timeout|corrupt|internal"}[5m])) / sum by (job) (rate(varve_querier_queries_total[5m])) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all queries to {{ $labels.job }} fail."
-      - alert: VarveRulesFail
-        expr: sum by (job) (rate(varve_ruler_evaluations_total{outcome!="ok"}[10m])) > 0 or sum by (job) (rate(varve_ruler_missed_total[10m])) > 0
+          summary: "Queries to Varve are failing."
+          description: "{{ $value | humanizePercentage }} of queries to {{ $labels.job }} are failing with server errors or timeouts."
+      - alert: VarveRulesFailing
+        expr: sum by (job) (rate(varve_ruler_evaluations_total{outcome!="ok"}[10m])) > 0 or sum by (job) (rate(varve_ruler_missed_evaluations_total[10m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} cannot evaluate some rules, or not in time."
+          summary: "Rule evaluations are failing or late."
+          description: "{{ $labels.job }} is failing to evaluate some rules, or is missing their scheduled evaluations."
       - alert: VarveAlertsNotSent
         expr: sum by (job, alertmanager) (rate(varve_ruler_alerts_dropped_total[5m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} cannot tell {{ $labels.alertmanager }} of alerts."
-      - alert: VarveBlocksSetAside
-        expr: sum by (job) (increase(varve_compactor_blocks_set_aside_total[1h])) > 0
+          summary: "Varve cannot send alerts to an Alertmanager."
+          description: "{{ $labels.job }} is failing to send alerts to {{ $labels.alertmanager }}."
+      - alert: VarveBlocksQuarantined
+        expr: sum by (job) (increase(varve_compactor_blocks_quarantined_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has blocks that cannot be read; answers over their time say so."
+          summary: "Varve has quarantined unreadable blocks."
+          description: "{{ $labels.job }} quarantined blocks in the last hour. Queries over their time range return incomplete results with a warning."

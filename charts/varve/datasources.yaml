@@ -1,5 +1,5 @@
-# Data sources for Grafana: mount this file in /etc/grafana/provisioning/datasources.
-# docs/operations/grafana.md says which one is for what.
+# Grafana data sources. Mount this file in /etc/grafana/provisioning/datasources. See
+# docs/query/grafana.md for when to use each one.
 apiVersion: 1
 datasources:
   - name: Varve

@@ -1,22 +1,24 @@
-# Number of pods with a volume. From three on, three of them keep each sample until
-# it is in the bucket, and one may be away. Before you lower it, drain the node that goes
-# (docs/operations/kubernetes.md).
+# Number of stateful pods. With three or more, each sample is stored on three pods until it is in
+# the bucket, and one pod may be unavailable. Before you scale down, drain the node that will be
+# removed (docs/operations/kubernetes.md).
 replicas: 3
 
-# Their roles, of which ingester is one; the others are then for workers. Empty = all.
+# Roles of the stateful pods, which must include ingester. Assign the remaining roles to workers. An
+# empty list means all roles.
 roles: []
 
 bucket:
-  # The bucket that all pods share, and by which they are one cluster: s3://bucket/prefix,
-  # az://container/prefix or gs://bucket/prefix. Empty = on the volume of the only pod.
+  # URL of the bucket that all pods share: s3://bucket/prefix, az://container/prefix or
+  # gs://bucket/prefix. Pods with the same bucket form one cluster. If empty, blocks are stored on
+  # the volume, which requires replicas: 1.
   url: ""
   # Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and
-  # AWS_SECRET_ACCESS_KEY. Not needed where the service account may use the bucket.
+  # AWS_SECRET_ACCESS_KEY. Not needed if the service account grants access to the bucket.
   existingSecret: ""
 
-# Varve's configuration file: docs/operations/settings.md has all settings and their defaults.
-# The chart sets data_dir, bucket.url, server.http_listen and server.grpc_listen by flags,
-# which win.
+# Varve's configuration file. See docs/reference/configuration.md for all settings and defaults. The
+# chart sets data_dir, bucket.url, server.http_listen and server.grpc_listen with flags, which
+# override this file.
 config: {}
   # bucket:
   #   client:
@@ -24,151 +26,152 @@ config: {}
   #       aws_region: eu-central-1
   #       aws_endpoint_url: http://minio.storage:9000
   # federation:
-  #   store_api: {listen: "0.0.0.0:10901"}   # the service has this port, too
+  #   store_api: {listen: "0.0.0.0:10901"}   # also exposed by the Service
 
-# Limits of tenants, with the keys defaults and tenants, in place of config.limits. Pods read
-# a change within minutes; only the first limits restart them.
+# Per-tenant limits, with the keys defaults and tenants. Use this instead of config.limits. Pods
+# reload changes within minutes; they restart only when limits are first set.
 limits: {}
   # defaults: {retention: 1y}
   # tenants:
   #   team-a: {max_series: 1000000}
 
 global:
-  # A registry that images come from, for all charts of an umbrella.
+  # Image registry for all charts of an umbrella chart. Overrides image.registry.
   imageRegistry: ""
-  # Secrets with its credentials, as [registry] or [{name: registry}].
+  # Image pull Secrets, as [registry] or [{name: registry}].
   imagePullSecrets: []
 
 image:
-  # No registry has an image yet: build one with the Containerfile, and name yours here.
+  # There is no published image yet. Build one with the Containerfile and set its location here.
   registry: ""
   repository: varve
-  # Empty = the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
 
 volume:
-  # Room on each pod for the samples of some hours, and for blocks under way. An upgrade alone
-  # cannot change it (docs/operations/kubernetes.md).
+  # Volume size per pod. The volume holds several hours of samples and the blocks being built. A
+  # Helm upgrade alone cannot change the size (docs/operations/kubernetes.md).
   size: 50Gi
-  # Empty = the Kubernetes cluster's default.
+  # Defaults to the cluster's default storage class.
   storageClass: ""
 
-# Requests and limits of each pod. Varve's bounds on memory follow the limit: a quarter of it is
-# for queries, for one. What active series take comes on top, 1 to 2.5 KB each
-# (docs/operations/overload.md). Without a limit a pod takes what the machine has.
+# Resource requests and limits of each pod. Varve's memory budgets scale with the memory limit; for
+# example, queries may use a quarter of it. Each active series needs an additional 1 to 2.5 KB
+# (docs/operations/overload.md). Without a limit, the budgets scale with the node's memory, up to 8
+# GiB.
 resources: {}
   # requests: {cpu: "1", memory: 4Gi}
   # limits: {memory: 8Gi}
 
 serviceAccount:
-  # Whether the chart makes it; eksctl or Terraform may have.
+  # Whether to create the service account. Disable this if eksctl or Terraform creates it.
   create: true
-  # Empty = that of the StatefulSet. EKS Pod Identity goes by this name.
+  # Defaults to the name of the StatefulSet. EKS Pod Identity refers to this name.
   name: ""
-  # By which a cloud lets pods use the bucket without a Secret, such as
-  # eks.amazonaws.com/role-arn, azure.workload.identity/client-id or
-  # iam.gke.io/gcp-service-account.
+  # Annotations that grant access to the bucket without a Secret, such as
+  # eks.amazonaws.com/role-arn, azure.workload.identity/client-id or iam.gke.io/gcp-service-account.
   annotations: {}
 
-# Further labels of the pods, such as azure.workload.identity/use: "true", and annotations.
+# Additional pod labels, such as azure.workload.identity/use: "true", and pod annotations.
 podLabels: {}
 podAnnotations: {}
 
-# Further environment variables, as in Kubernetes: [{name: AZURE_CLIENT_ID, value: …}]
+# Additional environment variables, such as [{name: AZURE_CLIENT_ID, value: …}].
 env: []
 
-# Whether pods listen on IPv6, too. They must where their first address is of that kind, and
-# cannot on machines whose kernel has it turned off.
+# Whether pods also listen on IPv6. Required if the pods' primary address is IPv6. Do not enable it
+# on nodes whose kernel has IPv6 disabled.
 ipv6: false
 
-# Labels of the machines on which pods may run, taints that they tolerate, and other rules.
+# Scheduling constraints for all pods.
 nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
 
-# Processes of some roles beside the pods above: for queries or writes that need more than
-# those can give. They keep nothing on disk. Grafana is given the first that are queriers.
+# Stateless Deployments that run selected roles in addition to the stateful pods. Use them to scale
+# queries or writes independently. Grafana's data sources point to the first workers with the
+# querier role.
 workers: {}
   # queriers:
   #   roles: [querier, store-gateway]
   #   replicas: 2
   #   resources: {requests: {cpu: "2"}, limits: {memory: 8Gi}}
-  #   # Between replicas and so many, by how much they use of the cores that they request.
+  #   # Scale between replicas and maxReplicas, based on CPU usage relative to the request.
   #   autoscaling: {maxReplicas: 10, targetCPUUtilizationPercentage: 70}
 
-# How long a pod may take to stop: 5 s until nothing is sent to it any more, then up to
-# config.server.shutdown_timeout (60 s).
+# Time that a pod may take to stop: 5 s for removal from the Service, then up to
+# config.server.shutdown_timeout (60 s by default).
 terminationGracePeriodSeconds: 90
 
 access:
-  # Names of Secrets whose files pods find in /etc/varve-secrets/NAME, for config.server.web_config_file,
-  # config.auth and config.rpc.tls (docs/operations/access.md). They are read again when they change.
+  # Secrets to mount at /etc/varve-secrets/NAME, for use in config.server.web_config_file,
+  # config.auth and config.rpc.tls (docs/operations/security.md). Varve reloads changed files.
   secrets: []
-  # Whether the web configuration encrypts the HTTP API, so that probes, Prometheus and Grafana
-  # use https.
+  # Set this if the web configuration enables TLS, so that probes, Prometheus and Grafana use HTTPS.
   https: false
 
 service:
   # ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
-  # Such as service.beta.kubernetes.io/aws-load-balancer-scheme: internal.
+  # For example, service.beta.kubernetes.io/aws-load-balancer-scheme: internal.
   annotations: {}
-  # The port on each machine, for NodePort; 0 = any.
+  # Node port for the type NodePort. 0 lets Kubernetes choose one.
   nodePort: 0
-  # Who makes the load balancer, such as service.k8s.aws/nlb; empty = the cloud's default.
+  # Load balancer implementation, such as service.k8s.aws/nlb. Defaults to the cloud's default.
   loadBalancerClass: ""
-  # Who may reach a load balancer, as 10.0.0.0/8.
+  # CIDR ranges that may connect to the load balancer, such as 10.0.0.0/8.
   loadBalancerSourceRanges: []
 
 ingress:
-  # Whoever gets through reaches all that Varve has: have the ingress, or config.auth, check who
-  # calls.
+  # The ingress exposes all endpoints. Configure authentication in the ingress or in config.auth.
   enabled: false
   ingressClassName: ""
   annotations: {}
   hosts: []
-  # A path other than / must be config.server.path_prefix, too, unless the ingress takes it away.
+  # If the path is not /, set config.server.path_prefix to the same value, unless the ingress strips
+  # the prefix.
   path: /
-  # As in Kubernetes: [{secretName: varve-tls, hosts: [varve.example.org]}]
+  # Ingress TLS settings, such as [{secretName: varve-tls, hosts: [varve.example.org]}].
   tls: []
 
 route:
   main:
-    # An HTTPRoute of the Gateway API, in place of an ingress.
+    # Whether to create a Gateway API HTTPRoute, as an alternative to an ingress.
     enabled: false
     annotations: {}
     hostnames: []
-    # [{name: gateway, namespace: gateways}]
+    # For example, [{name: gateway, namespace: gateways}].
     parentRefs: []
 
 networkPolicy:
-  # Whether only Varve's own pods reach the port by which they talk to each other. Clients
-  # reach the others from everywhere.
+  # Whether to restrict the internal gRPC port to Varve's own pods. The other ports stay open to all
+  # clients.
   enabled: true
 
 defaultRules:
-  # Whether the Prometheus Operator has alerts about Varve itself: true, false or auto, as below.
+  # Whether to create a PrometheusRule with alerts about Varve: true, false, or auto to create it if
+  # the PrometheusRule CRD is installed.
   create: auto
 
 serviceMonitor:
-  # Whether the Prometheus Operator has Varve scraped: true, false, or auto = if Kubernetes
-  # knows ServiceMonitors when the chart is installed.
+  # Whether to create a ServiceMonitor: true, false, or auto to create it if the ServiceMonitor CRD
+  # is installed.
   enabled: auto
-  # The Operator's Prometheus reads only ServiceMonitors and rules with the labels that it is told
-  # to select. kube-prometheus-stack selects the name of its own release.
+  # Labels of the ServiceMonitor and the PrometheusRule. They must match Prometheus' selectors;
+  # kube-prometheus-stack selects its own release name.
   labels:
     release: kube-prometheus-stack
-  # How Prometheus says who it is, where config.auth asks for that, with the keys of an endpoint
-  # of a ServiceMonitor: basicAuth, authorization, tlsConfig.
+  # Additional ServiceMonitor endpoint settings, such as basicAuth, authorization and tlsConfig.
+  # Required if config.auth enables authentication.
   endpoint: {}
 
 grafana:
-  # Whether Grafana's sidecar, as in kube-prometheus-stack, finds Varve's data sources. None
-  # is Grafana's default. The sidecar looks in its own namespace unless told otherwise. Of
-  # several releases with one Grafana only one can have them.
+  # Whether to provision Varve's data sources through Grafana's sidecar, as used by
+  # kube-prometheus-stack. None of them becomes the default data source. By default, the sidecar
+  # watches only its own namespace. Enable this in only one release per Grafana.
   datasources: true
-  # The same for a dashboard about Varve itself.
+  # Whether to provision the dashboard that monitors Varve in the same way.
   dashboards: true

@@ -1,4 +1,4 @@
-//! Compiles OTLP's messages, for protobuf and for JSON.
+//! Generates the OTLP message types, with protobuf and JSON support.
 
 use prost::Message;
 

@@ -1,24 +1,23 @@
-//! Compiles the contracts in `proto/` with a protobuf compiler in Rust, so
-//! that no `protoc` is needed. The output goes to `OUT_DIR`; readers read the
-//! `.proto` files, whose comments hold the promises.
+//! Compiles the definitions in `proto/` with a pure Rust protobuf compiler, so that `protoc` is not
+//! required. The output goes to `OUT_DIR`. The API guarantees are documented in the `.proto` files.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
-    let ours = ["cluster", "execute", "ingest", "raft", "ruler", "store"]
+    let varve_protos = ["cluster", "execute", "ingest", "raft", "ruler", "store"]
         .map(|name| format!("varve/v1/{name}.proto"));
-    let ours = protox::compile(ours, [root])?;
-    // What is shown to people as JSON.
-    let shown_as = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = \"camelCase\")]";
-    let shown = ["ClusterStatus", "NodeStatus", "ClusterProblem"];
-    shown
+    let varve_protos = protox::compile(varve_protos, [root])?;
+    // These messages are also served as JSON.
+    let serde_attributes = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = \"camelCase\")]";
+    let json_messages = ["ClusterStatus", "NodeStatus", "ClusterProblem"];
+    json_messages
         .iter()
         .fold(tonic_prost_build::configure(), |build, message| {
-            build.type_attribute(format!(".varve.v1.{message}"), shown_as)
+            build.type_attribute(format!(".varve.v1.{message}"), serde_attributes)
         })
         .bytes(".varve.v1")
-        .compile_fds(ours)?;
-    let theirs = [
+        .compile_fds(varve_protos)?;
+    let external_protos = [
         "prometheus/remote.proto",
         "io/prometheus/write/v2/types.proto",
         "io/prometheus/client/metrics.proto",
@@ -26,7 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "thanos/info.proto",
         "thanos/rules.proto",
     ];
-    let theirs = protox::compile(theirs, [root])?;
-    tonic_prost_build::configure().bytes(".thanos").compile_fds(theirs)?;
+    let external_protos = protox::compile(external_protos, [root])?;
+    tonic_prost_build::configure().bytes(".thanos").compile_fds(external_protos)?;
     Ok(())
 }

@@ -1,3 +1,3 @@
-//! See `varve_fuzz::head`.
+//! Fuzzes WAL recovery and replay. See `varve_fuzz::head`.
 #![no_main]
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| varve_fuzz::head::log(bytes));

@@ -1,5 +1,6 @@
-//! Blocks: any `block.json`, and files that were damaged on purpose with
-//! checksums that fit, so that the damage reaches the decoders.
+//! Fuzz checks for blocks: arbitrary `block.json` files, and corrupted block files.
+//!
+//! Checksums are recomputed after the corruption, so that it reaches the decoders.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,11 +14,11 @@ use varve_block::{
 };
 use varve_model::{ErrorKind, PageBuilder, TimeRange};
 
-/// What is taken as `block.json` is written back to the same meta.
+/// Checks that any accepted `block.json` round-trips to the same metadata.
 pub fn json(bytes: &[u8]) {
     if let Ok(meta) = BlockMeta::from_json(bytes) {
-        let text = meta.to_json().expect("what was read can be written");
-        assert_eq!(BlockMeta::from_json(&text).expect("what was written can be read"), meta);
+        let text = meta.to_json().expect("parsed metadata serializes");
+        assert_eq!(BlockMeta::from_json(&text).expect("serialized metadata parses"), meta);
     }
 }
 
@@ -40,16 +41,19 @@ struct MemFiles(BTreeMap<&'static str, Vec<u8>>);
 impl BlockFiles for MemFiles {
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes> {
         let part = self.0.get(file).and_then(|b| b.get(range.start as usize..range.end as usize));
-        let missing = || BlockError::read(file, ErrorKind::NotFound, "no such bytes");
+        let missing =
+            || BlockError::read(file, ErrorKind::NotFound, "file or byte range not found");
         part.map(Bytes::copy_from_slice).ok_or_else(missing)
     }
 }
 
-/// The golden block with some bytes of one file changed: one byte to choose the
-/// file, then 3 bytes a change: a little-endian position and what is xored.
+/// Reads the golden block after corrupting one of its files.
+///
+/// The first input byte selects the file. Each following group of three bytes is a little-endian
+/// offset and a mask to XOR at that offset.
 pub fn files(bytes: &[u8]) {
-    // The reader turns a panic of the Parquet library into an error; libFuzzer's
-    // hook would abort before it can.
+    // The reader converts panics in the Parquet library to errors, but libFuzzer's panic hook would
+    // abort first.
     static QUIET: Once = Once::new();
     QUIET.call_once(|| std::panic::set_hook(Box::new(|_| {})));
 
@@ -57,20 +61,20 @@ pub fn files(bytes: &[u8]) {
         return;
     };
     let (name, golden) = FILES[usize::from(*choice) % FILES.len()];
-    let meta = BlockMeta::from_json(JSON).expect("the golden block.json");
+    let meta = BlockMeta::from_json(JSON).expect("the golden block.json is valid");
     let mut entry = BlockEntry::new(&meta);
     let mut file = golden.to_vec();
     for change in changes.as_chunks::<3>().0 {
         let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % file.len();
         file[at] ^= change[2];
     }
-    forge(&mut file, &mut entry, name);
+    fix_checksums(&mut file, &mut entry, name);
     let mut all: BTreeMap<&str, Vec<u8>> =
         FILES.iter().map(|(name, bytes)| (*name, bytes.to_vec())).collect();
     all.insert(name, file);
     let reader = BlockReader::new(entry, Arc::new(MemFiles(all)));
 
-    // The second time through what is kept of the block.
+    // The second iteration uses the reader's caches.
     for _ in 0..2 {
         let selected: Result<Vec<_>> =
             block_on(reader.select(Vec::new(), TimeRange::ALL).try_collect());
@@ -87,9 +91,11 @@ pub fn files(bytes: &[u8]) {
     let _ = block_on(reader.metadata());
 }
 
-/// Makes the checksums fit: the golden files have one page checksum each, the
-/// only 8 hexadecimal digits that equal the sum of the golden pages.
-fn forge(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
+/// Recomputes the checksums of a corrupted file.
+///
+/// Each golden file has one page checksum. It is located by searching for the 8 hex digits of the
+/// original pages' CRC.
+fn fix_checksums(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     let Some(meta) = entry.files.get_mut(name) else {
         return;
     };

@@ -1,5 +1,5 @@
-//! The catalog's objects: whatever one of them says, reading, committing,
-//! collecting and rebuilding end with an answer or an error.
+//! Fuzz checks for the catalog. Regardless of the content of any object, reads, commits, garbage
+//! collection and rebuilds must succeed or return an error.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,12 +10,13 @@ use varve_bucket::catalog::{Cause, CutKey, gc, rebuild::rebuild_catalog};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, Metrics, paths};
 use varve_model::{TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::ManualClock;
+use varve_runtime::config::HumanDuration;
 use xxhash_rust::xxh3::xxh3_128;
 
 const NOW_MS: i64 = 238_889 * WINDOW_MS;
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
 
-/// Texts that the first bytes of an input may begin from.
+/// Valid objects that the fuzzer mutates.
 const MANIFEST: &str = concat!(
     r#"{"format":2,"tenant":"t","version":1,"token":"a","created_ms":1720000800000,"#,
     r#""causes":[{"ship":{"partition":1,"window_end":1720000800000,"cut":3}}],"#,
@@ -33,15 +34,18 @@ const DELETION: &str = concat!(
     r#"{"format":3,"deletion":{"name":"01ARZ3NDEKTSV4RRFFQ69G5FAV","start":0,"end":1720000800000,"#,
     r#""version":1,"selectors":[[["__name__","=~","up|down"],["job","!=","a"]]]}}"#
 );
-/// An entry of a block, to be put where one may stand.
+/// Returns a valid block entry as JSON, for insertion into a manifest or leaf.
 fn entry() -> String {
     let json = include_bytes!("../../crates/block/testdata/block-v1/block.json");
-    let meta = varve_block::BlockMeta::from_json(json).expect("the golden block.json");
-    serde_json::to_string(&varve_block::BlockEntry::new(&meta)).expect("an entry")
+    let meta = varve_block::BlockMeta::from_json(json).expect("the golden block.json is valid");
+    serde_json::to_string(&varve_block::BlockEntry::new(&meta)).expect("the block entry serializes")
 }
 
-/// A byte to choose the object, a byte that says whether what follows is its
-/// text or changes of a good one: a little-endian position and a byte each.
+/// Runs the catalog operations after replacing one object.
+///
+/// The first input byte selects the object. If the second byte is odd, the remaining input is the
+/// object's content. Otherwise, it mutates a valid object: each group of three bytes is a
+/// little-endian offset and a new byte.
 pub fn objects(bytes: &[u8]) {
     let [choice, raw, rest @ ..] = bytes else { return };
     let choice = usize::from(*choice) % 7;
@@ -63,17 +67,23 @@ pub fn objects(bytes: &[u8]) {
         }
         text
     };
-    runtime().block_on(use_all(choice, text));
+    runtime().block_on(exercise_catalog(choice, text));
 }
 
 fn runtime() -> &'static Runtime {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    RUNTIME.get_or_init(|| Builder::new_current_thread().enable_time().build().expect("a runtime"))
+    RUNTIME.get_or_init(|| {
+        Builder::new_current_thread().enable_time().build().expect("failed to build the runtime")
+    })
 }
 
-async fn use_all(choice: usize, text: Vec<u8>) {
-    let tenant = TenantId::new("t").expect("a name");
-    let config = BucketConfig { max_retries: 0, retry_pause_ms: 0, ..BucketConfig::default() };
+async fn exercise_catalog(choice: usize, text: Vec<u8>) {
+    let tenant = TenantId::new("t").expect("valid tenant ID");
+    let config = BucketConfig {
+        max_retries: 0,
+        min_backoff: HumanDuration::from_millis(0),
+        ..BucketConfig::default()
+    };
     let bucket = Bucket::from_store(Arc::new(InMemory::new()), &config, Metrics::default());
     let mut manifest = MANIFEST.as_bytes().to_vec();
     let path = match choice {
@@ -83,7 +93,7 @@ async fn use_all(choice: usize, text: Vec<u8>) {
         }
         1 => {
             let name = format!("{ID}-{:032x}.json", xxh3_128(&text));
-            // As many as it says, so that it is not refused for that alone.
+            // Use the leaf's own block count, so that it is not rejected only for a count mismatch.
             let leaf: Option<serde_json::Value> = serde_json::from_slice(&text).ok();
             let blocks = leaf.and_then(|l| l["blocks"].as_array().map(Vec::len)).unwrap_or(0);
             manifest = format!(
@@ -97,17 +107,20 @@ async fn use_all(choice: usize, text: Vec<u8>) {
         3 => paths::hint(&tenant),
         4 => paths::gone(&tenant).join(&format!("{ID}.json")),
         5 => {
-            let id = ID.parse().expect("an id");
+            let id = ID.parse().expect("valid block ID");
             paths::block_file(&tenant, id, "block.json")
         }
         _ => paths::tenant(&tenant).join("deletions").join(&format!("{ID}.json")),
     };
-    bucket.put(&path, Bytes::from(text)).await.expect("memory");
-    bucket.put(&paths::manifest(&tenant, 1), Bytes::from(manifest)).await.expect("memory");
+    bucket.put(&path, Bytes::from(text)).await.expect("in-memory put succeeds");
+    bucket
+        .put(&paths::manifest(&tenant, 1), Bytes::from(manifest))
+        .await
+        .expect("in-memory put succeeds");
 
     let clock = Arc::new(ManualClock::new(NOW_MS));
-    let catalog =
-        Catalog::open(bucket, clock.clone(), CatalogConfig::default()).expect("a catalog");
+    let catalog = Catalog::open(bucket, clock.clone(), CatalogConfig::default())
+        .expect("failed to open the catalog");
     if let Ok(newest) = catalog.newest(&tenant).await {
         newest.block_count();
         let _ = newest.blocks(TimeRange::window(NOW_MS)).await;

@@ -1,9 +1,9 @@
-//! The cluster table: what decodes is written back to the same table, and says a
-//! topology of as many partitions.
+//! Fuzz checks for the cluster table. A decoded table must round-trip, and its topology must have
+//! the same number of partitions.
 
 use varve_cluster::{Table, Topology};
 
-/// A version as it lies in the bucket.
+/// Checks the decoder for a cluster table version as it is stored in the bucket.
 pub fn table(bytes: &[u8]) {
     if let Ok(table) = Table::decode(bytes) {
         assert_eq!(Table::decode(&table.encode()).as_ref(), Ok(&table));

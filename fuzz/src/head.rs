@@ -1,6 +1,7 @@
-//! Recent data on disk: any records in a segment of the log, and seals that
-//! were damaged on purpose; checksums fit, so that the damage reaches the
-//! decoders behind them. Opening may refuse, nothing may panic.
+//! Fuzz checks for head recovery: arbitrary records in a WAL segment, and corrupted seal files.
+//!
+//! All checksums are valid, so that the corruption reaches the decoders. Opening the partition may
+//! fail, but nothing may panic.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -20,19 +21,21 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 const LOG: &str = "/data/log";
 const HEAD: &str = "/data/head";
 const SEGMENT: usize = 64 << 10;
-/// A window's end.
+/// The current time in the checks, which is the end of a two-hour window.
 const NOW_MS: i64 = 238_889 * WINDOW_MS;
 
 fn runtime() -> &'static Runtime {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    RUNTIME.get_or_init(|| Builder::new_multi_thread().worker_threads(1).build().expect("threads"))
+    RUNTIME.get_or_init(|| {
+        Builder::new_multi_thread().worker_threads(1).build().expect("failed to build the runtime")
+    })
 }
 
 fn tenant() -> TenantId {
-    TenantId::new("t").expect("a name")
+    TenantId::new("t").expect("valid tenant ID")
 }
 
-/// Opens log and partition, if they can be.
+/// Opens the WAL and the partition. Returns `None` if either fails to open.
 async fn open(disk: &SimDisk) -> Option<Arc<Partition>> {
     let config = SegmentLogConfig {
         segment_bytes: SEGMENT as u64,
@@ -41,14 +44,14 @@ async fn open(disk: &SimDisk) -> Option<Arc<Partition>> {
     };
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let log = SegmentLog::open(Arc::clone(&disk), Path::new(LOG), config).ok()?;
-    let metrics = Metrics::new(&prometheus::Registry::new()).expect("metrics");
+    let metrics = Metrics::new(&prometheus::Registry::new()).expect("failed to register metrics");
     let clock = Arc::new(ManualClock::new(NOW_MS));
     let (dir, part) = (PathBuf::from(HEAD), log.partition(0));
     Partition::open(dir, disk, part, HeadConfig::default(), clock, metrics).await.ok()
 }
 
-/// Reads, adds to and seals whatever is there.
-async fn use_it(partition: &Partition) {
+/// Reads from, appends to, cuts and seals a recovered partition.
+async fn exercise_partition(partition: &Partition) {
     for series in partition.select(&tenant(), &[], TimeRange::ALL) {
         let _ = series.map(|series| series.decode(TimeRange::ALL).is_ok());
     }
@@ -69,12 +72,14 @@ async fn use_it(partition: &Partition) {
 }
 
 fn put(disk: &SimDisk, path: &Path, bytes: &[u8]) {
-    let file = disk.create(path).expect("a new file");
-    file.write_at(0, &[IoSlice::new(bytes)]).expect("a disk with room");
+    let file = disk.create(path).expect("failed to create the file");
+    file.write_at(0, &[IoSlice::new(bytes)]).expect("failed to write the file");
 }
 
-/// Records of partition 0 (and 1): a kind, a number of payload bytes, and an
-/// index relative to the one that comes next, one byte each, then the payload.
+/// Recovers a partition from a WAL segment with arbitrary records for partitions 0 and 1.
+///
+/// Each record in the input starts with three bytes: its kind, its payload length, and its index
+/// relative to the expected one. The payload follows.
 pub fn log(bytes: &[u8]) {
     let (mut records, mut count, mut next) = (Vec::new(), 0u32, 1u64);
     let mut rest = bytes;
@@ -99,16 +104,16 @@ pub fn log(bytes: &[u8]) {
     segment.extend(records);
     segment.resize(SEGMENT, 0);
     let disk = SimDisk::new(0);
-    disk.create_dir_all(Path::new(LOG)).expect("folders");
+    disk.create_dir_all(Path::new(LOG)).expect("failed to create directories");
     put(&disk, &Path::new(LOG).join("00000000.segment"), &segment);
     runtime().block_on(async {
         if let Some(partition) = open(&disk).await {
-            use_it(&partition).await;
+            exercise_partition(&partition).await;
         }
     });
 }
 
-/// Where batches begin in a segment (docs/formats/log.md).
+/// Offset of the first batch in a segment (see docs/formats/wal.md).
 const FIRST_BATCH: usize = 4096;
 const GENERATION: u64 = 1;
 
@@ -149,9 +154,10 @@ fn record(out: &mut Vec<u8>, (partition, kind, index): (u32, u8, u64), payload: 
     out.resize(out.len().next_multiple_of(8), 0);
 }
 
-/// The files of a small partition after two seals, one of them changed: a byte
-/// to choose the file, then 3 bytes a change, a little-endian position and what
-/// is xored.
+/// Recovers a small, twice-sealed partition after corrupting one of its files.
+///
+/// The first input byte selects the file. Each following group of three bytes is a little-endian
+/// offset and a mask to XOR at that offset.
 pub fn seal(bytes: &[u8]) {
     static GOLDEN: OnceLock<Vec<(PathBuf, Vec<u8>)>> = OnceLock::new();
     let golden = GOLDEN.get_or_init(|| runtime().block_on(golden()));
@@ -160,7 +166,7 @@ pub fn seal(bytes: &[u8]) {
     let Some((chosen, _)) = in_head().nth(usize::from(*choice) % in_head().count()) else { return };
     let disk = SimDisk::new(0);
     for dir in [LOG, HEAD] {
-        disk.create_dir_all(Path::new(dir)).expect("folders");
+        disk.create_dir_all(Path::new(dir)).expect("failed to create directories");
     }
     for (path, content) in golden {
         let mut content = content.clone();
@@ -169,19 +175,19 @@ pub fn seal(bytes: &[u8]) {
                 let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % content.len();
                 content[at] ^= change[2];
             }
-            forge(&mut content);
+            fix_checksums(&mut content);
         }
         put(&disk, path, &content);
     }
     runtime().block_on(async {
         if let Some(partition) = open(&disk).await {
-            use_it(&partition).await;
+            exercise_partition(&partition).await;
         }
     });
 }
 
-/// Makes the checksums of a sealed file fit (docs/formats/seal.md).
-fn forge(file: &mut [u8]) {
+/// Recomputes the checksums of a seal file (see docs/formats/seal.md).
+fn fix_checksums(file: &mut [u8]) {
     let end = file.len();
     if !file.ends_with(b"VRVCHNK3") {
         let crc = crc32c::crc32c(&file[..end - 4]);
@@ -201,40 +207,40 @@ fn forge(file: &mut [u8]) {
     file[footer + 24..footer + 28].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Log and sealed files of a partition with series of all kinds, a cut that is
-/// not shipped, and entries behind the last seal.
+/// Returns the WAL and seal files of a partition with all series types, an unshipped cut, and
+/// entries after the last seal.
 async fn golden() -> Vec<(PathBuf, Vec<u8>)> {
     let disk = SimDisk::new(0);
-    let partition = open(&disk).await.expect("an empty disk");
+    let partition = open(&disk).await.expect("failed to open the partition");
     for step in 0..3 {
         let appended = partition.append(sample(step).encode(), AppendLimits::default()).await;
-        appended.expect("a good batch");
+        appended.expect("failed to append the batch");
         if step == 1 {
-            partition.cut(NOW_MS, true).await.expect("a cut");
+            partition.cut(NOW_MS, true).await.expect("failed to cut the window");
         }
         if step < 2 {
-            partition.seal().await.expect("a seal");
+            partition.seal().await.expect("failed to seal the partition");
         }
     }
     drop(partition);
     let mut files = Vec::new();
     for dir in [LOG, HEAD] {
-        for name in disk.list(Path::new(dir)).expect("a folder") {
+        for name in disk.list(Path::new(dir)).expect("failed to list the directory") {
             let path = Path::new(dir).join(name);
-            let bytes = read_file(&disk, &path, 1 << 20).expect("a file");
+            let bytes = read_file(&disk, &path, 1 << 20).expect("failed to read the file");
             files.push((path, bytes));
         }
     }
     files
 }
 
-/// A batch of a float series, one of histograms and an exemplar.
+/// Returns a batch with float series, a histogram series and exemplars.
 fn sample(step: i64) -> WriteBatch {
     let mut batch = WriteBatch::new(tenant());
     for n in 0..3_u8 {
         let labels = [("__name__", "m".to_owned()), ("job", "j".to_owned()), ("n", n.to_string())];
         let mut series =
-            BatchSeries::new(SeriesId::New(Labels::from_pairs(labels).expect("labels")));
+            BatchSeries::new(SeriesId::New(Labels::from_pairs(labels).expect("valid labels")));
         for i in 0..4 {
             let time = NOW_MS - 60_000 + step * 8000 + i * 1000;
             if n == 2 {
@@ -243,7 +249,7 @@ fn sample(step: i64) -> WriteBatch {
                 series.floats.push(time, f64::from(n) + i as f64 / 7.0, 0);
             }
         }
-        let labels = Labels::from_pairs([("trace", "a")]).expect("labels");
+        let labels = Labels::from_pairs([("trace", "a")]).expect("valid labels");
         series.exemplars.push(Exemplar { labels, value: 1.5, timestamp: NOW_MS - step * 500 });
         batch.series.push(series);
     }

@@ -1,7 +1,10 @@
-//! What the fuzz targets assert, one module for each decoder.
+//! The checks that the fuzz targets run, with one module per decoder.
 //!
-//! A new target: a function here that takes bytes and panics on a broken
-//! promise, a file of three lines in `fuzz_targets/`, a `[[bin]]` in the manifest.
+//! To add a target:
+//!
+//! 1. Add a function to this crate that takes bytes and panics if an invariant is violated.
+//! 2. Add a file to `fuzz_targets/` that calls the function.
+//! 3. Add a `[[bin]]` entry to `Cargo.toml`.
 
 pub mod block;
 pub mod catalog;

@@ -1,19 +1,19 @@
-//! The language: no text panics or overflows the stack, and what parses is
-//! printed, in one line and in many, as a text that parses to the same.
+//! Fuzz checks for PromQL. No input may panic or overflow the stack. The single-line and multi-line
+//! output of a parsed query must parse to the same tree.
 
 use varve_promql::parse::{
     Options, parse_expr, parse_metric, parse_metric_selector, parse_series_desc,
 };
-use varve_promql::print::{pretty, same};
+use varve_promql::print::{equivalent, pretty};
 
-/// A query, a selector, a series.
+/// Parses the input as a query, a selector, a metric and a series description.
 pub fn text(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let options = Options::all();
     if let Ok(expr) = parse_expr(text, &options) {
         for printed in [expr.to_string(), pretty(&expr)] {
-            let again = parse_expr(&printed, &options).expect("what was printed parses");
-            assert!(same(&again, &expr), "{printed}");
+            let reparsed = parse_expr(&printed, &options).expect("the printed query parses");
+            assert!(equivalent(&reparsed, &expr), "{printed}");
         }
     }
     let _ = parse_expr(text, &Options::default());
@@ -22,8 +22,10 @@ pub fn text(bytes: &[u8]) {
     let _ = parse_series_desc(text);
 }
 
-/// A pattern, and what it is matched with after a line break. A pattern that
-/// is taken has an answer for every text.
+/// Checks regex matchers. The first line of the input is the pattern, and the rest is the value to
+/// match.
+///
+/// For any accepted pattern, `=~` and `!~` must give opposite results.
 pub fn regex(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (pattern, value) = text.split_once('\n').unwrap_or((text, ""));
@@ -32,10 +34,13 @@ pub fn regex(bytes: &[u8]) {
     assert_eq!(yes.is_ok(), no.is_ok());
     if let (Ok(yes), Ok(no)) = (yes, no) {
         assert_ne!(yes.matches(value), no.matches(value));
-        // The shapes that need no engine agree with the engine.
+        // The fast paths for simple patterns must agree with the regex engine.
         let Ok(engine) = varve_model::compile_regex(pattern) else {
-            // There what stands behind the pattern is quoted, too.
-            assert!(pattern.contains(r"\Q"), "a matcher took the pattern");
+            // An unterminated `\Q` also quotes the anchor that `compile_regex` appends.
+            assert!(
+                pattern.contains(r"\Q"),
+                "the matcher accepted a pattern that does not compile"
+            );
             return;
         };
         assert_eq!(yes.matches(value), engine.is_match(value.as_bytes()));

@@ -1,44 +1,47 @@
-//! Prometheus' chunks: outside bytes never panic, and what decodes is coded
-//! again to chunks that hold the same samples.
+//! Fuzz checks for Prometheus TSDB chunks. Arbitrary input must not panic, and decoded samples must
+//! round-trip.
 
 use varve_model::{FloatSamples, HistogramSamples, ResetHint};
-use varve_tsdb::{Chunk, Decoded, Encoding, StartTimestamps, chunks};
+use varve_tsdb::{Chunk, DecodedChunk, Encoding, StartTimestamps, chunks};
 
-/// A chunk of any encoding.
+/// Decodes the input as a chunk in every encoding.
 pub fn chunk(bytes: &[u8]) {
     for encoding in Encoding::ALL {
         let chunk = Chunk { encoding, min_time: 0, max_time: 0, data: bytes.to_vec() };
         match chunk.decode() {
             Err(_) => {}
-            Ok(Decoded::Floats(floats)) => {
-                assert_eq!(again(&floats, &HistogramSamples::default()).0, floats);
+            Ok(DecodedChunk::Floats(floats)) => {
+                assert_eq!(round_trip(&floats, &HistogramSamples::default()).0, floats);
             }
-            Ok(Decoded::Histograms(histograms)) => {
-                let (_, again) = again(&FloatSamples::default(), &histograms);
-                assert_eq!(again.times, histograms.times);
-                for (again, h) in again.values.iter().zip(&histograms.values) {
+            Ok(DecodedChunk::Histograms(histograms)) => {
+                let (_, decoded) = round_trip(&FloatSamples::default(), &histograms);
+                assert_eq!(decoded.times, histograms.times);
+                for (decoded, h) in decoded.values.iter().zip(&histograms.values) {
                     let gauge = |hint| hint == ResetHint::Gauge;
                     let mut h = h.as_ref().clone();
                     if !h.is_stale() {
-                        assert_eq!(gauge(again.reset_hint), gauge(h.reset_hint));
+                        assert_eq!(gauge(decoded.reset_hint), gauge(h.reset_hint));
                     }
-                    h.reset_hint = again.reset_hint;
-                    assert_eq!(again.as_ref(), &h);
+                    h.reset_hint = decoded.reset_hint;
+                    assert_eq!(decoded.as_ref(), &h);
                 }
             }
         }
     }
 }
 
-fn again(floats: &FloatSamples, histograms: &HistogramSamples) -> (FloatSamples, HistogramSamples) {
+fn round_trip(
+    floats: &FloatSamples,
+    histograms: &HistogramSamples,
+) -> (FloatSamples, HistogramSamples) {
     let (mut f, mut h) = (FloatSamples::default(), HistogramSamples::default());
     for chunk in chunks(floats, histograms, StartTimestamps::Kept) {
-        let chunk = chunk.expect("decoded histograms are regular");
-        match chunk.decode().expect("what was coded decodes") {
-            Decoded::Floats(part) => {
+        let chunk = chunk.expect("decoded samples encode");
+        match chunk.decode().expect("encoded chunks decode") {
+            DecodedChunk::Floats(part) => {
                 (0..part.len()).for_each(|i| f.push(part.times[i], part.values[i], part.start(i)));
             }
-            Decoded::Histograms(part) => {
+            DecodedChunk::Histograms(part) => {
                 part.times.iter().zip(part.values).for_each(|(t, v)| h.push(*t, v, 0));
             }
         }

@@ -1,5 +1,5 @@
-//! Prometheus' blocks: an index and tombstones whose checksums are right and
-//! whose content is anything are read or refused.
+//! Fuzz checks for Prometheus TSDB blocks. An index and tombstones with valid checksums and
+//! arbitrary content must be read or rejected without a panic.
 
 use std::io;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use varve_model::TimeRange;
 use varve_model::varint::put_varint;
 use varve_tsdb::block::{BlockFiles, BlockReader};
 
-/// The files of a block in memory; it has no chunks.
+/// The in-memory files of a block without chunks.
 struct Files {
     index: Vec<u8>,
     tombstones: Vec<u8>,
@@ -35,8 +35,10 @@ impl BlockFiles for Files {
     }
 }
 
-/// The first byte is the number of symbols, the second how many bytes they take;
-/// what follows them is a series, and the tombstones.
+/// Builds a block from the input and reads it.
+///
+/// The first input byte is the number of symbols, and the second is their total size in bytes. The
+/// input after the symbols is used both as a series entry and as the tombstones.
 pub fn block(bytes: &[u8]) {
     let [count, len, rest @ ..] = bytes else { return };
     let (symbols, series) = rest.split_at(rest.len().min(usize::from(*len)));
@@ -48,15 +50,15 @@ pub fn block(bytes: &[u8]) {
     put_varint(&mut index, series.len() as u64);
     put_checked(&mut index, series);
     let end = index.len() as u64;
-    let places = [5, begin, end, end, end, end].map(u64::to_be_bytes).concat();
-    put_checked(&mut index, &places);
+    let toc = [5, begin, end, end, end, end].map(u64::to_be_bytes).concat();
+    put_checked(&mut index, &toc);
     let mut tombstones = vec![0x01, 0x30, 0xba, 0x30, 1];
     put_checked(&mut tombstones, series);
 
     let files = Files { index, tombstones };
     let Ok(reader) = BlockReader::open(&files) else { return };
     for series in reader.series().into_iter().flatten().flatten() {
-        assert!(series.chunks.is_empty(), "there are no chunks");
+        assert!(series.chunks.is_empty(), "the block has no chunks");
         assert!(series.decode(TimeRange::ALL).is_ok_and(|(f, h)| f.is_empty() && h.is_empty()));
     }
 }

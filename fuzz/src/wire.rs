@@ -1,6 +1,7 @@
-//! Batches and remote write: outside bytes never panic, what decodes is
-//! written back to the same batch, and the hand-written reader of requests
-//! agrees with the generated one.
+//! Fuzz checks for write batches, remote write and remote read.
+//!
+//! Arbitrary input must not panic, decoded batches must round-trip, and the hand-written request
+//! decoders must agree with the generated ones.
 
 use prost::Message;
 use varve_model::TenantId;
@@ -10,35 +11,36 @@ use varve_wire::remote_read::ReadRequest;
 use varve_wire::remote_write::TenantFingerprints;
 use varve_wire::remote_write::{Budget, DecodeError, Fingerprints, RawSeries, v1, v2};
 
-/// What one request may decode to; more is an answer, too.
+/// Maximum decoded size of a request, in bytes. Exceeding it is an expected error.
 const BUDGET: usize = 16 << 20;
 
-/// A batch as it comes, and its columns without compression around them.
+/// Decodes the input as a write batch, and also as the uncompressed columns of one.
 pub fn batch(bytes: &[u8]) {
     let plain = [&[VERSION, FORM_PLAIN], bytes].concat();
     for bytes in [bytes, &plain] {
         if let Ok(batch) = WriteBatch::decode(bytes) {
-            let again = WriteBatch::decode(&batch.encode()).expect("what was encoded decodes");
-            assert_eq!(again, batch);
+            let decoded = WriteBatch::decode(&batch.encode()).expect("the encoded batch decodes");
+            assert_eq!(decoded, batch);
         }
     }
 }
 
-/// A decompressed 1.0 request.
+/// Checks the decoder for a decompressed remote write 1.0 request.
 pub fn remote_write_v1(bytes: &[u8]) {
-    let ours = read_v1(bytes);
-    if let (Ok(theirs), Ok(ours)) = (prompb::v1::WriteRequest::decode(bytes), ours) {
-        let samples = theirs.timeseries.iter().map(|s| (s.samples.len(), s.histograms.len()));
-        assert_eq!(ours, samples.collect::<Vec<_>>());
+    let handwritten = read_v1(bytes);
+    if let (Ok(generated), Ok(handwritten)) = (prompb::v1::WriteRequest::decode(bytes), handwritten)
+    {
+        let samples = generated.timeseries.iter().map(|s| (s.samples.len(), s.histograms.len()));
+        assert_eq!(handwritten, samples.collect::<Vec<_>>());
     }
 }
 
-/// A decompressed 2.0 request.
+/// Checks the decoder for a decompressed remote write 2.0 request.
 pub fn remote_write_v2(bytes: &[u8]) {
-    let ours = read_v2(bytes);
-    if let (Ok(theirs), Ok(ours)) = (prompb::v2::Request::decode(bytes), ours) {
-        let samples = theirs.timeseries.iter().map(|s| (s.samples.len(), s.histograms.len()));
-        assert_eq!(ours, samples.collect::<Vec<_>>());
+    let handwritten = read_v2(bytes);
+    if let (Ok(generated), Ok(handwritten)) = (prompb::v2::Request::decode(bytes), handwritten) {
+        let samples = generated.timeseries.iter().map(|s| (s.samples.len(), s.histograms.len()));
+        assert_eq!(handwritten, samples.collect::<Vec<_>>());
     }
 }
 
@@ -46,7 +48,7 @@ fn fingerprints() -> TenantFingerprints {
     Fingerprints::new([0; 16]).tenant(&TenantId::anonymous())
 }
 
-/// Floats and histograms of each series.
+/// The number of floats and histograms in each series.
 type Counts = Vec<(usize, usize)>;
 
 fn read_v1(bytes: &[u8]) -> Result<Counts, DecodeError> {
@@ -69,11 +71,12 @@ fn read_v2(bytes: &[u8]) -> Result<Counts, DecodeError> {
     Ok(counts)
 }
 
-/// A decompressed request of remote read.
+/// Checks the decoder for a decompressed remote read request.
 pub fn remote_read(bytes: &[u8]) {
-    let ours = ReadRequest::decode(bytes);
-    if let (Ok(theirs), Ok(ours)) = (prompb::v1::ReadRequest::decode(bytes), ours) {
-        let ends = theirs.queries.iter().map(|q| q.end_timestamp_ms);
-        assert!(ours.queries.iter().map(|q| q.range.end).eq(ends));
+    let handwritten = ReadRequest::decode(bytes);
+    if let (Ok(generated), Ok(handwritten)) = (prompb::v1::ReadRequest::decode(bytes), handwritten)
+    {
+        let ends = generated.queries.iter().map(|q| q.end_timestamp_ms);
+        assert!(handwritten.queries.iter().map(|q| q.range.end).eq(ends));
     }
 }

@@ -1,6 +1,6 @@
-// Package chart renders charts/varve with Helm's own engine, and decodes what comes out
-// strictly into the types of Kubernetes and of the Prometheus Operator: a misspelt field
-// fails here, not at a user's API server.
+// Package chart renders charts/varve with the Helm engine and strictly decodes the output into
+// Kubernetes and Prometheus Operator types. A misspelled field therefore fails here instead of at a
+// user's API server.
 package chart
 
 import (
@@ -24,11 +24,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Objects are what the chart makes, by file name and kind.
+// Objects holds the rendered objects, keyed by kind and name.
 type Objects map[string]any
 
-// render gives the objects for some values, in a cluster that knows these kinds besides
-// its own.
+// render renders the chart with the given values, for a cluster that also supports the given kinds.
 func render(t *testing.T, values string, kinds ...string) (Objects, error) {
 	t.Helper()
 	chart, err := loader.Load("../../charts/varve")
@@ -89,7 +88,7 @@ func decode(t *testing.T, file, document string) (string, any) {
 		"StatefulSet":             &apps.StatefulSet{},
 	}[head.Kind]
 	if object == nil {
-		t.Fatalf("%s: kind %q is not known here", file, head.Kind)
+		t.Fatalf("%s: unknown kind %q", file, head.Kind)
 	}
 	if err := yaml.UnmarshalStrict([]byte(document), object); err != nil {
 		t.Fatalf("%s: %v\n%s", file, err, document)
@@ -99,7 +98,7 @@ func decode(t *testing.T, file, document string) (string, any) {
 
 const shared = "bucket: {url: 's3://metrics/varve'}\n"
 
-// Every value that is empty by default.
+// everything sets every value that is empty by default.
 const everything = `
 replicas: 5
 bucket: {url: 's3://metrics/varve', existingSecret: keys}
@@ -133,7 +132,7 @@ func without(names []string, name string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name })
 }
 
-func TestObjectsHaveOnlyFieldsThatKubernetesKnows(t *testing.T) {
+func TestRenderedObjectsMatchKubernetesSchemas(t *testing.T) {
 	const monitor = "monitoring.coreos.com/v1/ServiceMonitor"
 	always := []string{
 		"ConfigMap varve", "ConfigMap varve-dashboard", "ConfigMap varve-datasources",
@@ -183,17 +182,17 @@ func TestValuesReachVarveAndGrafana(t *testing.T) {
 	}
 	ports := objects["Service varve"].(*core.Service).Spec.Ports
 	if len(ports) != 2 || ports[1].Port != 10901 {
-		t.Errorf("Thanos' querier finds no port in %v", ports)
+		t.Errorf("no StoreAPI port in %v", ports)
 	}
 	sources := objects["ConfigMap varve-datasources"].(*core.ConfigMap).Data["varve.yaml"]
 	url := "url: https://varve-queriers.monitoring.svc:9009/prometheus\n"
 	if strings.Count(sources, url) != 3 || strings.Contains(sources, "isDefault") {
-		t.Errorf("not three data sources beside the default one:\n%s", sources)
+		t.Errorf("expected three non-default data sources:\n%s", sources)
 	}
 }
 
-// A StatefulSet takes pods for its own that have its labels, and a Service sends to them.
-func TestWorkersAreApart(t *testing.T) {
+// A StatefulSet adopts every pod that matches its selector, and a Service routes traffic to them.
+func TestWorkersHaveSeparateSelectors(t *testing.T) {
 	objects, err := render(t, everything)
 	if err != nil {
 		t.Fatal(err)
@@ -227,12 +226,12 @@ func TestWorkersAreApart(t *testing.T) {
 	}
 	for _, mount := range container.VolumeMounts {
 		if !volumes[mount.Name] {
-			t.Errorf("%s is mounted and not there", mount.Name)
+			t.Errorf("%s is mounted but not defined", mount.Name)
 		}
 	}
 }
 
-func TestClientsReachPodsThatTakeWrites(t *testing.T) {
+func TestClientServiceSelectsDistributors(t *testing.T) {
 	const workers = "workers: {a: {roles: [querier]}, b: {roles: [distributor]}}\n"
 	for roles, expected := range map[string]string{
 		"roles: []":                      "varve",
@@ -250,7 +249,7 @@ func TestClientsReachPodsThatTakeWrites(t *testing.T) {
 	}
 }
 
-func TestRefusalsSayWhatIsWrong(t *testing.T) {
+func TestInvalidValuesProduceHelpfulErrors(t *testing.T) {
 	for values, expected := range map[string]string{
 		"":                         "set bucket.url to a bucket that all pods share",
 		shared + "replicaz: 4":     "'replicaz' not allowed",
@@ -259,8 +258,8 @@ func TestRefusalsSayWhatIsWrong(t *testing.T) {
 		shared + "replicas: many":  "/replicas",
 
 		shared + "roles: [querier]":                       "/roles",
-		shared + "roles: [ingester, querier]":             "no pod takes writes",
-		shared + "roles: [ingester, distributor]":         "no Service answers queries",
+		shared + "roles: [ingester, querier]":             "no pod accepts writes",
+		shared + "roles: [ingester, distributor]":         "no Service serves queries",
 		shared + "workers: {nodes: {roles: [querier]}}":   "nodes",
 		"{replicas: 1, workers: {a: {roles: [querier]}}}": "set bucket.url",
 

@@ -13,12 +13,12 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// examples gives the files whose names fit a pattern.
+// examples returns the contents of the example files that match a glob pattern.
 func examples(t *testing.T, pattern string) map[string]string {
 	t.Helper()
 	paths, err := filepath.Glob("../../charts/varve/examples/" + pattern)
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("no example is named %s: %v", pattern, err)
+		t.Fatalf("no example matches %s: %v", pattern, err)
 	}
 	files := map[string]string{}
 	for _, path := range paths {
@@ -31,7 +31,7 @@ func examples(t *testing.T, pattern string) map[string]string {
 	return files
 }
 
-// installed gives what the chart makes of an example.
+// installed returns the objects that the chart renders for an example.
 func installed(t *testing.T, example string) Objects {
 	t.Helper()
 	objects, err := render(t, example, "monitoring.coreos.com/v1/ServiceMonitor")
@@ -41,8 +41,8 @@ func installed(t *testing.T, example string) Objects {
 	return objects
 }
 
-// found gives the first group of all matches.
-func found(pattern, text string) []string {
+// submatches returns the first capture group of every match.
+func submatches(pattern, text string) []string {
 	var groups []string
 	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		groups = append(groups, match[1])
@@ -50,15 +50,15 @@ func found(pattern, text string) []string {
 	return groups
 }
 
-// Some examples are to be given after varve.yaml, and all may be.
-func TestExamplesAreValuesOfTheChart(t *testing.T) {
+// Some examples must be applied after varve.yaml, and all of them can be.
+func TestExamplesRender(t *testing.T) {
 	first := examples(t, "varve.yaml")["varve.yaml"]
 	for name, example := range examples(t, "varve-*.yaml") {
 		t.Run(name, func(t *testing.T) { installed(t, first+"---\n"+example) })
 	}
 }
 
-func TestExamplesNameWhatTheChartInstalls(t *testing.T) {
+func TestExamplesReferenceInstalledObjects(t *testing.T) {
 	for _, name := range []string{"varve.yaml", "varve-trial.yaml"} {
 		objects := installed(t, examples(t, name)[name])
 		service := objects["Service varve"].(*core.Service)
@@ -67,21 +67,21 @@ func TestExamplesNameWhatTheChartInstalls(t *testing.T) {
 		}
 		sources := objects["ConfigMap varve-datasources"].(*core.ConfigMap).Data["varve.yaml"]
 		const root = "http://varve.monitoring.svc:9009"
-		urls := append(found(`url: (\S+)`, sources), root, root+"/api/v1/write")
-		uids := found(`uid: (\S+)`, sources)
+		urls := append(submatches(`url: (\S+)`, sources), root, root+"/api/v1/write")
+		uids := submatches(`uid: (\S+)`, sources)
 		monitor := objects["ServiceMonitor varve"].(*monitoring.ServiceMonitor)
 		for other, text := range examples(t, "*.yaml") {
-			for _, url := range found(`(http://[^\s/]+\.svc\S*)`, text) {
+			for _, url := range submatches(`(http://[^\s/]+\.svc\S*)`, text) {
 				if !slices.Contains(urls, url) {
-					t.Errorf("%s: %s is none of %v", other, url, urls)
+					t.Errorf("%s: %s is not one of %v", other, url, urls)
 				}
 			}
-			for _, uid := range found(`datasourceUid: ([\w-]+)`, text) {
+			for _, uid := range submatches(`datasourceUid: ([\w-]+)`, text) {
 				if !slices.Contains(uids, uid) {
-					t.Errorf("%s: data source %s is none of %v", other, uid, uids)
+					t.Errorf("%s: data source %s is not one of %v", other, uid, uids)
 				}
 			}
-			for _, release := range found(`--install (\S+) kube-prometheus-stack`, text) {
+			for _, release := range submatches(`--install (\S+) kube-prometheus-stack`, text) {
 				if monitor.Labels["release"] != release {
 					t.Errorf("%s: release %s does not select %v", other, release, monitor.Labels)
 				}
@@ -90,9 +90,9 @@ func TestExamplesNameWhatTheChartInstalls(t *testing.T) {
 	}
 }
 
-func TestPrometheusOfTheExamplesIsOneThatTheOperatorKnows(t *testing.T) {
+func TestPrometheusExamplesMatchOperatorSchema(t *testing.T) {
 	for name, text := range examples(t, "kube-prometheus-stack*.yaml") {
-		// The stack's chart has one level more here than the Operator.
+		// The stack's chart nests the Secret reference one level deeper than the Operator.
 		text = regexp.MustCompile(`existingSecret:\n +name: (.+)\n +key: (.+)`).
 			ReplaceAllString(text, "{name: $1, key: $2}")
 		var values struct {
@@ -114,7 +114,7 @@ func TestPrometheusOfTheExamplesIsOneThatTheOperatorKnows(t *testing.T) {
 			t.Errorf("%s: writes to %v", name, writes)
 		}
 		if *prometheus.Replicas != 2 || prometheus.ExternalLabels["cluster"] == "" {
-			t.Errorf("%s: no pair with a cluster's name:\n%s", name, spec)
+			t.Errorf("%s: expected an HA pair with a cluster label:\n%s", name, spec)
 		}
 		thanos := prometheus.Thanos
 		if strings.Contains(name, "thanos") && (thanos == nil || thanos.ObjectStorageConfig.Key == "") {
@@ -123,8 +123,8 @@ func TestPrometheusOfTheExamplesIsOneThatTheOperatorKnows(t *testing.T) {
 	}
 }
 
-// The Collector refuses to start when a pipeline names what is not there.
-func TestPipelinesOfTheCollectorNameWhatIsThere(t *testing.T) {
+// The Collector fails to start if a pipeline references an undefined component.
+func TestCollectorPipelinesReferenceDefinedComponents(t *testing.T) {
 	var collector struct {
 		Spec struct {
 			Config struct {
@@ -150,7 +150,7 @@ func TestPipelinesOfTheCollectorNameWhatIsThere(t *testing.T) {
 		{metrics.Exporters, config.Exporters},
 	} {
 		if len(part.named) != len(part.defined) {
-			t.Errorf("%v are named, %v defined", part.named, part.defined)
+			t.Errorf("the pipeline references %v, but the configuration defines %v", part.named, part.defined)
 		}
 		for _, name := range part.named {
 			if part.defined[name] == nil {

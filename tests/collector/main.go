@@ -1,4 +1,4 @@
-// Collector is OpenTelemetry's Collector with the few components that lead metrics to Varve.
+// Collector is a minimal OpenTelemetry Collector with the components that send metrics to Varve.
 package main
 
 import (
@@ -39,14 +39,14 @@ func factories() (all otelcol.Factories, err error) {
 }
 
 func main() {
-	files := confmap.ResolverSettings{
+	resolver := confmap.ResolverSettings{
 		DefaultScheme:     "file",
 		ProviderFactories: []confmap.ProviderFactory{fileprovider.NewFactory()},
 	}
 	command := otelcol.NewCommand(otelcol.CollectorSettings{
 		BuildInfo:              component.BuildInfo{Command: "collector", Description: "Collector", Version: "0.165.0"},
 		Factories:              factories,
-		ConfigProviderSettings: otelcol.ConfigProviderSettings{ResolverSettings: files},
+		ConfigProviderSettings: otelcol.ConfigProviderSettings{ResolverSettings: resolver},
 	})
 	if err := command.Execute(); err != nil {
 		os.Exit(1)

@@ -1,4 +1,4 @@
-"""What all tests have: the cluster, an empty namespace and bucket, and an operator's commands."""
+"""The shared test fixture: a cluster, an empty namespace and bucket, and operator commands."""
 
 import functools
 import json
@@ -9,8 +9,8 @@ import unittest
 import requests
 
 from cluster import cloud, control_plane, disks, identities
-from cluster.certificates import AUTHORITY
-from cluster.host import run, until
+from cluster.certificates import CA_CERT
+from cluster.host import run, wait_until
 from cluster.kubelet import Kubelet
 from cluster.network import Network
 from writer import Writer
@@ -23,128 +23,129 @@ def _cluster():
     network = Network()
     control_plane.start_kubernetes()
     kubelet = Kubelet(network)
-    disks.offer()
+    disks.create_storage_class()
     cloud.start_cloud()
     identities.start_identities()
     control_plane.start_operator()
     return kubelet
 
 
-def _clear():
-    # A namespace that has pods waits for half of their grace period, however soon they end.
+def _delete_namespace():
+    # Delete the pods first. Otherwise, deleting the namespace takes half of their grace period,
+    # even if they exit immediately.
     kubectl("delete", "prometheus,statefulset,deployment", "--all")
-    until("all pods have ended", lambda: not pods())
+    wait_until("all pods are deleted", lambda: not pod_uids())
     kubectl("delete", "namespace", "monitoring")
 
 
-def kubectl(*words):
-    return run("kubectl", *words)
+def kubectl(*args):
+    return run("kubectl", *args)
 
 
-def get(*words):
-    return json.loads(kubectl("get", "-o", "json", *words))
+def get(*args):
+    return json.loads(kubectl("get", "-o", "json", *args))
 
 
-def secret(name, **files):
-    """Makes a Secret, or changes it."""
+def apply_secret(name, **files):
+    """Creates or updates a Secret."""
     meta = {"name": name}
     control_plane.apply(
         {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "stringData": files}
     )
 
 
-def helm(release, chart, examples, values):
+def helm_install(release, chart, examples, values):
     files = [f"--values=charts/varve/examples/{example}" for example in examples]
     command = ("helm", "upgrade", "--install", release, chart, *files, "--values=-")
     run(*command, stdin=json.dumps(values))
 
 
-def rolled_out(selector):
+def wait_for_rollout(selector):
     status = ("rollout", "status", "--timeout=20s", "statefulset,deployment", "-l", selector)
-    until(f"pods of {selector} are rolled out", lambda: kubectl(*status), seconds=600)
+    wait_until(f"pods of {selector} are rolled out", lambda: kubectl(*status), seconds=600)
 
 
-def pods():
-    """Which pod has each name."""
+def pod_uids():
+    """Returns the UID of each pod, by pod name."""
     return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in get("pods")["items"]}
 
 
-def ask(method, url, token=None, **parameters):
+def request(method, url, token=None, **parameters):
     headers = {"Authorization": f"Bearer {token}"} if token else {}
-    trusted = str(AUTHORITY)
+    ca_file = str(CA_CERT)
     return requests.request(
-        method, url, params=parameters, headers=headers, verify=trusted, timeout=120
+        method, url, params=parameters, headers=headers, verify=ca_file, timeout=120
     )
 
 
 def query(expression, url=URL, token=None):
-    answer = ask("GET", f"{url}/api/v1/query", token, query=expression)
-    answer.raise_for_status()
-    return answer.json()["data"]["result"]
+    response = request("GET", f"{url}/api/v1/query", token, query=expression)
+    response.raise_for_status()
+    return response.json()["data"]["result"]
 
 
-class Case(unittest.TestCase):
+class ChartTestCase(unittest.TestCase):
     def setUp(self):
         self.kubelet = _cluster()
         self.kubelet.failures.clear()
-        cloud.empty()
+        cloud.reset_buckets()
         kubectl("create", "namespace", "monitoring")
-        self.addCleanup(_clear)
+        self.addCleanup(_delete_namespace)
         kubectl("label", "namespace", "monitoring", "pod-security.kubernetes.io/enforce=restricted")
         keys = {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret"}
-        secret("varve-bucket", AWS_ENDPOINT_URL=cloud.S3, **keys)
+        apply_secret("varve-bucket", AWS_ENDPOINT_URL=cloud.S3, **keys)
 
     def tearDown(self):
-        self.assertEqual(self.kubelet.failures, [], "containers have failed, or had to be killed")
+        self.assertEqual(self.kubelet.failures, [], "containers failed or had to be killed")
 
     def install(self, *examples, **values):
-        """Installs or upgrades, and waits until all pods are new and ready."""
-        helm("varve", "charts/varve", examples or ["varve.yaml"], values)
-        rolled_out("app.kubernetes.io/instance=varve")
+        """Installs or upgrades the Varve chart and waits for the rollout to finish."""
+        helm_install("varve", "charts/varve", examples or ["varve.yaml"], values)
+        wait_for_rollout("app.kubernetes.io/instance=varve")
 
     def install_prometheus(self, example, **spec):
-        """The same with the values of kube-prometheus-stack, for its Prometheus."""
+        """Installs Prometheus from a kube-prometheus-stack example and waits for the rollout."""
         values = {"prometheus": {"prometheusSpec": spec}}
-        helm("kube-prometheus-stack", "tests/helm/stack", [example], values)
-        rolled_out("operator.prometheus.io/name=stack")
+        helm_install("kube-prometheus-stack", "tests/helm/stack", [example], values)
+        wait_for_rollout("operator.prometheus.io/name=stack")
 
-    def write(self, write_url=URL, read_url=URL, token=None):
+    def start_writer(self, write_url=URL, read_url=URL, token=None):
         writer = Writer(write_url, read_url, token)
         self.addCleanup(writer.stop)
-        writer.goes_on()
-        # Until here it has waited for the cluster to begin.
-        writer.repeated, writer.longest_wait = 0, 0.0
+        writer.wait_for_progress()
+        # Do not count the retries and waiting time caused by cluster startup.
+        writer.retries, writer.longest_wait = 0, 0.0
         return writer
 
-    def check(self, writer, longest_wait=15):
-        """Nothing is lost, and no write or query has had to be repeated for longer than that."""
-        samples = writer.check()
-        told = f"{writer.repeated} requests repeated, longest wait {writer.longest_wait:.1f} s"
-        print(f"{samples} samples, {told} ... ", end="", file=sys.stderr, flush=True)
+    def verify(self, writer, longest_wait=15):
+        """Asserts that no sample was lost and every request succeeded within `longest_wait` s."""
+        samples = writer.verify()
+        summary = f"{writer.retries} retries, longest wait {writer.longest_wait:.1f} s"
+        print(f"{samples} samples, {summary} ... ", end="", file=sys.stderr, flush=True)
         self.assertLess(writer.longest_wait, longest_wait)
 
-    def varve(self, pod, *words):
-        return self.kubelet.execute(pod, "varve", *map(str, words))
+    def run_cli(self, pod, *args):
+        return self.kubelet.execute(pod, "varve", *map(str, args))
 
-    def number(self, pod):
-        """The number of a pod's node."""
-        return int(re.search(r"node (\d+) answers", self.varve(pod, "cluster", "status"))[1])
+    def node_id(self, pod):
+        """Returns the ID of the Varve node that runs in a pod."""
+        return int(re.search(r"reported by node (\d+)", self.run_cli(pod, "cluster", "status"))[1])
 
     def nodes(self):
-        """The rows that `varve cluster status` prints, by the number of the node."""
-        status = self.varve("varve-0", "cluster", "status")
+        """Returns the rows of `varve cluster status`, by node ID."""
+        status = self.run_cli("varve-0", "cluster", "status")
         lines = [line.split() for line in status.splitlines() if re.match(r"node  |\d+  ", line)]
         return {int(line[0]): dict(zip(lines[0], line)) for line in lines[1:]}
 
-    def settled(self, count):
-        """Waits until so many nodes answer, no partition lacks a replica, and nothing is wrong."""
+    def wait_for_healthy_cluster(self, count):
+        """Waits for `count` nodes that are up, fully replicated partitions and no problems."""
 
-        def look():
-            status, nodes = self.varve("varve-0", "cluster", "status"), self.nodes()
+        def healthy_nodes():
+            status, nodes = self.run_cli("varve-0", "cluster", "status"), self.nodes()
             states = [node["state"] for node in nodes.values()]
             hosted = sum(int(node["partitions"]) for node in nodes.values())
-            if states != ["answers"] * count or hosted != 3 * 256 or "\n! " in status:
+            if states != ["up"] * count or hosted != 3 * 256 or "\n! " in status:
                 raise RuntimeError(status)
             return nodes
 
-        return until(f"{count} nodes are a sound cluster", look)
+        return wait_until(f"{count} nodes form a healthy cluster", healthy_nodes)

@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
-# Installs what run.sh needs beside the parts of tests/install-parts.sh: runc, nftables and dnsmasq
-# (apt); Kubernetes, etcd and Helm (micromamba); Prometheus and its Operator (built with Go, which
-# takes a quarter of an hour). Quick when all are there.
+# Installs the programs that run.sh needs in addition to those from tests/install-deps.sh:
+#   apt          runc, nftables and dnsmasq
+#   micromamba   Kubernetes, etcd and Helm
+#   Go           Prometheus and the Prometheus Operator (the build takes about 15 minutes)
+# Programs that are already installed are skipped.
 set -euo pipefail
 prefix=${VARVE_TOOLS:-$HOME/.cache/varve-tools}/kubernetes
 
@@ -15,8 +17,10 @@ if [ ! -x "$prefix/bin/kube-apiserver" ]; then
     kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
 fi
 
-# `go install` refuses modules that replace others, so programs are tools of a module of ours.
-build() ( # the program that tells that it is done, packages
+# Usage: build BINARY PACKAGE...
+# Builds the packages unless BINARY is already installed. `go install` rejects modules with replace
+# directives, so the packages are built as tools of a temporary module.
+build() (
   [ ! -x "$prefix/bin/$1" ] || exit 0
   module=$(mktemp -d)
   trap 'rm -rf "$module"' EXIT
@@ -27,6 +31,6 @@ build() ( # the program that tells that it is done, packages
   go build -p "${JOBS:-2}" -tags remove_all_sd,enable_kubernetes_sd -o "$prefix/bin/" tool
 )
 build prometheus github.com/prometheus/prometheus/cmd/prometheus@v0.316.0
-# Apart, as these need an older Prometheus.
+# Build these separately, because they depend on an older version of the Prometheus module.
 build prometheus-config-reloader \
   github.com/prometheus-operator/prometheus-operator/cmd/{operator,prometheus-config-reloader}@v0.95.2

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Installs the Helm chart in a Kubernetes cluster that it makes on this machine (cluster/), and
-# does to it what docs/operations/kubernetes.md tells people to do. Needs root.
+# Creates a Kubernetes cluster on this machine (see cluster/), installs the Helm chart, and tests
+# the procedures in docs/operations/kubernetes.md. Requires root and the programs from install.sh.
 #
-#   run.sh STATIC_VARVE [TEST…]      such as test_pods.Pods.test_upgrade; without any, all
+# Usage: run.sh STATIC_VARVE_BINARY [TEST...]
 #
-# install.sh brings the programs. Their logs and those of the pods stay in target/kubernetes.
+# TEST is a unittest name, such as test_pods.Pods.test_upgrade_loses_no_samples. By default, all
+# tests run. The logs of the Kubernetes components and the pods are kept in target/kubernetes.
 set -euo pipefail
 VARVE=$(realpath "$1")
 cd "$(dirname "$0")"
@@ -15,8 +16,8 @@ export VARVE LOGS STATE PYTHONDONTWRITEBYTECODE=1
 mkdir -p "$LOGS"
 rm -f "$LOGS"/*.log
 
-# Processes, mounts and networks end with the namespaces. Control groups of containers that ran
-# just then do not.
+# Processes, mounts and networks are removed with the namespaces, but the cgroups of containers
+# that were still running must be removed explicitly.
 clean() {
   for bundle in "$STATE"/varve-test-*; do
     find /sys/fs/cgroup -type d -name "${bundle##*/}" -prune -exec rmdir {} +

@@ -1,50 +1,55 @@
-"""The examples for Varve's own chart, each installed and upgraded under a writer."""
+"""Installs and upgrades the Varve chart's examples under write and query load."""
 
 import json
 import re
 import secrets
 
-from case import URL, Case, ask, get, kubectl, pods, query, secret
-from cluster.certificates import AUTHORITY, issue
-from cluster.host import until
+from case import URL, ChartTestCase, apply_secret, get, kubectl, pod_uids, query, request
+from cluster.certificates import CA_CERT, issue
+from cluster.host import wait_until
 
-NEXT = {"tag": "next"}
+NEXT_IMAGE = {"tag": "next"}
 
 
-class Examples(Case):
-    def test_trial(self):
+class Examples(ChartTestCase):
+    def test_trial_scales_query_memory_with_the_pod_limit(self):
         self.install("varve-trial.yaml", resources={"limits": {"memory": "512Mi"}})
-        writer = self.write()
-        self.assertEqual(ask("GET", URL).status_code, 200)
+        writer = self.start_writer()
+        self.assertEqual(request("GET", URL).status_code, 200)
         with self.assertRaisesRegex(RuntimeError, "not found"):
             self.kubelet.execute("varve-0", "sh")
-        ask("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
-        small = self.bound()
+        request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
+        initial_limit = self.query_memory_limit()
 
         self.install("varve-trial.yaml", resources={"limits": {"memory": "2Gi"}})
-        self.assertGreater(self.bound(), 4 * small)
-        # The only pod was away.
-        self.check(writer, longest_wait=60)
+        self.assertGreater(self.query_memory_limit(), 4 * initial_limit)
+        # The only pod was unavailable while it restarted.
+        self.verify(writer, longest_wait=60)
 
-    def test_roles(self):
+    def test_separate_roles_upgrade_without_data_loss(self):
         examples = ("varve.yaml", "varve-roles.yaml")
         self.install(*examples)
-        until("autoscalers have added pods", lambda: len(pods()) == 8)
-        self.settled(8)
+        wait_until("autoscalers have added pods", lambda: len(pod_uids()) == 8)
+        self.wait_for_healthy_cluster(8)
         sources = get("configmap", "varve-datasources")["data"]["varve.yaml"]
-        [grafana] = set(re.findall(r"url: (\S+)", sources))
-        writer = self.write(URL, grafana)
-        ask("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
+        [grafana_url] = set(re.findall(r"url: (\S+)", sources))
+        writer = self.start_writer(URL, grafana_url)
+        request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
 
         self.install_prometheus("kube-prometheus-stack.yaml", replicas=1)
-        until("each pod is scraped once", lambda: query('sum(up{job="varve"}) == 8', grafana))
+        wait_until(
+            "each pod is scraped once", lambda: query('sum(up{job="varve"}) == 8', grafana_url)
+        )
 
-        before = pods()
-        self.install(*examples, image=NEXT)
-        until("all pods are new", lambda: len(set(pods().values()) & set(before.values())) == 1)
-        self.check(writer)
+        before = pod_uids()
+        self.install(*examples, image=NEXT_IMAGE)
+        wait_until(
+            "all Varve pods are replaced",
+            lambda: len(set(pod_uids().values()) & set(before.values())) == 1,
+        )
+        self.verify(writer)
 
-    def test_logins(self):
+    def test_logins_enforce_permissions_and_rotate_credentials(self):
         examples, url = ("varve.yaml", "varve-logins.yaml"), URL.replace("http:", "https:")
         tokens = {
             name: secrets.token_hex(16) for name in ("operator", "scraper", "sender", "grafana")
@@ -52,51 +57,56 @@ class Examples(Case):
         files = "/etc/varve-secrets/varve-tls"
         tls = {"cert_file": f"{files}/tls.crt", "key_file": f"{files}/tls.key"}
         web = {"web.yml": json.dumps({"tls_server_config": tls})}
-        secret("varve-logins", **tokens, **web)
-        self.certify()
+        apply_secret("varve-logins", **tokens, **web)
+        self.issue_certificate()
         self.install(*examples)
-        self.settled(3)
-        writer = self.write(url, url, tokens["operator"])
+        self.wait_for_healthy_cluster(3)
+        writer = self.start_writer(url, url, tokens["operator"])
 
-        def status(path, who=None):
-            return ask("GET", f"{url}{path}", tokens.get(who)).status_code
+        def status(path, user=None):
+            return request("GET", f"{url}{path}", tokens.get(user)).status_code
 
-        asked = "/api/v1/query?query=1"
-        self.assertEqual([status("/"), status(asked), status(asked, "sender")], [200, 401, 403])
-        self.assertEqual([status(asked, "grafana"), status("/config", "grafana")], [200, 403])
+        query_path = "/api/v1/query?query=1"
+        self.assertEqual(
+            [status("/"), status(query_path), status(query_path, "sender")], [200, 401, 403]
+        )
+        self.assertEqual([status(query_path, "grafana"), status("/config", "grafana")], [200, 403])
         for token in tokens.values():
             self.assertNotIn(token, kubectl("get", "configmaps,pods", "-o", "json"))
 
-        write = {
+        remote_write = {
             "url": f"{url}/api/v1/write",
             "authorization": {"credentials": {"name": "varve-logins", "key": "sender"}},
             "tlsConfig": {"ca": {"secret": {"name": "varve-tls", "key": "ca.crt"}}},
         }
-        self.install_prometheus("kube-prometheus-stack.yaml", replicas=1, remoteWrite=[write])
-        until(
+        self.install_prometheus(
+            "kube-prometheus-stack.yaml", replicas=1, remoteWrite=[remote_write]
+        )
+        wait_until(
             "Prometheus scrapes and writes", lambda: query("sum(up) == 3", url, tokens["grafana"])
         )
 
         tokens["former"], tokens["grafana"] = tokens["grafana"], secrets.token_hex(16)
-        secret("varve-logins", **tokens, **web)
-        until(
-            "a new token counts",
-            lambda: (status(asked, "former"), status(asked, "grafana")) == (401, 200),
+        apply_secret("varve-logins", **tokens, **web)
+        wait_until(
+            "the new token replaces the old token",
+            lambda: (status(query_path, "former"), status(query_path, "grafana")) == (401, 200),
         )
 
-        # Pods with the new certificate meet those that have begun with the old one.
-        self.certify()
-        self.install(*examples, image=NEXT)
-        self.settled(3)
-        self.check(writer)
+        # During the rollout, pods with the new certificate connect to pods that were started with
+        # the old certificate.
+        self.issue_certificate()
+        self.install(*examples, image=NEXT_IMAGE)
+        self.wait_for_healthy_cluster(3)
+        self.verify(writer)
 
-    def certify(self):
+    def issue_certificate(self):
         certificate, key = issue("varve", "DNS:varve.monitoring.svc", "DNS:localhost")
-        files = {"tls.crt": certificate, "tls.key": key, "ca.crt": AUTHORITY}
-        secret("varve-tls", **{name: path.read_text() for name, path in files.items()})
+        files = {"tls.crt": certificate, "tls.key": key, "ca.crt": CA_CERT}
+        apply_secret("varve-tls", **{name: path.read_text() for name, path in files.items()})
 
-    def bound(self):
-        """How many bytes a query may take."""
-        config = ask("GET", f"{URL}/config").text
+    def query_memory_limit(self):
+        """Returns `querier.reads.max_memory_per_query` in bytes."""
+        config = request("GET", f"{URL}/config").text
         number, unit = re.search(r"max_memory_per_query: \W?(\d+)([KMG]?)", config).groups()
         return int(number) << {"": 0, "K": 10, "M": 20, "G": 30}[unit]

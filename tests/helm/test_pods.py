@@ -1,77 +1,86 @@
-"""Three pods on a bucket, under a writer: each step of docs/operations/kubernetes.md."""
+"""Tests the procedures in docs/operations/kubernetes.md on three pods under load."""
 
 import json
 import re
 
-from case import URL, Case, ask, get, kubectl, pods
+from case import URL, ChartTestCase, get, kubectl, pod_uids, request
 from cluster import cloud
-from cluster.host import until
+from cluster.host import wait_until
 
 
-class Pods(Case):
+class Pods(ChartTestCase):
     def setUp(self):
         super().setUp()
         self.install()
-        self.first = self.settled(3)
-        self.writer = self.write()
+        self.initial_nodes = self.wait_for_healthy_cluster(3)
+        self.writer = self.start_writer()
 
-    def test_upgrade(self):
-        self.assertEqual(len({node["zone"] for node in self.first.values()}), 3)
-        before = pods()
-        # Some samples are in blocks from here on.
-        ask("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
+    def test_upgrade_loses_no_samples(self):
+        self.assertEqual(len({node["zone"] for node in self.initial_nodes.values()}), 3)
+        before = pod_uids()
+        # Ship now, so that later queries read both blocks and heads.
+        request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
         self.assertTrue(cloud.has_blocks(cloud.S3))
 
         limits = {"defaults": {"retention": "77d"}}
         self.install(limits=limits)
-        told = f"{URL}/api/v1/status/runtimeinfo"
-        until("limits are read again", lambda: re.search('"(77d|11w)"', ask("GET", told).text))
-        self.assertEqual(pods(), before, "limits restart no pod")
+        runtime_info_url = f"{URL}/api/v1/status/runtimeinfo"
+        wait_until(
+            "the limits are reloaded",
+            lambda: re.search('"(77d|11w)"', request("GET", runtime_info_url).text),
+        )
+        self.assertEqual(pod_uids(), before, "changing limits must not restart pods")
 
         self.install(limits=limits, image={"tag": "next"}, config={"querier": {"timeout": "3m"}})
-        self.assertFalse(set(pods().values()) & set(before.values()), "all pods are new")
-        self.assertEqual(self.settled(3).keys(), self.first.keys(), "and the same nodes")
-        self.check(self.writer)
-
-    def test_five_pods_and_three_again(self):
-        self.install(replicas=5)
-        until(
-            "all have partitions",
-            lambda: all(n["partitions"] != "0" for n in self.settled(5).values()),
+        self.assertFalse(
+            set(pod_uids().values()) & set(before.values()), "all pods must be replaced"
         )
-        self.writer.goes_on()
+        self.assertEqual(
+            self.wait_for_healthy_cluster(3).keys(),
+            self.initial_nodes.keys(),
+            "node IDs must not change",
+        )
+        self.verify(self.writer)
 
-        leaving = {pod: self.number(pod) for pod in ("varve-4", "varve-3")}
-        for node in leaving.values():
+    def test_scaling_up_and_down_loses_no_samples(self):
+        self.install(replicas=5)
+        wait_until(
+            "every node has partitions",
+            lambda: all(n["partitions"] != "0" for n in self.wait_for_healthy_cluster(5).values()),
+        )
+        self.writer.wait_for_progress()
+
+        removed_nodes = {pod: self.node_id(pod) for pod in ("varve-4", "varve-3")}
+        for node in removed_nodes.values():
             self.drain(node)
         self.install(replicas=3)
-        for pod, node in leaving.items():
+        for pod, node in removed_nodes.items():
             kubectl("wait", "--for=delete", "--timeout=2m", f"pod/{pod}")
-            self.assertIn("nothing is lost", self.forget(node))
+            self.assertIn("loses no data", self.forget(node))
             kubectl("delete", "pvc", f"data-{pod}")
 
-        self.assertEqual(self.settled(3).keys(), self.first.keys())
-        self.check(self.writer)
+        self.assertEqual(self.wait_for_healthy_cluster(3).keys(), self.initial_nodes.keys())
+        self.verify(self.writer)
 
-    def test_a_machine_is_lost_with_its_volume(self):
-        node, machine = self.number("varve-1"), get("pod", "varve-1")["spec"]["nodeName"]
-        self.kubelet.lose_machine(machine)
-        self.addCleanup(self.kubelet.add_machine, machine, self.first[node]["zone"])
-        self.writer.goes_on()
-        until("the node is missed", lambda: self.nodes()[node]["state"] == "silent")
+    def test_replacing_a_lost_volume_loses_no_samples(self):
+        node, machine = self.node_id("varve-1"), get("pod", "varve-1")["spec"]["nodeName"]
+        self.kubelet.fail_machine(machine)
+        self.addCleanup(self.kubelet.add_machine, machine, self.initial_nodes[node]["zone"])
+        self.writer.wait_for_progress()
+        wait_until("the node is reported as down", lambda: self.nodes()[node]["state"] == "down")
 
         kubectl("delete", "pvc", "data-varve-1", "--wait=false")
         kubectl("delete", "pod", "varve-1", "--force")
-        self.assertIn("nothing is lost", self.forget(node))
+        self.assertIn("loses no data", self.forget(node))
 
-        self.assertNotIn(node, self.settled(3))
-        # The new node has to stand in for another now.
+        self.assertNotIn(node, self.wait_for_healthy_cluster(3))
+        # Restart another pod, so that the new node is needed for a quorum.
         kubectl("delete", "pod", "varve-2")
-        self.settled(3)
-        self.check(self.writer)
+        self.wait_for_healthy_cluster(3)
+        self.verify(self.writer)
 
-    def test_a_larger_volume(self):
-        before, larger = pods(), {"size": "200Gi"}
+    def test_volume_expansion_restarts_no_pod(self):
+        before, larger = pod_uids(), {"size": "200Gi"}
         with self.assertRaisesRegex(RuntimeError, "updates to statefulset spec .* are forbidden"):
             self.install(volume=larger)
 
@@ -79,21 +88,21 @@ class Pods(Case):
         kubectl("patch", "pvc", *(f"data-{pod}" for pod in before), "-p", patch)
         kubectl("delete", "statefulset", "varve", "--cascade=orphan")
         self.install(volume=larger)
-        self.assertEqual(pods(), before, "no pod is restarted")
+        self.assertEqual(pod_uids(), before, "expanding volumes must not restart pods")
 
         self.install(volume=larger, replicas=4)
         sizes = [claim["status"]["capacity"]["storage"] for claim in get("pvc")["items"]]
         self.assertEqual(sizes, ["200Gi"] * 4)
-        self.settled(4)
-        self.check(self.writer)
+        self.wait_for_healthy_cluster(4)
+        self.verify(self.writer)
 
     def drain(self, node):
         def is_empty():
             row = self.nodes()[node]
-            return (row["partitions"], row["holds"]) == ("0", "0")
+            return (row["partitions"], row["stored"]) == ("0", "0")
 
-        self.varve("varve-0", "cluster", "drain", node)
-        until(f"node {node} is empty", is_empty, seconds=600)
+        self.run_cli("varve-0", "cluster", "drain", node)
+        wait_until(f"node {node} is empty", is_empty, seconds=600)
 
     def forget(self, node):
-        return self.varve("varve-0", "cluster", "forget", node, "--yes")
+        return self.run_cli("varve-0", "cluster", "forget", node, "--yes")

@@ -1,31 +1,36 @@
-"""The examples for kube-prometheus-stack: the Operator's pair of Prometheus servers and Varve."""
+"""Tests the kube-prometheus-stack examples, in which a Prometheus HA pair writes to Varve."""
 
 import re
 import time
 
-from case import URL, Case, ask, get, kubectl, query, secret
-from cluster.host import REPOSITORY, until
+from case import URL, ChartTestCase, apply_secret, get, kubectl, query, request
+from cluster.host import REPOSITORY, wait_until
 
 
-def server(number):
+def prometheus_url(number):
     pod = f"prometheus-stack-{number}"
-    address = until(f"{pod} runs", lambda: get("pod", pod)["status"].get("podIP"))
+    address = wait_until(f"{pod} is running", lambda: get("pod", pod)["status"].get("podIP"))
     return f"http://{address}:9090"
 
 
-class Prometheus(Case):
-    def test_a_pair_is_stored_once(self):
+class Prometheus(ChartTestCase):
+    def test_ha_pair_is_deduplicated_without_gaps(self):
         self.install()
         self.install_prometheus("kube-prometheus-stack.yaml")
         for number in (0, 1):
-            self.evaluates_our_alerts(server(number))
-        self.results_arrive()
-        until("both write", lambda: query("sum(varve_head_copies_total) > 0"))
+            self.wait_for_chart_alerts(prometheus_url(number))
+        self.verify_rule_results()
+        wait_until(
+            "both replicas write", lambda: query("sum(varve_head_deduplicated_samples_total) > 0")
+        )
 
-        # The one whose samples were taken is away at some time.
+        # Restart both replicas in turn, so that the replica whose samples are stored fails once.
         for number in (0, 1):
             kubectl("delete", "pod", f"prometheus-stack-{number}")
-            until("it scrapes again", lambda n=number: len(query("up == 1", server(n))) == 3)
+            wait_until(
+                "Prometheus scrapes again",
+                lambda n=number: len(query("up == 1", prometheus_url(n))) == 3,
+            )
             time.sleep(20)
 
         stored = query('up{job="varve"}[1h]')
@@ -34,35 +39,42 @@ class Prometheus(Case):
         for series in stored:
             self.assertEqual(series["metric"]["cluster"], "eu-1")
             self.assertNotIn("prometheus_replica", series["metric"])
-            at = [sample[0] for sample in series["values"]]
-            steps = [later - earlier for earlier, later in zip(at, at[1:] + [time.time()])]
-            # One sample for each scrape of five seconds, and no gap.
-            self.assertAlmostEqual(len(at), (at[-1] - at[0]) / 5 + 1, delta=2, msg=steps)
+            timestamps = [sample[0] for sample in series["values"]]
+            steps = [
+                later - earlier
+                for earlier, later in zip(timestamps, timestamps[1:] + [time.time()])
+            ]
+            # Expect one sample per 5 s scrape interval, without gaps.
+            self.assertAlmostEqual(
+                len(timestamps), (timestamps[-1] - timestamps[0]) / 5 + 1, delta=2, msg=steps
+            )
             self.assertLess(max(steps), 15, steps)
 
-    def test_beside_a_thanos_sidecar(self):
+    def test_remote_write_works_with_a_thanos_sidecar(self):
         self.install("varve-trial.yaml")
         store = "{type: FILESYSTEM, config: {directory: /prometheus/bucket}}"
-        secret("thanos-objstore", **{"objstore.yml": store})
+        apply_secret("thanos-objstore", **{"objstore.yml": store})
         self.install_prometheus("kube-prometheus-stack-thanos.yaml")
-        self.results_arrive(pods=1)
-        sidecar = server(0).replace(":9090", ":10902")
-        until("the sidecar is ready", lambda: ask("GET", f"{sidecar}/-/ready").ok)
+        self.verify_rule_results(pod_count=1)
+        sidecar = prometheus_url(0).replace(":9090", ":10902")
+        wait_until("the sidecar is ready", lambda: request("GET", f"{sidecar}/-/ready").ok)
 
-    def evaluates_our_alerts(self, url):
+    def wait_for_chart_alerts(self, url):
         alerts = (REPOSITORY / "charts/varve/alerts.yaml").read_text()
-        ours = set(re.findall(r"alert: (\w+)", alerts))
+        chart_alerts = set(re.findall(r"alert: (\w+)", alerts))
 
-        def sound():
-            groups = ask("GET", f"{url}/api/v1/rules").json()["data"]["groups"]
+        def healthy_rules():
+            groups = request("GET", f"{url}/api/v1/rules").json()["data"]["groups"]
             return {r["name"] for group in groups for r in group["rules"] if r["health"] == "ok"}
 
-        until("it evaluates the chart's alerts", lambda: sound() >= ours)
+        wait_until(
+            "Prometheus evaluates the chart's alerts", lambda: healthy_rules() >= chart_alerts
+        )
 
-    def results_arrive(self, pods=3):
-        """Asks where Grafana's data source of the example does."""
+    def verify_rule_results(self, pod_count=3):
+        """Checks recorded series and alerts at the URL of the example's Grafana data source."""
         url = f"{URL}/prometheus"
-        recorded = f'job:up:sum{{job="varve", cluster="eu-1"}} == {pods}'
-        until("what rules record arrives", lambda: query(recorded, url))
+        recorded = f'job:up:sum{{job="varve", cluster="eu-1"}} == {pod_count}'
+        wait_until("the recorded series is stored", lambda: query(recorded, url))
         firing = query('ALERTS{alertstate="firing"}', url)
         self.assertEqual([series["metric"]["alertname"] for series in firing], ["Watchdog"])

@@ -1,5 +1,5 @@
-# Recording rules of the kind that a cluster's monitoring stack ships with:
-# Prometheus evaluates them and remote-writes what they record.
+# Typical recording rules of a Kubernetes monitoring stack. Prometheus evaluates
+# them and sends the results by remote write.
 groups:
   - name: workloads
     interval: 3s

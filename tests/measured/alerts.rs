@@ -1,4 +1,4 @@
-//! Who hears of alerts, while rulers are killed and a cluster falls silent.
+//! Tests alert notifications while rulers are killed and a sender stops writing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,60 +10,62 @@ use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
-use crate::{BINARY, alone};
+use crate::{BINARY, exclusive_machine};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Writes to the first node that takes it: the state of each alert of some clusters.
+/// Writes eight `broken` series per cluster to the first node that accepts them. `state` returns
+/// the value for each alert number.
 fn write(nodes: &[Varve], clusters: &[&str], state: impl Fn(usize) -> f64) {
     let now = SystemClock.now_ms();
-    let of = |cluster: &&str| {
+    let alerts_of = |cluster: &&str| {
         let cluster = (*cluster).to_owned();
         (0..8).map(move |id| (cluster.clone(), id.to_string(), id))
     };
-    let all = clusters.iter().flat_map(of).map(|(cluster, id, number)| {
+    let all = clusters.iter().flat_map(alerts_of).map(|(cluster, id, number)| {
         let labels =
             [("__name__", "broken"), ("cluster", &*cluster), ("id", &*id), ("prometheus", "p")];
         series(&labels, &[(now, state(number))])
     });
     let body = body(all.collect());
-    let taken =
+    let accepted =
         nodes.iter().any(|node| send(&node.write_url(), "anonymous", body.clone()).status == 204);
-    assert!(taken, "no node takes writes");
+    assert!(accepted, "no node accepted the write");
 }
 
-/// How often each alert was told to fire, and to have ended.
-fn told(receiver: &Receiver) -> BTreeMap<String, (usize, usize)> {
-    let mut told = BTreeMap::new();
-    for alert in receiver.heard() {
+/// Returns the number of firing and resolved notifications for each alert.
+fn notification_counts(receiver: &Receiver) -> BTreeMap<String, (usize, usize)> {
+    let mut notified = BTreeMap::new();
+    for alert in receiver.alerts() {
         let labels = &alert["labels"];
         let text = |name: &str| labels[name].as_str().unwrap_or_default().to_owned();
         let name = [text("alertname"), text("cluster"), text("id")].join(" ");
-        let counts: &mut (usize, usize) = told.entry(name.trim_end().to_owned()).or_default();
+        let counts: &mut (usize, usize) = notified.entry(name.trim_end().to_owned()).or_default();
         match alert["status"].as_str() {
             Some("firing") => counts.0 += 1,
             _ => counts.1 += 1,
         }
     }
-    told
+    notified
 }
 
-/// Since when each alert is active, as any of the nodes says.
+/// Returns the `activeAt` time of each `Broken` alert. Any node reports the alerts of all rulers.
 fn active_since(nodes: &[Varve]) -> BTreeMap<String, String> {
-    let answer = http::get(&nodes[0].url("/api/v1/alerts"), &[]).json();
-    let alerts = answer["data"]["alerts"].as_array().expect("a list").clone();
+    let response = http::get(&nodes[0].url("/api/v1/alerts"), &[]).json();
+    let alerts = response["data"]["alerts"].as_array().expect("alerts is an array").clone();
     let active = alerts.iter().filter(|alert| alert["labels"]["alertname"] == "Broken");
     active.map(|alert| (alert["labels"].to_string(), alert["activeAt"].to_string())).collect()
 }
 
 #[test]
-fn alerts_are_told_once_while_rulers_die_and_a_cluster_is_silent() {
-    let _alone = alone();
-    let dir = tempfile::tempdir().expect("make a folder");
+fn alerts_notify_once_despite_ruler_crashes_and_sender_outage() {
+    let _guard = exclusive_machine();
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let receiver = Receiver::start();
     let Some(first) = Alertmanager::start("first", dir.path(), &receiver, &[]) else { return };
     let started = [first];
-    let second = Alertmanager::start("second", dir.path(), &receiver, &started).expect("is there");
+    let second = Alertmanager::start("second", dir.path(), &receiver, &started)
+        .expect("Alertmanager is installed");
     let groups: String = (0..8)
         .map(|id| format!("- {{name: g{id}, interval: 2s, query_offset: 0s, rules: [{{alert: Broken, expr: 'broken{{id=\"{id}\"}} > 0'}}]}}\n"))
         .collect();
@@ -71,7 +73,7 @@ fn alerts_are_told_once_while_rulers_die_and_a_cluster_is_silent() {
     std::fs::write(&file, format!("groups:\n{groups}")).expect("write rules");
     let targets = [started[0].address(), second.address()].join("\", \"");
     let config = format!(
-        "ruler:\n  rule_files: [{{path: {}, for_each: cluster}}]\n  silent_after: 20s\n  resend_delay: 6s\n  alerting: {{alertmanagers: [{{static_configs: [{{targets: [\"{targets}\"]}}]}}]}}\n",
+        "ruler:\n  rule_files: [{{path: {}, for_each: cluster}}]\n  sender_down_after: 20s\n  resend_delay: 6s\n  alerting: {{alertmanagers: [{{static_configs: [{{targets: [\"{targets}\"]}}]}}]}}\n",
         file.display()
     );
     let bucket = dir.path().join("bucket").display().to_string();
@@ -80,64 +82,70 @@ fn alerts_are_told_once_while_rulers_die_and_a_cluster_is_silent() {
     nodes.iter_mut().for_each(Varve::launch);
     nodes.iter_mut().for_each(Varve::wait_until_ready);
 
-    // All alerts of both clusters fire, half of them again and again.
+    // All alerts fire in both clusters.
     let both = ["eu", "us"];
     let fire = |_: usize| 1.0;
-    wait_for("all alerts are told", PATIENCE, || {
+    wait_for("all alerts are notified", TIMEOUT, || {
         write(&nodes, &both, fire);
-        (told(&receiver).len() == 16).then_some(())
+        (notification_counts(&receiver).len() == 16).then_some(())
     });
     let since = active_since(&nodes);
     assert_eq!(since.len(), 16, "{since:?}");
 
-    // Each node dies once; what fires goes on, and nobody hears of it again.
-    for dies in 0..3 {
-        nodes[dies].kill();
+    // Kill each node once. The alerts keep firing, without duplicate notifications.
+    for victim in 0..3 {
+        nodes[victim].kill();
         let until = SystemClock.now_ms() + 12_000;
         while SystemClock.now_ms() < until {
             write(&nodes, &both, fire);
             std::thread::sleep(Duration::from_millis(500));
         }
-        nodes[dies].start();
+        nodes[victim].start();
     }
-    assert_eq!(active_since(&nodes), since, "an alert began anew");
-    let all_fire = |told: &BTreeMap<String, (usize, usize)>| {
-        told.iter().filter(|(name, _)| name.starts_with("Broken")).all(|(_, of)| *of == (1, 0))
+    assert_eq!(active_since(&nodes), since, "the start time of an alert changed");
+    let all_fire = |notified: &BTreeMap<String, (usize, usize)>| {
+        notified
+            .iter()
+            .filter(|(name, _)| name.starts_with("Broken"))
+            .all(|(_, count)| *count == (1, 0))
     };
-    let now = told(&receiver);
+    let now = notification_counts(&receiver);
     assert!(all_fire(&now), "{now:?}");
 
-    // One cluster falls silent: that is told, and its alerts go on.
-    wait_for("the silent cluster is told", PATIENCE, || {
+    // One cluster stops sending. `SenderDown` fires, and the cluster's alerts keep firing.
+    wait_for("SenderDown is notified", TIMEOUT, || {
         write(&nodes, &["eu"], fire);
         std::thread::sleep(Duration::from_millis(500));
-        told(&receiver).contains_key("SenderSilent us").then_some(())
+        notification_counts(&receiver).contains_key("SenderDown us").then_some(())
     });
     let until = SystemClock.now_ms() + 25_000;
     while SystemClock.now_ms() < until {
         write(&nodes, &["eu"], fire);
         std::thread::sleep(Duration::from_millis(500));
     }
-    let now = told(&receiver);
+    let now = notification_counts(&receiver);
     assert!(all_fire(&now), "{now:?}");
     let senders = http::get(&nodes[0].url("/api/v1/senders"), &[]).json()["data"].take();
-    let silent = |cluster: &str| {
-        let all = senders.as_array().expect("a list");
-        all.iter()
-            .find(|sender| sender["cluster"] == cluster)
-            .map(|sender| sender["silent"].clone())
+    let is_down = |cluster: &str| {
+        let all = senders.as_array().expect("data is an array");
+        all.iter().find(|sender| sender["cluster"] == cluster).map(|sender| sender["down"].clone())
     };
-    assert_eq!((silent("eu"), silent("us")), (Some(false.into()), Some(true.into())), "{senders}");
+    assert_eq!(
+        (is_down("eu"), is_down("us")),
+        (Some(false.into()), Some(true.into())),
+        "{senders}"
+    );
 
-    // It comes back, and all is well again.
-    wait_for("the end of all alerts is told", PATIENCE, || {
+    // The cluster resumes sending, and all alerts resolve.
+    wait_for("all alerts are notified as resolved", TIMEOUT, || {
         write(&nodes, &both, |_| 0.0);
         std::thread::sleep(Duration::from_millis(500));
-        let told = told(&receiver);
-        (told.len() == 17 && told.values().all(|of| of.1 > 0)).then_some(())
+        let notified = notification_counts(&receiver);
+        (notified.len() == 17 && notified.values().all(|count| count.1 > 0)).then_some(())
     });
-    // An Alertmanager that has not heard of an end would say within its interval that it fires.
+    // An Alertmanager that missed a resolution would send another firing notification during this
+    // time.
     std::thread::sleep(Duration::from_secs(12));
-    let now = told(&receiver);
-    assert!(now.values().all(|of| *of == (1, 1)), "{now:?}");
+    let now = notification_counts(&receiver);
+    assert!(now.values().all(|count| *count == (1, 1)), "{now:?}");
 }

@@ -1,46 +1,48 @@
-//! Small containers: what comes at once takes as much memory as there is, never more.
+//! Tests that concurrent load stays within the memory limit of a small container.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use varve_tests::calm::Calm;
+use varve_tests::background_writer::BackgroundWriter;
 use varve_tests::client::Client;
 use varve_tests::container::Container;
-use varve_tests::flood::{flood, noise, pods, wide};
 use varve_tests::report::report;
 use varve_tests::traffic::T0;
 use varve_tests::varve::Varve;
+use varve_tests::write_load::{pod_request, random_label_values, send_concurrently, wide_request};
 
-use crate::{BINARY, alone};
+use crate::{BINARY, exclusive_machine};
 
-/// Half a gibibyte, and no setting that says so.
-const MIB: u64 = 512;
+/// Memory limit of the container, in MiB. Varve must detect it without configuration.
+const MEMORY_LIMIT_MIB: u64 = 512;
 const PODS: usize = 1000;
 
-/// Twenty thousand series, senders that are faster than Varve with requests of 3 MB, and
-/// queries over everything, all at once; then all that is there is shipped and compacted.
+/// Writes 20,000 series, then overloads the process with 3 MB write requests and queries over all
+/// series at once. Finally ships and compacts all data.
 #[test]
-fn a_small_container_is_never_too_small() {
-    let _machine = alone();
-    let Some(container) = Container::new("small", MIB).map(Arc::new) else { return };
-    let dir = tempfile::tempdir().expect("make a folder");
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).within(&container).started();
-    let mut calm = Calm::start(&varve);
+#[ignore = "long tier"]
+fn overload_in_small_container_causes_no_oom_kill() {
+    let _guard = exclusive_machine();
+    let Some(container) = Container::new("small", MEMORY_LIMIT_MIB).map(Arc::new) else { return };
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).in_container(&container).started();
+    let mut background = BackgroundWriter::start(&varve);
     let url = varve.write_url();
     let scrape = |n: usize| {
         let (time, part) = (n / (PODS / 100), n % (PODS / 100));
-        pods("load", part * 100, 100, (T0 + time as i64 * 15_000, n as f64))
+        pod_request("load", part * 100, 100, (T0 + time as i64 * 15_000, n as f64))
     };
-    let scrapes = flood((&url, "a"), 4, Duration::from_secs(60), 20 * PODS / 100, &scrape);
-    assert_eq!(scrapes.taken.len(), 20 * PODS / 100);
+    let scrapes =
+        send_concurrently((&url, "a"), 4, Duration::from_secs(60), 20 * PODS / 100, &scrape);
+    assert_eq!(scrapes.acknowledged.len(), 20 * PODS / 100);
 
-    let values = noise(1500, 2000);
-    let large = |n: usize| wide("flood", &values, (T0 + n as i64 * 1000, n as f64));
-    let (answered, refused) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let values = random_label_values(1500, 2000);
+    let large = |n: usize| wide_request("flood", &values, (T0 + n as i64 * 1000, n as f64));
+    let (succeeded, refused) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let outcome = std::thread::scope(|scope| {
         for n in 0..20 {
-            let (varve, answered, refused) = (&varve, &answered, &refused);
+            let (varve, succeeded, refused) = (&varve, &succeeded, &refused);
             scope.spawn(move || {
                 let client = Client::new("a", Duration::from_secs(60));
                 let query = format!("max by (pod) (rate(load[5m])) > -{n}");
@@ -52,27 +54,32 @@ fn a_small_container_is_never_too_small() {
                         ("start", &start.to_string()),
                         ("end", &end.to_string()),
                     ];
-                    let answer = client.get(&varve.url("/api/v1/query_range"), &range);
-                    let count = if answer.status == 200 { answered } else { refused };
-                    assert!([200, 422, 503].contains(&answer.status), "{}", answer.body);
+                    let response = client.get(&varve.url("/api/v1/query_range"), &range);
+                    let count = if response.status == 200 { succeeded } else { refused };
+                    assert!([200, 422, 503].contains(&response.status), "{}", response.body);
                     count.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        flood((&url, "flood"), 16, Duration::from_secs(20), 200, &large)
+        send_concurrently((&url, "flood"), 16, Duration::from_secs(20), 200, &large)
     });
-    varve.process().must_run();
+    varve.process().assert_running();
     varve.ship();
     varve.compact(&[]);
-    let writes = calm.stop();
-    assert!(writes.refused.is_empty(), "calm: {:?}", writes.refused.first());
-    calm.complete(&varve);
+    let writes = background.stop();
+    assert!(
+        writes.refused.is_empty(),
+        "background write was refused: {:?}",
+        writes.refused.first()
+    );
+    background.assert_complete(&varve);
     let peak = varve.process().peak_memory() >> 20;
-    let (taken, asked) = (outcome.taken.len(), answered.into_inner());
+    let (accepted, queries) = (outcome.acknowledged.len(), succeeded.into_inner());
     report(format!(
-        "{MIB} MiB: peak {peak} MiB, {taken} large requests taken, {} refused, {asked} queries answered, {} refused",
+        "{MEMORY_LIMIT_MIB} MiB: peak {peak} MiB, {accepted} large requests accepted, {} refused, {queries} \
+         queries succeeded, {} refused",
         outcome.refused,
         refused.into_inner()
     ));
-    assert_eq!(container.killed(), 0);
+    assert_eq!(container.oom_kills(), 0);
 }

@@ -1,8 +1,8 @@
-//! Label and series calls over ten thousand blocks: what they answer, how soon,
-//! the CPU that they take, and the memory of the process meanwhile.
+//! Measures label and series requests over 10,000 blocks: their results, the CPU time until the
+//! first and the last byte, and the peak memory.
 //!
-//! One block is made by Varve itself; the others are its files under other
-//! names, in windows of their own, and a catalog rebuilt over all.
+//! Varve writes one block. The test links its files into new blocks in other windows, and then
+//! rebuilds the catalog.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,26 +10,27 @@ use std::time::Instant;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
-use varve_tests::reading::Reading;
+use varve_tests::cpu_baseline::cpu_baseline;
 use varve_tests::remote_write::{body, send, series};
+use varve_tests::streaming::StreamingResponse;
 use varve_tests::varve::Varve;
-use varve_tests::yardstick::yardstick;
 
-use crate::{BINARY, alone};
+use crate::{BINARY, exclusive_machine};
 
 const BLOCKS: u128 = 10_000;
 const WINDOW: i64 = 7_200_000;
-/// Blocks of one window.
+/// Number of blocks per window.
 const PARTITIONS: u128 = 4;
-/// Enough for a vocabulary file of its own.
+/// Number of series per block. It is large enough for the block to have a separate vocabulary file.
 const SERIES: usize = 2000;
-/// CPU until the data begin, in yardsticks. Bounds are some four times what two
-/// cores such as those of benches/results/labels.md take.
-const SOON: f64 = 20.0;
-/// The same of series, for which only the first blocks have to be read.
-const SERIES_SOON: f64 = 10.0;
+/// Maximum CPU time until the first result arrives, in units of `cpu_baseline()`. The limits are
+/// about four times the values measured on the two-core machine of benches/results/labels.md.
+const MAX_FIRST_RESULT_CPU: f64 = 20.0;
+/// Like [`MAX_FIRST_RESULT_CPU`], but for series requests, which need to read only the first
+/// blocks.
+const MAX_FIRST_SERIES_CPU: f64 = 10.0;
 
-/// Base 32 as in ULIDs.
+/// Encodes a ULID in Crockford's base 32.
 fn ulid(ms: i64, random: u128) -> String {
     let all = (ms as u128) << 80 | random;
     let digit =
@@ -37,8 +38,8 @@ fn ulid(ms: i64, random: u128) -> String {
     (0..26).rev().map(digit).collect()
 }
 
-/// One block of [`SERIES`] series, as Varve ships it.
-fn one_block(dir: &Path, bucket: &Path, time: i64) {
+/// Writes and ships one block of [`SERIES`] series.
+fn ship_one_block(dir: &Path, bucket: &Path, time: i64) {
     let mut varve = Varve::new(BINARY, "writer", dir).bucket(&bucket.to_string_lossy()).started();
     let all = (0..SERIES).map(|i| {
         let labels = [
@@ -57,14 +58,18 @@ fn one_block(dir: &Path, bucket: &Path, time: i64) {
     varve.terminate();
 }
 
-/// The same block in [`BLOCKS`] more places.
-fn repeat(bucket: &Path, now: i64) {
+/// Creates [`BLOCKS`] copies of the block in the bucket, and rebuilds the catalog.
+fn copy_block(bucket: &Path, now: i64) {
     let blocks = bucket.join("anonymous/blocks");
-    let first = std::fs::read_dir(&blocks).expect("list").next().expect("a block").expect("entry");
+    let first = std::fs::read_dir(&blocks)
+        .expect("list")
+        .next()
+        .expect("the bucket has a block")
+        .expect("entry");
     let json = std::fs::read(first.path().join("block.json")).expect("read block.json");
-    let mut meta: Value = serde_json::from_slice(&json).expect("is JSON");
+    let mut meta: Value = serde_json::from_slice(&json).expect("parse block.json");
     let files: Vec<String> =
-        meta["files"].as_object().expect("an object").keys().cloned().collect();
+        meta["files"].as_object().expect("files is an object").keys().cloned().collect();
     for k in 0..BLOCKS {
         let end = now.div_euclid(WINDOW) * WINDOW - (k / PARTITIONS) as i64 * WINDOW;
         let id = ulid(now, k + 1);
@@ -74,7 +79,7 @@ fn repeat(bucket: &Path, now: i64) {
         meta["min_time"] = (end - 1000).into();
         meta["max_time"] = (end - 1000).into();
         let to = blocks.join(&id);
-        std::fs::create_dir(&to).expect("make a folder");
+        std::fs::create_dir(&to).expect("create a directory");
         for file in &files {
             std::fs::hard_link(first.path().join(file), to.join(file)).expect("link");
         }
@@ -85,37 +90,39 @@ fn repeat(bucket: &Path, now: i64) {
         .arg(bucket)
         .output()
         .expect("run varve");
-    let said = String::from_utf8_lossy(&rebuilt.stdout);
-    assert!(said.contains("lists 10001 blocks"), "{said}");
+    let output = String::from_utf8_lossy(&rebuilt.stdout);
+    assert!(output.contains("lists 10001 blocks"), "{output}");
 }
 
-const BEFORE_DATA: &str = "{\"status\":\"success\",\"data\":[";
+const RESPONSE_PREFIX: &str = "{\"status\":\"success\",\"data\":[";
 
 #[test]
-fn label_calls_over_ten_thousand_blocks() {
-    let _machine = alone();
-    let dir = tempfile::tempdir().expect("make a folder");
+#[ignore = "long tier"]
+fn label_requests_over_ten_thousand_blocks_use_bounded_cpu_and_memory() {
+    let _guard = exclusive_machine();
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let bucket = dir.path().join("bucket");
     let now = SystemClock.now_ms();
-    one_block(dir.path(), &bucket, now - 3000);
-    repeat(&bucket, now);
+    ship_one_block(dir.path(), &bucket, now - 3000);
+    copy_block(&bucket, now);
 
-    // On a busy machine a read of all blocks may take its time.
+    // Reading all blocks can be slow on a busy machine.
     let config = "querier: {timeout: 10m, reads: {call_timeout: 10m}}\n";
     let mut varve = Varve::new(BINARY, "reader", dir.path())
         .bucket(&bucket.to_string_lossy())
         .config(config)
         .started();
-    let at_rest = varve.process().memory();
+    let idle = varve.process().memory();
     let base = varve.url("/api/v1/");
     let url = |route: &str| format!("{base}{route}");
     let month = ((now / 1000) - 30 * 86_400).to_string();
     let month = [("start", month.as_str())];
     let job = ("match[]", "{job=\"job-1\"}");
-    let one = ("match[]", "metric_01_total");
-    let yardstick = yardstick().as_secs_f64();
-    eprintln!("a yardstick is {yardstick:.3} s");
-    // What is asked, how much is answered, and the yardsticks of CPU that it may take.
+    let metric = ("match[]", "metric_01_total");
+    let baseline = cpu_baseline().as_secs_f64();
+    eprintln!("the CPU baseline is {baseline:.3} s");
+    // Each case has a route, its parameters, the expected number of results, and the maximum CPU
+    // time in baseline units.
     type Parameters<'a> = &'a [(&'a str, &'a str)];
     let cases: [(&str, Parameters<'_>, usize, f64); 9] = [
         ("labels", &[], 5, 20.0),
@@ -125,35 +132,41 @@ fn label_calls_over_ten_thousand_blocks() {
         ("label/namespace/values", &month, 7, 3.0),
         ("label/namespace/values", &[job], 7, 12.0),
         ("labels", &[job, month[0]], 5, 3.0),
-        ("series", &[one, ("limit", "10")], 10, 10.0),
-        ("series", &[one], 40, 12.0),
+        ("series", &[metric, ("limit", "10")], 10, 10.0),
+        ("series", &[metric], 40, 12.0),
     ];
-    for (route, params, want, most) in cases {
+    for (route, params, want, max_cpu) in cases {
         let name = format!("{route} {params:?}");
-        let (begun, before) = (Instant::now(), varve.process().cpu());
+        let (start, before) = (Instant::now(), varve.process().cpu());
         let mut cost =
-            || ((varve.process().cpu() - before).as_secs_f64() / yardstick, begun.elapsed());
-        let mut reading = Reading::begin(&url(route), params, &[]);
+            || ((varve.process().cpu() - before).as_secs_f64() / baseline, start.elapsed());
+        let mut response = StreamingResponse::get(&url(route), params, &[]);
         let mut body = Vec::new();
-        while body.len() <= BEFORE_DATA.len() {
-            body.extend(reading.piece().expect("a whole answer").expect("data"));
+        while body.len() <= RESPONSE_PREFIX.len() {
+            body.extend(response.next_chunk().expect("read a response chunk").expect("data"));
         }
         let first = cost();
-        body.extend(reading.rest().expect("a whole answer"));
+        body.extend(response.read_to_end().expect("read the response"));
         let all = cost();
-        let answer: Value = serde_json::from_slice(&body).expect("is JSON");
-        let results = answer["data"].as_array().map_or(0, Vec::len);
+        let json: Value = serde_json::from_slice(&body).expect("parse the response");
+        let results = json["data"].as_array().map_or(0, Vec::len);
         eprintln!(
-            "{name}: {results} results; data after {:.1} yardsticks, {:?}; all after {:.1}, {:?}",
+            "{name}: {results} results; first after {:.1} baseline units, {:?}; all after {:.1}, \
+             {:?}",
             first.0, first.1, all.0, all.1
         );
-        assert_eq!((reading.status(), results), (200, want), "{name}: {answer}");
-        let soon = if route == "series" { SERIES_SOON } else { SOON };
-        assert!(first.0 < soon, "{name}: data after {} yardsticks, the bound is {soon}", first.0);
-        assert!(all.0 < most, "{name}: {} yardsticks, the bound is {most}", all.0);
+        assert_eq!((response.status(), results), (200, want), "{name}: {json}");
+        let max_first_cpu =
+            if route == "series" { MAX_FIRST_SERIES_CPU } else { MAX_FIRST_RESULT_CPU };
+        assert!(
+            first.0 < max_first_cpu,
+            "{name}: first result after {} baseline units, the limit is {max_first_cpu}",
+            first.0
+        );
+        assert!(all.0 < max_cpu, "{name}: {} baseline units, the limit is {max_cpu}", all.0);
     }
     let peak = varve.process().peak_memory();
-    let (at_rest, peak) = (at_rest >> 20, peak >> 20);
-    eprintln!("{at_rest} MiB at rest, {peak} MiB at most");
-    assert!(peak < at_rest + 400, "{peak} MiB at most, {at_rest} at rest");
+    let (idle, peak) = (idle >> 20, peak >> 20);
+    eprintln!("{idle} MiB when idle, {peak} MiB at peak");
+    assert!(peak < idle + 400, "{peak} MiB at peak, {idle} MiB when idle");
 }

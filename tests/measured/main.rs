@@ -1,6 +1,7 @@
-//! Whole-system tests that measure CPU, memory or delay. Cargo runs one test
-//! program after the other, and [`alone`] one of these tests after the other,
-//! so each has the machine to itself.
+//! System tests that measure CPU time, memory or latency.
+//!
+//! Each test needs the machine to itself. Cargo runs test programs sequentially, and [`exclusive_machine`]
+//! serializes the tests in this program.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,11 +13,12 @@ mod overload;
 mod pauses;
 mod query_limits;
 
-/// The binary under test, built by cargo for this program.
+/// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");
 
-/// Waits until no other test of this program runs; a test holds it to its end.
-fn alone() -> MutexGuard<'static, ()> {
+/// Waits until no other test in this program is running. The caller must hold the guard until the
+/// test ends.
+fn exclusive_machine() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
     MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/prometheus/tsdb"
 )
 
-// appendHandler takes a remote-write 2.0 request and appends it as a scrape
-// would, start timestamps and reset hints included; the handler of remote write
-// drops start timestamps. Series are made in the order of the request, so that
-// a sender knows the order in which they are read.
+// appendHandler appends a remote write 2.0 request in the same way as a scrape,
+// including start timestamps and counter reset hints. Prometheus' own remote
+// write handler drops start timestamps. Series are created in request order, so
+// the client knows the order in which queries read them.
 func appendHandler(db *tsdb.DB) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := appendRequest(r, db); err != nil {
@@ -25,7 +25,7 @@ func appendHandler(db *tsdb.DB) http.HandlerFunc {
 	}
 }
 
-type sent struct {
+type decodedSample struct {
 	labels labels.Labels
 	st, t  int64
 	v      float64
@@ -45,11 +45,11 @@ func appendRequest(r *http.Request, db *tsdb.DB) error {
 	if err := request.Unmarshal(body); err != nil {
 		return err
 	}
-	all, err := flatten(&request)
+	samples, err := flatten(&request)
 	if err != nil {
 		return err
 	}
-	for _, s := range all {
+	for _, s := range samples {
 		app := db.AppenderV2(r.Context())
 		if _, err := app.Append(0, s.labels, s.st, s.t, s.v, s.h, s.fh, storage.AppendV2Options{}); err != nil {
 			app.Rollback()
@@ -62,8 +62,8 @@ func appendRequest(r *http.Request, db *tsdb.DB) error {
 	return nil
 }
 
-func flatten(request *writev2.Request) ([]sent, error) {
-	var all []sent
+func flatten(request *writev2.Request) ([]decodedSample, error) {
+	var samples []decodedSample
 	b := labels.NewScratchBuilder(0)
 	for _, ts := range request.Timeseries {
 		l, err := ts.ToLabels(&b, request.Symbols)
@@ -71,17 +71,17 @@ func flatten(request *writev2.Request) ([]sent, error) {
 			return nil, err
 		}
 		for _, s := range ts.Samples {
-			all = append(all, sent{labels: l, st: s.StartTimestamp, t: s.Timestamp, v: s.Value})
+			samples = append(samples, decodedSample{labels: l, st: s.StartTimestamp, t: s.Timestamp, v: s.Value})
 		}
 		for _, h := range ts.Histograms {
-			one := sent{labels: l, st: h.StartTimestamp, t: h.Timestamp}
+			decoded := decodedSample{labels: l, st: h.StartTimestamp, t: h.Timestamp}
 			if h.IsFloatHistogram() {
-				one.fh = h.ToFloatHistogram()
+				decoded.fh = h.ToFloatHistogram()
 			} else {
-				one.h = h.ToIntHistogram()
+				decoded.h = h.ToIntHistogram()
 			}
-			all = append(all, one)
+			samples = append(samples, decoded)
 		}
 	}
-	return all, nil
+	return samples, nil
 }

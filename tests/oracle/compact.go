@@ -11,11 +11,13 @@ import (
 	"github.com/prometheus/prometheus/tsdb/chunkenc"
 )
 
-// compactEngine sees native histograms without empty buckets. All histograms
-// of one of Prometheus' chunks have the buckets of any of them, so that which
-// empty buckets a histogram has depends on where chunks were cut, and with them
-// some answers: `==`, `changes`, a multiplication by Inf, quantiles within the
-// zero bucket. Varve leaves empty buckets out, too.
+// compactEngine removes empty buckets from native histograms before evaluating
+// a query, as Varve does.
+//
+// In a Prometheus chunk, every histogram has the union of the buckets of all
+// histograms in that chunk. Its empty buckets therefore depend on the chunk
+// boundaries. So do the results of `==`, `changes`, multiplication by Inf and
+// quantiles within the zero bucket.
 type compactEngine struct{ promql.QueryEngine }
 
 func (e compactEngine) NewInstantQuery(ctx context.Context, q storage.Queryable, opts promql.QueryOpts, text string, ts time.Time) (promql.Query, error) {
@@ -45,11 +47,11 @@ func (s compactSet) At() storage.Series { return compactSeries{s.SeriesSet.At()}
 
 type compactSeries struct{ storage.Series }
 
-func (s compactSeries) Iterator(before chunkenc.Iterator) chunkenc.Iterator {
-	if c, ok := before.(*compactIterator); ok {
-		before = c.Iterator
+func (s compactSeries) Iterator(reuse chunkenc.Iterator) chunkenc.Iterator {
+	if c, ok := reuse.(*compactIterator); ok {
+		reuse = c.Iterator
 	}
-	return &compactIterator{s.Series.Iterator(before)}
+	return &compactIterator{s.Series.Iterator(reuse)}
 }
 
 type compactIterator struct{ chunkenc.Iterator }
@@ -57,7 +59,7 @@ type compactIterator struct{ chunkenc.Iterator }
 func (it *compactIterator) AtHistogram(into *histogram.Histogram) (int64, *histogram.Histogram) {
 	t, h := it.Iterator.AtHistogram(into)
 	if into == nil {
-		h = h.Copy() // Its slices are the iterator's own.
+		h = h.Copy() // Compact would modify slices that the iterator owns.
 	}
 	return t, h.Compact(0)
 }
@@ -65,7 +67,7 @@ func (it *compactIterator) AtHistogram(into *histogram.Histogram) (int64, *histo
 func (it *compactIterator) AtFloatHistogram(into *histogram.FloatHistogram) (int64, *histogram.FloatHistogram) {
 	t, h := it.Iterator.AtFloatHistogram(into)
 	if into == nil {
-		h = h.Copy() // Its slices are the iterator's own.
+		h = h.Copy() // Compact would modify slices that the iterator owns.
 	}
 	return t, h.Compact(0)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/prometheus/prometheus/web"
 )
 
-// federateHandler answers /federate as Prometheus does. Its handler is reached
-// through its web server only, so that one is started, and asked.
-func federateHandler(db *tsdb.DB, language parser.Parser, logger *slog.Logger) (http.Handler, error) {
+// federateHandler returns a handler for /federate. Prometheus does not export
+// its own handler, so this starts a Prometheus web server and proxies to it.
+func federateHandler(db *tsdb.DB, queryParser parser.Parser, logger *slog.Logger) (http.Handler, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func federateHandler(db *tsdb.DB, language parser.Parser, logger *slog.Logger) (
 		RoutePrefix:     "/",
 		Registerer:      registry,
 		Gatherer:        registry,
-		Parser:          language,
+		Parser:          queryParser,
 	})
 	if err := server.ApplyConfig(&config.DefaultConfig); err != nil {
 		return nil, err

@@ -23,10 +23,11 @@ func parseURL(s string) (*configutil.URL, error) {
 	return &configutil.URL{URL: u}, err
 }
 
-// generateHandler appends, for each step from start to end (milliseconds),
-// one sample of each series in all(): floats, counters with resets and start
-// timestamps, integer and float histograms with exponential and custom
-// buckets, gauge histograms, exemplars, metadata, stale markers.
+// generateHandler appends the samples from samplesAt for each step from start
+// to end (in milliseconds) and responds with the number of samples. The data
+// includes floats, counters with resets and start timestamps, integer and float
+// histograms with exponential and custom buckets, gauge histograms, exemplars,
+// metadata and stale markers.
 func generateHandler(db *tsdb.DB) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var n [3]int64
@@ -51,7 +52,7 @@ func generate(r *http.Request, db *tsdb.DB, start, end, step int64) (int, error)
 	written := 0
 	for t, i := start, int64(0); t <= end; t, i = t+step, i+1 {
 		app := db.AppenderV2(r.Context())
-		for _, s := range all(start, t, i) {
+		for _, s := range samplesAt(start, t, i) {
 			_, err := app.Append(0, s.labels, s.st, t, s.v, s.h, s.fh, s.options)
 			if err != nil {
 				app.Rollback()
@@ -75,8 +76,9 @@ type sample struct {
 	options storage.AppendV2Options
 }
 
-// all gives the i-th sample of every series, at time t; the run began at start.
-func all(start, t, i int64) []sample {
+// samplesAt returns the i-th sample of every series, with timestamp t. The
+// first sample of each series has the timestamp start.
+func samplesAt(start, t, i int64) []sample {
 	var out []sample
 	add := func(name string, kind model.MetricType, s sample) {
 		for job := range 2 {
@@ -98,7 +100,7 @@ func all(start, t, i int64) []sample {
 		Value:  float64(i), Ts: t, HasTs: true,
 	}}
 
-	reset := i - i%20 // a counter reset every 20 samples
+	reset := i - i%20 // The counter resets every 20 samples.
 	st := start + (t-start)/max(i, 1)*reset - 1
 	add("gen_counter_total", model.MetricTypeCounter, sample{v: float64(i-reset) * 3, st: st, options: storage.AppendV2Options{Exemplars: trace}})
 	add("gen_gauge", model.MetricTypeGauge, sample{v: math.Sin(float64(i)/7) * 100})

@@ -10,10 +10,10 @@ import (
 	"github.com/prometheus/prometheus/tsdb/chunkenc"
 )
 
-// TestGoldenChunks prints the bytes that crates/tsdb/src/tests/golden.rs
-// holds: go test -run GoldenChunks -v .
+// TestGoldenChunks prints the expected chunk bytes for
+// crates/tsdb/src/tests/golden.rs. Run it with `go test -run GoldenChunks -v .`.
 func TestGoldenChunks(t *testing.T) {
-	show := func(name string, c chunkenc.Chunk) { fmt.Printf("%s %x\n", name, c.Bytes()) }
+	printChunk := func(name string, c chunkenc.Chunk) { fmt.Printf("%s %x\n", name, c.Bytes()) }
 
 	floats := chunkenc.NewXORChunk()
 	app, _ := floats.Appender()
@@ -24,7 +24,7 @@ func TestGoldenChunks(t *testing.T) {
 		at += step
 		app.Append(0, at, values[i])
 	}
-	show("floats", floats)
+	printChunk("floats", floats)
 
 	ints := chunkenc.NewHistogramChunk()
 	hist, _ := ints.Appender()
@@ -33,7 +33,7 @@ func TestGoldenChunks(t *testing.T) {
 		_, _, hist, _ = hist.AppendHistogram(nil, 0, 1_600_000_000_000+i*i*15_000, h, true)
 	}
 	_, _, _, _ = hist.AppendHistogram(nil, 0, 1_600_001_000_000, &histogram.Histogram{Sum: math.Float64frombits(value.StaleNaN)}, true)
-	show("exponential", ints)
+	printChunk("exponential", ints)
 
 	custom := chunkenc.NewFloatHistogramChunk()
 	fhist, _ := custom.Appender()
@@ -43,5 +43,5 @@ func TestGoldenChunks(t *testing.T) {
 		h.CounterResetHint = histogram.GaugeType
 		_, _, fhist, _ = fhist.AppendFloatHistogram(nil, 0, -1_000+i*15_000, h.ToFloat(nil), true)
 	}
-	show("custom", custom)
+	printChunk("custom", custom)
 }

@@ -1,14 +1,18 @@
-// Oracle is Prometheus 3.16 as a judge: its storage, engine and HTTP API, from
-// its own Go module, behind one listener. Tests send it the samples that they
-// send to Varve and hold Varve's answers against its answers.
+// Oracle is the reference implementation for Varve's tests. It serves the
+// storage, query engine and HTTP API of Prometheus 3.16 on one listener. Tests
+// write the same samples to Varve and to the oracle, and compare the results.
 //
 //	oracle -listen 127.0.0.1:0 -dir DIR [-forward URL -forward-proto v1|v2] [-all-features] [-plain-chunks]
 //
-// It prints the address that it listens on as its first line. With -forward,
-// Prometheus' own queue manager sends on what is stored. POST /generate
-// appends a fixed set of series of every kind (see generate.go), POST /append
-// what a test has made up (see append.go), POST /transcode codes remote-read
-// chunks again (see transcode.go), POST /rules evaluates rules (see rules.go).
+// The first line of output is the listen address. With -forward, Prometheus'
+// queue manager sends all stored samples to a remote write endpoint.
+//
+// In addition to the Prometheus API, the oracle serves these endpoints:
+//
+//   - POST /generate appends a fixed set of series of every type (generate.go).
+//   - POST /append appends the samples in the request (append.go).
+//   - POST /transcode re-encodes remote read chunks (transcode.go).
+//   - POST /rules evaluates a rule file (rules.go).
 package main
 
 import (
@@ -53,11 +57,11 @@ type settings struct {
 func main() {
 	var s settings
 	flag.StringVar(&s.listen, "listen", "127.0.0.1:0", "address of the HTTP API")
-	flag.StringVar(&s.dir, "dir", "", "folder for the storage")
-	flag.StringVar(&s.forward, "forward", "", "remote-write URL to send everything on to")
+	flag.StringVar(&s.dir, "dir", "", "data directory")
+	flag.StringVar(&s.forward, "forward", "", "remote write URL to which all samples are forwarded")
 	flag.StringVar(&s.forwardProto, "forward-proto", "v2", "remote-write protocol: v1 or v2")
-	flag.BoolVar(&s.allFeatures, "all-features", false, "experimental language features, delayed name removal, start timestamps in rate")
-	flag.BoolVar(&s.plainChunks, "plain-chunks", false, "store chunks that Prometheus 2 reads too; start timestamps are lost")
+	flag.BoolVar(&s.allFeatures, "all-features", false, "enable experimental PromQL features, delayed name removal and start timestamps in rate")
+	flag.BoolVar(&s.plainChunks, "plain-chunks", false, "use chunk encodings that Prometheus 2 can read, which drop start timestamps")
 	flag.Parse()
 	if err := run(s); err != nil {
 		fmt.Fprintln(os.Stderr, "oracle:", err)
@@ -84,7 +88,7 @@ func run(s settings) error {
 		go notify(sender)
 	}
 
-	language := parser.NewParser(parser.Options{
+	queryParser := parser.NewParser(parser.Options{
 		EnableExperimentalFunctions: s.allFeatures,
 		EnableBinopFillModifiers:    s.allFeatures,
 		EnableUnquotedUTF8Names:     s.allFeatures,
@@ -100,24 +104,24 @@ func run(s settings) error {
 		EnableNegativeOffset:     true,
 		EnableDelayedNameRemoval: s.allFeatures,
 		UseStartTimestamps:       s.allFeatures,
-		Parser:                   language,
+		Parser:                   queryParser,
 	})
 
 	listener, err := net.Listen("tcp", s.listen)
 	if err != nil {
 		return err
 	}
-	federate, err := federateHandler(db, language, logger)
+	federate, err := federateHandler(db, queryParser, logger)
 	if err != nil {
 		return err
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/federate", federate)
-	mux.Handle("/api/v1/", http.StripPrefix("/api/v1", routes(db, engine, language, listener.Addr().String(), logger, registry)))
+	mux.Handle("/api/v1/", http.StripPrefix("/api/v1", routes(db, engine, queryParser, listener.Addr().String(), logger, registry)))
 	mux.HandleFunc("/generate", generateHandler(db))
 	mux.HandleFunc("/transcode", transcodeHandler)
 	mux.HandleFunc("/append", appendHandler(db))
-	mux.HandleFunc("/rules", rulesHandler(db, engine, language))
+	mux.HandleFunc("/rules", rulesHandler(db, engine, queryParser))
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	fmt.Println(listener.Addr().String())
 
@@ -131,8 +135,8 @@ func run(s settings) error {
 	return nil
 }
 
-// openStorage keeps what Varve keeps: exemplars, start timestamps, metadata,
-// and samples up to two hours out of order.
+// openStorage opens a TSDB that stores the same data as Varve: exemplars, start
+// timestamps, metadata and samples that are up to two hours out of order.
 func openStorage(s settings, logger *slog.Logger, registry *prometheus.Registry) (*tsdb.DB, error) {
 	options := tsdb.DefaultOptions()
 	options.RetentionDuration = (20 * 365 * 24 * time.Hour).Milliseconds()
@@ -148,7 +152,7 @@ func openStorage(s settings, logger *slog.Logger, registry *prometheus.Registry)
 	return tsdb.Open(s.dir, logger, registry, options, nil)
 }
 
-func routes(db *tsdb.DB, engine *promql.Engine, language parser.Parser, address string, logger *slog.Logger, registry *prometheus.Registry) http.Handler {
+func routes(db *tsdb.DB, engine *promql.Engine, queryParser parser.Parser, address string, logger *slog.Logger, registry *prometheus.Registry) http.Handler {
 	a := api.NewAPI(
 		compactEngine{engine}, db, db, db,
 		func(context.Context) api.ScrapePoolsRetriever { return nil },
@@ -175,7 +179,7 @@ func routes(db *tsdb.DB, engine *promql.Engine, language parser.Parser, address 
 		false, true,
 		nil, nil,
 		api.OpenAPIOptions{ExternalURL: "http://" + address},
-		language,
+		queryParser,
 		false, queryTimeout,
 	)
 	router := route.New()
@@ -183,7 +187,7 @@ func routes(db *tsdb.DB, engine *promql.Engine, language parser.Parser, address 
 	return router
 }
 
-// noTargets says that nothing is scraped.
+// noTargets is a TargetRetriever without scrape targets.
 type noTargets struct{}
 
 func (noTargets) TargetsActive() map[string][]*scrape.Target  { return nil }
@@ -193,7 +197,7 @@ func (noTargets) ScrapePoolConfig(string) (*config.ScrapeConfig, error) {
 	return nil, errors.New("there are no scrape pools")
 }
 
-// adminStats is the storage as the API's status pages want it.
+// adminStats adapts the TSDB to the interface of the API's status endpoints.
 type adminStats struct{ *tsdb.DB }
 
 func (a adminStats) Stats(label string, limit int) (*tsdb.Stats, error) {
@@ -206,7 +210,7 @@ func (a adminStats) WALReplayStatus() (tsdb.WALReplayStatus, error) {
 
 func (a adminStats) BlockMetas() ([]tsdb.BlockMeta, error) { return nil, nil }
 
-// startSender makes Prometheus' queue manager follow the storage's log.
+// startSender starts Prometheus' queue manager, which tails the TSDB's WAL.
 func startSender(s settings, logger *slog.Logger, registry *prometheus.Registry) (*remote.Storage, error) {
 	sender := remote.NewStorage(logger, registry, func() (int64, error) { return 0, nil }, s.dir, 5*time.Second, nil, false)
 	write := config.DefaultRemoteWriteConfig
@@ -222,12 +226,12 @@ func startSender(s settings, logger *slog.Logger, registry *prometheus.Registry)
 		write.ProtobufMessage = remoteapi.WriteV1MessageType
 	}
 	write.QueueConfig.BatchSendDeadline = model.Duration(200 * time.Millisecond)
-	all := config.DefaultConfig
-	all.RemoteWriteConfigs = []*config.RemoteWriteConfig{&write}
-	return sender, sender.ApplyConfig(&all)
+	promConfig := config.DefaultConfig
+	promConfig.RemoteWriteConfigs = []*config.RemoteWriteConfig{&write}
+	return sender, sender.ApplyConfig(&promConfig)
 }
 
-// notify wakes the log watcher, which otherwise looks every few seconds.
+// notify wakes the WAL watcher, which otherwise polls only every few seconds.
 func notify(sender *remote.Storage) {
 	for range time.Tick(200 * time.Millisecond) {
 		sender.Notify()

@@ -21,7 +21,7 @@ import (
 	"github.com/prometheus/prometheus/tsdb"
 )
 
-// sentAlert is an alert as Prometheus would have sent it.
+// sentAlert is an alert that Prometheus would send to Alertmanager.
 type sentAlert struct {
 	At          int64         `json:"at"`
 	Expr        string        `json:"expr"`
@@ -31,14 +31,16 @@ type sentAlert struct {
 	EndsAt      int64         `json:"endsAt"`
 }
 
-// rulesHandler evaluates the groups of a rule file, which is the body, at each
-// of their times from start to end (milliseconds), as Prometheus' rule manager
-// does for groups that a reload has brought. Results go to the storage; the
-// answer is what Alertmanagers would have been told. A group's times follow
-// from its name and from file; suffix is added to the names for that.
-func rulesHandler(db *tsdb.DB, engine *promql.Engine, language parser.Parser) http.HandlerFunc {
+// rulesHandler evaluates the rule file in the request body at each scheduled
+// time from start to end (in milliseconds). Groups behave as if a configuration
+// reload had added them to Prometheus' rule manager. Rule results are appended
+// to the TSDB. The response lists the alerts that would be sent to Alertmanager.
+//
+// A group's schedule depends on its name and file name. The file parameter sets
+// the file name, and the suffix parameter is appended to each group name.
+func rulesHandler(db *tsdb.DB, engine *promql.Engine, queryParser parser.Parser) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		sent, err := evaluateRules(r, db, engine, language)
+		sent, err := evaluateRules(r, db, engine, queryParser)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
@@ -47,7 +49,7 @@ func rulesHandler(db *tsdb.DB, engine *promql.Engine, language parser.Parser) ht
 	}
 }
 
-func evaluateRules(r *http.Request, db *tsdb.DB, engine *promql.Engine, language parser.Parser) ([]sentAlert, error) {
+func evaluateRules(r *http.Request, db *tsdb.DB, engine *promql.Engine, queryParser parser.Parser) ([]sentAlert, error) {
 	query := r.URL.Query()
 	start, err := strconv.ParseInt(query.Get("start"), 10, 64)
 	if err != nil {
@@ -61,22 +63,22 @@ func evaluateRules(r *http.Request, db *tsdb.DB, engine *promql.Engine, language
 	if err != nil {
 		return nil, err
 	}
-	external, err := url.Parse("http://varve.example")
+	externalURL, err := url.Parse("http://varve.example")
 	if err != nil {
 		return nil, err
 	}
 	var at time.Time
 	sent := []sentAlert{}
 	manager := rules.NewManager(&rules.ManagerOptions{
-		ExternalURL: external,
+		ExternalURL: externalURL,
 		QueryFunc:   rules.EngineQueryFunc(engine, db),
 		NotifyFunc: func(_ context.Context, expr string, alerts ...*rules.Alert) {
 			for _, a := range alerts {
-				ends := a.ValidUntil
+				endsAt := a.ValidUntil
 				if !a.ResolvedAt.IsZero() {
-					ends = a.ResolvedAt
+					endsAt = a.ResolvedAt
 				}
-				sent = append(sent, sentAlert{at.UnixMilli(), expr, a.Labels, a.Annotations, a.FiredAt.UnixMilli(), ends.UnixMilli()})
+				sent = append(sent, sentAlert{at.UnixMilli(), expr, a.Labels, a.Annotations, a.FiredAt.UnixMilli(), endsAt.UnixMilli()})
 			}
 		},
 		Context:                r.Context(),
@@ -84,11 +86,11 @@ func evaluateRules(r *http.Request, db *tsdb.DB, engine *promql.Engine, language
 		Queryable:              db,
 		Logger:                 promslog.NewNopLogger(),
 		ResendDelay:            time.Minute,
-		GroupLoader:            body{text, query.Get("suffix"), language},
+		GroupLoader:            requestGroupLoader{text, query.Get("suffix"), queryParser},
 		DefaultRuleQueryOffset: func() time.Duration { return time.Minute },
-		Parser:                 language,
+		Parser:                 queryParser,
 	})
-	groups, errs := manager.LoadGroups(time.Minute, labels.EmptyLabels(), external.String(), nil, false, query.Get("file"))
+	groups, errs := manager.LoadGroups(time.Minute, labels.EmptyLabels(), externalURL.String(), nil, false, query.Get("file"))
 	if errs != nil {
 		return nil, errors.Join(errs...)
 	}
@@ -114,22 +116,24 @@ func evaluateRules(r *http.Request, db *tsdb.DB, engine *promql.Engine, language
 	return sent, nil
 }
 
-// body is a rule file that came with a request.
-type body struct {
-	text     []byte
-	suffix   string
-	language parser.Parser
+// requestGroupLoader loads rule groups from a request body instead of a file.
+type requestGroupLoader struct {
+	text        []byte
+	suffix      string
+	queryParser parser.Parser
 }
 
-func (b body) Load(_ string, ignoreUnknownFields bool, names model.ValidationScheme) (*rulefmt.RuleGroups, []error) {
-	groups, errs := rulefmt.Parse(b.text, ignoreUnknownFields, names, b.language, promslog.NewNopLogger())
+func (l requestGroupLoader) Load(_ string, ignoreUnknownFields bool, names model.ValidationScheme) (*rulefmt.RuleGroups, []error) {
+	groups, errs := rulefmt.Parse(l.text, ignoreUnknownFields, names, l.queryParser, promslog.NewNopLogger())
 	if errs != nil {
 		return nil, errs
 	}
 	for i := range groups.Groups {
-		groups.Groups[i].Name += b.suffix
+		groups.Groups[i].Name += l.suffix
 	}
 	return groups, nil
 }
 
-func (b body) Parse(query string) (parser.Expr, error) { return b.language.ParseExpr(query) }
+func (l requestGroupLoader) Parse(query string) (parser.Expr, error) {
+	return l.queryParser.ParseExpr(query)
+}

@@ -13,19 +13,19 @@ import (
 	"github.com/prometheus/prometheus/tsdb/chunkenc"
 )
 
-// transcodeHandler takes a body of streamed remote-read frames, decodes every
-// chunk with Prometheus' own decoder, codes its samples again with Prometheus'
-// own appender, and answers with the same frames around those bytes. What an
-// appender would not put into one chunk is an error.
+// transcodeHandler re-encodes the chunks in a stream of remote read frames. It
+// decodes each chunk with Prometheus' iterator, encodes the samples with
+// Prometheus' appender, and responds with the same frames and the new chunks.
+// The request fails if the appender would split a chunk.
 func transcodeHandler(w http.ResponseWriter, r *http.Request) {
 	reader := remote.NewChunkedReader(r.Body, 64<<20, nil)
-	var answer bytes.Buffer
-	writer := remote.NewChunkedWriter(&answer, w.(http.Flusher))
+	var output bytes.Buffer
+	writer := remote.NewChunkedWriter(&output, w.(http.Flusher))
 	for {
 		var response prompb.ChunkedReadResponse
 		err := reader.NextProto(&response)
 		if errors.Is(err, io.EOF) {
-			w.Write(answer.Bytes())
+			w.Write(output.Bytes())
 			return
 		}
 		if err == nil {
@@ -65,11 +65,11 @@ func transcode(encoding chunkenc.Encoding, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	again, err := chunkenc.NewEmptyChunk(encoding)
+	reencoded, err := chunkenc.NewEmptyChunk(encoding)
 	if err != nil {
 		return nil, err
 	}
-	appender, err := again.Appender()
+	appender, err := reencoded.Appender()
 	if err != nil {
 		return nil, err
 	}
@@ -100,9 +100,9 @@ func transcode(encoding chunkenc.Encoding, data []byte) ([]byte, error) {
 	if it.Err() != nil {
 		return nil, it.Err()
 	}
-	// The verdict on a reset comes from outside of a chunk.
+	// Copy the counter reset header, which depends on data outside this chunk.
 	if encoding != chunkenc.EncXOR {
-		again.Bytes()[2] = data[2]
+		reencoded.Bytes()[2] = data[2]
 	}
-	return again.Bytes(), nil
+	return reencoded.Bytes(), nil
 }

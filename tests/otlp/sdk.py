@@ -1,6 +1,6 @@
-"""Sends one metric of each kind by OpenTelemetry's SDK, of which only the endpoint is set.
+"""Sends one metric of each type with the OpenTelemetry SDK, configuring only the endpoint.
 
-usage: sdk.py http|grpc
+Usage: sdk.py http|grpc
 """
 
 import sys
@@ -34,5 +34,5 @@ for value in (0.05, 0.5, 5.0):
     latency.record(value)
     sizes.record(value)
 if not provider.force_flush():
-    sys.exit("the metrics were not taken")
+    sys.exit("failed to export the metrics")
 provider.shutdown()

@@ -24,27 +24,27 @@ use varve_wire::v1::store_server::StoreServer;
 use crate::ledger::{Ledger, Sample};
 use crate::process::{PARTITIONS, Process, SimClock};
 
-/// The time between two requests of a client.
-const PAUSE: Duration = Duration::from_millis(200);
-/// Selects of one query. What it has found out for the first may have changed by the last.
-const SELECTS: usize = 3;
-/// How long a write may take.
-const DEADLINE: Duration = Duration::from_secs(2);
+/// The interval between two requests of a client.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of selects per query. State that the session cached for the first select may be stale
+/// by the last.
+const SELECTS_PER_QUERY: usize = 3;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What an administrator types, with the number of a node.
+/// An administrative command and the number of the node that it applies to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command {
     Drain(u64),
     Forget(u64),
 }
 
-/// The state of all clients.
+/// The shared state of all clients.
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) ledger: RefCell<Ledger>,
-    /// The former groups that the distributor knows of.
-    pub(crate) former: RefCell<Vec<Arc<Group>>>,
-    /// Each is repeated until it is done.
+    /// The former replica groups in the distributor's topology.
+    pub(crate) former_groups: RefCell<Vec<Arc<Group>>>,
+    /// Pending commands. Each is retried until it succeeds.
     pub(crate) commands: RefCell<VecDeque<Command>>,
 }
 
@@ -53,9 +53,10 @@ fn tenant() -> TenantId {
 }
 
 impl Clients {
-    /// The role of a distributor, which also takes the commands.
+    /// Runs the distributor role, with one writer per partition, and executes administrative
+    /// commands.
     pub(crate) async fn distribute(&self, process: Process) -> turmoil::Result {
-        let partitions = GrpcPartitions::new(process.topology.clone(), process.pool, DEADLINE);
+        let partitions = GrpcPartitions::new(process.topology.clone(), process.pool, WRITE_TIMEOUT);
         let writers = join_all((0..PARTITIONS).map(|number| self.write(&partitions, number)));
         join(writers, self.administer(&process.cluster, &process.topology)).await;
         Ok(())
@@ -65,7 +66,7 @@ impl Clients {
         let number = partition.to_string();
         let labels = Labels::from_pairs([("__name__", "x"), ("partition", &number)]).unwrap();
         loop {
-            sleep(PAUSE).await;
+            sleep(REQUEST_INTERVAL).await;
             let time = SimClock.now_ms();
             let mut series = BatchSeries::new(SeriesId::New(labels.clone()));
             series.floats.push(time, f64::from(partition), 0);
@@ -74,38 +75,41 @@ impl Clients {
             let (tenant, batch) = (tenant().to_string(), batch.encode());
             let request = AppendRequest { tenant, partition, batch, ..Default::default() };
             self.ledger.borrow_mut().sent.insert((partition, time));
-            let answer = timeout(DEADLINE, partitions.append(partition, request)).await;
+            let response = timeout(WRITE_TIMEOUT, partitions.append(partition, request)).await;
             let mut ledger = self.ledger.borrow_mut();
-            match answer {
-                Ok(Ok(answer)) if answer.refusals.is_empty() => {
+            match response {
+                Ok(Ok(response)) if response.refusals.is_empty() => {
                     ledger.acknowledged.push((partition, time));
                 }
-                refused => ledger.refuse(&format!("writer {number}"), &format!("{refused:?}")),
+                failure => {
+                    ledger.record_error(&format!("writer {number}"), &format!("{failure:?}"));
+                }
             }
         }
     }
 
     async fn administer(&self, cluster: &Cluster, topology: &watch::Receiver<Arc<Topology>>) {
         loop {
-            sleep(PAUSE).await;
+            sleep(REQUEST_INTERVAL).await;
             let topology = Arc::clone(&topology.borrow());
             let former = topology.groups().filter(|g| topology.group(g.partition) != Some(g));
-            self.former.replace(former.cloned().collect());
+            self.former_groups.replace(former.cloned().collect());
             let Some(command) = self.commands.borrow().front().copied() else { continue };
-            let done = match command {
+            let result = match command {
                 Command::Drain(node) => cluster.drain(node, false).await,
                 Command::Forget(node) => cluster.forget(node).await,
             };
-            match done {
+            match result {
                 Err(error) if error.kind != ErrorKind::NotFound => {
-                    self.ledger.borrow_mut().refuse("administrator", &error);
+                    self.ledger.borrow_mut().record_error("administrator", &error);
                 }
                 _ => drop(self.commands.borrow_mut().pop_front()),
             }
         }
     }
 
-    /// The roles of a querier and a store-gateway. Ends with the first wrong answer.
+    /// Runs the querier and store-gateway roles. Returns an error at the first incorrect query
+    /// result.
     pub(crate) async fn query(&self, process: Process) -> turmoil::Result {
         let Process { topology, routes, pool, catalog, .. } = process;
         let registry = Registry::new();
@@ -117,13 +121,13 @@ impl Clients {
         loop {
             let writes = self.ledger.borrow().acknowledged.len();
             let session = reader.session(tenant());
-            for _ in 0..SELECTS {
-                let (found, coverage) = (read_all(&session).await, session.coverage());
-                match found {
-                    Ok(found) => self.ledger.borrow_mut().check(writes, &found, &coverage)?,
-                    Err(error) => self.ledger.borrow_mut().refuse("reader", &error),
+            for _ in 0..SELECTS_PER_QUERY {
+                let (samples, coverage) = (read_all(&session).await, session.coverage());
+                match samples {
+                    Ok(samples) => self.ledger.borrow_mut().check(writes, &samples, &coverage)?,
+                    Err(error) => self.ledger.borrow_mut().record_error("reader", &error),
                 }
-                sleep(PAUSE).await;
+                sleep(REQUEST_INTERVAL).await;
             }
         }
     }
@@ -132,12 +136,12 @@ impl Clients {
 async fn read_all(session: &Arc<Session>) -> Result<BTreeSet<Sample>, Error> {
     let selector = vec![Matcher::equal("__name__", "x")];
     let mut batches = session.sorted(&[selector], TimeRange::ALL, None).await?;
-    let mut found = BTreeSet::new();
+    let mut samples = BTreeSet::new();
     while let Some(batch) = batches.next().await {
         for series in batch.decode()?.series {
             let partitions = series.floats.values.iter().map(|value| *value as u32);
-            found.extend(partitions.zip(series.floats.times.iter().copied()));
+            samples.extend(partitions.zip(series.floats.times.iter().copied()));
         }
     }
-    Ok(found)
+    Ok(samples)
 }

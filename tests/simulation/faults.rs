@@ -1,4 +1,4 @@
-//! The machines of a schedule, and the faults that strike them.
+//! The machines of a simulated cluster and the faults that are injected into them.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,66 +10,67 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::{Builder, Result, Sim};
 use varve_disk::{Crash, SimDisk};
-use varve_runtime::Steps;
+use varve_runtime::SimScheduler;
 use varve_testkit::FaultyStore;
 
 use crate::clients::{Clients, Command};
-use crate::ledger::{Ledger, Tally};
+use crate::ledger::{Ledger, Stats};
 use crate::process::{self, Machine, PARTITIONS};
 
-/// The first machines; the distributor and the querier follow.
+/// The number of ingesters. They are the first machines, followed by the distributor and the
+/// querier.
 const INGESTERS: usize = 5;
 const TICK: Duration = Duration::from_millis(10);
-/// How long a cluster without faults may take until it writes and reads.
-const RECOVERY: Duration = Duration::from_secs(120);
+/// The maximum simulated time for the cluster to recover after all faults have ended.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A cluster, and what it stands on.
-pub(crate) struct Site {
+/// A simulated cluster with its machines, network and clients.
+pub(crate) struct SimCluster {
     sim: Sim<'static>,
     machines: Vec<Rc<Machine>>,
     clients: Rc<Clients>,
     random: StdRng,
-    /// Only some schedules lose disks: in the others no answer may lack anything.
+    /// Whether this schedule may lose disks. If not, every query result must be complete.
     loses_disks: bool,
 }
 
-impl Site {
-    /// Starts all machines at once, and returns when they write and read.
+impl SimCluster {
+    /// Starts all machines at once and returns when writes and reads succeed.
     pub(crate) fn start(seed: u64) -> Result<Self> {
-        Steps::new(seed).enter();
+        SimScheduler::new(seed).enter();
         let mut random = StdRng::seed_from_u64(seed);
         let mut builder = Builder::new();
         builder.rng_seed(seed).tick_duration(TICK).max_message_latency(4 * TICK);
         let mut sim = builder.tcp_capacity(1 << 16).enable_random_order().build();
         let (bucket, clients) = (Arc::new(InMemory::new()), Rc::<Clients>::default());
         let mut machines = Vec::new();
-        for at in 0..INGESTERS + 2 {
+        for index in 0..INGESTERS + 2 {
             let machine = Rc::new(Machine {
-                name: format!("machine-{at}"),
+                name: format!("machine-{index}"),
                 disk: SimDisk::new(random.random()).into(),
                 store: Arc::new(FaultyStore::new(bucket.clone())),
                 is_full: false.into(),
                 node: None.into(),
-                retains_log: random.random_bool(0.7),
+                retains_wal: random.random_bool(0.7),
                 dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
             });
             machine.store.delay(TICK);
             machines.push(Rc::clone(&machine));
             let clients = Rc::clone(&clients);
-            sim.host(machine.name.clone(), move || boot(at, machine.clone(), clients.clone()));
+            sim.host(machine.name.clone(), move || boot(index, machine.clone(), clients.clone()));
         }
         let loses_disks = random.random_bool(0.4);
-        let mut site = Self { sim, machines, clients, random, loses_disks };
-        site.recover()?;
-        Ok(site)
+        let mut cluster = Self { sim, machines, clients, random, loses_disks };
+        cluster.recover()?;
+        Ok(cluster)
     }
 
-    /// Something happens, and some time passes.
-    pub(crate) fn strike(&mut self) -> Result {
+    /// Injects a random fault or repair, then advances the simulation by a random time.
+    pub(crate) fn inject_fault(&mut self) -> Result {
         let ingester = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS)]);
         let any = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS + 2)]);
         let fault = self.random.random_range(0..17);
-        tracing::info!(at = ?self.sim.elapsed(), fault, ingester = ingester.name, any = any.name);
+        tracing::info!(time = ?self.sim.elapsed(), fault, ingester = ingester.name, any = any.name);
         match fault {
             0 => self.kill(&ingester, Crash::Process),
             1 => self.kill(&ingester, Crash::Power),
@@ -77,61 +78,69 @@ impl Site {
                 self.kill(&any, Crash::Power);
                 self.sim.bounce(&*any.name);
             }
-            3 => self.cut(&any, |sim, one, other| sim.partition(one, other)),
-            4 => self.cut(&any, |sim, one, other| sim.partition_oneway(one, other)),
-            5 => self.cut(&any, |sim, one, other| sim.hold(one, other)),
+            3 => self.disrupt_links(&any, |sim, one, other| sim.partition(one, other)),
+            4 => self.disrupt_links(&any, |sim, one, other| sim.partition_oneway(one, other)),
+            5 => self.disrupt_links(&any, |sim, one, other| sim.hold(one, other)),
             6 => any.store.outage(true),
             7 | 8 => self.command(ingester.node.get().map(Command::Drain)),
             9 if self.loses_disks => self.lose_disk(&ingester),
-            10 => ingester.fill(true),
+            10 => ingester.set_disk_full(true),
             11..14 => self.heal(),
             _ => self.restart(),
         }
         let ticks = self.random.random_range(0..300);
-        self.pass(ticks)
+        self.advance(ticks)
     }
 
-    /// All ingesters lose their disks and are given up. New ones come while the querier
-    /// reaches nothing but the bucket.
-    pub(crate) fn replace_all_unseen(&mut self) -> Result {
+    /// Loses the disks of all ingesters and forgets their nodes. Then starts replacements while the
+    /// querier can reach only the bucket.
+    pub(crate) fn replace_ingesters_while_querier_is_isolated(&mut self) -> Result {
         let machines = self.machines.clone();
         machines[..INGESTERS].iter().for_each(|machine| self.lose_disk(machine));
-        self.pass(4000)?;
+        self.advance(4000)?;
         let querier = &machines[INGESTERS + 1];
         for other in &machines[..=INGESTERS] {
             self.sim.partition(&*querier.name, &*other.name);
         }
         self.restart();
-        self.pass(3000)
+        self.advance(3000)
     }
 
-    fn pass(&mut self, ticks: i32) -> Result {
+    fn advance(&mut self, ticks: i32) -> Result {
         (0..ticks).try_for_each(|_| self.sim.step().map(drop))
     }
 
-    /// Ends all faults, and waits for an answer with a new sample of each partition.
-    pub(crate) fn recover(&mut self) -> Result<Tally> {
+    /// Ends all faults and waits until a query returns a new sample from every partition.
+    pub(crate) fn recover(&mut self) -> Result<Stats> {
         self.heal();
-        let (begun, before) = (self.sim.elapsed(), self.ledger().acknowledged.len());
-        while self.sim.elapsed() < begun + RECOVERY {
+        let (start, before) = (self.sim.elapsed(), self.ledger().acknowledged.len());
+        while self.sim.elapsed() < start + RECOVERY_TIMEOUT {
             self.restart();
             self.sim.step()?;
             let ledger = self.ledger();
             let new = ledger.acknowledged.get(before..ledger.checked).unwrap_or_default();
             let partitions: BTreeSet<u32> = new.iter().map(|(partition, _)| *partition).collect();
             if partitions.len() == PARTITIONS as usize {
-                return Ok(ledger.tally);
+                return Ok(ledger.stats);
             }
         }
-        Err(format!("stuck without a fault: {:#?}", self.ledger().refusals).into())
+        Err(format!(
+            "cluster did not recover after all faults ended; last errors: {:#?}",
+            self.ledger().last_errors
+        )
+        .into())
     }
 
-    /// Waits until all that has moved has shipped, and its groups are listed no more.
-    pub(crate) fn settle(&mut self) -> Result {
-        let begun = self.sim.elapsed();
-        while !self.clients.former.borrow().is_empty() {
-            if self.sim.elapsed() >= begun + RECOVERY {
-                return Err(format!("never forgotten: {:?}", self.clients.former.borrow()).into());
+    /// Waits until all former replica groups have shipped their data and left the cluster table.
+    pub(crate) fn wait_for_former_groups(&mut self) -> Result {
+        let start = self.sim.elapsed();
+        while !self.clients.former_groups.borrow().is_empty() {
+            if self.sim.elapsed() >= start + RECOVERY_TIMEOUT {
+                return Err(format!(
+                    "former replica groups were never removed: {:?}",
+                    self.clients.former_groups.borrow()
+                )
+                .into());
             }
             self.restart();
             self.sim.step()?;
@@ -156,11 +165,11 @@ impl Site {
         let Some(node) = machine.node.take() else { return };
         self.kill(machine, Crash::Power);
         machine.disk.replace(SimDisk::new(self.random.random()));
-        self.ledger().has_lost_a_disk = true;
+        self.ledger().disk_lost = true;
         self.command(Some(Command::Forget(node)));
     }
 
-    /// Starts the processes that have died or left.
+    /// Restarts the processes that have crashed or left the cluster.
     fn restart(&mut self) {
         for machine in &self.machines {
             if !self.sim.is_host_running(&*machine.name) {
@@ -170,8 +179,8 @@ impl Site {
         }
     }
 
-    /// Does something to most links of a machine.
-    fn cut(&mut self, one: &Machine, fault: fn(&Sim<'_>, &str, &str)) {
+    /// Applies `fault` to each of the machine's network links with a probability of 70%.
+    fn disrupt_links(&mut self, one: &Machine, fault: fn(&Sim<'_>, &str, &str)) {
         for other in self.machines.iter().filter(|other| other.name != one.name) {
             if self.random.random_bool(0.7) {
                 fault(&self.sim, &one.name, &other.name);
@@ -180,10 +189,10 @@ impl Site {
     }
 
     fn heal(&self) {
-        for (at, one) in self.machines.iter().enumerate() {
+        for (index, one) in self.machines.iter().enumerate() {
             one.store.outage(false);
-            one.fill(false);
-            for other in &self.machines[..at] {
+            one.set_disk_full(false);
+            for other in &self.machines[..index] {
                 self.sim.release(&*one.name, &*other.name);
                 self.sim.repair(&*one.name, &*other.name);
             }
@@ -191,13 +200,13 @@ impl Site {
     }
 }
 
-/// The process of the machine at a place.
-async fn boot(at: usize, machine: Rc<Machine>, clients: Rc<Clients>) -> Result {
-    match at {
+/// Runs the process of the machine at `index`.
+async fn boot(index: usize, machine: Rc<Machine>, clients: Rc<Clients>) -> Result {
+    match index {
         ..INGESTERS => {
-            let ended = process::run(Rc::clone(&machine), "ingester", process::ingest).await;
-            // It cannot start on a full disk.
-            ended.or_else(|error| if machine.is_full.get() { Ok(()) } else { Err(error) })
+            let result = process::run(Rc::clone(&machine), "ingester", process::ingest).await;
+            // An ingester is expected to fail to start on a full disk.
+            result.or_else(|error| if machine.is_full.get() { Ok(()) } else { Err(error) })
         }
         INGESTERS => process::run(machine, "distributor", |p| clients.distribute(p)).await,
         _ => process::run(machine, "store-gateway", |p| clients.query(p)).await,

@@ -1,65 +1,73 @@
-//! The ledger: which samples were sent and acknowledged, against which answers are held.
+//! Records sent and acknowledged samples, and checks query results against that record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use varve_query::Coverage;
 
-/// A sample: the partition whose only series it is of, and its time in milliseconds.
+/// A sample, identified by its partition and its timestamp in milliseconds. Each partition has one
+/// series.
 pub(crate) type Sample = (u32, i64);
 
-/// What the clients of a schedule know.
+/// The history that the clients have observed during one schedule.
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) sent: BTreeSet<Sample>,
-    /// In the order of their acknowledgements.
+    /// The acknowledged samples, in order of acknowledgment.
     pub(crate) acknowledged: Vec<Sample>,
-    /// How many of them the last answer was held against.
+    /// The number of acknowledged samples that the last query result was checked against.
     pub(crate) checked: usize,
-    /// Whether an answer may tell of a loss.
-    pub(crate) has_lost_a_disk: bool,
+    /// Whether a disk was lost, which allows a query result to report missing data.
+    pub(crate) disk_lost: bool,
     /// The last error of each client.
-    pub(crate) refusals: BTreeMap<String, String>,
-    pub(crate) tally: Tally,
+    pub(crate) last_errors: BTreeMap<String, String>,
+    pub(crate) stats: Stats,
 }
 
-/// What came of a schedule.
+/// Statistics for one schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct Stats {
     writes: usize,
     reads: usize,
-    refused: usize,
+    errors: usize,
     blocks: u64,
-    /// Samples that the last answer lacked, and told of.
+    /// The number of samples that the last query result omitted and reported as lost.
     lost: usize,
 }
 
 impl Ledger {
-    pub(crate) fn refuse(&mut self, client: &str, error: &dyn ToString) {
-        self.tally.refused += 1;
-        self.refusals.insert(client.to_owned(), error.to_string());
+    pub(crate) fn record_error(&mut self, client: &str, error: &dyn ToString) {
+        self.stats.errors += 1;
+        self.last_errors.insert(client.to_owned(), error.to_string());
     }
 
-    /// Checks an answer that was asked for after `writes` acknowledgements.
+    /// Checks the result of a query that started after `writes` samples were acknowledged.
     pub(crate) fn check(
         &mut self,
         writes: usize,
-        found: &BTreeSet<Sample>,
+        returned: &BTreeSet<Sample>,
         coverage: &Coverage,
     ) -> Result<(), String> {
-        if let Some(invented) = found.difference(&self.sent).next() {
-            return Err(format!("nobody has sent {invented:?}"));
+        if let Some(unexpected) = returned.difference(&self.sent).next() {
+            return Err(format!("query returned {unexpected:?}, which was never sent"));
         }
-        if !coverage.complete && !self.has_lost_a_disk {
-            return Err(format!("all disks are there, and an answer has {coverage:?}"));
+        if !coverage.complete && !self.disk_lost {
+            return Err(format!(
+                "query result is incomplete although no disk was lost: {coverage:?}"
+            ));
         }
-        let is_told = |time| coverage.lost.iter().any(|l| (l.from_ms..=l.to_ms).contains(time));
-        let missing = self.acknowledged[..writes].iter().filter(|sample| !found.contains(sample));
-        let (told, silent): (Vec<&Sample>, _) = missing.partition(|(_, time)| is_told(time));
-        if !silent.is_empty() {
-            return Err(format!("an answer lacks {silent:?}, and has {coverage:?}"));
+        let is_reported = |time| coverage.lost.iter().any(|l| (l.from_ms..=l.to_ms).contains(time));
+        let missing =
+            self.acknowledged[..writes].iter().filter(|sample| !returned.contains(sample));
+        let (reported, unreported): (Vec<&Sample>, _) =
+            missing.partition(|(_, time)| is_reported(time));
+        if !unreported.is_empty() {
+            return Err(format!(
+                "query result omits acknowledged samples {unreported:?} without reporting their \
+                 loss: {coverage:?}"
+            ));
         }
-        let (reads, blocks, lost) = (self.tally.reads + 1, coverage.blocks, told.len());
-        (self.tally, self.checked) = (Tally { writes, reads, blocks, lost, ..self.tally }, writes);
+        let (reads, blocks, lost) = (self.stats.reads + 1, coverage.blocks, reported.len());
+        (self.stats, self.checked) = (Stats { writes, reads, blocks, lost, ..self.stats }, writes);
         Ok(())
     }
 }

@@ -1,16 +1,24 @@
-//! Whole clusters in simulated time: the real table, controller, ingesters, Raft, appends and
-//! reads, by gRPC over a simulated network, on disks that lose what was not synced.
+//! Deterministic simulation of whole clusters.
+//!
+//! The real cluster table, controller, ingesters, Raft, write path and read path run in simulated
+//! time. They communicate by gRPC over a simulated network, and their disks lose unsynced writes.
 //!
 //! ```text
 //! distributor ─▶ five ingesters ◀─ querier with store-gateway
-//!      └── acknowledgements ─▶ ledger ◀─ answers ──┘
+//!      └── acknowledgments ──▶ ledger ◀─ results ──┘
 //! ```
 //!
-//! Each answer must have all that was acknowledged before it was asked for, unless disks were
-//! given up and it tells of that time. When the faults end, writes and reads must go on.
-//! `VARVE_CASES` says how many schedules run, `VARVE_SEED` which is the first; one that fails
-//! shows its log.
-#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test reports and fails loudly")]
+//! Each query must return every sample that was acknowledged before it started. The only exception
+//! is data on lost disks, whose time range the result must report. Writes and reads must resume
+//! after the faults end.
+//!
+//! A *schedule* is the sequence of faults for one seed. `VARVE_CASES` sets the number of schedules,
+//! and `VARVE_SEED` sets the first seed. A failed schedule prints its log.
+#![allow(
+    clippy::unwrap_used,
+    clippy::print_stderr,
+    reason = "tests print progress and panic on failure"
+)]
 
 mod clients;
 mod faults;
@@ -22,66 +30,76 @@ mod table_store;
 use std::process::Command;
 use std::thread;
 
-use faults::Site;
+use faults::SimCluster;
 use varve_runtime::{LogFormat, init_tracing};
 use varve_tests::seed;
 
-/// Faults of one schedule.
+/// The number of faults injected per schedule.
 const FAULTS: usize = 24;
 
-/// Takes the place of the C library's function, from which hash maps and Tokio's scheduler draw
-/// their seeds.
-#[expect(unsafe_code, reason = "neither can be given a seed otherwise")]
+/// Overrides libc's `getrandom`, which seeds hash maps and Tokio's scheduler, to make runs
+/// deterministic.
+#[expect(unsafe_code, reason = "hash maps and Tokio cannot be seeded in any other way")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
-    // SAFETY: the caller lends `len` bytes.
+    // SAFETY: the caller guarantees that `buffer` is valid for writes of `len` bytes.
     unsafe { buffer.write_bytes(1, len) };
     len.cast_signed()
 }
 
-#[test]
-#[ignore = "the other tests run it, in a process of its own: Tokio's seeds count its runtimes"]
-fn one_schedule() -> turmoil::Result {
-    init_tracing("info,turmoil=warn", LogFormat::Text)?;
-    let mut site = Site::start(seed::seed("one_schedule"))?;
-    (0..FAULTS).try_for_each(|_| site.strike())?;
-    eprintln!("{:?}", site.recover()?);
-    site.settle()
+/// Entry points that other tests run in a child process.
+mod subprocess {
+    use super::*;
+
+    /// Runs the schedule of `VARVE_SEED`. Each schedule needs its own process because Tokio's
+    /// seeds depend on the number of runtimes that the process has created.
+    #[test]
+    #[ignore = "started by other tests"]
+    fn one_schedule() -> turmoil::Result {
+        init_tracing("info,turmoil=warn", LogFormat::Text)?;
+        let mut cluster = SimCluster::start(seed::seed("one_schedule"))?;
+        (0..FAULTS).try_for_each(|_| cluster.inject_fault())?;
+        eprintln!("{:?}", cluster.recover()?);
+        cluster.wait_for_former_groups()
+    }
 }
 
-/// Runs a schedule; returns its tally.
-fn schedule(seed: u64) -> String {
+/// Runs the schedule for `seed` in a child process and returns its statistics line.
+fn run_schedule(seed: u64) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--ignored", "--nocapture"]).env("VARVE_SEED", seed.to_string());
     let output = command.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !log.contains("panicked"), "{log}\nVARVE_SEED={seed}");
-    log.lines().find(|line| line.starts_with("Tally")).unwrap().to_owned()
+    log.lines().find(|line| line.starts_with("Stats {")).unwrap().to_owned()
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_or_left_out() {
-    let first = seed::given().unwrap_or(0);
-    let seeds = first..first + varve_testkit::cases(1000);
+fn cluster_simulation_loses_no_acknowledged_sample() {
+    let first = seed::from_env().unwrap_or(0);
+    let seeds = first..first + varve_testkit::cases(20, 1000);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
-        for own in (0..threads).map(|at| seeds.clone().skip(at).step_by(threads)) {
-            scope.spawn(|| own.for_each(|seed| eprintln!("{seed}: {}", schedule(seed))));
+        for thread_seeds in (0..threads).map(|index| seeds.clone().skip(index).step_by(threads)) {
+            scope.spawn(|| {
+                thread_seeds.for_each(|seed| eprintln!("{seed}: {}", run_schedule(seed)));
+            });
         }
     });
 }
 
 #[test]
-fn a_seed_gives_the_same_run() {
-    assert_eq!(schedule(3), schedule(3));
+fn simulation_is_deterministic_for_a_seed() {
+    assert_eq!(run_schedule(3), run_schedule(3));
 }
 
 #[test]
-fn a_querier_that_knows_no_group_finds_the_new_ones() -> turmoil::Result {
-    // In some schedules it looks into the bucket by itself before anything is written.
+fn querier_discovers_new_groups_after_all_ingesters_are_replaced() -> turmoil::Result {
+    // Try several seeds, because in some schedules the querier happens to refresh the cluster table
+    // before anything is written.
     (0..10).try_for_each(|seed| {
-        let mut site = Site::start(seed)?;
-        site.replace_all_unseen()?;
-        site.recover().map(drop)
+        let mut cluster = SimCluster::start(seed)?;
+        cluster.replace_ingesters_while_querier_is_isolated()?;
+        cluster.recover().map(drop)
     })
 }

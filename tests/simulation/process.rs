@@ -1,4 +1,4 @@
-//! A simulated process: a node of the cluster, wired as the binary wires it.
+//! A simulated cluster node, wired together in the same way as the `varve` binary.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,19 +23,20 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, Shutdown};
 use varve_testkit::FaultyStore;
 
-use crate::table_store::ClusterFolder;
+use crate::table_store::BucketTableStore;
 
 pub(crate) const PARTITIONS: u32 = 3;
 const PORT: u16 = 9095;
-/// When a schedule begins: a window ends within it.
-const BEGIN_MS: i64 = 238_889 * WINDOW_MS - 20_000;
+/// The start time of every schedule, in milliseconds. It is chosen so that a two-hour window ends
+/// during the run.
+const START_MS: i64 = 238_889 * WINDOW_MS - 20_000;
 
-/// The time of the simulation.
+/// A clock that follows the simulated time.
 pub(crate) struct SimClock;
 
 impl Clock for SimClock {
     fn now_ms(&self) -> i64 {
-        BEGIN_MS + turmoil::sim_elapsed().unwrap_or_default().as_millis() as i64
+        START_MS + turmoil::sim_elapsed().unwrap_or_default().as_millis() as i64
     }
 
     fn monotonic(&self) -> std::time::Instant {
@@ -43,31 +44,32 @@ impl Clock for SimClock {
     }
 }
 
-/// What outlives a process.
+/// The state of a machine, which persists across process restarts.
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) disk: RefCell<SimDisk>,
     pub(crate) is_full: Cell<bool>,
-    /// Its way to the bucket.
+    /// The machine's connection to the bucket, with fault injection.
     pub(crate) store: Arc<FaultyStore>,
-    /// The node that its process is, once that has joined.
+    /// The node number, once the process has joined the cluster.
     pub(crate) node: Cell<Option<u64>>,
-    /// Whether its log keeps what is sealed for replicas that were away.
-    pub(crate) retains_log: bool,
-    /// The data folder; only blocks under construction are real files.
+    /// Whether the WAL retains sealed entries for replicas that need to catch up.
+    pub(crate) retains_wal: bool,
+    /// The data directory. Only blocks under construction are real files, and all other files are
+    /// on the simulated disk.
     pub(crate) dir: TempDir,
 }
 
 impl Machine {
-    /// Others take all the room that is left on its disk, or give it back.
-    pub(crate) fn fill(&self, is_full: bool) {
+    /// Removes all free space from the disk, or restores its unlimited capacity.
+    pub(crate) fn set_disk_full(&self, is_full: bool) {
         let disk = self.disk.borrow();
         disk.set_capacity(if is_full { disk.used() } else { u64::MAX });
         self.is_full.set(is_full);
     }
 }
 
-/// What the roles of a process that has joined are built from.
+/// The dependencies that a role receives after its process has joined the cluster.
 pub(crate) struct Process {
     pub(crate) machine: Rc<Machine>,
     pub(crate) cluster: Cluster,
@@ -79,21 +81,26 @@ pub(crate) struct Process {
     shutdown: Shutdown,
 }
 
-/// Runs a process with one role until it leaves the cluster, or something is wrong.
+/// Runs a process with one role until it leaves the cluster or fails.
 pub(crate) async fn run(
     machine: Rc<Machine>,
     role: &str,
-    work: impl AsyncFnOnce(Process) -> turmoil::Result,
+    run_role: impl AsyncFnOnce(Process) -> turmoil::Result,
 ) -> turmoil::Result {
     let (clock, shutdown) = (Arc::new(SimClock), Shutdown::new());
     let disk = Arc::new(machine.disk.borrow().reboot());
     disk.create_dir_all(machine.dir.path())?;
     let metrics = varve_bucket::Metrics::new(&Registry::new());
     let bucket = Bucket::from_store(machine.store.clone(), &BucketConfig::default(), metrics);
-    let quick = CatalogConfig { fresh_ms: 500, pin_ms: 4000, ..CatalogConfig::default() };
-    let catalog = Arc::new(Catalog::open(bucket.clone(), clock.clone(), quick)?);
+    let catalog_config = CatalogConfig {
+        max_staleness: HumanDuration::from_millis(500),
+        max_pin_duration: HumanDuration::from_millis(4000),
+        ..CatalogConfig::default()
+    };
+    let catalog = Arc::new(Catalog::open(bucket.clone(), clock.clone(), catalog_config)?);
     let local = Arc::new(LocalNetwork::new());
-    // What this network drops is not sent again, so only a new connection helps.
+    // The simulated network does not retransmit dropped packets, so keepalives must detect broken
+    // connections quickly.
     let rpc = RpcConfig { keepalive: HumanDuration::from_secs(1), ..RpcConfig::default() };
     let pool = Arc::new(Pool::new(rpc, Arc::clone(&local)).with_dialer(TcpStream::connect));
     let config = NodeConfig {
@@ -102,7 +109,7 @@ pub(crate) async fn run(
         roles: [role.to_owned()].into(),
         cluster: ClusterConfig { partitions: PARTITIONS, ..ClusterConfig::default() },
     };
-    let store = Arc::new(ClusterFolder(bucket));
+    let store = Arc::new(BucketTableStore(bucket));
     let deps = Deps { store, pool: Arc::clone(&pool), disk: disk.clone(), clock };
     let cluster = Cluster::open(config, deps).await?;
     let routes = cluster.routes();
@@ -110,29 +117,30 @@ pub(crate) async fn run(
     tokio::spawn(serve(TcpListener::bind(("0.0.0.0", PORT)).await?, routes.clone()));
 
     let (member, token) = (cluster.clone(), shutdown.register(2, "cluster"));
-    let own = Rc::clone(&machine);
+    let this_machine = Rc::clone(&machine);
     let role = async {
         let topology = cluster.joined().await?;
         machine.node.set(cluster.node());
-        work(Process { machine, cluster, topology, routes, pool, catalog, disk, shutdown }).await
+        run_role(Process { machine, cluster, topology, routes, pool, catalog, disk, shutdown })
+            .await
     };
     tokio::select! {
         biased;
-        ended = member.run(token) => match ended {
+        result = member.run(token) => match result {
             Err(ClusterError::Left(_)) => Ok(()),
-            // A disk that was full during a drain does not know that its node has left.
-            Err(ClusterError::Refused(why)) if why.contains("start with another data folder") => {
-                own.disk.replace(SimDisk::new(0));
+            // If the disk was full during a drain, the node could not record that it left.
+            Err(ClusterError::Refused(reason)) if reason.contains("was removed from the cluster") => {
+                this_machine.disk.replace(SimDisk::new(0));
                 Ok(())
             }
-            ended => Ok(ended?),
+            result => Ok(result?),
         },
-        ended = role => ended,
+        result = role => result,
     }
 }
 
 async fn serve(listener: TcpListener, routes: LateRoutes) {
-    // The server takes pipes, but no simulated sockets.
+    // The server accepts in-memory pipes but not simulated sockets, so copy between the two.
     let pipes = futures::stream::unfold(listener, |listener| async {
         let pipe = listener.accept().await.map(|(mut socket, _)| {
             let (mut near, far) = duplex(1 << 16);
@@ -144,7 +152,7 @@ async fn serve(listener: TcpListener, routes: LateRoutes) {
     Server::builder().serve_with_incoming(routes, pipes).await.unwrap();
 }
 
-/// The role of an ingester, which seals and ships within seconds.
+/// Runs the ingester role, configured to seal and ship within seconds.
 pub(crate) async fn ingest(process: Process) -> turmoil::Result {
     let Process { machine, cluster, topology, routes, pool, catalog, disk, shutdown } = process;
     let ms = |ms| HumanDuration(Duration::from_millis(ms));
@@ -154,10 +162,10 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         ship_max_backoff: ms(2000),
         cut_delay: ms(0),
         cut_spread: ms(0),
-        hold: ms(1000),
-        log_segment: ByteSize(32 << 10),
-        log_stepped: true,
-        retained_log: ByteSize(if machine.retains_log { 1 << 30 } else { 0 }),
+        shipped_retention: ms(1000),
+        wal_segment_size: ByteSize(32 << 10),
+        wal_stepped: true,
+        wal_retention_size: ByteSize(if machine.retains_wal { 1 << 30 } else { 0 }),
         ..Default::default()
     };
     let deps = varve_ingester::Deps {
@@ -171,9 +179,9 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         registry: Registry::new(),
         shutdown: shutdown.register(1, "ingester"),
     };
-    let varve_ingester::Running { ingest, raft, store, ingester, task } =
+    let varve_ingester::StartedIngester { ingest, raft, store, ingester, task } =
         varve_ingester::start(config, deps).await?;
-    cluster.set_held(move || ingester.held());
+    cluster.set_replica_report_fn(move || ingester.held());
     routes.complete(Routes::new(ingest).add_service(raft).add_service(store));
     Ok(task.await??)
 }

@@ -1,4 +1,4 @@
-//! Alertmanagers as neighbours, and a receiver that hears what they say.
+//! Alertmanager processes, and a webhook receiver that records their notifications.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -10,41 +10,39 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::http;
-use crate::parts;
 use crate::process::{Process, free_port, wait_for};
+use varve_testkit::dependency;
 
 /// A running Alertmanager.
 pub struct Alertmanager {
     _process: Process,
     port: u16,
-    gossip: u16,
+    gossip_port: u16,
 }
 
-/// Takes what Alertmanagers send.
+/// A webhook receiver that records the alerts sent by Alertmanagers.
 pub struct Receiver {
     url: String,
-    heard: Arc<Mutex<Vec<Value>>>,
+    received: Arc<Mutex<Vec<Value>>>,
 }
 
-/// The program: one that was built by hand, or the system's.
-#[expect(clippy::disallowed_methods, reason = "tests find their parts through the environment")]
+/// Returns the Alertmanager program, which Debian installs under a different name.
 fn program() -> Option<PathBuf> {
-    let home = std::env::var("HOME").unwrap_or_default();
-    let built = Path::new(&home).join(".cache/varve-tools/bin/alertmanager");
-    if built.is_file() {
-        return Some(built);
-    }
-    parts::require("prometheus-alertmanager").then(|| "prometheus-alertmanager".into())
+    dependency::find("alertmanager").or_else(|| dependency::require("prometheus-alertmanager"))
 }
 
 impl Alertmanager {
-    /// Starts one that tells `receiver` of each alert at once, and of its end within ten
-    /// seconds, beside `others`; `None` when it is not installed.
+    /// Starts an Alertmanager that is clustered with `peers`. Returns `None` if it is not
+    /// installed.
     ///
-    /// The second of two waits `peer-timeout` before it looks whether the first has spoken, and
-    /// tells then what it knew before it waited. So `group_interval` is much longer: otherwise
-    /// the first tells of an end meanwhile, and the second that the alert fires.
-    pub fn start(name: &str, dir: &Path, receiver: &Receiver, others: &[Self]) -> Option<Self> {
+    /// It notifies `receiver` immediately when an alert fires, and within ten seconds when the
+    /// alert resolves.
+    ///
+    /// The second of two peers waits for `peer-timeout`, checks whether the first has notified, and
+    /// then sends the state from before the wait. `group_interval` must therefore be much longer
+    /// than that timeout. Otherwise, the first peer could report an alert as resolved during the
+    /// wait, and the second would then report it as firing.
+    pub fn start(name: &str, dir: &Path, receiver: &Receiver, peers: &[Self]) -> Option<Self> {
         let program = program()?;
         let config = dir.join(format!("{name}.yml"));
         let url = &receiver.url;
@@ -52,65 +50,66 @@ impl Alertmanager {
             "route: {{receiver: test, group_by: ['...'], group_wait: 0s, group_interval: 10s, repeat_interval: 4h}}\nreceivers: [{{name: test, webhook_configs: [{{url: '{url}', send_resolved: true}}]}}]\n"
         );
         std::fs::write(&config, text).expect("write configuration");
-        let (port, gossip) = (free_port(), free_port());
+        let (port, gossip_port) = (free_port(), free_port());
         let mut command = Command::new(program);
         command
             .arg(format!("--config.file={}", config.display()))
             .arg(format!("--storage.path={}", dir.join(format!("{name}-data")).display()))
             .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .arg(format!("--cluster.listen-address=127.0.0.1:{gossip}"))
+            .arg(format!("--cluster.listen-address=127.0.0.1:{gossip_port}"))
             .args(["--cluster.peer-timeout=1s", "--cluster.settle-timeout=1s"]);
-        for other in others {
-            command.arg(format!("--cluster.peer=127.0.0.1:{}", other.gossip));
+        for peer in peers {
+            command.arg(format!("--cluster.peer=127.0.0.1:{}", peer.gossip_port));
         }
         let mut process = Process::start(name, dir, &mut command);
         wait_for(&format!("{name} is ready"), Duration::from_secs(60), || {
-            process.must_run();
-            let answer = http::get(&format!("http://127.0.0.1:{port}/-/ready"), &[]);
-            (answer.status == 200).then_some(())
+            process.assert_running();
+            let response = http::get(&format!("http://127.0.0.1:{port}/-/ready"), &[]);
+            (response.status == 200).then_some(())
         });
-        Some(Self { _process: process, port, gossip })
+        Some(Self { _process: process, port, gossip_port })
     }
 
-    /// Where it takes alerts.
+    /// Returns the `host:port` address that accepts alerts.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 }
 
 impl Receiver {
-    /// Listens on a free port, as long as the test runs.
+    /// Starts a receiver on a free port. It runs until the test process exits.
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
-        let url = format!("http://{}/", listener.local_addr().expect("an address"));
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let all = Arc::clone(&heard);
+        let url = format!("http://{}/", listener.local_addr().expect("get the local address"));
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&received);
         std::thread::spawn(move || {
             for mut connection in listener.incoming().flatten() {
-                let mut reader = BufReader::new(connection.try_clone().expect("clone a socket"));
+                let mut reader = BufReader::new(connection.try_clone().expect("clone the socket"));
                 let (mut line, mut length) = (String::new(), 0);
                 while reader.read_line(&mut line).is_ok_and(|n| n > 2) {
                     let header = line.to_ascii_lowercase();
                     if let Some(value) = header.strip_prefix("content-length:") {
-                        length = value.trim().parse().expect("a length");
+                        length = value.trim().parse().expect("parse Content-Length");
                     }
                     line.clear();
                 }
                 let mut body = vec![0; length];
                 if reader.read_exact(&mut body).is_ok() {
-                    let said: Value = serde_json::from_slice(&body).expect("JSON");
-                    let alerts = said["alerts"].as_array().cloned().unwrap_or_default();
-                    all.lock().expect("no panic").extend(alerts);
+                    let notification: Value =
+                        serde_json::from_slice(&body).expect("parse the notification");
+                    let alerts = notification["alerts"].as_array().cloned().unwrap_or_default();
+                    shared.lock().expect("lock is not poisoned").extend(alerts);
                 }
-                let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-                let _ = connection.write_all(answer.as_bytes());
+                let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+                let _ = connection.write_all(response.as_bytes());
             }
         });
-        Self { url, heard }
+        Self { url, received }
     }
 
-    /// The alerts that came, in order, those that ended among them.
-    pub fn heard(&self) -> Vec<Value> {
-        self.heard.lock().expect("no panic").clone()
+    /// Returns all alerts received so far, in order, including resolved alerts.
+    pub fn alerts(&self) -> Vec<Value> {
+        self.received.lock().expect("lock is not poisoned").clone()
     }
 }

@@ -1,29 +1,29 @@
-//! Certificates of authorities that nobody else knows.
+//! Private certificate authorities for TLS tests.
 
 use std::path::{Path, PathBuf};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
-/// An authority that signs certificates.
+/// A self-signed certificate authority (CA).
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate (PEM).
+    /// The path of the CA certificate, in PEM format.
     pub file: PathBuf,
 }
 
-/// A certificate and its key (PEM).
+/// The paths of a certificate and its private key, both in PEM format.
 #[derive(Clone, Debug)]
-pub struct Files {
-    /// The certificate.
+pub struct CertificateFiles {
+    /// The path of the certificate.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The path of the private key.
     pub key: PathBuf,
 }
 
 impl Authority {
-    /// One whose certificate lies in a folder.
+    /// Creates a CA and writes its certificate to `<dir>/<name>.pem`.
     pub fn new(dir: &Path, name: &str) -> Self {
-        let key = KeyPair::generate().expect("make a key");
+        let key = KeyPair::generate().expect("generate a key");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -33,18 +33,26 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), file }
     }
 
-    /// A certificate for some names or addresses, up to a year; written in place of one that
-    /// was there.
-    pub fn issue(&self, dir: &Path, name: &str, of: &[&str], until: i32) -> Files {
-        let key = KeyPair::generate().expect("make a key");
-        let names: Vec<String> = of.iter().map(|name| (*name).to_owned()).collect();
-        let mut params = CertificateParams::new(names).expect("names");
+    /// Issues a certificate for the DNS names or IP addresses in `hosts`, valid until January 1 of
+    /// `expiry_year`.
+    ///
+    /// Writes `<name>.pem` and `<name>.key` to `dir`, replacing any existing files.
+    pub fn issue(
+        &self,
+        dir: &Path,
+        name: &str,
+        hosts: &[&str],
+        expiry_year: i32,
+    ) -> CertificateFiles {
+        let key = KeyPair::generate().expect("generate a key");
+        let names: Vec<String> = hosts.iter().map(|name| (*name).to_owned()).collect();
+        let mut params = CertificateParams::new(names).expect("valid host names");
         params.not_before = date_time_ymd(2020, 1, 1);
-        params.not_after = date_time_ymd(until, 1, 1);
+        params.not_after = date_time_ymd(expiry_year, 1, 1);
         let certificate = params.signed_by(&key, &self.issuer).expect("sign");
         let [cert, file] = ["pem", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
         std::fs::write(&cert, certificate.pem()).expect("write a certificate");
         std::fs::write(&file, key.serialize_pem()).expect("write a key");
-        Files { cert, key: file }
+        CertificateFiles { cert, key: file }
     }
 }

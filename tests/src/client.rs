@@ -1,5 +1,5 @@
-//! A client with a tenant that keeps its connections: for tests that send and
-//! ask thousands of times.
+//! An HTTP client for one tenant that reuses connections, for tests that send thousands of
+//! requests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub const V1: &str = "application/x-protobuf;proto=prometheus.WriteRequest";
 /// Content type of remote write 2.0.
 pub const V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
-/// A blocking client of one tenant; one request at a time.
+/// A blocking client that sends one request at a time on behalf of one tenant.
 pub struct Client {
     runtime: tokio::runtime::Runtime,
     client: reqwest::Client,
@@ -21,7 +21,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client whose requests take `timeout` at most.
+    /// Creates a client whose requests time out after `timeout`.
     pub fn new(tenant: &str, timeout: Duration) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Self {
@@ -32,7 +32,7 @@ impl Client {
         }
     }
 
-    /// Sends a body that is compressed already.
+    /// Sends a remote write request. `body` must already be Snappy-compressed.
     pub fn write(&self, url: &str, content_type: &str, body: impl Into<reqwest::Body>) -> Response {
         let request = self
             .client
@@ -43,30 +43,30 @@ impl Client {
         self.send(request)
     }
 
-    /// GET with query parameters.
+    /// Sends a GET request with query parameters.
     pub fn get(&self, url: &str, params: &[(&str, &str)]) -> Response {
         self.send(self.client.get(url).query(params))
     }
 
-    /// The same around the cache of answers.
+    /// Sends a GET request with query parameters, bypassing the results cache.
     pub fn get_uncached(&self, url: &str, params: &[(&str, &str)]) -> Response {
         self.send(self.client.get(url).query(params).header("Cache-Control", "no-store"))
     }
 
-    /// POST of a form.
+    /// Sends a POST request with a form body.
     pub fn post_form(&self, url: &str, params: &[(&str, &str)]) -> Response {
         self.send(self.client.post(url).form(params))
     }
 
-    /// The `data` of an instant query; the answer itself when it is no 200.
+    /// Runs an instant query at `time_s` (Unix seconds) and returns the response's `data` field.
     ///
     /// # Errors
-    /// The answer, when its status is not 200.
+    /// Returns the response if its status is not 200.
     pub fn query(&self, base: &str, query: &str, time_s: i64) -> Result<Value, Response> {
         let time = time_s.to_string();
-        let answer =
+        let response =
             self.get(&format!("{base}/api/v1/query"), &[("query", query), ("time", time.as_str())]);
-        if answer.status == 200 { Ok(answer.json()["data"].take()) } else { Err(answer) }
+        if response.status == 200 { Ok(response.json()["data"].take()) } else { Err(response) }
     }
 
     fn send(&self, request: reqwest::RequestBuilder) -> Response {

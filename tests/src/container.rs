@@ -1,26 +1,28 @@
-//! A container's memory: a control group that ends who takes more.
+//! Emulates a container's memory limit with a cgroup. The kernel kills processes that exceed the
+//! limit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::parts;
+use varve_testkit::dependency;
 
-/// A control group with a limit, removed when dropped.
+/// A cgroup with a memory limit. It is removed when dropped.
 #[derive(Debug)]
 pub struct Container {
     group: PathBuf,
-    failures: &'static str,
+    events_file: &'static str,
 }
 
 impl Container {
-    /// One of so many MiB; `None` (loudly) where none can be made.
+    /// Creates a cgroup limited to `mib` MiB. Reports a skipped test and returns `None` if that
+    /// fails.
     pub fn new(name: &str, mib: u64) -> Option<Self> {
-        let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let of = |controller: &str| {
-            own.lines().find_map(|line| line.split_once(controller)?.1.strip_prefix('/'))
+        let membership = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let path_of = |controller: &str| {
+            membership.lines().find_map(|line| line.split_once(controller)?.1.strip_prefix('/'))
         };
-        // Version 1 of control groups, then version 2.
-        let (root, limit, failures) = match of(":memory:") {
+        // Try cgroup v1 first, then fall back to v2.
+        let (root, limit, events_file) = match path_of(":memory:") {
             Some(path) => (
                 Path::new("/sys/fs/cgroup/memory").join(path),
                 "memory.limit_in_bytes",
@@ -29,16 +31,16 @@ impl Container {
             None => (Path::new("/sys/fs/cgroup").to_owned(), "memory.max", "memory.events"),
         };
         let group = root.join(format!("varve-{name}-{}", std::process::id()));
-        let made = std::fs::create_dir(&group)
+        let created = std::fs::create_dir(&group)
             .and_then(|()| std::fs::write(group.join(limit), (mib << 20).to_string()));
-        if made.is_err() {
-            parts::missing("a control group for memory (root only)");
+        if created.is_err() {
+            dependency::skip_not_root("a memory cgroup");
             return None;
         }
-        Some(Self { group, failures })
+        Some(Self { group, events_file })
     }
 
-    /// A command that runs a program in it.
+    /// Returns a command that runs `program` inside the cgroup.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("sh");
         let enter =
@@ -47,17 +49,17 @@ impl Container {
         command
     }
 
-    /// How often something was ended in it.
-    pub fn killed(&self) -> u64 {
-        let text = std::fs::read_to_string(self.group.join(self.failures)).unwrap_or_default();
+    /// Returns the number of processes that the OOM killer has killed in the cgroup.
+    pub fn oom_kills(&self) -> u64 {
+        let text = std::fs::read_to_string(self.group.join(self.events_file)).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        line.and_then(|count| count.trim().parse().ok()).expect("a count of kills")
+        line.and_then(|count| count.trim().parse().ok()).expect("read the oom_kill count")
     }
 }
 
 impl Drop for Container {
     fn drop(&mut self) {
-        // It is busy until its last process is gone.
+        // A cgroup cannot be removed until its last process has exited.
         for _ in 0..50 {
             if std::fs::remove_dir(&self.group).is_ok() {
                 return;

@@ -1,23 +1,23 @@
-//! Plain HTTP for tests: blocking, with the status and body of every answer.
+//! Blocking HTTP helpers that return the status and body of every response, including errors.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// An answer.
+/// A fully read HTTP response.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// The HTTP status; 0 when there was no answer.
+    /// The HTTP status, or 0 if no complete response was received.
     pub status: u16,
-    /// Headers by lower-case name.
+    /// The headers, keyed by lowercase name.
     pub headers: HashMap<String, String>,
     /// The body as text.
     pub body: String,
 }
 
 impl Response {
-    /// The body as JSON; null when it is none.
+    /// Parses the body as JSON. Returns `null` if it is not valid JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
@@ -27,17 +27,18 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("build a runtime")
 }
 
-/// Sends a request and waits for its answer, a minute at most.
+/// Sends a request and waits up to one minute for the response.
 pub fn send(request: reqwest::RequestBuilder) -> Response {
     send_within(request, Duration::from_secs(60))
 }
 
-/// The same with another limit.
+/// Sends a request and waits up to `limit` for the response.
 pub fn send_within(request: reqwest::RequestBuilder, limit: Duration) -> Response {
     runtime().block_on(exchange(request.timeout(limit)))
 }
 
-/// Sends a request; no whole answer is the status 0.
+/// Sends a request and reads the response. On a transport error, the status is 0 and the body
+/// describes the error.
 pub(crate) async fn exchange(request: reqwest::RequestBuilder) -> Response {
     let sent = async {
         let response = request.send().await?;
@@ -55,44 +56,45 @@ pub(crate) async fn exchange(request: reqwest::RequestBuilder) -> Response {
     })
 }
 
-/// What a client is built from. It takes any certificate: tests of those say what they take.
+/// Returns a client builder that accepts any server certificate. Tests of certificate verification
+/// must configure their own trust settings.
 pub fn builder() -> reqwest::ClientBuilder {
-    varve_bucket::choose_tls();
-    reqwest::Client::builder().tls_danger_accept_invalid_certs(true)
+    varve_tls::http_client().tls_danger_accept_invalid_certs(true)
 }
 
-/// A client that keeps no connection, so that a restarted server is found anew.
+/// Returns a client without connection pooling, so that requests reach a restarted server.
 pub fn client() -> reqwest::Client {
     builder().pool_max_idle_per_host(0).build().expect("build a client")
 }
 
-/// GET with query parameters.
+/// Sends a GET request with query parameters.
 pub fn get(url: &str, params: &[(&str, &str)]) -> Response {
     send(client().get(url).query(params))
 }
 
-/// POST of a form.
+/// Sends a POST request with a form body.
 pub fn post(url: &str, params: &[(&str, &str)]) -> Response {
     send(client().post(url).form(params))
 }
 
-/// Sends a target and a body exactly as given, for requests that no client
-/// library would send: POST with a body of that kind, GET where `kind` is empty.
-/// Its answer must not be chunked.
-pub fn raw(url: &str, target: &str, kind: &str, body: &str) -> Response {
+/// Sends `target` and `body` verbatim, for requests that client libraries refuse to send.
+///
+/// The method is GET if `content_type` is empty, and POST otherwise. The response must not use
+/// chunked encoding.
+pub fn raw(url: &str, target: &str, content_type: &str, body: &str) -> Response {
     let address = url.trim_start_matches("http://").trim_end_matches('/');
-    let method = if kind.is_empty() { "GET" } else { "POST" };
+    let method = if content_type.is_empty() { "GET" } else { "POST" };
     let length = body.len();
     let head = format!(
         "{method} {target} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
-         Content-Type: {kind}\r\nContent-Length: {length}\r\n\r\n"
+         Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
     );
     let mut stream = TcpStream::connect(address).expect("connect");
-    stream.set_read_timeout(Some(Duration::from_secs(60))).expect("limit the wait");
-    stream.write_all(&[head.as_bytes(), body.as_bytes()].concat()).expect("send a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("read an answer");
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).expect("set the read timeout");
+    stream.write_all(&[head.as_bytes(), body.as_bytes()].concat()).expect("send the request");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("read the response");
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
     Response { status, headers: HashMap::new(), body: body.to_owned() }
 }

@@ -1,38 +1,38 @@
-//! The harness of the whole-system tests: real processes, real ports, real
-//! disks, and Prometheus 3.16 as the judge.
+//! Harness for system tests. It uses real processes, ports and disks, with Prometheus 3.16 as the
+//! oracle.
 //!
-//! Processes end with the value that started them, by their own pid. Parts
-//! that are not installed are skipped loudly, and are an error in CI.
+//! Each child process is killed by PID when the value that started it is dropped. If an external
+//! dependency is not installed, the test is skipped with a notice. In CI, a missing dependency is
+//! an error.
 
 #![allow(
     clippy::print_stderr,
     clippy::missing_panics_doc,
-    reason = "a harness reports and fails loudly"
+    reason = "a test harness prints progress and panics on failure"
 )]
 
 pub mod alertmanager;
-pub mod calm;
+pub mod background_writer;
 pub mod certificates;
 pub mod client;
 pub mod compare;
 pub mod container;
+pub mod cpu_baseline;
 pub mod differ;
-pub mod flood;
 pub mod http;
 pub mod kubernetes;
 pub mod ledger;
 pub mod network;
 pub mod oracle;
-pub mod parts;
 pub mod process;
 pub mod promqltest;
 pub mod proxy;
-pub mod reading;
 pub mod remote_read;
 pub mod remote_write;
 pub mod report;
 pub mod scrape;
 pub mod seed;
+pub mod streaming;
 pub mod thanos;
 #[cfg(test)]
 mod tidy;
@@ -40,4 +40,4 @@ pub mod tmpfs;
 pub mod traffic;
 pub mod varve;
 pub mod volume;
-pub mod yardstick;
+pub mod write_load;

@@ -1,33 +1,33 @@
-//! Machines of their own on one machine: network namespaces that hang on a bridge, between
-//! which packets can be cut off, each direction for itself.
+//! Emulates several machines with network namespaces on one bridge. Tests can drop the packets
+//! between two machines in either direction.
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use crate::parts;
+use varve_testkit::dependency;
 
-/// Networks of this process so far.
+/// The number of networks that this process has created.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
-/// The address on the wire of nobody: what is sent to it gets lost.
-const NOWHERE: &str = "02:00:00:00:00:00";
+/// An unused MAC address. Packets sent to it are lost.
+const BLACKHOLE_MAC: &str = "02:00:00:00:00:00";
 
-/// Some machines; removed when dropped.
+/// A bridge with attached machines. All are removed when it is dropped.
 pub struct Network {
     bridge: String,
     machines: Vec<Machine>,
 }
 
-/// A machine of a network, where processes can run.
+/// A network namespace in which processes can run.
 #[derive(Clone)]
 pub struct Machine {
     namespace: String,
-    /// Its address, which the test reaches, too.
+    /// The machine's IP address, which is also reachable from the test process.
     pub address: String,
 }
 
 impl Machine {
-    /// A command that runs there.
+    /// Returns a command that runs `program` on this machine.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.namespace)).arg(program);
@@ -36,24 +36,25 @@ impl Machine {
 }
 
 impl Network {
-    /// Makes so many machines; `None` (loudly) where that is not allowed.
+    /// Creates a network of `count` machines. Reports a skipped test and returns `None` if that is
+    /// not permitted.
     pub fn new(count: usize) -> Option<Self> {
         let number = NETWORKS.fetch_add(1, Ordering::SeqCst);
-        let own = std::process::id();
-        let (bridge, subnet) = (format!("vb{own}-{number}"), 100 * (own as u8 % 2) + number);
-        let net = format!("10.{}.{subnet}", 20 + own / 2 % 200);
+        let pid = std::process::id();
+        let (bridge, subnet) = (format!("vb{pid}-{number}"), 100 * (pid as u8 % 2) + number);
+        let net = format!("10.{}.{subnet}", 20 + pid / 2 % 200);
         let machine = |i| Machine {
-            namespace: format!("vn{own}-{number}-{i}"),
+            namespace: format!("vn{pid}-{number}-{i}"),
             address: format!("{net}.{}", i + 2),
         };
         let network = Self { machines: (0..count).map(machine).collect(), bridge };
         let bridge = &network.bridge;
-        let mut made = ip(&format!("link add {bridge} type bridge"))
+        let mut created = ip(&format!("link add {bridge} type bridge"))
             && ip(&format!("address add {net}.1/24 dev {bridge}"))
             && ip(&format!("link set {bridge} up"));
         for (i, Machine { namespace, address }) in network.machines.iter().enumerate() {
-            let port = format!("ve{own}-{number}-{i}");
-            made = made
+            let port = format!("ve{pid}-{number}-{i}");
+            created = created
                 && ip(&format!("netns add {namespace}"))
                 && ip(&format!("link add {port} type veth peer name eth0 netns {namespace}"))
                 && ip(&format!("link set {port} master {bridge} up"))
@@ -61,28 +62,34 @@ impl Network {
                 && ip(&format!("-n {namespace} link set eth0 up"))
                 && ip(&format!("-n {namespace} link set lo up"));
         }
-        if !made {
-            parts::missing("a network of namespaces (root only)");
+        if !created {
+            dependency::skip_not_root("network namespaces");
         }
-        made.then_some(network)
+        created.then_some(network)
     }
 
-    /// The machines.
+    /// Returns the machines of this network.
     pub fn machines(&self) -> &[Machine] {
         &self.machines
     }
 
-    /// From now on nothing that one machine sends reaches the other.
-    pub fn cut(&self, from: usize, to: usize) {
+    /// Drops all packets from machine `from` to machine `to` until [`Self::heal`] is called.
+    pub fn drop_packets(&self, from: usize, to: usize) {
         let (from, to) = (&self.machines[from].namespace, &self.machines[to].address);
-        let neighbour = format!("{to} lladdr {NOWHERE} dev eth0 nud permanent");
-        assert!(ip(&format!("-n {from} neighbour replace {neighbour}")), "cut {from} from {to}");
+        let arp_entry = format!("{to} lladdr {BLACKHOLE_MAC} dev eth0 nud permanent");
+        assert!(
+            ip(&format!("-n {from} neighbour replace {arp_entry}")),
+            "failed to drop packets from {from} to {to}"
+        );
     }
 
-    /// Everything reaches everybody again.
+    /// Restores connectivity between all machines.
     pub fn heal(&self) {
         for Machine { namespace, .. } in &self.machines {
-            assert!(ip(&format!("-n {namespace} neighbour flush nud permanent")), "heal");
+            assert!(
+                ip(&format!("-n {namespace} neighbour flush nud permanent")),
+                "failed to restore connectivity"
+            );
         }
     }
 }
@@ -96,8 +103,8 @@ impl Drop for Network {
     }
 }
 
-/// Runs `ip` with these arguments; says whether it went well.
+/// Runs `ip` with space-separated arguments and returns whether it succeeded.
 fn ip(arguments: &str) -> bool {
-    let done = Command::new("ip").args(arguments.split(' ')).output();
-    done.is_ok_and(|output| output.status.success())
+    let result = Command::new("ip").args(arguments.split(' ')).output();
+    result.is_ok_and(|output| output.status.success())
 }

@@ -1,37 +1,37 @@
-//! The judge: Prometheus 3.16's storage, engine and API (tests/oracle).
+//! Builds and runs the oracle (tests/oracle): the storage, query engine and API of Prometheus 3.16.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::parts;
 use crate::process::{Process, wait_for};
+use varve_testkit::dependency;
 
-/// A running oracle.
+/// A running oracle process.
 pub struct Oracle {
     process: Process,
     url: String,
 }
 
-/// How an oracle is started.
+/// Options for starting an oracle.
 #[derive(Clone, Debug, Default)]
 pub struct OracleOptions {
-    /// Remote-write URL to send everything on to, and the protocol (`v1`, `v2`).
+    /// The remote write URL and protocol version (`v1` or `v2`) to forward all samples with.
     pub forward: Option<(String, &'static str)>,
-    /// Experimental language features and delayed name removal.
+    /// Whether to enable experimental PromQL features and delayed name removal.
     pub all_features: bool,
-    /// Chunks that Prometheus 2 reads too; start timestamps are lost.
+    /// Whether to write chunks that Prometheus 2 can read. Such chunks do not store start
+    /// timestamps.
     pub plain_chunks: bool,
 }
 
-/// Builds the oracle once a test run; `None` when there is no Go.
+/// Builds the oracle once per test process and returns its path. Returns `None` if Go is not
+/// installed.
 fn binary() -> Option<&'static PathBuf> {
     static BINARY: OnceLock<Option<PathBuf>> = OnceLock::new();
     let build = || {
-        if !parts::require("go") {
-            return None;
-        }
+        dependency::require("go")?;
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("oracle");
         let binary = std::env::current_exe().ok()?.parent()?.join("oracle");
         let status = Command::new("go")
@@ -42,14 +42,15 @@ fn binary() -> Option<&'static PathBuf> {
             .current_dir(source)
             .status()
             .expect("run go");
-        assert!(status.success(), "build the oracle");
+        assert!(status.success(), "failed to build the oracle");
         Some(binary)
     };
     BINARY.get_or_init(build).as_ref()
 }
 
 impl Oracle {
-    /// Starts an oracle on `<dir>/oracle`; `None` when there is no Go.
+    /// Starts an oracle that stores its data in `<dir>/oracle`. Returns `None` if Go is not
+    /// installed.
     pub fn start(dir: &Path, options: &OracleOptions) -> Option<Self> {
         let mut command = Command::new(binary()?);
         command.arg("-dir").arg(dir.join("oracle"));
@@ -63,7 +64,7 @@ impl Oracle {
             command.arg("-plain-chunks");
         }
         let process = Process::start("oracle", dir, &mut command);
-        let url = wait_for("the oracle's address", Duration::from_secs(30), || {
+        let url = wait_for("the oracle prints its address", Duration::from_secs(30), || {
             let output = process.output();
             let line = output.lines().find(|l| l.starts_with("127.0.0.1:"))?;
             output.contains('\n').then(|| format!("http://{line}"))
@@ -71,24 +72,24 @@ impl Oracle {
         Some(Self { process, url })
     }
 
-    /// Its base URL.
+    /// Returns the base URL.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Where it takes remote write.
+    /// Returns the URL of the remote write endpoint.
     pub fn write_url(&self) -> String {
         format!("{}/api/v1/write", self.url)
     }
 
-    /// Appends a sample of every generated series at each step; times in
-    /// milliseconds. Returns how many samples that was.
+    /// Appends one sample per step to every generated series, and returns the number of samples.
+    /// All arguments are in milliseconds.
     pub fn generate(&mut self, start: i64, end: i64, step: i64) -> usize {
         let (start, end, step) = (start.to_string(), end.to_string(), step.to_string());
         let params = [("start", start.as_str()), ("end", &end), ("step", &step)];
-        let answer = crate::http::post(&format!("{}/generate", self.url), &params);
-        assert_eq!(answer.status, 200, "generate: {}", answer.body);
-        self.process.must_run();
-        answer.body.trim().parse().expect("a number of samples")
+        let response = crate::http::post(&format!("{}/generate", self.url), &params);
+        assert_eq!(response.status, 200, "failed to generate samples: {}", response.body);
+        self.process.assert_running();
+        response.body.trim().parse().expect("parse the sample count")
     }
 }

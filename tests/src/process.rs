@@ -1,4 +1,4 @@
-//! Child processes: started with their output in a file, ended by pid.
+//! Child processes that log to a file and are killed by PID.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// A running child; dropping it kills it.
+/// A child process that is killed when dropped.
 pub struct Process {
     name: String,
     child: Child,
@@ -15,7 +15,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command; what it prints goes to `<dir>/<name>.log`.
+    /// Starts `command` and appends its standard output and standard error to `<dir>/<name>.log`.
     pub fn start(name: &str, dir: &Path, command: &mut Command) -> Self {
         let log = dir.join(format!("{name}.log"));
         let open = || File::options().create(true).append(true).open(&log).expect("open log file");
@@ -24,34 +24,35 @@ impl Process {
             .stdout(open())
             .stderr(open())
             .spawn()
-            .unwrap_or_else(|e| panic!("start {name}: {e}"));
+            .unwrap_or_else(|e| panic!("failed to start {name}: {e}"));
         Self { name: name.to_owned(), child, log }
     }
 
-    /// The process' id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Most memory that it has had resident so far, in bytes.
+    /// Returns the peak resident memory in bytes.
     pub fn peak_memory(&self) -> u64 {
         self.status_bytes("VmHWM")
     }
 
-    /// Begins anew to find [`Process::peak_memory`].
-    pub fn forget_peak(&self) {
-        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").expect("reset the peak");
+    /// Resets [`Process::peak_memory`] to the current resident memory.
+    pub fn reset_peak_memory(&self) {
+        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5")
+            .expect("reset the peak memory");
     }
 
-    /// Memory that it has resident now, in bytes.
+    /// Returns the current resident memory in bytes.
     pub fn memory(&self) -> u64 {
         self.status_bytes("VmRSS")
     }
 
-    /// CPU time that all its threads have taken so far, those that have ended
-    /// included, to ten milliseconds.
+    /// Returns the CPU time used by all threads, including exited threads, with a resolution of 10
+    /// ms.
     pub fn cpu(&self) -> Duration {
-        cpu_of(self.pid())
+        process_cpu_time(self.pid())
     }
 
     fn status_bytes(&self, key: &str) -> u64 {
@@ -59,52 +60,53 @@ impl Process {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let line = text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':'));
         let kib = line.and_then(|l| l.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-        kib.unwrap_or_else(|| panic!("no {key} of {}:\n{}", self.name, self.output())) << 10
+        kib.unwrap_or_else(|| panic!("failed to read {key} of {}:\n{}", self.name, self.output()))
+            << 10
     }
 
-    /// Where everything goes that it prints.
+    /// Returns the path of the log file.
     pub fn log(&self) -> PathBuf {
         self.log.clone()
     }
 
-    /// Everything that it has printed.
+    /// Returns all output so far.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// How it has ended, if it has.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn status(&mut self) -> Option<std::process::ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Whether it has ended.
-    pub fn ended(&mut self) -> bool {
+    /// Returns whether the process has exited.
+    pub fn has_exited(&mut self) -> bool {
         self.status().is_some()
     }
 
-    /// kill -9, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Sends a signal, such as `STOP`.
+    /// Sends the named signal, such as `STOP`.
     pub fn signal(&self, name: &str) {
         let sent = Command::new("kill").args(["-s", name, &self.pid().to_string()]).status();
-        assert!(sent.is_ok_and(|s| s.success()), "signal {}", self.name);
+        assert!(sent.is_ok_and(|s| s.success()), "failed to send a signal to {}", self.name);
     }
 
-    /// Asks it to end (SIGTERM) and waits; panics when it takes longer than `limit`.
+    /// Sends SIGTERM and waits for the process to exit. Panics if that takes longer than `limit`.
     pub fn terminate(&mut self, limit: Duration) -> std::process::ExitStatus {
         self.signal("TERM");
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().expect("wait for child") {
                 return status;
             }
             assert!(
-                begun.elapsed() < limit,
-                "{} has not ended within {limit:?}:\n{}",
+                start.elapsed() < limit,
+                "{} did not exit within {limit:?}:\n{}",
                 self.name,
                 self.output()
             );
@@ -112,48 +114,51 @@ impl Process {
         }
     }
 
-    /// Panics with the process' output when it has ended.
-    pub fn must_run(&mut self) {
-        assert!(!self.ended(), "{} has ended:\n{}", self.name, self.output());
+    /// Panics with the process' output if it has exited.
+    pub fn assert_running(&mut self) {
+        assert!(!self.has_exited(), "{} exited unexpectedly:\n{}", self.name, self.output());
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let ended = self.status().map(|how| format!(", which had ended: {how}"));
+        let exit_note = self.status().map(|status| format!(" (already exited with {status})"));
         self.kill();
         if std::thread::panicking() {
             let output = self.output();
             let tail: Vec<&str> = output.lines().rev().take(30).collect();
-            eprintln!("--- the last lines of {}{}", self.name, ended.unwrap_or_default());
+            eprintln!("--- last log lines of {}{}", self.name, exit_note.unwrap_or_default());
             tail.iter().rev().for_each(|l| eprintln!("{l}"));
         }
     }
 }
 
-/// CPU time that a process has taken, see [`Process::cpu`].
-pub fn cpu_of(pid: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("read its stat");
-    let fields = stat.rsplit(") ").next().expect("fields").split(' ');
-    let ticks = fields.skip(11).take(2).map(|n| n.parse::<u64>().expect("ticks"));
+/// Returns the CPU time used by process `pid`. See [`Process::cpu`].
+pub fn process_cpu_time(pid: u32) -> Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("read /proc/<pid>/stat");
+    let fields =
+        stat.rsplit(") ").next().expect("stat has fields after the command name").split(' ');
+    let ticks = fields.skip(11).take(2).map(|n| n.parse::<u64>().expect("parse clock ticks"));
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
-/// CPU time that the calling thread has taken so far, to the nanosecond.
-pub fn cpu_of_this_thread() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("read its stat");
+/// Returns the CPU time used by the calling thread, with nanosecond resolution.
+pub fn thread_cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat")
+        .expect("read /proc/thread-self/schedstat");
     let nanoseconds = stat.split(' ').next().and_then(|n| n.parse().ok());
-    Duration::from_nanos(nanoseconds.expect("a number"))
+    Duration::from_nanos(nanoseconds.expect("parse the thread's CPU time"))
 }
 
-/// A port on loopback that was free a moment ago and that no outgoing
-/// connection will be given: it lies below the range that Linux takes those
-/// from. One process gets each port once.
+/// Returns a loopback port that is currently free.
+///
+/// The port is below Linux's ephemeral range, so no outgoing connection can take it. Each call in a
+/// process returns a different port.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let begin = std::process::id().wrapping_mul(97);
+    let offset = std::process::id().wrapping_mul(97);
     loop {
-        let n = begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let n = offset.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let port = 10_000 + (n % 20_000) as u16;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
@@ -161,14 +166,14 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// Tries `check` until it gives something; panics after `limit`.
-pub fn wait_for<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+/// Polls `check` until it returns a value. Panics after `limit`, with `condition` in the message.
+pub fn wait_for<T>(condition: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
     loop {
         if let Some(value) = check() {
             return value;
         }
-        assert!(begun.elapsed() < limit, "{what}: not within {limit:?}");
+        assert!(start.elapsed() < limit, "timed out after {limit:?} waiting until {condition}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -1,4 +1,4 @@
-//! A wire between a process and its neighbour that a test can cut or slow down.
+//! A TCP proxy that lets tests interrupt or delay a process' connections to a dependency.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -7,67 +7,67 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// Forwards TCP connections to an address. While it is cut, connections that
-/// there are end, and new ones end as soon as they are made.
+/// Forwards TCP connections to a target address. While it is disconnected, it closes all existing
+/// and new connections.
 pub struct Proxy {
     port: u16,
-    /// Odd while cut; connections live for one value.
+    /// A counter that is odd while the proxy is disconnected. Connections close when it changes.
     epoch: Arc<AtomicU64>,
-    /// Milliseconds that each piece of at most 64 KiB is held up.
+    /// The delay for each chunk of up to 64 KiB, in milliseconds.
     delay: Arc<AtomicU64>,
 }
 
 impl Proxy {
-    /// Listens on a free port; ends with the test's process.
+    /// Starts a proxy on a free port. It runs until the test process exits.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
         let epoch = Arc::new(AtomicU64::new(0));
         let delay = Arc::new(AtomicU64::new(0));
-        let (shared, slow) = (Arc::clone(&epoch), Arc::clone(&delay));
+        let (shared_epoch, shared_delay) = (Arc::clone(&epoch), Arc::clone(&delay));
         thread::spawn(move || {
             for connection in listener.incoming().filter_map(Result::ok) {
-                if shared.load(Ordering::SeqCst).is_multiple_of(2)
-                    && let Ok(other) = TcpStream::connect(target)
+                if shared_epoch.load(Ordering::SeqCst).is_multiple_of(2)
+                    && let Ok(upstream) = TcpStream::connect(target)
                 {
-                    // A connection that cannot be set up is one that ends.
-                    let _ = pair(&connection, &other, &shared, &slow);
+                    // If the setup fails, the connection is simply closed.
+                    let _ = forward(&connection, &upstream, &shared_epoch, &shared_delay);
                 }
             }
         });
         Ok(Self { port, epoch, delay })
     }
 
-    /// Its address, as `http://127.0.0.1:<port>`.
+    /// Returns the proxy's URL, `http://127.0.0.1:<port>`.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Holds up each piece that passes, of at most 64 KiB, for so long.
-    pub fn slow(&self, delay: Duration) {
+    /// Delays each forwarded chunk of up to 64 KiB by `delay`.
+    pub fn set_delay(&self, delay: Duration) {
         self.delay.store(delay.as_millis() as u64, Ordering::SeqCst);
     }
 
-    /// Cuts the wire.
-    pub fn cut(&self) {
+    /// Closes all connections and rejects new ones until [`Self::reconnect`] is called.
+    pub fn disconnect(&self) {
         self.epoch.fetch_or(1, Ordering::SeqCst);
     }
 
-    /// Joins it again.
-    pub fn join(&self) {
+    /// Resumes forwarding new connections.
+    pub fn reconnect(&self) {
         let _ = self
             .epoch
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |e| (e % 2 == 1).then_some(e + 1));
     }
 }
 
-fn pair(
-    one: &TcpStream,
-    other: &TcpStream,
+fn forward(
+    client: &TcpStream,
+    upstream: &TcpStream,
     epoch: &Arc<AtomicU64>,
     delay: &Arc<AtomicU64>,
 ) -> io::Result<()> {
-    for (from, to) in [(one, other), (other, one)] {
+    for (from, to) in [(client, upstream), (upstream, client)] {
         let (from, to) = (from.try_clone()?, to.try_clone()?);
         let (epoch, delay) = (Arc::clone(epoch), Arc::clone(delay));
         from.set_read_timeout(Some(Duration::from_millis(20)))?;
@@ -76,11 +76,11 @@ fn pair(
     Ok(())
 }
 
-/// Copies one direction until it ends or the wire is cut.
+/// Copies data in one direction until the stream ends or the proxy is disconnected.
 fn copy(mut from: &TcpStream, mut to: &TcpStream, epoch: &AtomicU64, delay: &AtomicU64) {
-    let begun = epoch.load(Ordering::SeqCst);
+    let initial_epoch = epoch.load(Ordering::SeqCst);
     let mut buffer = vec![0; 64 << 10];
-    while epoch.load(Ordering::SeqCst) == begun {
+    while epoch.load(Ordering::SeqCst) == initial_epoch {
         match from.read(&mut buffer) {
             Ok(0) => break,
             Ok(n) => {

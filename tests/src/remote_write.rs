@@ -1,11 +1,10 @@
-//! A sender of our own: small remote-write 1.0 requests, and whatever else a
-//! test wants to put on the wire.
+//! A minimal remote write client that sends 1.0 requests or arbitrary bodies.
 
 use varve_wire::prompb::v1::{Label, Sample, TimeSeries, WriteRequest};
 
 use crate::http::{self, Response};
 
-/// One series with float samples `(milliseconds, value)`.
+/// Builds a series from labels and float samples, given as `(timestamp in milliseconds, value)`.
 pub fn series(labels: &[(&str, &str)], samples: &[(i64, f64)]) -> TimeSeries {
     let mut labels: Vec<Label> = labels
         .iter()
@@ -17,23 +16,23 @@ pub fn series(labels: &[(&str, &str)], samples: &[(i64, f64)]) -> TimeSeries {
     TimeSeries { labels, samples: samples.collect(), ..TimeSeries::default() }
 }
 
-/// The body of a 1.0 request: protobuf in one snappy block.
+/// Encodes series as the Snappy-compressed body of a remote write 1.0 request.
 pub fn body(timeseries: Vec<TimeSeries>) -> Vec<u8> {
     let request = WriteRequest { timeseries, ..WriteRequest::default() };
     compress(&prost::Message::encode_to_vec(&request))
 }
 
-/// One snappy block.
+/// Compresses `bytes` in the Snappy block format.
 pub fn compress(bytes: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(bytes).expect("compress")
 }
 
-/// Sends a body as remote write 1.0.
+/// Sends `body` as a remote write 1.0 request.
 pub fn send(url: &str, tenant: &str, body: Vec<u8>) -> Response {
     send_as(url, tenant, "application/x-protobuf", body)
 }
 
-/// Sends a body with a content type.
+/// Sends `body` as a remote write request with the given content type.
 pub fn send_as(url: &str, tenant: &str, content_type: &str, body: Vec<u8>) -> Response {
     let request = http::client()
         .post(url)

@@ -1,6 +1,6 @@
-//! What a test tells of its run: figures, on standard error.
+//! Prints test measurements to standard error.
 
-/// Prints one line, shown when the test fails or its output is asked for.
+/// Prints one line, which is visible if the test fails or runs with `--nocapture`.
 pub fn report(line: impl std::fmt::Display) {
     eprintln!("{line}");
 }

@@ -1,51 +1,53 @@
-//! The real thing on the sending side: Debian's Prometheus scraping itself
-//! and node_exporter every second, and remote-writing to all given URLs.
+//! Runs Debian's Prometheus as a real sender. It scrapes itself and a node_exporter every second,
+//! and sends the samples to the given remote write URLs.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::parts;
 use crate::process::{Process, free_port};
+use varve_testkit::dependency;
 
-/// A Prometheus and a node_exporter that run.
+/// A running Prometheus server and node_exporter.
 pub struct Scraper {
     _exporter: Process,
     prometheus: Process,
 }
 
-/// What else a Prometheus does.
+/// Additional configuration for the Prometheus server.
 #[derive(Clone, Debug, Default)]
 pub struct ScraperOptions<'a> {
-    /// Further entries of `scrape_configs`.
+    /// Additional `scrape_configs` entries, as YAML.
     pub jobs: &'a str,
-    /// A file of rules to evaluate.
+    /// A rule file to evaluate.
     pub rules: Option<&'a Path>,
-    /// Its external label `prometheus_replica`.
+    /// The value of the external label `prometheus_replica`.
     pub replica: &'a str,
 }
 
 impl Scraper {
-    /// Starts both; `None` when one is not installed.
+    /// Starts Prometheus and node_exporter. Returns `None` if either is not installed.
     pub fn start(dir: &Path, remote_write: &[String]) -> Option<Self> {
         Self::start_with(dir, remote_write, &ScraperOptions::default())
     }
 
-    /// Starts both, the Prometheus with options.
+    /// Like [`Self::start`], but with additional Prometheus configuration.
     pub fn start_with(
         dir: &Path,
         remote_write: &[String],
         &ScraperOptions { jobs, rules, replica }: &ScraperOptions<'_>,
     ) -> Option<Self> {
-        if !parts::require("prometheus") || !parts::require("prometheus-node-exporter") {
+        if dependency::require("prometheus").is_none()
+            || dependency::require("prometheus-node-exporter").is_none()
+        {
             return None;
         }
-        let (node, own) = (free_port(), free_port());
+        let (node_port, prometheus_port) = (free_port(), free_port());
         let exporter = Process::start(
             "node-exporter",
             dir,
             Command::new("prometheus-node-exporter")
-                .arg(format!("--web.listen-address=127.0.0.1:{node}")),
+                .arg(format!("--web.listen-address=127.0.0.1:{node_port}")),
         );
         let writes: String = remote_write
             .iter()
@@ -55,7 +57,7 @@ impl Scraper {
             .collect();
         let rules = rules.map(|path| format!("'{}'", path.display())).unwrap_or_default();
         let config = format!(
-            "global: {{scrape_interval: 1s, external_labels: {{prometheus_replica: '{replica}'}}}}\nscrape_configs:\n  - job_name: node\n    static_configs: [{{targets: ['127.0.0.1:{node}']}}]\n  - job_name: prometheus\n    static_configs: [{{targets: ['127.0.0.1:{own}']}}]\n{jobs}rule_files: [{rules}]\nremote_write:\n{writes}"
+            "global: {{scrape_interval: 1s, external_labels: {{prometheus_replica: '{replica}'}}}}\nscrape_configs:\n  - job_name: node\n    static_configs: [{{targets: ['127.0.0.1:{node_port}']}}]\n  - job_name: prometheus\n    static_configs: [{{targets: ['127.0.0.1:{prometheus_port}']}}]\n{jobs}rule_files: [{rules}]\nremote_write:\n{writes}"
         );
         let path = dir.join("prometheus.yml");
         std::fs::write(&path, config).expect("write configuration");
@@ -65,19 +67,19 @@ impl Scraper {
             Command::new("prometheus")
                 .arg(format!("--config.file={}", path.display()))
                 .arg(format!("--storage.tsdb.path={}", dir.join("prometheus-data").display()))
-                .arg(format!("--web.listen-address=127.0.0.1:{own}"))
+                .arg(format!("--web.listen-address=127.0.0.1:{prometheus_port}"))
                 .arg("--enable-feature=exemplar-storage,native-histograms"),
         );
         Some(Self { _exporter: exporter, prometheus })
     }
 
-    /// Panics when Prometheus has ended.
-    pub fn must_run(&mut self) {
-        self.prometheus.must_run();
+    /// Panics if Prometheus has exited.
+    pub fn assert_running(&mut self) {
+        self.prometheus.assert_running();
     }
 
-    /// Stops scraping gracefully: what is queued for the receivers is
-    /// delivered first, as long as they answer.
+    /// Stops Prometheus gracefully. It first flushes its remote write queues, provided that the
+    /// receivers respond.
     pub fn stop(mut self) {
         self.prometheus.terminate(Duration::from_secs(90));
     }

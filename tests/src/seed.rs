@@ -1,15 +1,15 @@
-//! Seeds of random tests: the same in every run, printed, and replaced by
-//! `VARVE_SEED`, which `make explore` draws anew.
+//! Seeds for randomized tests. Seeds are fixed by default, and `VARVE_SEED` overrides them. `make
+//! explore` sets it to random values.
 
-/// The seed of a test: the environment's `VARVE_SEED`, else 1.
+/// Prints and returns the seed for `test`: the value of `VARVE_SEED`, or 1 by default.
 pub fn seed(test: &str) -> u64 {
-    let seed = given().unwrap_or(1);
+    let seed = from_env().unwrap_or(1);
     eprintln!("{test}: VARVE_SEED={seed}");
     seed
 }
 
-/// The environment's `VARVE_SEED`, if there is one.
-#[expect(clippy::disallowed_methods, reason = "a seed to replay comes from the environment")]
-pub fn given() -> Option<u64> {
+/// Returns the value of `VARVE_SEED`, if it is set to a number.
+#[expect(clippy::disallowed_methods, reason = "the seed to replay is read from the environment")]
+pub fn from_env() -> Option<u64> {
     std::env::var("VARVE_SEED").ok().and_then(|s| s.parse().ok())
 }

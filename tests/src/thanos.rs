@@ -1,14 +1,14 @@
-//! Components of Thanos as neighbours, each a process of its own.
+//! Runs Thanos components as child processes.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::http;
-use crate::parts;
 use crate::process::{Process, free_port, wait_for};
+use varve_testkit::dependency;
 
-/// A running component.
+/// A running Thanos component.
 pub struct Thanos {
     _process: Process,
     http: u16,
@@ -16,29 +16,29 @@ pub struct Thanos {
 }
 
 impl Thanos {
-    /// Starts `thanos <component>` and waits until it is ready; `None` when it is not
+    /// Starts `thanos <component>` and waits until it is ready. Returns `None` if Thanos is not
     /// installed.
     pub fn start(name: &str, dir: &Path, component: &str, args: &[&str]) -> Option<Self> {
         let (http, grpc) = (free_port(), free_port());
-        let mut command = Command::new(parts::built("thanos")?);
+        let mut command = Command::new(dependency::require("thanos")?);
         command.arg(component).args(args);
         command.arg(format!("--http-address=127.0.0.1:{http}"));
         command.arg(format!("--grpc-address=127.0.0.1:{grpc}"));
         let mut process = Process::start(name, dir, &mut command);
         wait_for(&format!("{name} is ready"), Duration::from_secs(60), || {
-            process.must_run();
-            let answer = http::get(&format!("http://127.0.0.1:{http}/-/ready"), &[]);
-            (answer.status == 200).then_some(())
+            process.assert_running();
+            let response = http::get(&format!("http://127.0.0.1:{http}/-/ready"), &[]);
+            (response.status == 200).then_some(())
         });
         Some(Self { _process: process, http, grpc })
     }
 
-    /// Its HTTP API.
+    /// Returns the base URL of the HTTP API.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.http)
     }
 
-    /// Where other components reach it.
+    /// Returns the gRPC address that other components connect to.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.grpc)
     }

@@ -1,8 +1,8 @@
-//! The house rules, checked: who may import whom, an opening doc in every
-//! file, no file too long, links that lead somewhere.
+//! Checks repository conventions: dependencies between packages, module docs, file length and links
+//! in the documentation.
 //!
-//! The layer table is in docs/ARCHITECTURE.md; adding an edge between
-//! packages means changing that table, visibly.
+//! The allowed dependencies are read from the layer table in docs/ARCHITECTURE.md, so a new
+//! dependency between packages requires a change to that table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,21 +10,29 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// No source file is longer, tests included.
+/// The maximum number of lines in a source file, including tests.
 const MAX_LINES: usize = 1000;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("has a parent").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("the crate is inside the workspace")
+        .to_path_buf()
 }
 
-/// The files of the repository whose names end in `ext`, as git knows them.
+/// Returns the tracked and untracked files with the extension `ext`, excluding files that Git
+/// ignores.
 fn files(ext: &str) -> Vec<PathBuf> {
     let listed = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard", &format!("*.{ext}")])
         .current_dir(root())
         .output()
-        .expect("git runs");
-    assert!(listed.status.success(), "git ls-files: {}", String::from_utf8_lossy(&listed.stderr));
+        .expect("run git");
+    assert!(
+        listed.status.success(),
+        "git ls-files failed: {}",
+        String::from_utf8_lossy(&listed.stderr)
+    );
     let text = String::from_utf8(listed.stdout).expect("paths are UTF-8");
     text.lines().map(|l| root().join(l)).filter(|p| p.exists()).collect()
 }
@@ -33,11 +41,12 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-fn report(broken: Vec<String>) {
-    assert!(broken.is_empty(), "{} broken:\n{}", broken.len(), broken.join("\n"));
+fn assert_no_violations(violations: Vec<String>) {
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
-/// Package → the packages of ours that it may import, from the table in ARCHITECTURE.md.
+/// Parses the layer table in ARCHITECTURE.md into a map from each package to the workspace packages
+/// that it may import.
 fn layer_table() -> BTreeMap<String, BTreeSet<String>> {
     let text = read(&root().join("docs/ARCHITECTURE.md"));
     let rows = text.lines().filter(|l| l.starts_with("| ") && l.contains("| `varve"));
@@ -52,137 +61,162 @@ fn layer_table() -> BTreeMap<String, BTreeSet<String>> {
     .collect()
 }
 
-/// The packages of the workspace, as cargo describes them.
+/// Returns the `cargo metadata` of all workspace packages.
 fn packages() -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
         .current_dir(root())
         .output()
-        .expect("cargo runs");
+        .expect("run cargo metadata");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("metadata is JSON");
-    metadata["packages"].as_array().expect("a list of packages").clone()
+    metadata["packages"].as_array().expect("metadata has a package list").clone()
 }
 
-/// Every test program links its package and all below it, and runs while no
-/// other does. So each stands in the table of CONTRIBUTING.md with its reason.
+/// Each test binary links its package with all dependencies, and test binaries run one at a time.
+/// CONTRIBUTING.md must therefore list each one with a justification.
 #[test]
-fn test_programs_have_a_reason() {
+fn test_binaries_are_justified_in_contributing_guide() {
     let text = read(&root().join("CONTRIBUTING.md"));
     let rows = text.lines().filter(|l| l.starts_with("| `varve"));
-    let mut reasons: BTreeSet<String> =
+    let mut listed: BTreeSet<String> =
         rows.filter_map(|row| row.split('`').nth(1)).map(str::to_owned).collect();
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for package in packages() {
-        let name = package["name"].as_str().expect("has a name");
-        for target in package["targets"].as_array().expect("a list of targets") {
-            let program = format!("{name} {}", target["name"].as_str().expect("has a name"));
+        let name = package["name"].as_str().expect("the package has a name");
+        for target in package["targets"].as_array().expect("the package has a target list") {
+            let program =
+                format!("{name} {}", target["name"].as_str().expect("the target has a name"));
             let (kind, tested) = (&target["kind"][0], target["test"] == true);
-            if kind == "test" && !reasons.remove(&program) {
-                broken.push(format!("{program} is not in the table of test programs"));
+            if kind == "test" && !listed.remove(&program) {
+                violations.push(format!(
+                    "{program} is missing from the table of test binaries in CONTRIBUTING.md"
+                ));
             }
             if kind == "bin" && tested {
-                broken.push(format!("{program}: a binary is compiled twice without test = false"));
+                violations.push(format!(
+                    "{program}: set `test = false`, or the binary is compiled twice"
+                ));
             }
             if target["doctest"] == true {
-                broken.push(format!("{program}: doc tests are linked one by one: doctest = false"));
+                violations.push(format!(
+                    "{program}: set `doctest = false`, because each doc test is linked separately"
+                ));
             }
         }
     }
-    broken.extend(reasons.iter().map(|program| format!("{program} is in the table only")));
-    report(broken);
+    violations.extend(
+        listed
+            .iter()
+            .map(|program| format!("{program} is listed in CONTRIBUTING.md but does not exist")),
+    );
+    assert_no_violations(violations);
 }
 
 #[test]
 fn imports_follow_the_layer_table() {
     let table = layer_table();
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let mut seen = BTreeSet::new();
     for package in &packages() {
-        let name = package["name"].as_str().expect("has a name");
+        let name = package["name"].as_str().expect("the package has a name");
         if ["varve-tests", "varve-benches", "varve-fuzz"].contains(&name) {
             continue;
         }
         seen.insert(name.to_owned());
         let Some(allowed) = table.get(name) else {
-            broken.push(format!("{name} is not in the layer table"));
+            violations
+                .push(format!("{name} is missing from the layer table in docs/ARCHITECTURE.md"));
             continue;
         };
-        let dependencies = package["dependencies"].as_array().expect("a list");
-        let ours = dependencies.iter().filter(|d| d["kind"].is_null());
-        for dependency in ours.filter_map(|d| d["name"].as_str()) {
+        let dependencies =
+            package["dependencies"].as_array().expect("the package has a dependency list");
+        let normal_dependencies = dependencies.iter().filter(|d| d["kind"].is_null());
+        for dependency in normal_dependencies.filter_map(|d| d["name"].as_str()) {
             if dependency.starts_with("varve") && !allowed.contains(dependency) {
-                broken.push(format!("{name} imports {dependency}, which the table does not allow"));
+                violations.push(format!(
+                    "{name} imports {dependency}, which the layer table does not allow"
+                ));
             }
         }
-        for (only, what) in [("varve-api", "axum"), ("varve-bucket", "object_store")] {
-            let imports = dependencies.iter().any(|d| d["name"] == what && d["kind"].is_null());
-            if imports && name != only && name != "varve-testkit" {
-                broken.push(format!("{name} imports {what}, which only {only} may"));
+        for (owner, restricted) in [("varve-api", "axum"), ("varve-bucket", "object_store")] {
+            let imports =
+                dependencies.iter().any(|d| d["name"] == restricted && d["kind"].is_null());
+            if imports && name != owner && name != "varve-testkit" {
+                violations
+                    .push(format!("{name} imports {restricted}, which only {owner} may import"));
             }
         }
     }
-    broken.extend(
-        table.keys().filter(|p| !seen.contains(*p)).map(|p| format!("{p} is in the table only")),
+    violations.extend(
+        table
+            .keys()
+            .filter(|p| !seen.contains(*p))
+            .map(|p| format!("{p} is listed in the layer table but does not exist")),
     );
-    report(broken);
+    assert_no_violations(violations);
 }
 
 #[test]
-fn every_source_file_opens_with_its_doc_and_is_short_enough() {
-    let mut broken = Vec::new();
+fn source_files_have_module_docs_and_respect_the_line_limit() {
+    let mut violations = Vec::new();
     for path in files("rs") {
         let text = read(&path);
-        let shown = path.strip_prefix(root()).unwrap_or(&path).display();
+        let relative = path.strip_prefix(root()).unwrap_or(&path).display();
         let first = text.lines().find(|l| !l.starts_with("#!") && !l.trim().is_empty());
         if !first.is_some_and(|l| l.starts_with("//!")) {
-            broken.push(format!("{shown} does not open with a //! doc"));
+            violations.push(format!("{relative} does not start with a //! doc comment"));
         }
         let lines = text.lines().count();
         if lines > MAX_LINES {
-            broken.push(format!("{shown} has {lines} lines, the limit is {MAX_LINES}"));
+            violations.push(format!("{relative} has {lines} lines, the limit is {MAX_LINES}"));
         }
     }
-    report(broken);
+    assert_no_violations(violations);
 }
 
 #[test]
-fn links_in_docs_lead_somewhere() {
-    let mut broken = Vec::new();
+fn markdown_links_point_to_existing_files() {
+    let mut violations = Vec::new();
     for path in files("md") {
         let text = read(&path);
-        let shown = path.strip_prefix(root()).unwrap_or(&path).display();
+        let relative = path.strip_prefix(root()).unwrap_or(&path).display();
         for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let file = target.split('#').next().unwrap_or_default();
             if file.is_empty() || file.contains("://") {
                 continue;
             }
-            if !path.parent().expect("is in a folder").join(file).exists() {
-                broken.push(format!("{shown} links to {target}, which is not there"));
+            if !path.parent().expect("the file has a parent directory").join(file).exists() {
+                violations.push(format!("{relative} links to {target}, which does not exist"));
             }
         }
     }
-    report(broken);
+    assert_no_violations(violations);
 }
 
 #[test]
-fn no_work_is_promised_without_an_owner() {
-    let marks = ["TODO", "FIXME", "XXX", "todo!(", "unimplemented!("];
-    let mut broken = Vec::new();
+fn source_files_contain_no_todo_markers() {
+    let markers = ["TODO", "FIXME", "XXX", "todo!(", "unimplemented!("];
+    let mut violations = Vec::new();
     for path in files("rs").into_iter().filter(|p| !p.ends_with("tests/src/tidy.rs")) {
         for (n, line) in read(&path).lines().enumerate() {
-            if let Some(mark) = marks.iter().find(|m| line.contains(**m)) {
-                let shown = path.strip_prefix(root()).unwrap_or(&path).display();
-                broken.push(format!("{shown}:{} has {mark}: write it in docs/gaps/", n + 1));
+            if let Some(marker) = markers.iter().find(|m| line.contains(**m)) {
+                let relative = path.strip_prefix(root()).unwrap_or(&path).display();
+                violations.push(format!(
+                    "{relative}:{} contains {marker}: record unfinished work in \
+                     docs/reference/known-limitations.md instead",
+                    n + 1
+                ));
             }
         }
     }
-    report(broken);
+    assert_no_violations(violations);
 }
 
-/// The table of docs/formats/cluster.md has the version of each format that nodes share.
+/// The table in docs/formats/cluster.md must list the current version of each format that nodes
+/// share.
 #[test]
-fn shared_formats_change_with_that_of_the_cluster() {
+fn shared_format_versions_match_the_cluster_format_docs() {
     let page = read(&root().join("docs/formats/cluster.md"));
     let rows = page.lines().filter_map(|line| match line.split('`').collect::<Vec<_>>()[..] {
         [_, file, _, constant, version] if file.starts_with("crates/") => {
@@ -197,7 +231,11 @@ fn shared_formats_change_with_that_of_the_cluster() {
         let source = read(&root().join(file));
         !source.lines().any(|line| line.contains(&name) && line.ends_with(&value))
     };
-    let told =
-        |(file, ..): (&str, _, _)| format!("{file}: see \"Formats\" in docs/formats/cluster.md");
-    report(rows.into_iter().filter(has_changed).map(told).collect());
+    let describe = |(file, ..): (&str, _, _)| {
+        format!(
+            "{file}: format version differs from the table; see \"Formats\" in \
+             docs/formats/cluster.md"
+        )
+    };
+    assert_no_violations(rows.into_iter().filter(has_changed).map(describe).collect());
 }

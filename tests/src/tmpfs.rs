@@ -1,17 +1,18 @@
-//! A small disk: a file system in memory with a size of its own.
+//! Emulates a small disk with a size-limited tmpfs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::parts;
+use varve_testkit::dependency;
 
 /// A mounted tmpfs, unmounted when dropped.
 pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// Mounts one of `mib` MiB; `None` (loudly) where that is not allowed.
+    /// Mounts a tmpfs of `mib` MiB at `dir`. Reports a skipped test and returns `None` if that is
+    /// not permitted.
     pub fn mount(dir: &Path, mib: u32) -> Option<Self> {
-        std::fs::create_dir_all(dir).expect("make the mount point");
+        std::fs::create_dir_all(dir).expect("create the mount point");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
             .arg(dir)
@@ -19,26 +20,27 @@ impl Tmpfs {
         if mounted.is_ok_and(|m| m.status.success()) {
             return Some(Self(dir.to_owned()));
         }
-        parts::missing("a mount of tmpfs (root only)");
+        dependency::skip_not_root("a tmpfs mount");
         None
     }
 
-    /// Others take all that is free.
+    /// Fills all free space with a filler file.
     pub fn fill(&self) {
-        let others = std::fs::File::options().create(true).append(true).open(self.0.join("others"));
-        let filled = std::io::copy(&mut std::io::repeat(0), &mut others.expect("make a file"));
+        let filler = std::fs::File::options().create(true).append(true).open(self.0.join("others"));
+        let filled =
+            std::io::copy(&mut std::io::repeat(0), &mut filler.expect("create the filler file"));
         assert!(filled.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull));
     }
 
-    /// They give it back.
-    pub fn relieve(&self) {
+    /// Frees the space that [`Self::fill`] used.
+    pub fn unfill(&self) {
         let _ = std::fs::remove_file(self.0.join("others"));
     }
 
-    /// All that is on it gets lost.
+    /// Deletes all files, which simulates the loss of the disk.
     pub fn wipe(&self) {
         let wiped = Command::new("find").arg(&self.0).args(["-mindepth", "1", "-delete"]).status();
-        assert!(wiped.is_ok_and(|status| status.success()), "wipe {}", self.0.display());
+        assert!(wiped.is_ok_and(|status| status.success()), "failed to wipe {}", self.0.display());
     }
 }
 

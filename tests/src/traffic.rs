@@ -1,6 +1,8 @@
-//! Traffic of one writer whose every sample can be computed from its series
-//! and time: floats, NaNs, stale markers, integer and float histograms; in
-//! order and out of order; new series all the time.
+//! Generates write traffic in which every value can be computed from the writer, series and
+//! timestamp.
+//!
+//! The traffic includes floats, NaNs, stale markers, integer and float histograms, out-of-order
+//! samples and continuous series churn.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,45 +15,46 @@ use varve_wire::prompb::{RequestV2, compress, request_v1};
 
 use crate::client;
 
-/// A series by number, and a tick.
+/// The identity of a sample: its series number and tick.
 pub type Sample = (u32, i64);
 
-/// Milliseconds of a tick.
+/// The length of a tick, in milliseconds.
 pub const TICK_MS: i64 = 30_000;
-/// The time of tick 0, in milliseconds.
+/// The timestamp of tick 0, in milliseconds.
 pub const T0: i64 = 1_700_000_000_000 / TICK_MS * TICK_MS;
-/// Series that a writer writes at once.
-const ACTIVE: usize = 16;
-/// Ticks after which a sample comes no more: later than two hours it would be
-/// refused.
-const LATEST: i64 = 200;
+/// The number of active series per writer.
+const ACTIVE_SERIES: usize = 16;
+/// The age in ticks at which a delayed sample is discarded. Samples that are more than two hours
+/// late would be refused.
+const MAX_DELAY_TICKS: i64 = 200;
 
-/// The time of a tick, in milliseconds.
+/// Returns the timestamp of `tick`, in milliseconds.
 pub fn time_ms(tick: i64) -> i64 {
     T0 + tick * TICK_MS
 }
 
-/// What a sample holds.
+/// The value of a generated sample.
 #[derive(Clone, Debug)]
-pub enum Held {
-    /// A number, NaN included.
+pub enum SampleValue {
+    /// A float, which may be NaN.
     Float(f64),
-    /// The stale marker.
+    /// A stale marker.
     Stale,
     /// A native histogram.
     Histogram(Arc<Histogram>),
 }
 
-/// The value of a sample: always the same, another one for each neighbour.
-pub fn held(writer: u32, (id, tick): Sample) -> Held {
+/// Returns the value of a sample. It is deterministic and differs between adjacent series and
+/// ticks.
+pub fn sample_value(writer: u32, (id, tick): Sample) -> SampleValue {
     let mixed = i64::from(id) * 7919 + tick * 31 + i64::from(writer) * 104_729;
     let number = (mixed % 1_000_003) as f64 / 4.0;
     match id % 8 {
-        5 if tick % 5 == 0 => Held::Stale,
-        5 if tick % 7 == 0 => Held::Float(f64::NAN),
-        6 => Held::Histogram(Arc::new(histogram(id, tick, number, false))),
-        7 => Held::Histogram(Arc::new(histogram(id, tick, number, true))),
-        _ => Held::Float(number),
+        5 if tick % 5 == 0 => SampleValue::Stale,
+        5 if tick % 7 == 0 => SampleValue::Float(f64::NAN),
+        6 => SampleValue::Histogram(Arc::new(histogram(id, tick, number, false))),
+        7 => SampleValue::Histogram(Arc::new(histogram(id, tick, number, true))),
+        _ => SampleValue::Float(number),
     }
 }
 
@@ -85,15 +88,15 @@ fn histogram(id: u32, tick: i64, sum: f64, floats: bool) -> Histogram {
     }
 }
 
-/// A sample's value as the query API shows it; `None` for a stale marker,
-/// which it does not show.
-pub fn shown(writer: u32, sample: Sample) -> Option<Value> {
-    let held = held(writer, sample);
+/// Returns a sample's value in the JSON form of the query API. Returns `None` for a stale marker,
+/// which the API omits.
+pub fn api_value(writer: u32, sample: Sample) -> Option<Value> {
+    let value = sample_value(writer, sample);
     let number = |v: f64| if v.is_nan() { "NaN".to_owned() } else { v.to_string() };
-    match &held {
-        Held::Stale => None,
-        Held::Float(v) => Some(json!(number(*v))),
-        Held::Histogram(h) => {
+    match &value {
+        SampleValue::Stale => None,
+        SampleValue::Float(v) => Some(json!(number(*v))),
+        SampleValue::Histogram(h) => {
             let add = if matches!(h.counts, Counts::Float { .. }) { 0.5 } else { 0.0 };
             let [zero, low, high] = counts(sample.0, sample.1).map(|c| c as f64 + add);
             let mut buckets = Vec::new();
@@ -108,7 +111,7 @@ pub fn shown(writer: u32, sample: Sample) -> Option<Value> {
     }
 }
 
-/// The labels of a series.
+/// Returns the labels of a writer's series `id`.
 pub fn labels(writer: u32, id: u32) -> Vec<(String, String)> {
     [
         ("__name__", "kills".to_owned()),
@@ -120,62 +123,64 @@ pub fn labels(writer: u32, id: u32) -> Vec<(String, String)> {
     .to_vec()
 }
 
-/// A request: what it holds, how it is said, and its bytes.
+/// An encoded write request and the samples that it contains.
 pub struct Batch {
-    /// Every sample in it.
+    /// The samples in the request.
     pub samples: Vec<Sample>,
-    /// Its content type.
+    /// The content type, which selects the remote write version.
     pub content_type: &'static str,
-    /// Its body.
+    /// The compressed request body.
     pub body: bytes::Bytes,
-    /// Float and histogram samples in it.
+    /// The number of float samples and the number of histogram samples.
     pub counts: [usize; 2],
 }
 
-/// The traffic of one writer.
+/// A generator of write requests for one writer.
 pub struct Traffic {
     writer: u32,
     random: StdRng,
     tick: i64,
-    next: u32,
+    next_id: u32,
     active: Vec<u32>,
-    /// Samples passed over, to come later.
-    holes: Vec<Sample>,
+    /// Samples that were held back, to be sent out of order later.
+    delayed: Vec<Sample>,
 }
 
 impl Traffic {
-    /// The traffic of a seed. Odd writers speak remote write 2.0.
+    /// Creates a generator from `seed`. Odd-numbered writers use remote write 2.0, and the others
+    /// use 1.0.
     pub fn new(writer: u32, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed ^ (u64::from(writer) << 48));
-        let active = (0..ACTIVE as u32).collect();
-        Self { writer, random, tick: 0, next: ACTIVE as u32, active, holes: Vec::new() }
+        let active = (0..ACTIVE_SERIES as u32).collect();
+        Self { writer, random, tick: 0, next_id: ACTIVE_SERIES as u32, active, delayed: Vec::new() }
     }
 
-    /// The next request: at `tick`, or one after the last when that is later.
+    /// Generates the next request, at `tick` or one tick after the previous request, whichever is
+    /// later.
     pub fn next(&mut self, tick: i64) -> Batch {
         self.tick = tick.max(self.tick + 1);
         if self.random.random_bool(0.3) {
-            self.active.push(self.next);
-            self.next += 1;
-            if self.active.len() > ACTIVE {
+            self.active.push(self.next_id);
+            self.next_id += 1;
+            if self.active.len() > ACTIVE_SERIES {
                 self.active.remove(0);
             }
         }
         let mut samples = Vec::new();
         for id in self.active.clone() {
             let late = self.random.random_bool(0.1);
-            if late { &mut self.holes } else { &mut samples }.push((id, self.tick));
+            if late { &mut self.delayed } else { &mut samples }.push((id, self.tick));
         }
-        self.holes.retain(|(_, tick)| self.tick - tick < LATEST);
-        // Those behind the newest of their series, and some of old series.
-        while !self.holes.is_empty() && self.random.random_bool(0.5) {
-            let i = self.random.random_range(0..self.holes.len());
-            samples.push(self.holes.swap_remove(i));
+        self.delayed.retain(|(_, tick)| self.tick - tick < MAX_DELAY_TICKS);
+        // Add some delayed samples. They are out of order or belong to inactive series.
+        while !self.delayed.is_empty() && self.random.random_bool(0.5) {
+            let i = self.random.random_range(0..self.delayed.len());
+            samples.push(self.delayed.swap_remove(i));
         }
         self.batch(samples)
     }
 
-    /// Whether to take a step of this probability.
+    /// Returns `true` with the given probability.
     pub fn chance(&mut self, probability: f64) -> bool {
         self.random.random_bool(probability)
     }
@@ -191,10 +196,10 @@ impl Traffic {
                 Series { labels, floats: Default::default(), histograms: Default::default() }
             });
             let time = time_ms(tick);
-            match held(self.writer, (id, tick)) {
-                Held::Float(v) => series.floats.push(time, v, 0),
-                Held::Stale => series.floats.push(time, varve_model::stale_nan(), 0),
-                Held::Histogram(h) => series.histograms.push(time, h, 0),
+            match sample_value(self.writer, (id, tick)) {
+                SampleValue::Float(v) => series.floats.push(time, v, 0),
+                SampleValue::Stale => series.floats.push(time, varve_model::stale_nan(), 0),
+                SampleValue::Histogram(h) => series.histograms.push(time, h, 0),
             }
             counts[usize::from(id % 8 >= 6)] += 1;
         }

@@ -1,4 +1,4 @@
-//! Varve as a user runs it: the binary, with ports of its own.
+//! Runs the Varve binary as a child process on its own ports.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,17 +12,17 @@ use crate::http::{self, Response};
 use crate::network::Machine;
 use crate::process::{Process, free_port, wait_for};
 
-/// A Varve process that can be killed and started again on the same folder.
+/// A Varve process that can be killed and restarted with the same data directory.
 pub struct Varve {
     name: String,
     binary: PathBuf,
     dir: PathBuf,
-    /// Where it runs, if not beside the test.
+    /// The emulated machine to run on, or `None` for the test's own network namespace.
     machine: Option<Machine>,
     container: Option<Arc<Container>>,
     http: u16,
-    /// Whether its HTTP API is encrypted.
-    encrypted: bool,
+    /// Whether the HTTP API uses TLS.
+    https: bool,
     grpc: u16,
     args: Vec<String>,
     env: Vec<(String, String)>,
@@ -30,8 +30,8 @@ pub struct Varve {
 }
 
 impl Varve {
-    /// A process that has not been started. `binary` is
-    /// `env!("CARGO_BIN_EXE_varve")` of the test; `dir` keeps data and logs.
+    /// Configures a process without starting it. `binary` is usually the test's
+    /// `env!("CARGO_BIN_EXE_varve")`, and `dir` holds data and logs.
     pub fn new(binary: &str, name: &str, dir: &Path) -> Self {
         Self {
             name: name.to_owned(),
@@ -40,7 +40,7 @@ impl Varve {
             machine: None,
             container: None,
             http: free_port(),
-            encrypted: false,
+            https: false,
             grpc: free_port(),
             args: Vec::new(),
             env: Vec::new(),
@@ -48,36 +48,36 @@ impl Varve {
         }
     }
 
-    /// Is of this binary from the next start on.
+    /// Sets the binary to use from the next start.
     pub fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
 
-    /// Runs on a machine of a network.
-    pub fn on(mut self, machine: &Machine) -> Self {
+    /// Runs the process on an emulated machine.
+    pub fn on_machine(mut self, machine: &Machine) -> Self {
         self.machine = Some(machine.clone());
         self
     }
 
-    /// Runs in a container.
-    pub fn within(mut self, container: &Arc<Container>) -> Self {
+    /// Runs the process in a memory-limited container.
+    pub fn in_container(mut self, container: &Arc<Container>) -> Self {
         self.container = Some(Arc::clone(container));
         self
     }
 
-    /// Runs only these roles.
+    /// Runs only the given comma-separated roles.
     pub fn roles(mut self, roles: &str) -> Self {
         self.args.extend(["--roles".to_owned(), roles.to_owned()]);
         self
     }
 
-    /// Is reached by https: its configuration has certificates.
-    pub fn encrypted(mut self) -> Self {
-        self.encrypted = true;
+    /// Uses HTTPS for requests to the process. Its configuration must provide certificates.
+    pub fn https(mut self) -> Self {
+        self.https = true;
         self
     }
 
-    /// Uses this configuration, from its next start on.
+    /// Writes the configuration file, which takes effect at the next start.
     pub fn config(mut self, yaml: &str) -> Self {
         let path = self.dir.join(format!("{}.yaml", self.name));
         std::fs::write(&path, yaml).expect("write configuration");
@@ -87,31 +87,34 @@ impl Varve {
         self
     }
 
-    /// Starts it by the command that a page of the documentation gives: the
-    /// first `sh` block that begins with `varve run`.
-    pub fn documented(mut self, page: &str) -> Self {
+    /// Adds the arguments of a command in the documentation: the first `sh` block in `page` that
+    /// starts with `varve run`. `page` is relative to the repository root.
+    pub fn with_documented_args(mut self, page: &str) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
-        let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{page}: {e}"));
+        let text =
+            std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("failed to read {page}: {e}"));
         let command =
             text.split("```sh\nvarve run ").nth(1).and_then(|rest| rest.split("```").next());
-        let command = command.unwrap_or_else(|| panic!("{page} has no block with varve run"));
+        let command = command
+            .unwrap_or_else(|| panic!("{page} has no `sh` block that starts with `varve run`"));
         self.args.extend(command.replace("\\\n", " ").split_whitespace().map(str::to_owned));
         self
     }
 
-    /// Keeps blocks there.
+    /// Sets the bucket URL.
     pub fn bucket(mut self, url: &str) -> Self {
         self.args.extend(["--bucket-url".to_owned(), url.to_owned()]);
         self
     }
 
-    /// Sets an environment variable, from the next start on.
+    /// Sets an environment variable, which takes effect at the next start.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.set_env(name, value);
         self
     }
 
-    /// Sets or (with an empty value) clears an environment variable, from the next start on.
+    /// Sets an environment variable, or removes it if `value` is empty. The change takes effect at
+    /// the next start.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.env.retain(|(n, _)| n != name);
         if !value.is_empty() {
@@ -119,52 +122,53 @@ impl Varve {
         }
     }
 
-    /// Listens on this gRPC port (before the first start); 0 = another free one
-    /// after each start, as when nobody says which.
+    /// Sets the gRPC port. Call this before the first start. With 0, the process picks a free port
+    /// at each start, as it does by default.
     pub fn grpc_port(mut self, port: u16) -> Self {
         self.grpc = port;
         self
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the process, waits until it is ready and returns it.
     pub fn started(mut self) -> Self {
         self.start();
         self
     }
 
-    /// Starts it in place of the only node of its cluster, whose disk is gone: it
-    /// is told so, and does not wait whether that comes back.
-    pub fn started_instead_of(mut self, node: u64) -> Self {
+    /// Starts the process as the replacement for a cluster's only node, whose disk was lost. Runs
+    /// `varve cluster forget` so that the process does not wait for `node` to return.
+    pub fn started_replacing(mut self, node: u64) -> Self {
         self.launch();
         let node = node.to_string();
-        wait_for("the lost node is given up", Duration::from_secs(60), || {
+        wait_for("the lost node is forgotten", Duration::from_secs(60), || {
             self.cluster(&["forget", &node, "--yes"]).ok()
         });
         self.wait_until_ready();
         self
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the process and waits until it is ready.
     pub fn start(&mut self) {
         self.launch();
         self.wait_until_ready();
     }
 
-    /// Waits until it is ready.
+    /// Waits up to one minute for the process to become ready.
     pub fn wait_until_ready(&mut self) {
         let url = self.url("/-/ready");
-        let process = self.process.as_mut().expect("was started");
+        let process = self.process.as_mut().expect("the process was started");
         wait_for("varve is ready", Duration::from_secs(60), || {
-            process.must_run();
+            process.assert_running();
             (http::get(&url, &[]).status == 200).then_some(())
         });
     }
 
-    /// Starts it and does not wait.
+    /// Starts the process without waiting for it to become ready.
     pub fn launch(&mut self) {
-        let there = self.machine.as_ref().map(|machine| machine.command(&self.binary));
-        let there = there.or(self.container.as_ref().map(|within| within.command(&self.binary)));
-        let mut command = there.unwrap_or_else(|| Command::new(&self.binary));
+        let wrapped = self.machine.as_ref().map(|machine| machine.command(&self.binary));
+        let wrapped =
+            wrapped.or(self.container.as_ref().map(|container| container.command(&self.binary)));
+        let mut command = wrapped.unwrap_or_else(|| Command::new(&self.binary));
         command
             .arg("run")
             .args(["--http-listen", &format!("{}:{}", self.host(), self.http)])
@@ -176,48 +180,51 @@ impl Varve {
         self.process = Some(Process::start(&self.name, &self.dir, &mut command));
     }
 
-    /// Where it keeps its data.
+    /// Returns the path of the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join(format!("{}-data", self.name))
     }
 
-    /// kill -9.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Ends it gracefully.
+    /// Stops the process with SIGTERM and asserts that it exits successfully.
     pub fn terminate(&mut self) {
         if let Some(mut process) = self.process.take() {
             let status = process.terminate(Duration::from_secs(90));
-            assert!(status.success(), "{} ended with {status}:\n{}", self.name, process.output());
+            assert!(status.success(), "{} exited with {status}:\n{}", self.name, process.output());
         }
     }
 
-    /// Loses the catalog of tenant `anonymous` and has it made anew from the blocks,
-    /// between two lives of the process.
+    /// Stops the process, deletes the catalog of the tenant `anonymous`, rebuilds the catalog from
+    /// the blocks and restarts the process.
     pub fn rebuild_catalog(&mut self) {
         self.terminate();
         let bucket = self.data_dir().join("bucket");
-        std::fs::remove_dir_all(bucket.join("anonymous/catalog")).expect("lose the catalog");
+        std::fs::remove_dir_all(bucket.join("anonymous/catalog")).expect("delete the catalog");
         let mut rebuild = Command::new(&self.binary);
         rebuild.args(["tools", "bucket", "rebuild-catalog", "--bucket-url"]).arg(&bucket);
-        let out = rebuild.output().expect("run the tool");
+        let out = rebuild.output().expect("run rebuild-catalog");
         assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         self.start();
     }
 
-    /// Waits until it has ended by itself.
-    pub fn wait_for_end(&mut self) {
+    /// Waits up to one minute for the process to exit by itself.
+    pub fn wait_for_exit(&mut self) {
         if let Some(process) = self.process.as_mut() {
-            wait_for("varve has ended", Duration::from_secs(60), || process.ended().then_some(()));
+            wait_for("varve has exited", Duration::from_secs(60), || {
+                process.has_exited().then_some(())
+            });
         }
         self.process = None;
     }
 
-    /// What `varve cluster …` prints when it asks this process, or its error.
+    /// Runs `varve cluster <args>` against this process. Returns standard output on success and
+    /// standard error on failure.
     pub fn cluster(&self, args: &[&str]) -> Result<String, String> {
         let mut command = Command::new(&self.binary);
         command.arg("cluster").args(args).args(["--url", &self.url("")]);
@@ -226,14 +233,14 @@ impl Varve {
         if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
     }
 
-    /// The running process.
+    /// Returns the running process.
     pub fn process(&mut self) -> &mut Process {
-        self.process.as_mut().expect("is running")
+        self.process.as_mut().expect("the process is running")
     }
 
-    /// The URL of a path.
+    /// Returns the URL of `path` on the HTTP API.
     pub fn url(&self, path: &str) -> String {
-        let scheme = if self.encrypted { "https" } else { "http" };
+        let scheme = if self.https { "https" } else { "http" };
         format!("{scheme}://{}:{}{path}", self.host(), self.http)
     }
 
@@ -241,44 +248,44 @@ impl Varve {
         self.machine.as_ref().map_or("127.0.0.1", |machine| &machine.address)
     }
 
-    /// The gRPC address.
+    /// Returns the gRPC address.
     pub fn grpc_address(&self) -> String {
         format!("{}:{}", self.host(), self.grpc)
     }
 
-    /// Where it takes remote write.
+    /// Returns the URL of the remote write endpoint.
     pub fn write_url(&self) -> String {
         self.url("/api/v1/write")
     }
 
-    /// Ships everything now; returns the ids of the blocks.
+    /// Ships all samples immediately and returns the IDs of the new blocks.
     pub fn ship(&self) -> Vec<String> {
-        let answer = self.try_ship();
-        assert_eq!(answer.status, 200, "ship: {}", answer.body);
-        let blocks = answer.json()["data"]["blocks"].clone();
-        serde_json::from_value(blocks).unwrap_or_else(|e| panic!("{e}: {}", answer.body))
+        let response = self.try_ship();
+        assert_eq!(response.status, 200, "failed to ship: {}", response.body);
+        let blocks = response.json()["data"]["blocks"].clone();
+        serde_json::from_value(blocks).unwrap_or_else(|e| panic!("{e}: {}", response.body))
     }
 
-    /// Lets its compactor do what is due; returns what it did, by tenant.
+    /// Runs pending compactor work and returns one report per tenant.
     pub fn compact(&self, params: &[(&str, &str)]) -> Vec<serde_json::Value> {
-        let answer = self.try_compact(params);
-        assert_eq!(answer.status, 200, "compact: {}", answer.body);
-        answer.json()["data"]["tenants"].as_array().cloned().unwrap_or_default()
+        let response = self.try_compact(params);
+        assert_eq!(response.status, 200, "failed to compact: {}", response.body);
+        response.json()["data"]["tenants"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Asks its compactor to do what is due.
+    /// Requests pending compactor work and returns the response without checking it.
     pub fn try_compact(&self, params: &[(&str, &str)]) -> Response {
         http::post(&self.url("/api/v1/admin/compact"), params)
     }
 
-    /// Asks to ship everything now.
+    /// Requests immediate shipping and returns the response without checking it.
     pub fn try_ship(&self) -> Response {
         http::post(&self.url("/api/v1/admin/ship"), &[])
     }
 }
 
-/// The cluster as a process tells of it; `None` while it does not answer.
+/// Returns the cluster status that `varve` reports, or `None` if the request fails.
 pub fn status(varve: &Varve) -> Option<ClusterStatus> {
-    let answer = http::get(&varve.url("/api/v1/admin/cluster"), &[]);
-    serde_json::from_value(answer.json()["data"].take()).ok()
+    let response = http::get(&varve.url("/api/v1/admin/cluster"), &[]);
+    serde_json::from_value(response.json()["data"].take()).ok()
 }

@@ -1,5 +1,5 @@
-//! Who may do what, on encrypted connections: real senders with passwords, people who see one
-//! cluster of several, certificates that are renewed, and processes without one.
+//! Tests TLS, authentication and authorization: Prometheus writing with a password, users who are
+//! restricted to some series, certificate renewal, and mutual TLS between processes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use varve_tests::varve::Varve;
 
 use crate::BINARY;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes tokens, and a section `auth` whose users have them.
-fn section(dir: &Path, users: &[(&str, &str)]) -> String {
+/// Writes a token file for each user and returns the `auth` configuration section. Each user is a
+/// name and the rest of the user's YAML fields.
+fn auth_config(dir: &Path, users: &[(&str, &str)]) -> String {
     let user = |(name, rest): &(&str, &str)| {
         let path = dir.join(format!("{name}.token"));
         std::fs::write(&path, token(name)).expect("write a token");
@@ -37,17 +38,17 @@ fn get(varve: &Varve, user: &str, path: &str, params: &[(&str, &str)]) -> Respon
     http::send(http::client().get(varve.url(path)).bearer_auth(token(user)).query(params))
 }
 
-fn result(varve: &Varve, user: &str, query: &str) -> Vec<Value> {
-    let answer = get(varve, user, "/api/v1/query", &[("query", query)]);
-    assert_eq!(answer.status, 200, "{query}: {}", answer.body);
-    answer.json()["data"]["result"].as_array().cloned().unwrap_or_default()
+fn instant_query(varve: &Varve, user: &str, query: &str) -> Vec<Value> {
+    let response = get(varve, user, "/api/v1/query", &[("query", query)]);
+    assert_eq!(response.status, 200, "{query}: {}", response.body);
+    response.json()["data"]["result"].as_array().cloned().unwrap_or_default()
 }
 
-/// A Prometheus writes by https with a password; what it writes is of its cluster, whatever it
-/// says. The certificate is renewed meanwhile.
+/// Prometheus writes over HTTPS with basic auth. The user's `cluster` label overrides the label
+/// that Prometheus sends. The server then picks up a renewed certificate.
 #[test]
-fn prometheus_writes_encrypted_with_a_password() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn prometheus_writes_over_tls_with_basic_auth() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let [first, second] = ["first", "second"].map(|name| Authority::new(dir.path(), name));
     first.issue(dir.path(), "server", &["127.0.0.1"], 2100);
     let hash = bcrypt::hash("open sesame", 4).expect("hash");
@@ -55,7 +56,7 @@ fn prometheus_writes_encrypted_with_a_password() {
         "tls_server_config: {{cert_file: server.pem, key_file: server.key}}\nbasic_auth_users: {{edge: {hash}}}\n"
     );
     std::fs::write(dir.path().join("web.yml"), web).expect("write the web configuration");
-    let users = section(
+    let users = auth_config(
         dir.path(),
         &[
             ("edge", "tenants: [a], allow: [write], labels: {cluster: eks-01}"),
@@ -64,7 +65,7 @@ fn prometheus_writes_encrypted_with_a_password() {
     );
     let web = dir.path().join("web.yml");
     let config = format!("server: {{web_config_file: {}}}\n{users}", web.display());
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).encrypted().config(&config).started();
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).https().config(&config).started();
 
     let sender = |password: &str| {
         format!(
@@ -74,15 +75,15 @@ fn prometheus_writes_encrypted_with_a_password() {
         )
     };
     let Some(mut prometheus) = Scraper::start(dir.path(), &[sender("open sesame")]) else { return };
-    let clusters = wait_for("samples arrive", SOON, || {
-        prometheus.must_run();
-        let found = result(&varve, "ann", "count by (cluster) (up)");
-        (!found.is_empty()).then_some(found)
+    let clusters = wait_for("samples are ingested", WAIT_TIMEOUT, || {
+        prometheus.assert_running();
+        let result = instant_query(&varve, "ann", "count by (cluster) (up)");
+        (!result.is_empty()).then_some(result)
     });
     assert_eq!(clusters.len(), 1);
     assert_eq!(clusters[0]["metric"], json!({"cluster": "eks-01"}));
 
-    // Who asks with a password that is wrong, with none, or without encryption.
+    // Requests fail with a wrong password, without a password, and over plain HTTP.
     let query = |client: &Client, url: &str| {
         http::send(client.get(url).query(&[("query", "up")]).basic_auth("edge", Some("sesame")))
     };
@@ -92,30 +93,35 @@ fn prometheus_writes_encrypted_with_a_password() {
     assert_eq!(http::get(&url.replace("https", "http"), &[]).status, 0);
     assert_eq!(http::get(&varve.url("/"), &[]).status, 200);
 
-    // A certificate of another authority comes in place of the first, without a restart.
-    let trusts = |authority: &Authority| {
+    // A certificate from another CA replaces the first certificate without a restart.
+    let client_trusting = |authority: &Authority| {
         let pem = std::fs::read(&authority.file).expect("read a certificate");
-        let certificate = Certificate::from_pem(&pem).expect("a certificate");
-        let builder = Client::builder().pool_max_idle_per_host(0).tls_certs_only([certificate]);
+        let certificate = Certificate::from_pem(&pem).expect("parse the certificate");
+        let builder =
+            varve_tls::http_client().pool_max_idle_per_host(0).tls_certs_only([certificate]);
         builder.build().expect("build a client")
     };
     let ready = |client: &Client| http::send(client.get(varve.url("/-/ready"))).status;
-    let clients = [&first, &second].map(trusts);
+    let clients = [&first, &second].map(client_trusting);
     assert_eq!(clients.each_ref().map(ready), [200, 0]);
     second.issue(dir.path(), "server", &["127.0.0.1"], 2100);
-    wait_for("the new certificate is shown", SOON, || (ready(&clients[1]) == 200).then_some(()));
+    wait_for("the new certificate is served", WAIT_TIMEOUT, || {
+        (ready(&clients[1]) == 200).then_some(())
+    });
     assert_eq!(ready(&clients[0]), 0);
-    // One that has expired is nothing that clients take.
+    // Clients reject an expired certificate.
     second.issue(dir.path(), "server", &["127.0.0.1"], 2021);
-    wait_for("the old certificate is refused", SOON, || (ready(&clients[1]) == 0).then_some(()));
-    varve.process().must_run();
+    wait_for("the expired certificate is rejected", WAIT_TIMEOUT, || {
+        (ready(&clients[1]) == 0).then_some(())
+    });
+    varve.process().assert_running();
 }
 
-/// Two clusters write into one tenant; somebody sees one of them.
+/// Two clusters write to one tenant, and a user may read only one cluster's series.
 #[test]
-fn who_sees_one_cluster_finds_no_other() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let users = section(
+fn restricted_user_reads_only_matching_series() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let users = auth_config(
         dir.path(),
         &[
             ("root", "tenants: ['*'], allow: [read, write, admin]"),
@@ -124,7 +130,7 @@ fn who_sees_one_cluster_finds_no_other() {
     );
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&users).started();
     let now = SystemClock.now_ms();
-    let one = |name: &str, cluster: &str| {
+    let make_series = |name: &str, cluster: &str| {
         let only = format!("only_{cluster}");
         let labels = [("__name__", name), ("cluster", cluster), ("job", &only), (&only, "x")];
         series(&labels, &[(now - 60_000, 1.0), (now, 2.0)])
@@ -132,7 +138,7 @@ fn who_sees_one_cluster_finds_no_other() {
     let names = ["up", "target_info", "only_elm_metric"];
     let all = names.iter().flat_map(|name| {
         let clusters: &[&str] = if name.starts_with("only") { &["elm"] } else { &["oak", "elm"] };
-        clusters.iter().map(|cluster| one(name, cluster))
+        clusters.iter().map(|cluster| make_series(name, cluster))
     });
     let request = http::client()
         .post(varve.write_url())
@@ -141,14 +147,14 @@ fn who_sees_one_cluster_finds_no_other() {
         .header("Content-Type", "application/x-protobuf")
         .header("X-Scope-OrgID", "a")
         .body(body(all.collect()));
-    let written = http::send(request);
-    assert_eq!(written.status, 204, "{}", written.body);
+    let write_response = http::send(request);
+    assert_eq!(write_response.status, 204, "{}", write_response.body);
 
-    let check = |path: &str, params: &[(&str, &str)], finds: bool| {
-        let answer = get(&varve, "ann", path, params);
-        assert_eq!(answer.status, 200, "{path} {params:?}: {}", answer.body);
-        let found = ["oak", "elm"].map(|cluster| answer.body.contains(cluster));
-        assert_eq!(found, [finds, false], "{path} {params:?}: {}", answer.body);
+    let check = |path: &str, params: &[(&str, &str)], expect_oak: bool| {
+        let response = get(&varve, "ann", path, params);
+        assert_eq!(response.status, 200, "{path} {params:?}: {}", response.body);
+        let found = ["oak", "elm"].map(|cluster| response.body.contains(cluster));
+        assert_eq!(found, [expect_oak, false], "{path} {params:?}: {}", response.body);
     };
     let queries = [
         ("up", true),
@@ -161,15 +167,15 @@ fn who_sees_one_cluster_finds_no_other() {
         ("count_values(\"cluster\", up{cluster=\"elm\"})", false),
         ("label_replace(up, \"x\", \"$1\", \"cluster\", \"(.*)\")", true),
     ];
-    for (query, finds) in queries {
-        check("/api/v1/query", &[("query", query)], finds);
+    for (query, expect_oak) in queries {
+        check("/api/v1/query", &[("query", query)], expect_oak);
         let range = [
             ("query", query),
             ("start", &*(now / 1000 - 60).to_string()),
             ("end", &*(now / 1000).to_string()),
             ("step", "30"),
         ];
-        check("/api/v1/query_range", &range, finds);
+        check("/api/v1/query_range", &range, expect_oak);
     }
     check("/api/v1/series", &[("match[]", "{__name__=~\".+\"}")], true);
     check("/api/v1/series", &[("match[]", "up"), ("match[]", "{cluster=\"elm\"}")], true);
@@ -181,13 +187,17 @@ fn who_sees_one_cluster_finds_no_other() {
         "{name: g, interval: 1s, query_offset: 0s, rules: [{record: r, expr: 'up + on () up'}]}";
     let upload = http::client().post(varve.url("/tenant/a/prometheus/config/v1/rules/n"));
     assert_eq!(http::send(upload.bearer_auth(token("root")).body(rule)).status, 202);
-    wait_for("the error of a rule names series", Duration::from_secs(60), || {
+    wait_for("the rule's error contains series labels", Duration::from_secs(60), || {
         get(&varve, "root", "/tenant/a/api/v1/rules", &[]).body.contains("elm").then_some(())
     });
     check("/api/v1/rules", &[], false);
     assert!(!get(&varve, "ann", "/api/v1/senders", &[]).body.contains("elm"));
     assert_eq!(get(&varve, "ann", "/api/v1/query", &[("query", "info(up)")]).status / 100, 4);
-    assert_eq!(result(&varve, "root", "up").len(), 0, "another tenant");
+    assert_eq!(
+        instant_query(&varve, "root", "up").len(),
+        0,
+        "root reads another tenant by default"
+    );
     let token = token("root");
     let status = std::process::Command::new(BINARY)
         .args(["cluster", "status", "--url", &varve.url(""), "--token", &token])
@@ -197,11 +207,12 @@ fn who_sees_one_cluster_finds_no_other() {
     assert!(varve.cluster(&["status"]).is_err_and(|error| error.contains("Authorization")));
 }
 
-/// Processes that have certificates of one authority are a cluster; another one is not let in.
+/// Processes with certificates from one CA form a cluster. A process with a certificate from
+/// another CA cannot join.
 #[test]
-fn processes_know_each_other_by_certificates() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let [own, other] = ["own", "other"].map(|name| Authority::new(dir.path(), name));
+fn only_processes_with_trusted_certificates_join_the_cluster() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let [trusted_ca, other_ca] = ["own", "other"].map(|name| Authority::new(dir.path(), name));
     let bucket = dir.path().join("bucket").display().to_string();
     let node = |name: &str, authority: &Authority| {
         let files = authority.issue(dir.path(), name, &["varve"], 2100);
@@ -213,24 +224,27 @@ fn processes_know_each_other_by_certificates() {
         );
         Varve::new(BINARY, name, dir.path()).config(&config).bucket(&bucket)
     };
-    let mut nodes = ["a", "b", "c"].map(|name| node(name, &own));
+    let mut nodes = ["a", "b", "c"].map(|name| node(name, &trusted_ca));
     nodes.iter_mut().for_each(Varve::launch);
     nodes.iter_mut().for_each(Varve::wait_until_ready);
-    let answering = || http::get(&nodes[0].url("/api/v1/admin/cluster"), &[]).json();
-    let three = |status: Value| status["data"]["nodes"].as_array().map_or(0, Vec::len) == 3;
-    wait_for("three nodes are there", SOON, || three(answering()).then_some(()));
-    wait_for("a write is on two disks", SOON, || {
+    let cluster_status = || http::get(&nodes[0].url("/api/v1/admin/cluster"), &[]).json();
+    let has_three_nodes =
+        |status: Value| status["data"]["nodes"].as_array().map_or(0, Vec::len) == 3;
+    wait_for("three nodes have joined", WAIT_TIMEOUT, || {
+        has_three_nodes(cluster_status()).then_some(())
+    });
+    wait_for("a replicated write succeeds", WAIT_TIMEOUT, || {
         let sample = series(&[("__name__", "up")], &[(SystemClock.now_ms(), 1.0)]);
         let sent = varve_tests::remote_write::send(&nodes[1].write_url(), "t", body(vec![sample]));
         (sent.status == 204).then_some(())
     });
 
-    let mut stranger = node("stranger", &other);
-    stranger.launch();
-    wait_for("it is not let in", SOON, || {
-        stranger.process().output().contains("not in the cluster yet").then_some(())
+    let mut untrusted = node("stranger", &other_ca);
+    untrusted.launch();
+    wait_for("the untrusted process fails to join", WAIT_TIMEOUT, || {
+        untrusted.process().output().contains("not in the cluster yet").then_some(())
     });
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(http::get(&stranger.url("/-/ready"), &[]).status, 503);
-    assert!(three(answering()));
+    assert_eq!(http::get(&untrusted.url("/-/ready"), &[]).status, 503);
+    assert!(has_three_nodes(cluster_status()));
 }

@@ -1,12 +1,12 @@
-//! Odd parameters, asked of Varve and of the judge: status, error type, error
-//! text, annotations and data must be the judge's. Every parameter of every
-//! route that reads data is given every odd value of its kind.
+//! Sends unusual and invalid parameters to Varve and to the oracle. The status, error type, error
+//! text, annotations and data must match. Each parameter of each read route is tested with every
+//! value in the list for its type.
 
 use std::time::Duration;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
-use varve_tests::compare::same;
+use varve_tests::compare::compare_data;
 use varve_tests::http::{self, Response};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
@@ -158,8 +158,8 @@ const SELECTORS: &[&str] = &[
 ];
 const STATS: &[&str] = &["", "x", "false", "none"];
 
-/// What is odd about a parameter.
-fn values(parameter: &str) -> &'static [&'static str] {
+/// Returns the values to test for a parameter.
+fn test_values(parameter: &str) -> &'static [&'static str] {
     match parameter {
         "time" | "start" | "end" => TIMES,
         "step" | "timeout" | "lookback_delta" => DURATIONS,
@@ -170,17 +170,17 @@ fn values(parameter: &str) -> &'static [&'static str] {
     }
 }
 
-/// The answer in one order, without what cannot be equal.
-fn settled(answer: &Response) -> Value {
-    let mut body = answer.json();
+/// Returns the response body with lists sorted and implementation-specific content removed.
+fn normalized(response: &Response) -> Value {
+    let mut body = response.json();
     if let Some(data) = body["data"].as_object_mut() {
         data.remove("stats");
     }
-    // Which results a limit leaves is free.
-    let cut = body["warnings"].to_string().contains("truncated due to limit");
+    // A limit may keep any subset of the results, so only their number is compared.
+    let truncated = body["warnings"].to_string().contains("truncated due to limit");
     let lists =
         [body["data"].as_array().map(Vec::len), body["data"]["result"].as_array().map(Vec::len)];
-    if let (true, Some(len)) = (cut, lists.into_iter().flatten().next()) {
+    if let (true, Some(len)) = (truncated, lists.into_iter().flatten().next()) {
         body["data"] = len.into();
     }
     if let Some(list) = body["data"].as_array_mut() {
@@ -189,45 +189,48 @@ fn settled(answer: &Response) -> Value {
     body
 }
 
-/// What differs, if anything.
-fn differs(ours: &Response, judge: &Response) -> Option<String> {
-    let (a, b) = (settled(ours), settled(judge));
+/// Describes the difference between two responses, or returns `None` if they match.
+fn difference(ours: &Response, oracle: &Response) -> Option<String> {
+    let (a, b) = (normalized(ours), normalized(oracle));
     let fields = ["status", "errorType", "error", "warnings", "infos"];
     let field = fields.iter().find(|f| a[**f] != b[**f]);
-    if ours.status != judge.status || field.is_some() {
-        let shown =
+    if ours.status != oracle.status || field.is_some() {
+        let summary =
             |r: &Response| format!("{} {}", r.status, r.body.chars().take(400).collect::<String>());
-        return Some(format!("{}\n    is not {}", shown(ours), shown(judge)));
+        return Some(format!("{}\n    differs from {}", summary(ours), summary(oracle)));
     }
     let equal = match b["data"]["resultType"].is_string() {
-        true => same(&a["data"], &b["data"]),
+        true => compare_data(&a["data"], &b["data"]),
         false if a["data"] == b["data"] => Ok(()),
-        false => Err(format!("{} is not {}", a["data"], b["data"])),
+        false => Err(format!("{} differs from {}", a["data"], b["data"])),
     };
     equal.err()
 }
 
 #[test]
-fn odd_parameters_are_answered_as_prometheus_answers_them() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config("ingester: {hold: 0}\n").started();
+fn unusual_parameters_are_handled_like_prometheus() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let varve = Varve::new(BINARY, "varve", dir.path())
+        .config("ingester: {shipped_retention: 0}\n")
+        .started();
     let options =
         OracleOptions { forward: Some((varve.write_url(), "v2")), ..OracleOptions::default() };
-    let Some(mut judge) = Oracle::start(dir.path(), &options) else { return };
-    // So far ahead that queries without a time, which the two are not asked at the
-    // same moment, find nothing. (What is older than the judge it does not send.)
+    let Some(mut oracle) = Oracle::start(dir.path(), &options) else { return };
+    // Queries without a `time` reach the two servers at different moments. The data starts in the
+    // future so that these queries return nothing. Past data would not work, because the oracle
+    // does not forward samples that are older than its own start.
     let begin = (SystemClock.now_ms() / STEP + 75) * STEP;
-    // The generated marker of staleness comes after it.
+    // The generated staleness marker comes after `end`.
     let end = begin + 27 * STEP;
-    judge.generate(begin, end, STEP);
+    oracle.generate(begin, end, STEP);
     let (from, to) = ((begin / 1000).to_string(), (end / 1000).to_string());
     let last = [("query", "count(last_over_time({__name__=~\"gen_.+\"}[1s]))"), ("time", &*to)];
-    wait_for("the last samples arrive", Duration::from_secs(60), || {
-        let answer = http::get(&varve.url("/api/v1/query"), &last).json();
-        (answer["data"]["result"][0]["value"][1] == "18").then_some(())
+    wait_for("the last samples are ingested", Duration::from_secs(60), || {
+        let response = http::get(&varve.url("/api/v1/query"), &last).json();
+        (response["data"]["result"][0]["value"][1] == "18").then_some(())
     });
 
-    /// A path, the parameters that it is asked with, and those that are varied.
+    /// A path, its base parameters, and the names of the parameters to vary.
     type Route<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a [&'a str]);
 
     let instant = [("query", "gen_gauge"), ("time", &*to)];
@@ -249,49 +252,50 @@ fn odd_parameters_are_answered_as_prometheus_answers_them() {
         ("labels", &labels, &["match[]", "start", "end", "limit"]),
         ("label/job/values", &labels, &["match[]", "start", "end", "limit"]),
     ];
-    let (mut asked, mut wrong) = (0, Vec::new());
+    let (mut requests, mut mismatches) = (0, Vec::new());
     let mut check = |name: String, ours: Response, theirs: Response| {
-        asked += 1;
-        if let Some(why) = differs(&ours, &theirs) {
-            wrong.push(format!("{name}: {why}"));
+        requests += 1;
+        if let Some(reason) = difference(&ours, &theirs) {
+            mismatches.push(format!("{name}: {reason}"));
         }
     };
     for (route, base, parameters) in routes {
         for parameter in parameters {
-            for value in values(parameter) {
-                // Whether a query takes less than that is a matter of chance.
+            for value in test_values(parameter) {
+                // Whether a query finishes within these timeouts is nondeterministic.
                 if *parameter == "timeout" && ["0.0005", "1ms"].contains(value) {
                     continue;
                 }
                 let mut params: Vec<(&str, &str)> = base.to_vec();
                 params.retain(|(name, _)| name != parameter);
                 if !base.iter().any(|(name, _)| *name == "query") {
-                    // A start after its end is a known difference (docs/gaps).
+                    // A start after the end is a known difference
+                    // (docs/reference/known-limitations.md).
                     params.retain(|(name, _)| !matches!(*name, "start" | "end"));
                 }
                 params.push((parameter, value));
-                let ask = |url: &str| http::get(&format!("{url}/api/v1/{route}"), &params);
-                check(format!("{route} {params:?}"), ask(&varve.url("")), ask(judge.url()));
+                let send = |url: &str| http::get(&format!("{url}/api/v1/{route}"), &params);
+                check(format!("{route} {params:?}"), send(&varve.url("")), send(oracle.url()));
             }
         }
         if !route.starts_with("label/") {
-            let ask = |url: &str| http::post(&format!("{url}/api/v1/{route}"), base);
-            check(format!("POST {route} {base:?}"), ask(&varve.url("")), ask(judge.url()));
+            let send = |url: &str| http::post(&format!("{url}/api/v1/{route}"), base);
+            check(format!("POST {route} {base:?}"), send(&varve.url("")), send(oracle.url()));
         }
     }
     for value in ["true", "F", "", "maybe"] {
-        let ask = |url: &str| {
+        let send = |url: &str| {
             let request = http::client().get(format!("{url}/api/v1/query")).query(&instant);
             http::send(request.header("X-Prometheus-Use-Start-Timestamps", value))
         };
-        check(format!("start timestamps: {value}"), ask(&varve.url("")), ask(judge.url()));
+        check(format!("start timestamps: {value}"), send(&varve.url("")), send(oracle.url()));
     }
-    let within = format!(
+    let subquery_uri = format!(
         "query_range?query=sum_over_time(gen_gauge[20s:4s])&start={from}&end={to}&step=8&lookback_delta=0.0005"
     );
-    // As they stand in the URL.
+    // These URIs are sent verbatim, without further encoding.
     for uri in [
-        &*within,
+        &*subquery_uri,
         "query?query=1%2",
         "query?query=%zz1&query=2&time=5",
         "query?query=1;2",
@@ -321,36 +325,42 @@ fn odd_parameters_are_answered_as_prometheus_answers_them() {
         "status/self_metrics?metric_name_pattern=[x",
         "admin/tsdb/snapshot",
     ] {
-        let ask = |url: &str| http::get(&format!("{url}/api/v1/{uri}"), &[]);
-        check(uri.to_owned(), ask(&varve.url("")), ask(judge.url()));
+        let send = |url: &str| http::get(&format!("{url}/api/v1/{uri}"), &[]);
+        check(uri.to_owned(), send(&varve.url("")), send(oracle.url()));
     }
     for route in ["admin/tsdb/snapshot", "admin/tsdb/delete_series", "admin/tsdb/clean_tombstones"]
     {
-        let ask = |url: &str| http::post(&format!("{url}/api/v1/{route}"), &[("match[]", "up")]);
-        check(format!("POST {route}"), ask(&varve.url("")), ask(judge.url()));
+        let send = |url: &str| http::post(&format!("{url}/api/v1/{route}"), &[("match[]", "up")]);
+        check(format!("POST {route}"), send(&varve.url("")), send(oracle.url()));
     }
     let long = format!("count(gen_gauge{{job!~\"{}\"}})", "no-such-job|".repeat(8000));
-    let (plain, lines) = ("application/x-www-form-urlencoded", "multipart/form-data; boundary=cut");
+    let (form_type, multipart_type) =
+        ("application/x-www-form-urlencoded", "multipart/form-data; boundary=cut");
     let part = |name: &str, value: &str| {
         format!("--cut\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
     };
     let parts = part("query", "count(gen_gauge)") + &part("time", &to) + "--cut--\r\n";
     let form = format!("query=count(gen_gauge)&time={to}");
     let padded = format!("1{}", " ".repeat(3 << 20));
-    for (target, kind, body) in [
+    for (target, content_type, body) in [
         (format!("query?time={to}&query={long}"), "", ""),
-        (format!("query?time={to}"), plain, "query=1%2B1"),
-        ("query".to_owned(), &plain.to_uppercase(), &form),
+        (format!("query?time={to}"), form_type, "query=1%2B1"),
+        ("query".to_owned(), &form_type.to_uppercase(), &form),
         ("query".to_owned(), "text/plain", &form),
-        ("query".to_owned(), lines, &parts),
-        (format!("query?time={to}"), lines, &part("query", "1")),
-        (format!("query?time={to}"), lines, &(part("query", &padded) + "--cut--\r\n")),
+        ("query".to_owned(), multipart_type, &parts),
+        (format!("query?time={to}"), multipart_type, &part("query", "1")),
+        (format!("query?time={to}"), multipart_type, &(part("query", &padded) + "--cut--\r\n")),
     ] {
-        let ask = |url: &str| http::raw(url, &format!("/api/v1/{target}"), kind, body);
+        let send = |url: &str| http::raw(url, &format!("/api/v1/{target}"), content_type, body);
         let start = |text: &str| text.chars().take(200).collect::<String>();
-        let name = format!("{kind} {} {}", start(body), start(&target));
-        check(name, ask(&varve.url("")), ask(judge.url()));
+        let name = format!("{content_type} {} {}", start(body), start(&target));
+        check(name, send(&varve.url("")), send(oracle.url()));
     }
-    assert!(asked > 400, "only {asked} requests");
-    assert!(wrong.is_empty(), "{} of {asked} answers differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(requests > 400, "only {requests} requests");
+    assert!(
+        mismatches.is_empty(),
+        "{} of {requests} responses differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
 }

@@ -1,6 +1,6 @@
-//! Buckets as clusters have them: plain HTTP endpoints, proxies and keys, all
-//! of it told by the environment alone. One that cannot be used is told of by
-//! the log, a metric and `/-/ready` for as long as that lasts.
+//! Tests buckets that are configured only through environment variables, with plain HTTP endpoints,
+//! proxies and keys. While a bucket is unavailable, the log, a metric and `/-/ready` report the
+//! error.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
-use crate::shortage::Away;
+use crate::storage_failures::ProxiedBucket;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes a sample and ships it to a bucket that only the environment knows.
-fn check(name: &str, url: &str, env: &[(&str, &str)]) {
-    let dir = tempfile::tempdir().expect("make a folder");
+/// Writes a sample and ships it to a bucket whose options come only from `env`.
+fn assert_ships(name: &str, url: &str, env: &[(&str, &str)]) {
+    let dir = tempfile::tempdir().expect("create a directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).bucket(url);
     let varve = env.iter().fold(varve, |varve, (key, value)| varve.env(key, value)).started();
     let sample = series(&[("__name__", "up")], &[(1_700_000_000_000, 1.0)]);
@@ -32,20 +32,24 @@ const KEYS: [(&str, &str); 3] =
     [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test"), ("AWS_REGION", "us-east-1")];
 
 #[test]
-fn s3_by_the_environment() {
+fn s3_is_configured_from_the_environment() {
     let Some(server) = servers::moto("cluster") else { return };
     let server = server.expect("start moto");
     let url = server.url();
-    check("endpoint", "s3://cluster/a", &[&KEYS[..], &[("AWS_ENDPOINT_URL", &url)]].concat());
-    // Nobody has that address: only the proxy can know what is meant.
-    let address = url.trim_start_matches("http://").parse().expect("an address");
+    assert_ships(
+        "endpoint",
+        "s3://cluster/a",
+        &[&KEYS[..], &[("AWS_ENDPOINT_URL", &url)]].concat(),
+    );
+    // The endpoint's address is unreachable, so requests can succeed only through the proxy.
+    let address = url.trim_start_matches("http://").parse().expect("parse the address");
     let proxy = Proxy::start(address).expect("start the proxy").url();
     let by_proxy = [("AWS_ENDPOINT", "http://192.0.2.1:9000"), ("AWS_PROXY_URL", &proxy)];
-    check("proxy", "s3://cluster/b", &[&KEYS[..], &by_proxy].concat());
+    assert_ships("proxy", "s3://cluster/b", &[&KEYS[..], &by_proxy].concat());
 }
 
 #[test]
-fn azure_by_the_environment() {
+fn azure_is_configured_from_the_environment() {
     let Some(server) = servers::azurite("cluster") else { return };
     let server = server.expect("start azurite");
     let endpoint = format!("{}/{}", server.url(), servers::AZURITE_ACCOUNT);
@@ -54,39 +58,40 @@ fn azure_by_the_environment() {
         ("AZURE_STORAGE_ACCOUNT_KEY", servers::AZURITE_KEY),
         ("AZURE_STORAGE_ENDPOINT", &endpoint),
     ];
-    check("azure", "az://cluster/a", &env);
+    assert_ships("azure", "az://cluster/a", &env);
 }
 
 #[test]
-fn gcs_by_the_environment() {
+fn gcs_is_configured_from_the_environment() {
     let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
-    let server = runtime.block_on(FakeGcs::start()).expect("start the fake");
-    check(
+    let server = runtime.block_on(FakeGcs::start()).expect("start the fake GCS server");
+    assert_ships(
         "gcs",
         "gs://cluster/a",
         &[("GOOGLE_SERVICE_ACCOUNT_KEY", &server.service_account_key())],
     );
 }
 
-/// Waits until `/-/ready` says so with this status, and the metric and the log with it.
-fn told(varve: &mut Varve, name: &str, status: u16, says: &str) {
-    wait_for(name, SOON, || {
+/// Waits until `/-/ready` returns `status` with `message`. Then checks that the metric and the log
+/// also report the bucket error.
+fn assert_bucket_error_reported(varve: &mut Varve, name: &str, status: u16, message: &str) {
+    wait_for(name, WAIT_TIMEOUT, || {
         let ready = http::get(&varve.url("/-/ready"), &[]);
         assert!([0, status].contains(&ready.status), "{name}: {} {}", ready.status, ready.body);
-        (ready.status == status && ready.body.contains(says)).then_some(())
+        (ready.status == status && ready.body.contains(message)).then_some(())
     });
     let metrics = http::get(&varve.url("/metrics"), &[]).body;
-    assert!(metrics.lines().any(|line| line == "varve_bucket_usable 0"), "{name}: {metrics}");
-    wait_for(name, SOON, || {
+    assert!(metrics.lines().any(|line| line == "varve_bucket_up 0"), "{name}: {metrics}");
+    wait_for(name, WAIT_TIMEOUT, || {
         let output = varve.process().output();
-        let warned = output.lines().any(|l| l.contains("WARN") && l.contains(says));
+        let warned = output.lines().any(|l| l.contains("WARN") && l.contains(message));
         warned.then_some(())
     });
 }
 
 #[test]
-fn a_bucket_that_cannot_be_used_is_told_of() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn unavailable_bucket_is_reported() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let start = |name: &str, url: &str, endpoint: &str| {
         let varve = Varve::new(BINARY, name, dir.path()).bucket(url);
         let varve = KEYS.iter().fold(varve, |varve, (key, value)| varve.env(key, value));
@@ -94,24 +99,27 @@ fn a_bucket_that_cannot_be_used_is_told_of() {
         varve.launch();
         varve
     };
-    // Only its bucket can tell a new process which cluster it belongs to.
-    let nobody = format!("http://127.0.0.1:{}", free_port());
-    let mut varve = start("nobody", "s3://cluster", &nobody);
-    told(&mut varve, "nobody listens", 503, "Connection refused");
-    // There is no cluster yet whose nodes could be started or given up.
-    let status = varve.cluster(&["status"]).expect("it answers");
-    assert!(status.contains("! this process is not in the cluster yet: the bucket: "), "{status}");
-    assert!(status.contains("do: see that the bucket is there"), "{status}");
+    // A new process cannot become ready, because it needs the bucket to find its cluster.
+    let closed_endpoint = format!("http://127.0.0.1:{}", free_port());
+    let mut varve = start("nobody", "s3://cluster", &closed_endpoint);
+    assert_bucket_error_reported(&mut varve, "endpoint is down", 503, "Connection refused");
+    // No cluster exists yet, so the status must not suggest starting or forgetting nodes.
+    let status = varve.cluster(&["status"]).expect("get the cluster status");
+    assert!(
+        status.contains("! this process is not in the cluster yet: failed to access the bucket: "),
+        "{status}"
+    );
+    assert!(status.contains("fix: check that the bucket exists"), "{status}");
     assert!(!status.contains("forget") && !status.contains("node"), "{status}");
     drop(varve);
 
     let Some(server) = servers::moto("cluster") else { return };
     let server = server.expect("start moto");
     let mut varve = start("missing", "s3://other", &server.url());
-    told(&mut varve, "there is no such bucket", 503, "NoSuchBucket");
-    // Somebody makes it.
-    let made = http::send(http::client().put(format!("{}/other", server.url())));
-    assert_eq!(made.status, 200, "{}", made.body);
+    assert_bucket_error_reported(&mut varve, "bucket does not exist", 503, "NoSuchBucket");
+    // Create the bucket.
+    let created = http::send(http::client().put(format!("{}/other", server.url())));
+    assert_eq!(created.status, 200, "{}", created.body);
     varve.wait_until_ready();
     let sample = series(&[("__name__", "up")], &[(1_700_000_000_000, 1.0)]);
     assert_eq!(send(&varve.write_url(), "t", body(vec![sample])).status, 204);
@@ -119,40 +127,51 @@ fn a_bucket_that_cannot_be_used_is_told_of() {
     let ready = http::get(&varve.url("/-/ready"), &[]).body;
     assert_eq!(ready, "Varve is ready.\n");
 
-    // One that knows its cluster takes writes without a bucket.
+    // A process that has already joined its cluster becomes ready without the bucket.
     varve.kill();
     drop(server);
     varve.start();
-    told(&mut varve, "the server has gone", 200, "Connection refused");
-    let status = varve.cluster(&["status"]).expect("it answers");
-    assert!(status.contains("! the bucket s3://other cannot be used"), "{status}");
+    assert_bucket_error_reported(&mut varve, "server stopped", 200, "Connection refused");
+    let status = varve.cluster(&["status"]).expect("get the cluster status");
+    assert!(status.contains("! bucket s3://other is unavailable"), "{status}");
 }
 
 #[test]
-fn a_bucket_that_can_only_be_read_is_one_problem() {
-    let (dir, away) = (tempfile::tempdir().expect("make a folder"), Away::start());
+#[ignore = "long tier"]
+fn read_only_bucket_is_reported_as_one_problem() {
+    let (dir, fake) = (tempfile::tempdir().expect("create a directory"), ProxiedBucket::start());
     let new =
-        |(name, roles)| Varve::new(BINARY, name, dir.path()).roles(roles).config(&away.bucket);
-    let writes = "ingester,compactor,store-gateway";
-    let mut all = [("a", writes), ("b", writes), ("c", "distributor,querier")].map(new);
+        |(name, roles)| Varve::new(BINARY, name, dir.path()).roles(roles).config(&fake.bucket);
+    let writer_roles = "ingester,compactor,store-gateway";
+    let mut all = [("a", writer_roles), ("b", writer_roles), ("c", "distributor,querier")].map(new);
     all.iter_mut().for_each(Varve::launch);
     all.iter_mut().for_each(Varve::wait_until_ready);
     let status = || all[2].cluster(&["status"]).unwrap_or_default();
-    let tells = || status().contains("gs://away");
-    wait_for("all is well", SOON, || (!tells()).then_some(()));
+    let reports_bucket = || status().contains("gs://away");
+    wait_for("no bucket problem is reported", WAIT_TIMEOUT, || (!reports_bucket()).then_some(()));
 
-    away.server.set_read_only(true);
-    let within = Duration::from_secs(100);
-    let know = |varve: &Varve| http::get(&varve.url("/metrics"), &[]).body.contains("usable 0\n");
-    wait_for("both know", within, || all[..2].iter().all(know).then_some(()));
-    wait_for("all tell", SOON, || tells().then_some(()));
-    let told = status();
-    assert_eq!(told.matches("! the bucket").count(), 1, "{told}");
-    for part in
-        ["gs://away can be read and not written", "storage.objects.create", "it says: put ", "403"]
-    {
-        assert!(told.contains(part), "{part}: {told}");
+    fake.server.set_read_only(true);
+    let detection_timeout = Duration::from_secs(100);
+    let bucket_is_down =
+        |varve: &Varve| http::get(&varve.url("/metrics"), &[]).body.contains("varve_bucket_up 0\n");
+    wait_for("both ingesters detect the failure", detection_timeout, || {
+        all[..2].iter().all(bucket_is_down).then_some(())
+    });
+    wait_for("the cluster status reports the bucket", WAIT_TIMEOUT, || {
+        reports_bucket().then_some(())
+    });
+    let output_text = status();
+    assert_eq!(output_text.matches("! bucket").count(), 1, "{output_text}");
+    for part in [
+        "gs://away is readable but not writable",
+        "storage.objects.create",
+        "last error: failed to put ",
+        "403",
+    ] {
+        assert!(output_text.contains(part), "{part}: {output_text}");
     }
-    away.server.set_read_only(false);
-    wait_for("all is well again", within, || (!tells()).then_some(()));
+    fake.server.set_read_only(false);
+    wait_for("the bucket problem is resolved", detection_timeout, || {
+        (!reports_bucket()).then_some(())
+    });
 }

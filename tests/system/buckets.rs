@@ -1,6 +1,6 @@
-//! Every kind of bucket under the whole path of a sample: written (late ones
-//! too), answered from memory, shipped, answered from blocks, killed with -9
-//! and restarted, and answered by a new machine that has only the bucket.
+//! Runs the whole lifecycle of samples on each type of bucket. Samples are written (some out of
+//! order), queried from memory, shipped and queried from blocks. They are queried again after `kill
+//! -9` and a restart, and from a replacement node that has only the bucket.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,14 +17,14 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 const SERIES: i64 = 50;
-/// Samples of each series that are shipped; a few more are not.
+/// The number of samples per series in the first ship. The rest, up to `ALL`, are written later.
 const SHIPPED: i64 = 200;
 const ALL: i64 = 210;
-/// A two-hour window ends here.
+/// The end of a two-hour window, in milliseconds.
 const WINDOW_END: i64 = 1_700_006_400_000;
 const STEP: i64 = 15_000;
 
-/// Sample 100 is the last of its window.
+/// Returns the timestamp of sample `i`. Sample 100 is the last one in its window.
 fn time(i: i64) -> i64 {
     WINDOW_END + (i - 100) * STEP
 }
@@ -33,32 +33,33 @@ fn value(id: i64, i: i64) -> f64 {
     (i * 7 + id) as f64 / 10.0
 }
 
-/// Writes these samples of every series.
+/// Writes the samples with the given indexes to every series.
 fn write(varve: &Varve, samples: impl Iterator<Item = i64> + Clone) {
     let all = (0..SERIES).map(|id| {
         let samples: Vec<(i64, f64)> = samples.clone().map(|i| (time(i), value(id, i))).collect();
         series(&[("__name__", "kept"), ("id", &id.to_string())], &samples)
     });
-    let answer = send(&varve.write_url(), "t", body(all.collect()));
-    assert_eq!(answer.status, 204, "write: {}", answer.body);
+    let response = send(&varve.write_url(), "t", body(all.collect()));
+    assert_eq!(response.status, 204, "write: {}", response.body);
 }
 
 fn get(varve: &Varve, path: &str, params: &[(&str, &str)]) -> Response {
     let request = http::client().get(varve.url(path)).query(params).header("X-Scope-OrgID", "t");
-    let answer = http::send(request);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-    answer
+    let response = http::send(request);
+    assert_eq!(response.status, 200, "{path}: {}", response.body);
+    response
 }
 
-/// Every series must have exactly the samples below `count`; returns the
-/// number of blocks that were read.
-fn content(step: &str, varve: &Varve, count: i64) -> u64 {
+/// Asserts that every series has exactly its first `count` samples. Returns the number of blocks
+/// that the query read.
+fn assert_samples(step: &str, varve: &Varve, count: i64) -> u64 {
     let at = format!("{}", time(ALL) / 1000);
-    let answer = get(varve, "/api/v1/query", &[("query", "kept[1d]"), ("time", &at)]);
-    let result = answer.json()["data"]["result"].as_array().cloned().unwrap_or_default();
+    let response = get(varve, "/api/v1/query", &[("query", "kept[1d]"), ("time", &at)]);
+    let result = response.json()["data"]["result"].as_array().cloned().unwrap_or_default();
     assert_eq!(result.len() as i64, SERIES, "{step}: series");
     for one in &result {
-        let id: i64 = one["metric"]["id"].as_str().unwrap_or_default().parse().expect("a number");
+        let id: i64 =
+            one["metric"]["id"].as_str().unwrap_or_default().parse().expect("parse the ID");
         let expected: Vec<Value> =
             (0..count).map(|i| json!([time(i) / 1000, format!("{}", value(id, i))])).collect();
         assert_eq!(one["values"], Value::Array(expected), "{step}: series {id}");
@@ -67,14 +68,14 @@ fn content(step: &str, varve: &Varve, count: i64) -> u64 {
     let values = get(varve, "/api/v1/label/id/values", &[("start", &start), ("end", &end)]).json();
     let mut ids: Vec<String> = (0..SERIES).map(|id| id.to_string()).collect();
     ids.sort();
-    assert_eq!(values["data"], json!(ids), "{step}: values of the label id");
-    let coverage = answer.headers.get("x-varve-coverage").cloned().unwrap_or_default();
+    assert_eq!(values["data"], json!(ids), "{step}: values of label id");
+    let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
     let coverage: Value = serde_json::from_str(&coverage).unwrap_or_default();
     coverage["blocks"].as_u64().unwrap_or(0)
 }
 
-/// The `bucket` section of a configuration.
-fn section(url: &str, options: &[(&str, &str)]) -> String {
+/// Returns the `bucket` section of a configuration file.
+fn bucket_config(url: &str, options: &[(&str, &str)]) -> String {
     let mut out = format!("bucket:\n  url: '{url}'\n  client:\n    options:\n");
     for (name, value) in options {
         let _ = writeln!(out, "      {name}: '{value}'");
@@ -83,96 +84,103 @@ fn section(url: &str, options: &[(&str, &str)]) -> String {
 }
 
 fn config(bucket: &str) -> String {
-    format!("ingester: {{hold: 0}}\n{bucket}")
+    format!("ingester: {{shipped_retention: 0}}\n{bucket}")
 }
 
-/// Written and shipped: the first half of the path, on any bucket.
+/// Writes and ships the first samples. This part also works with an in-memory bucket.
 fn write_and_ship(varve: &Varve) {
     write(varve, (0..SHIPPED).filter(|i| i % 7 != 3));
     write(varve, (0..SHIPPED).filter(|i| i % 7 == 3));
-    assert_eq!(content("written", varve, SHIPPED), 0);
+    assert_eq!(assert_samples("written", varve, SHIPPED), 0);
     let blocks = varve.ship();
-    assert_eq!(blocks.len(), 2, "one block a window: {blocks:?}");
-    assert_eq!(content("shipped", varve, SHIPPED), 2);
-    assert_eq!(varve.ship(), Vec::<String>::new(), "there is nothing left to ship");
+    assert_eq!(blocks.len(), 2, "one block per window: {blocks:?}");
+    assert_eq!(assert_samples("shipped", varve, SHIPPED), 2);
+    assert_eq!(varve.ship(), Vec::<String>::new(), "a second ship creates no blocks");
 }
 
-/// The whole path on a bucket that outlives the process. `bucket` is the
-/// section for the first machine, `again` that for the one that replaces it.
-fn check(dir: &Path, bucket: &str, again: &str) -> Varve {
+/// Runs the whole lifecycle on a persistent bucket and returns the replacement node. `bucket` is
+/// the configuration section of the first node, and `replacement_bucket` is the section of its replacement.
+fn check_lifecycle(dir: &Path, bucket: &str, replacement_bucket: &str) -> Varve {
     let mut varve = Varve::new(BINARY, "first", dir).config(&config(bucket)).started();
     write_and_ship(&varve);
     write(&varve, SHIPPED..ALL);
-    assert_eq!(content("written on", &varve, ALL), 2);
+    assert_eq!(assert_samples("after more writes", &varve, ALL), 2);
     varve.kill();
     varve.start();
-    assert_eq!(content("killed and restarted", &varve, ALL), 2);
+    assert_eq!(assert_samples("killed and restarted", &varve, ALL), 2);
     varve.kill();
 
-    // Numbers of cuts follow the clock's seconds: nobody replaces a machine
-    // within one.
-    let died = Instant::now();
-    let other = Varve::new(BINARY, "second", dir).config(&config(again));
-    let mut other = other.started_instead_of(1);
-    assert_eq!(content("a new machine", &other, SHIPPED), 2);
-    write(&other, SHIPPED..ALL);
-    wait_for("the second is over", Duration::from_secs(10), || {
-        (died.elapsed() > Duration::from_secs(2)).then_some(())
+    // Cut numbers are derived from the clock in seconds, so the replacement must not cut in the
+    // same second as the first node. In production, a replacement takes longer than that.
+    let killed_at = Instant::now();
+    let replacement = Varve::new(BINARY, "second", dir).config(&config(replacement_bucket));
+    let mut replacement = replacement.started_replacing(1);
+    assert_eq!(assert_samples("replacement node", &replacement, SHIPPED), 2);
+    write(&replacement, SHIPPED..ALL);
+    wait_for("two seconds have passed", Duration::from_secs(10), || {
+        (killed_at.elapsed() > Duration::from_secs(2)).then_some(())
     });
-    assert_eq!(other.ship().len(), 1, "the second machine's own samples are of one window");
-    assert_eq!(content("a new machine has shipped", &other, ALL), 3);
-    other.kill();
-    other.start();
-    assert_eq!(content("a new machine, killed and restarted", &other, ALL), 3);
-    other
+    assert_eq!(replacement.ship().len(), 1, "the replacement's samples are in one window");
+    assert_eq!(assert_samples("replacement node, shipped", &replacement, ALL), 3);
+    replacement.kill();
+    replacement.start();
+    assert_eq!(assert_samples("replacement node, killed and restarted", &replacement, ALL), 3);
+    replacement
 }
 
 #[test]
-fn memory() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let bucket = section("memory://whole/prefix", &[]);
+fn memory_bucket_serves_shipped_samples() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let bucket = bucket_config("memory://whole/prefix", &[]);
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config(&bucket)).started();
     write_and_ship(&varve);
     write(&varve, SHIPPED..ALL);
-    assert_eq!(content("written on", &varve, ALL), 2);
+    assert_eq!(assert_samples("after more writes", &varve, ALL), 2);
 }
 
-/// The default, a folder of the data folder; and its catalog made anew.
+/// Uses the default bucket, which is a subdirectory of the data directory.
 #[test]
-fn local_folder() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let folder = dir.path().join("first-data/bucket");
-    let again = section(&format!("file://{}", folder.display()), &[]);
-    let mut varve = check(dir.path(), "", &again);
+fn local_bucket_survives_node_replacement_and_catalog_rebuild() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let bucket_dir = dir.path().join("first-data/bucket");
+    let replacement_bucket = bucket_config(&format!("file://{}", bucket_dir.display()), &[]);
+    let mut varve = check_lifecycle(dir.path(), "", &replacement_bucket);
     varve.terminate();
 
-    std::fs::remove_dir_all(folder.join("t/catalog")).expect("the catalog is there");
+    std::fs::remove_dir_all(bucket_dir.join("t/catalog")).expect("delete the catalog");
     let rebuilt = Command::new(BINARY)
         .args(["tools", "bucket", "rebuild-catalog", "--config-file"])
         .arg(dir.path().join("second.yaml"))
         .output()
         .expect("run varve");
-    let said = String::from_utf8_lossy(&rebuilt.stdout);
-    assert!(rebuilt.status.success(), "{said}{}", String::from_utf8_lossy(&rebuilt.stderr));
-    assert!(said.contains("tenant t: version ") && said.contains(" lists 3 blocks"), "{said}");
+    let stdout = String::from_utf8_lossy(&rebuilt.stdout);
+    assert!(rebuilt.status.success(), "{stdout}{}", String::from_utf8_lossy(&rebuilt.stderr));
+    assert!(
+        stdout.contains("tenant t: version ") && stdout.contains(" lists 3 blocks"),
+        "{stdout}"
+    );
     varve.start();
-    assert_eq!(content("catalog rebuilt", &varve, ALL), 3);
-    // The catalog goes on from there.
+    assert_eq!(assert_samples("catalog rebuilt", &varve, ALL), 3);
+    // The rebuilt catalog accepts new commits.
     let late = series(&[("__name__", "late")], &[(time(ALL), 1.0)]);
     assert_eq!(send(&varve.write_url(), "t", body(vec![late])).status, 204);
     assert_eq!(varve.ship().len(), 1);
-    assert_eq!(content("shipped after the rebuild", &varve, ALL), 3, "the fourth is not theirs");
+    assert_eq!(
+        assert_samples("shipped after the rebuild", &varve, ALL),
+        3,
+        "the fourth block does not have these series"
+    );
     let at = format!("{}", time(ALL) / 1000);
-    let answer = get(&varve, "/api/v1/query", &[("query", "late"), ("time", &at)]).json();
-    assert_eq!(answer["data"]["result"][0]["value"][1], "1", "{answer}");
+    let response = get(&varve, "/api/v1/query", &[("query", "late"), ("time", &at)]).json();
+    assert_eq!(response["data"]["result"][0]["value"][1], "1", "{response}");
 }
 
 #[test]
-fn s3() {
+fn s3_bucket_survives_node_replacement() {
     let Some(server) = servers::moto("whole") else { return };
     let server = server.expect("start moto");
-    let dir = tempfile::tempdir().expect("make a folder");
-    let bucket = section(
+    let dir = tempfile::tempdir().expect("create a directory");
+    let bucket = bucket_config(
         "s3://whole/some/prefix",
         &[
             ("aws_endpoint", &server.url()),
@@ -182,15 +190,15 @@ fn s3() {
             ("allow_http", "true"),
         ],
     );
-    check(dir.path(), &bucket, &bucket);
+    check_lifecycle(dir.path(), &bucket, &bucket);
 }
 
 #[test]
-fn azure() {
+fn azure_bucket_survives_node_replacement() {
     let Some(server) = servers::azurite("whole") else { return };
     let server = server.expect("start azurite");
-    let dir = tempfile::tempdir().expect("make a folder");
-    let bucket = section(
+    let dir = tempfile::tempdir().expect("create a directory");
+    let bucket = bucket_config(
         "az://whole/some/prefix",
         &[
             ("azure_storage_account_name", servers::AZURITE_ACCOUNT),
@@ -199,17 +207,17 @@ fn azure() {
             ("allow_http", "true"),
         ],
     );
-    check(dir.path(), &bucket, &bucket);
+    check_lifecycle(dir.path(), &bucket, &bucket);
 }
 
 #[test]
-fn gcs() {
+fn gcs_bucket_survives_node_replacement() {
     let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
-    let server = runtime.block_on(FakeGcs::start()).expect("start the fake");
-    let dir = tempfile::tempdir().expect("make a folder");
+    let server = runtime.block_on(FakeGcs::start()).expect("start the fake GCS server");
+    let dir = tempfile::tempdir().expect("create a directory");
     let key = server.service_account_key();
     let options = [("google_service_account_key", key.as_str()), ("allow_http", "true")];
-    let bucket = section("gs://whole/some/prefix", &options);
-    check(dir.path(), &bucket, &bucket);
+    let bucket = bucket_config("gs://whole/some/prefix", &options);
+    check_lifecycle(dir.path(), &bucket, &bucket);
     assert!(server.requests() > 20, "{} requests", server.requests());
 }

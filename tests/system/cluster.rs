@@ -1,4 +1,4 @@
-//! Processes with one bucket, which are one cluster.
+//! A test fixture for several processes that share a bucket and form one cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,47 +10,47 @@ use varve_tests::varve::{Varve, status};
 use varve_wire::v1::NodeStatus;
 
 use crate::BINARY;
-use crate::fleet::Urls;
+use crate::workload::Urls;
 
-/// The first places in a cluster whose roles are apart.
+/// The index of the first ingester in a cluster from [`Cluster::with_split_roles`]. `B` is the second.
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 
 pub(crate) struct Cluster {
     dir: PathBuf,
-    /// The configuration of all.
+    /// The configuration of every process.
     config: String,
-    /// Where the bucket is.
+    /// The bucket URL.
     bucket: String,
     pub(crate) all: Vec<Varve>,
-    /// Where roles are apart: the place of the distributor; the querier is the next.
+    /// The index of the distributor, if roles are split. The querier has the next index.
     distributor: usize,
 }
 
 impl Cluster {
-    /// Nobody yet; the bucket is a folder in `dir`.
+    /// Creates a cluster without processes. The bucket is a subdirectory of `dir`.
     pub(crate) fn new(dir: &Path, config: &str) -> Self {
         let bucket = dir.join("bucket").display().to_string();
         let (dir, config) = (dir.to_owned(), config.to_owned());
         Self { dir, config, bucket, all: Vec::new(), distributor: 0 }
     }
 
-    /// The same with another bucket.
+    /// Sets the bucket URL for processes that are added later.
     pub(crate) fn bucket(mut self, url: &str) -> Self {
         url.clone_into(&mut self.bucket);
         self
     }
 
-    /// Another process, which has not been started.
+    /// Adds a process with the given roles, without starting it.
     pub(crate) fn with(mut self, name: &str, roles: &str) -> Self {
         let varve = Varve::new(BINARY, name, &self.dir).roles(roles);
         self.all.push(varve.config(&self.config).bucket(&self.bucket));
         self
     }
 
-    /// Some ingesters, [`A`] and [`B`] the first of them, and a process for what else
-    /// there is.
-    pub(crate) fn of_roles(dir: &Path, config: &str, ingesters: usize) -> Self {
+    /// Creates a cluster with split roles: `ingesters` ingesters (starting with [`A`] and [`B`]), a
+    /// store-gateway with a compactor, a distributor and a querier.
+    pub(crate) fn with_split_roles(dir: &Path, config: &str, ingesters: usize) -> Self {
         let ingester =
             |cluster: Self, number| cluster.with(&format!("ingester-{number}"), "ingester");
         let new = Self { distributor: ingesters + 1, ..Self::new(dir, config) };
@@ -61,57 +61,60 @@ impl Cluster {
             .with("querier", "querier")
     }
 
-    /// The same, each process on a machine of its own.
+    /// Places each process on its own machine of `network`.
     pub(crate) fn on(mut self, network: &Network) -> Self {
         let all = self.all.into_iter().zip(network.machines());
-        self.all = all.map(|(varve, machine)| varve.on(machine)).collect();
+        self.all = all.map(|(varve, machine)| varve.on_machine(machine)).collect();
         self
     }
 
-    /// Starts them all at once, and waits until they are one cluster.
+    /// Starts all processes concurrently and waits until the cluster has converged.
     pub(crate) fn started(mut self) -> Self {
         self.start();
         self.settle();
         self
     }
 
-    /// Starts them all at once, and waits until they are ready.
+    /// Starts all processes concurrently and waits until they are ready.
     pub(crate) fn start(&mut self) {
         self.all.iter_mut().for_each(Varve::launch);
         self.all.iter_mut().for_each(Varve::wait_until_ready);
     }
 
-    /// Waits until all are nodes that know the same, nothing is wrong, and
-    /// partitions are where they are to be, with all that has come in.
+    /// Waits until the cluster has converged: every process is a node with the latest cluster
+    /// table, no problems are reported, no partitions are moving, and exactly the ingesters that
+    /// are not leaving have partitions.
     pub(crate) fn settle(&self) {
-        let begun = Instant::now();
-        let mut is_told = false;
-        wait_for("they are one cluster", Duration::from_secs(180), || {
+        let started_at = Instant::now();
+        let mut reported = false;
+        wait_for("the cluster has converged", Duration::from_secs(180), || {
             let status = status(&self.all[0])?;
-            if begun.elapsed() > Duration::from_secs(60) && !std::mem::replace(&mut is_told, true) {
-                report(format!("not at rest after a minute: {status:?}"));
+            if started_at.elapsed() > Duration::from_secs(60)
+                && !std::mem::replace(&mut reported, true)
+            {
+                report(format!("cluster has not converged after one minute: {status:?}"));
             }
-            let is_done = |node: &NodeStatus| {
-                let hosts = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
-                let knows = node.answers && node.version == status.version;
-                knows && node.partitions.is_empty() != hosts
+            let has_converged = |node: &NodeStatus| {
+                let should_host = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
+                let is_current = node.up && node.version == status.version;
+                is_current && node.partitions.is_empty() != should_host
             };
-            let is_whole = status.nodes.len() == self.all.len()
+            let is_healthy = status.nodes.len() == self.all.len()
                 && status.problems.is_empty()
                 && status.moving == 0;
-            (is_whole && status.nodes.iter().all(is_done)).then_some(())
+            (is_healthy && status.nodes.iter().all(has_converged)).then_some(())
         });
     }
 
-    /// Has a process leave; returns the number of its node.
+    /// Starts draining the process with the given index. Returns its node number.
     pub(crate) fn drain(&self, process: usize) -> u64 {
-        let number = status(&self.all[process]).expect("it answers").node;
+        let number = status(&self.all[process]).expect("get the cluster status").node;
         let drained = self.distributor().cluster(&["drain", &number.to_string()]);
-        drained.unwrap_or_else(|error| panic!("drain {number}: {error}"));
+        drained.unwrap_or_else(|error| panic!("failed to drain node {number}: {error}"));
         number
     }
 
-    /// Ships everything; returns the ids of the blocks.
+    /// Ships all samples and returns the IDs of the new blocks.
     pub(crate) fn ship(&self) -> Vec<String> {
         self.distributor().ship()
     }
@@ -120,7 +123,7 @@ impl Cluster {
         &self.all[self.distributor]
     }
 
-    /// Where to write, read and ship when roles are apart.
+    /// Returns the write, query and ship URLs of a cluster with split roles.
     pub(crate) fn urls(&self) -> Urls {
         let (distributor, querier) = (self.distributor(), &self.all[self.distributor + 1]);
         Urls {

@@ -1,4 +1,4 @@
-//! `varve tools compare`: what dashboards ask, of a Prometheus and of Varve.
+//! Tests `varve tools compare`, which runs dashboard queries against Prometheus and Varve.
 
 use std::process::Command;
 
@@ -13,8 +13,8 @@ use crate::BINARY;
 const MINUTE: i64 = 60_000;
 
 #[test]
-fn differences_between_two_servers_are_named_by_panel() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn compare_reports_differences_by_panel() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let Some(old) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
     let new = Varve::new(BINARY, "varve", dir.path()).started();
     let now = SystemClock.now_ms() / MINUTE * MINUTE;
@@ -48,9 +48,10 @@ fn differences_between_two_servers_are_named_by_panel() {
             ]},
         ],
     });
-    let folder = dir.path().join("dashboards/team");
-    std::fs::create_dir_all(&folder).expect("make a folder");
-    std::fs::write(folder.join("shop.json"), dashboard.to_string()).expect("write a dashboard");
+    let dashboards_dir = dir.path().join("dashboards/team");
+    std::fs::create_dir_all(&dashboards_dir).expect("create a directory");
+    std::fs::write(dashboards_dir.join("shop.json"), dashboard.to_string())
+        .expect("write a dashboard");
     let compare = || {
         let out = Command::new(BINARY)
             .args(["tools", "compare", old.url(), &new.url(""), "--dashboards"])
@@ -59,20 +60,23 @@ fn differences_between_two_servers_are_named_by_panel() {
             .expect("run varve");
         (out.status.success(), String::from_utf8_lossy(&out.stdout).into_owned())
     };
-    let (same, told) = compare();
-    assert!(same, "{told}");
-    assert!(told.contains("2 questions: 2 have the same answers"), "{told}");
+    let (succeeded, stdout) = compare();
+    assert!(succeeded, "{stdout}");
+    assert!(stdout.contains("2 queries: 2 match"), "{stdout}");
 
-    // A series that one lacks, and one with other values.
+    // Add a series with different values, and a series that only Varve has.
     write(&old.write_url(), "errors_total", "a", 1.0);
     write(&new.write_url(), "errors_total", "a", 2.0);
     write(&new.write_url(), "errors_total", "b", 2.0);
-    let (same, told) = compare();
-    assert!(!same);
-    for part in
-        ["Shop / Errors: ", "1 series that only the new server has", "pod=\"b\"", "points, first"]
-    {
-        assert!(told.contains(part), "no {part:?} in {told}");
+    let (succeeded, stdout) = compare();
+    assert!(!succeeded);
+    for part in [
+        "Shop / Errors: ",
+        "1 series that only the new server has",
+        "pod=\"b\"",
+        "points differ, first",
+    ] {
+        assert!(stdout.contains(part), "expected {part:?} in {stdout}");
     }
-    assert!(told.contains("2 questions: 1 have the same answers, 1 differ"), "{told}");
+    assert!(stdout.contains("2 queries: 1 match, 1 differ"), "{stdout}");
 }

@@ -1,6 +1,6 @@
-//! A crash at each step of sealing and shipping: the process ends at a named
-//! place, starts again, and has everything it acknowledged, once; what the
-//! crash left in the bucket is found by collection.
+//! Crashes the process at each failpoint of sealing and shipping. After a restart, every
+//! acknowledged sample must be present exactly once. Garbage collection must delete the objects
+//! that the crash left in the bucket.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,15 +12,15 @@ use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
-use crate::replicas::delete_folder;
+use crate::replicas::delete_dir;
 
 const T0: i64 = 1_700_000_000_000;
 
-/// Collection is quick here, so that orphans can be seen to go, and so are seals.
-/// Blocks stay as they were shipped.
-const CONFIG: &str = "ingester: {hold: 0, seal_interval: 2s}\ncompactor: {interval: 1s, compaction_delay: 10000d}\ncatalog: {fresh_ms: 100, pin_ms: 1000, grace_ms: 2000, orphan_ms: 8000, commit_ms: 1000}\n";
+/// Uses short intervals for seals and garbage collection, so that the test can observe the deletion
+/// of orphans. Compaction is effectively disabled.
+const CONFIG: &str = "ingester: {shipped_retention: 0, seal_interval: 2s}\ncompactor: {interval: 1s, compaction_delay: 10000d}\ncatalog: {max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s, commit_timeout: 1s}\n";
 
-const PLACES: [&str; 12] = [
+const FAILPOINTS: [&str; 12] = [
     "seal.before-manifest",
     "seal.after-manifest",
     "seal.before-purge",
@@ -35,7 +35,7 @@ const PLACES: [&str; 12] = [
     "ship.after-shipped",
 ];
 
-/// Writes samples `from..to` of fifty series; whether they were acknowledged.
+/// Writes samples `from..to` of fifty series. Returns whether the write was acknowledged.
 fn write(varve: &Varve, from: i64, to: i64) -> bool {
     let all = (0..50)
         .map(|s| {
@@ -48,25 +48,26 @@ fn write(varve: &Varve, from: i64, to: i64) -> bool {
     send(&varve.write_url(), "t", body(all)).status / 100 == 2
 }
 
-/// The whole content as the API gives it, and the number of blocks read.
-fn content(varve: &Varve, last: i64) -> (serde_json::Value, u64) {
+/// Returns all samples as a query result, and the number of blocks that the query read.
+fn query_samples(varve: &Varve, last: i64) -> (serde_json::Value, u64) {
     let time = format!("{}", (T0 + last * 1000) / 1000);
     let params = [("query", "crash[1d]"), ("time", time.as_str())];
     let request =
         http::client().get(varve.url("/api/v1/query")).query(&params).header("X-Scope-OrgID", "t");
-    let answer = http::send(request);
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    let coverage = answer.headers.get("x-varve-coverage").cloned().unwrap_or_default();
+    let response = http::send(request);
+    assert_eq!(response.status, 200, "{}", response.body);
+    let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
     let coverage: serde_json::Value = serde_json::from_str(&coverage).unwrap_or_default();
-    (answer.json()["data"]["result"].clone(), coverage["blocks"].as_u64().unwrap_or(0))
+    (response.json()["data"]["result"].clone(), coverage["blocks"].as_u64().unwrap_or(0))
 }
 
-fn check(place: &str, varve: &Varve, samples: i64) -> u64 {
-    let (result, blocks) = content(varve, samples - 1);
+fn assert_samples(failpoint: &str, varve: &Varve, samples: i64) -> u64 {
+    let (result, blocks) = query_samples(varve, samples - 1);
     let all = result.as_array().cloned().unwrap_or_default();
-    assert_eq!(all.len(), 50, "{place}: series");
+    assert_eq!(all.len(), 50, "{failpoint}: series");
     for one in &all {
-        let id: i64 = one["metric"]["id"].as_str().unwrap_or_default().parse().expect("a number");
+        let id: i64 =
+            one["metric"]["id"].as_str().unwrap_or_default().parse().expect("parse the ID");
         let values = one["values"].as_array().cloned().unwrap_or_default();
         let expected: Vec<serde_json::Value> = (0..samples)
             .map(|i| {
@@ -74,14 +75,14 @@ fn check(place: &str, varve: &Varve, samples: i64) -> u64 {
                 serde_json::json!([(T0 + i * 1000) / 1000, format!("{v}")])
             })
             .collect();
-        assert_eq!(values, expected, "{place}: series {id}");
+        assert_eq!(values, expected, "{failpoint}: series {id}");
     }
     blocks
 }
 
-fn folders(dir: &Path) -> BTreeSet<String> {
+fn non_empty_dirs(dir: &Path) -> BTreeSet<String> {
     let Ok(list) = std::fs::read_dir(dir) else { return BTreeSet::new() };
-    // A folder without files is no object; only a local bucket has such.
+    // An empty directory contains no objects. Only local buckets have empty directories.
     list.filter_map(Result::ok)
         .filter(|e| std::fs::read_dir(e.path()).is_ok_and(|mut d| d.next().is_some()))
         .map(|e| e.file_name().to_string_lossy().into_owned())
@@ -89,58 +90,68 @@ fn folders(dir: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_crash_at_any_step_loses_and_duplicates_nothing() {
-    for place in PLACES {
-        let dir = tempfile::tempdir().expect("make a folder");
+fn crash_at_any_failpoint_loses_and_duplicates_no_samples() {
+    for failpoint in FAILPOINTS {
+        let dir = tempfile::tempdir().expect("create a directory");
         let mut varve = Varve::new(BINARY, "varve", dir.path()).config(CONFIG).started();
         assert!(write(&varve, 0, 100));
         assert!(!varve.ship().is_empty());
         varve.kill();
 
-        varve.set_env("VARVE_FAILPOINTS", &format!("{place}=exit"));
+        varve.set_env("VARVE_FAILPOINTS", &format!("{failpoint}=exit"));
         varve.start();
         let acknowledged = write(&varve, 100, 200);
-        // A seal passes its places by itself; only a ship passes the others.
-        if !place.starts_with("seal.") {
-            let answer = varve.try_ship();
-            assert_ne!(answer.status, 200, "{place}: not passed by a ship: {}", answer.body);
+        // Periodic seals reach the `seal.*` failpoints. The others require a ship.
+        if !failpoint.starts_with("seal.") {
+            let response = varve.try_ship();
+            assert_ne!(
+                response.status, 200,
+                "{failpoint}: the ship did not reach the failpoint: {}",
+                response.body
+            );
         }
-        varve.wait_for_end();
+        varve.wait_for_exit();
 
         varve.set_env("VARVE_FAILPOINTS", "");
         varve.start();
         if acknowledged {
-            check(place, &varve, 200);
+            assert_samples(failpoint, &varve, 200);
         }
-        // What a sender was not told of it sends again.
-        assert!(write(&varve, 100, 200), "{place}: the repetition");
-        check(place, &varve, 200);
+        // A sender retries a write that was not acknowledged.
+        assert!(write(&varve, 100, 200), "{failpoint}: the retried write failed");
+        assert_samples(failpoint, &varve, 200);
         varve.ship();
-        let blocks = check(place, &varve, 200);
-        assert!(blocks >= 2, "{place}: {blocks} blocks");
+        let blocks = assert_samples(failpoint, &varve, 200);
+        assert!(blocks >= 2, "{failpoint}: {blocks} blocks");
 
-        // What the crash left in the bucket goes; what is listed stays.
+        // Garbage collection deletes orphans and keeps the blocks in the catalog.
         let dir = varve.data_dir().join("bucket/t/blocks");
-        wait_for(&format!("{place}: orphans are collected"), Duration::from_secs(40), || {
-            (folders(&dir).len() as u64 == blocks).then_some(())
+        wait_for(&format!("{failpoint}: orphans are deleted"), Duration::from_secs(40), || {
+            (non_empty_dirs(&dir).len() as u64 == blocks).then_some(())
         });
-        assert_eq!(check(place, &varve, 200), blocks, "{place}: after collection");
+        assert_eq!(
+            assert_samples(failpoint, &varve, 200),
+            blocks,
+            "{failpoint}: after garbage collection"
+        );
     }
 }
 
-/// Its open files still take bytes and sync them, which nobody finds after a restart.
+/// Writes and syncs to open files still succeed after the directory is deleted, but the data would
+/// be lost on restart.
 #[test]
-fn nothing_is_acknowledged_into_a_deleted_folder() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn writes_fail_after_the_data_directory_is_deleted() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let bucket = dir.path().join("blocks").display().to_string();
     let mut varve = Varve::new(BINARY, "varve", dir.path()).bucket(&bucket).started();
     assert!(write(&varve, 0, 1));
-    delete_folder(&varve.data_dir());
+    delete_dir(&varve.data_dir());
     for sample in 1..20 {
         assert!(!write(&varve, sample, sample + 1), "sample {sample} was acknowledged");
     }
-    let status = wait_for("it has ended", Duration::from_secs(60), || varve.process().status());
+    let status =
+        wait_for("the process exits", Duration::from_secs(60), || varve.process().status());
     assert!(!status.success(), "{status}");
-    let said = varve.process().output();
-    assert!(said.contains("deleted"), "{said}");
+    let output = varve.process().output();
+    assert!(output.contains("deleted"), "{output}");
 }

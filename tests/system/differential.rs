@@ -1,71 +1,79 @@
-//! Ten thousand random queries of the whole language over random data are
-//! answered as Prometheus 3.16 answers them: values, errors and their types,
-//! warnings and infos with their positions. tests/src/differ says how.
-#![allow(clippy::print_stdout, reason = "what a run saw is worth reading")]
+//! Compares Varve with Prometheus 3.16 on 10,000 random queries over random data, covering all of
+//! PromQL. Values, errors, error types, and annotations with their positions must match. The
+//! differential tester is in tests/src/differ.
+#![allow(clippy::print_stdout, reason = "the test prints a summary of each round")]
 
 use varve_promql::parse::Options;
-use varve_tests::differ::court::{Court, Pair};
 use varve_tests::differ::data::Data;
 use varve_tests::differ::round::{self, Report, Round};
+use varve_tests::differ::servers::{ServerPair, Targets};
 
 use crate::BINARY;
 
-/// The first of the seeds, unless `VARVE_SEED` names another. They are not drawn
-/// anew: among a hundred thousand fresh queries there may be one that shows
-/// something new, and no change should fail for what it has not done. Those are
-/// for `varve-differ`.
+/// The first seed, unless `VARVE_SEED` overrides it. The seed is fixed because new random queries
+/// occasionally find an existing bug, which should not fail an unrelated change. Use `varve-differ`
+/// to explore other seeds.
 const SEED: u64 = 8400;
 
-/// What a round is asked over.
+/// The location of the samples that a round queries.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Place {
+enum Storage {
     Heads,
     Blocks,
 }
 
-/// Asks over the data of one seed; `None` when there is no judge.
-fn round(seed: u64, place: Place, features: bool, queries: u64) -> Option<Report> {
-    let dir = tempfile::tempdir().expect("make a folder");
+/// Runs one round of queries over the data for `seed`. Returns `None` if the oracle is not
+/// installed.
+fn round(seed: u64, storage: Storage, features: bool, queries: u64) -> Option<Report> {
+    let dir = tempfile::tempdir().expect("create a directory");
     let data = Data::new(seed);
-    let pair = Pair::start(BINARY, dir.path(), &data, features)?;
+    let pair = ServerPair::start(BINARY, dir.path(), &data, features)?;
     let requests = data.requests();
-    for server in [pair.ours(), pair.judge()] {
+    for server in [pair.ours(), pair.oracle()] {
         server.write(&requests).unwrap_or_else(|e| panic!("{e}"));
     }
-    if place == Place::Blocks {
+    if storage == Storage::Blocks {
         pair.ship();
     }
     let options = if features { Options::all() } else { Options::default() };
-    let court = Court::new(pair.ours(), pair.judge(), || pair.jury());
+    let targets = Targets::new(pair.ours(), pair.oracle(), || pair.start_perturbed_oracles());
     let numbers = 0..queries;
     let report =
-        round::ask(&court, &data, &Round { seed, numbers, options, broken: false, threads: 3 });
-    println!("seed {seed}, {place:?}, features {features}: {}", report.summary());
+        round::run(&targets, &data, &Round { seed, numbers, options, broken: false, threads: 3 });
+    println!("seed {seed}, {storage:?}, features {features}: {}", report.summary());
     Some(report)
 }
 
 #[test]
-fn random_queries_are_answered_as_prometheus_answers_them() {
-    let first = varve_tests::seed::given().unwrap_or(SEED);
-    let mut whole = Report::default();
-    for (i, (place, features, queries)) in [
-        (Place::Heads, true, 2000),
-        (Place::Blocks, true, 2000),
-        (Place::Heads, true, 2000),
-        (Place::Blocks, true, 2000),
-        (Place::Heads, false, 1000),
-        (Place::Blocks, false, 1000),
+fn random_queries_match_prometheus() {
+    let first = varve_tests::seed::from_env().unwrap_or(SEED);
+    let mut total = Report::default();
+    for (i, (storage, features, queries)) in [
+        (Storage::Heads, true, 2000),
+        (Storage::Blocks, true, 2000),
+        (Storage::Heads, true, 2000),
+        (Storage::Blocks, true, 2000),
+        (Storage::Heads, false, 1000),
+        (Storage::Blocks, false, 1000),
     ]
     .into_iter()
     .enumerate()
     {
-        let Some(report) = round(first + i as u64, place, features, queries) else { return };
-        whole.merge(report);
+        let Some(report) = round(first + i as u64, storage, features, queries) else { return };
+        total.merge(report);
     }
-    println!("{}", whole.summary());
-    let findings: Vec<String> = whole.findings.iter().map(ToString::to_string).collect();
-    assert!(findings.is_empty(), "{}\n{}", whole.summary(), findings.join("\n\n"));
-    assert!(whole.asked >= 10_000, "{} queries", whole.asked);
-    assert!(whole.with_data * 100 >= whole.asked * 60, "too few have data: {}", whole.summary());
-    assert_eq!(whole.coverage.lacking(1), Vec::<String>::new(), "never asked with data");
+    println!("{}", total.summary());
+    let findings: Vec<String> = total.findings.iter().map(ToString::to_string).collect();
+    assert!(findings.is_empty(), "{}\n{}", total.summary(), findings.join("\n\n"));
+    assert!(total.queries >= 10_000, "{} queries", total.queries);
+    assert!(
+        total.with_data * 100 >= total.queries * 60,
+        "too few queries returned data: {}",
+        total.summary()
+    );
+    assert_eq!(
+        total.coverage.uncovered(1),
+        Vec::<String>::new(),
+        "PromQL features that never returned data"
+    );
 }

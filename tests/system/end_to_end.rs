@@ -1,24 +1,25 @@
-//! The real thing, end to end: Debian's Prometheus scrapes itself and
-//! node_exporter every second for more than a minute and remote-writes to
-//! Varve in one process, to Varve split into seven, and to the judge. Then
-//! everything is shipped, killed with -9, and started again. After each step
-//! forty queries, all with data, are answered as the judge answers them.
+//! End-to-end test with real metrics. Debian's Prometheus scrapes itself and node_exporter every
+//! second for more than a minute. It writes to a single-process Varve, a seven-process cluster and
+//! the oracle.
+//!
+//! Forty queries must return data and match the oracle at three points: after ingestion, after
+//! shipping, and after `kill -9` and a restart.
 
 use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
-use varve_tests::compare::{ask_both, samples};
+use varve_tests::compare::{count_samples, query_and_compare};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::scrape::Scraper;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
 use crate::cluster::Cluster;
-use crate::fleet::Urls;
+use crate::workload::Urls;
 
-const SCRAPE_FOR: Duration = Duration::from_secs(75);
+const SCRAPE_DURATION: Duration = Duration::from_secs(75);
 
-/// Forty queries that have data after a minute of scraping a Linux machine.
+/// Queries that return data after one minute of scraping a Linux machine.
 const QUERIES: [&str; 40] = [
     "up",
     "node_load1",
@@ -70,76 +71,92 @@ fn now_ms() -> i64 {
     SystemClock.now_ms()
 }
 
-/// Asks everything, instant and range; panics with every difference.
-fn check(step: &str, url: &str, judge: &Oracle, begun: i64, ended: i64) {
-    let (start, end) = (seconds(begun + 30_000), seconds(ended));
-    let mut wrong = Vec::new();
+/// Runs each query as an instant and a range query. Panics with a list of all differences from the
+/// oracle.
+fn assert_matches_oracle(step: &str, url: &str, oracle: &Oracle, start_ms: i64, end_ms: i64) {
+    let (start, end) = (seconds(start_ms + 30_000), seconds(end_ms));
+    let mut mismatches = Vec::new();
     for query in QUERIES {
         let instant = [("query", query), ("time", end.as_str())];
         let range =
             [("query", query), ("start", start.as_str()), ("end", end.as_str()), ("step", "7")];
         for (path, params) in [("/api/v1/query", &instant[..]), ("/api/v1/query_range", &range[..])]
         {
-            match ask_both(url, judge.url(), path, params) {
-                Err(e) => wrong.push(format!("{path} {query}: {e}")),
-                Ok(data) if samples(&data) == 0 => {
-                    wrong.push(format!("{path} {query}: no data, the query tests nothing"));
+            match query_and_compare(url, oracle.url(), path, params) {
+                Err(e) => mismatches.push(format!("{path} {query}: {e}")),
+                Ok(data) if count_samples(&data) == 0 => {
+                    mismatches.push(format!(
+                        "{path} {query}: returned no data, so the comparison is meaningless"
+                    ));
                 }
                 Ok(_) => {}
             }
         }
     }
     assert!(
-        wrong.is_empty(),
-        "{step}: {} of 80 answers differ:\n{}",
-        wrong.len(),
-        wrong.join("\n")
+        mismatches.is_empty(),
+        "{step}: {} of 80 results differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
     );
 }
 
 #[test]
-fn answers_equal_prometheus_before_and_after_ship_kill_and_restart() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let Some(judge) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
-    let config = "ingester: {hold: 0, seal_interval: 1s}\n";
-    let mut one = Varve::new(BINARY, "one", dir.path()).config(config).started();
+fn results_match_prometheus_before_and_after_ship_kill_and_restart() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let Some(oracle) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
+    let config = "ingester: {shipped_retention: 0, seal_interval: 1s}\n";
+    let mut single = Varve::new(BINARY, "one", dir.path()).config(config).started();
     let config = format!(
         "{config}cluster: {{partitions: 4}}\nlimits: {{inline: {{defaults: {{partitions: 65536}}}}}}\n"
     );
-    let mut seven =
-        Cluster::of_roles(dir.path(), &config, 3).with("gateway-2", "store-gateway").started();
-    let Urls { write, read, .. } = seven.urls();
+    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3)
+        .with("gateway-2", "store-gateway")
+        .started();
+    let Urls { write, read, .. } = cluster.urls();
 
-    let targets = [judge.write_url(), one.write_url(), write];
-    let begun = now_ms();
+    let targets = [oracle.write_url(), single.write_url(), write];
+    let start_ms = now_ms();
     let Some(mut scraper) = Scraper::start(dir.path(), &targets) else { return };
-    std::thread::sleep(SCRAPE_FOR);
-    scraper.must_run();
-    // Stopped gracefully, Prometheus delivers what is still queued.
+    std::thread::sleep(SCRAPE_DURATION);
+    scraper.assert_running();
+    // On a graceful stop, Prometheus flushes its remote write queue.
     scraper.stop();
-    let ended = now_ms() - 2_000;
+    let end_ms = now_ms() - 2_000;
 
-    check("one process, recent data", &one.url(""), &judge, begun, ended);
-    check("seven processes, recent data", &read, &judge, begun, ended);
+    assert_matches_oracle("one process, recent data", &single.url(""), &oracle, start_ms, end_ms);
+    assert_matches_oracle("seven processes, recent data", &read, &oracle, start_ms, end_ms);
 
-    assert!(!one.ship().is_empty(), "nothing was shipped");
-    assert!(!seven.ship().is_empty(), "nothing was shipped");
-    check("one process, shipped", &one.url(""), &judge, begun, ended);
-    check("seven processes, shipped", &read, &judge, begun, ended);
+    assert!(!single.ship().is_empty(), "nothing was shipped");
+    assert!(!cluster.ship().is_empty(), "nothing was shipped");
+    assert_matches_oracle("one process, shipped", &single.url(""), &oracle, start_ms, end_ms);
+    assert_matches_oracle("seven processes, shipped", &read, &oracle, start_ms, end_ms);
 
-    one.kill();
-    seven.all.iter_mut().for_each(Varve::kill);
-    one.start();
-    seven.start();
-    check("one process, killed and restarted", &one.url(""), &judge, begun, ended);
-    check("seven processes, killed and restarted", &read, &judge, begun, ended);
-
-    let shown = varve_tests::http::get(
-        &one.url("/api/v1/query"),
-        &[("query", "up"), ("time", &seconds(ended))],
+    single.kill();
+    cluster.all.iter_mut().for_each(Varve::kill);
+    single.start();
+    cluster.start();
+    assert_matches_oracle(
+        "one process, killed and restarted",
+        &single.url(""),
+        &oracle,
+        start_ms,
+        end_ms,
     );
-    let coverage = shown.headers.get("x-varve-coverage").cloned().unwrap_or_default();
+    assert_matches_oracle(
+        "seven processes, killed and restarted",
+        &read,
+        &oracle,
+        start_ms,
+        end_ms,
+    );
+
+    let response = varve_tests::http::get(
+        &single.url("/api/v1/query"),
+        &[("query", "up"), ("time", &seconds(end_ms))],
+    );
+    let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
     let coverage: serde_json::Value = serde_json::from_str(&coverage).unwrap_or_default();
     assert!(coverage["blocks"].as_u64() > Some(0), "blocks were not read: {coverage}");
-    one.terminate();
+    single.terminate();
 }

@@ -1,6 +1,6 @@
-//! One endpoint over three clusters: two of Varve, which name each other, and a
-//! Prometheus. The judge has all their series, each with the label that tells clusters
-//! apart, and must be answered alike.
+//! Tests federated and multi-tenant queries. The main setup has three clusters: two Varve clusters
+//! that federate each other, and a Prometheus server. The oracle stores the series of all three,
+//! with the federation label added, and must return the same results.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use varve_promql::parse::Options;
 use varve_tests::client::Client;
-use varve_tests::compare::{ask_both, same, samples};
-use varve_tests::differ::court::{Court, Pair, Server};
+use varve_tests::compare::{compare_data, count_samples, query_and_compare};
 use varve_tests::differ::data::Data;
 use varve_tests::differ::round::{self, Round};
+use varve_tests::differ::servers::{Server, ServerPair, Targets};
 use varve_tests::http::{self, Response};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
@@ -25,13 +25,13 @@ use varve_wire::prompb::{self, v1};
 
 use crate::BINARY;
 
-/// The first sample, in seconds.
+/// The timestamp of the first sample, in seconds.
 const T0: i64 = 1_700_000_000;
 const STEP: i64 = 15;
 const STEPS: i64 = 80;
 pub(crate) const REGIONS: [&str; 3] = ["edge", "eu", "us"];
 
-/// What people ask of several clusters.
+/// Typical queries across several clusters.
 pub(crate) const QUERIES: [&str; 60] = [
     "up",
     "sum(up)",
@@ -95,11 +95,12 @@ pub(crate) const QUERIES: [&str; 60] = [
     "moved{original_region!=\"x\"}",
 ];
 
-/// Labels, and samples with their times in milliseconds.
-type Written = (Vec<(&'static str, String)>, Vec<(i64, f64)>);
+/// The labels and samples of a series. Timestamps are in milliseconds.
+type SeriesData = (Vec<(&'static str, String)>, Vec<(i64, f64)>);
 
-/// The series of a region with their samples. One has the label already.
-pub(crate) fn region(at: usize) -> Vec<Written> {
+/// Returns the series of the region with the given index. One series in the last region already has
+/// a `region` label.
+pub(crate) fn region(index: usize) -> Vec<SeriesData> {
     let mut all = Vec::new();
     let mut add = |name: &str, more: &[(&'static str, &str)], value: &dyn Fn(i64) -> f64| {
         let mut labels = vec![("__name__", name.to_owned())];
@@ -108,13 +109,13 @@ pub(crate) fn region(at: usize) -> Vec<Written> {
         all.push((labels, samples.collect()));
     };
     for (n, instance) in ["a", "b"].iter().enumerate() {
-        let (n, shift) = ((at * 2 + n) as f64, at as f64);
+        let (n, shift) = ((index * 2 + n) as f64, index as f64);
         let target = [("job", "app"), ("instance", instance)];
-        add("up", &target, &|i| f64::from(i % 40 != 7 + at as i64));
+        add("up", &target, &|i| f64::from(i % 40 != 7 + index as i64));
         add("temperature", &target, &|i| 18.0 + 3.0 * n + (i as f64 / (5.0 + shift)).sin());
         for (code, rate) in [("200", 7.0), ("500", 0.25)] {
-            // One restarts half way.
-            let value = move |i: i64| (i % (50 + at as i64)) as f64 * (rate + n);
+            // The counters reset partway through.
+            let value = move |i: i64| (i % (50 + index as i64)) as f64 * (rate + n);
             add("requests_total", &[target[0], target[1], ("code", code)], &value);
         }
         for (le, part) in [("0.1", 0.3), ("1", 0.8), ("+Inf", 1.0)] {
@@ -122,69 +123,75 @@ pub(crate) fn region(at: usize) -> Vec<Written> {
             add("latency_bucket", &[target[0], target[1], ("le", le)], &value);
         }
     }
-    if at == 2 {
+    if index == 2 {
         add("moved", &[("region", "x")], &|i| i as f64);
     }
     all
 }
 
-/// Writes the series of a region, with another label if one is given.
-fn write((url, tenant): (&str, &str), at: usize, label: Option<(&'static str, &str)>) {
-    let all = region(at).into_iter().map(|(mut labels, samples)| {
+/// Writes the series of a region, adding `label` if given. An existing label of that name is
+/// renamed to `original_region`.
+fn write((url, tenant): (&str, &str), index: usize, label: Option<(&'static str, &str)>) {
+    let all = region(index).into_iter().map(|(mut labels, samples)| {
         if let Some((name, value)) = label {
-            let there = labels.iter_mut().find(|(there, _)| *there == name);
-            there.into_iter().for_each(|(name, _)| *name = "original_region");
+            let existing = labels.iter_mut().find(|(existing, _)| *existing == name);
+            existing.into_iter().for_each(|(name, _)| *name = "original_region");
             labels.push((name, value.to_owned()));
         }
         let labels: Vec<(&str, &str)> = labels.iter().map(|(n, v)| (*n, v.as_str())).collect();
         series(&labels, &samples)
     });
-    let answer = send(url, tenant, body(all.collect()));
-    assert_eq!(answer.status / 100, 2, "{url}: {}", answer.body);
+    let response = send(url, tenant, body(all.collect()));
+    assert_eq!(response.status / 100, 2, "{url}: {}", response.body);
 }
 
-fn section(label: &str, own: &str, others: &[(&str, &str, &str)]) -> String {
+fn federation_config(label: &str, own_value: &str, others: &[(&str, &str, &str)]) -> String {
     let cluster = |(value, kind, url): &(&str, &str, &str)| {
-        format!("{{value: '{value}', kind: {kind}, url: '{url}', deadline: 2s}}")
+        format!("{{label_value: '{value}', kind: {kind}, url: '{url}', timeout: 2s}}")
     };
     let others: Vec<String> = others.iter().map(cluster).collect();
     let others = others.join(", ");
-    format!("federation: {{label: {label}, value: '{own}', clusters: [{others}]}}\n")
+    format!("federation: {{label: {label}, label_value: '{own_value}', clusters: [{others}]}}\n")
 }
 
 struct Clusters {
     eu: Varve,
     us: Varve,
     _edge: Oracle,
-    judge: Oracle,
+    oracle: Oracle,
 }
 
 fn start(dir: &Path) -> Option<Clusters> {
-    let oracle = |name: &str| {
-        std::fs::create_dir(dir.join(name)).expect("make a folder");
+    let start_oracle = |name: &str| {
+        std::fs::create_dir(dir.join(name)).expect("create a directory");
         Oracle::start(&dir.join(name), &OracleOptions::default())
     };
-    let (edge, judge) = (oracle("edge")?, oracle("judge")?);
+    let (edge, oracle) = (start_oracle("edge")?, start_oracle("oracle")?);
     let [eu, us] = ["eu", "us"].map(|name| Varve::new(BINARY, name, dir));
     let (eu_url, us_url) = (eu.url(""), us.url("/prometheus"));
-    let edge_there = ("edge", "prometheus", edge.url());
-    let eu = eu.config(&section("region", "eu", &[edge_there, ("us", "varve", &us_url)])).started();
-    let us = us.config(&section("region", "us", &[edge_there, ("eu", "varve", &eu_url)])).started();
-    for (at, url) in [edge.write_url(), eu.write_url(), us.write_url()].iter().enumerate() {
-        write((url, "anonymous"), at, None);
-        write((&judge.write_url(), "anonymous"), at, Some(("region", REGIONS[at])));
+    let edge_cluster = ("edge", "prometheus", edge.url());
+    let eu = eu
+        .config(&federation_config("region", "eu", &[edge_cluster, ("us", "varve", &us_url)]))
+        .started();
+    let us = us
+        .config(&federation_config("region", "us", &[edge_cluster, ("eu", "varve", &eu_url)]))
+        .started();
+    for (index, url) in [edge.write_url(), eu.write_url(), us.write_url()].iter().enumerate() {
+        write((url, "anonymous"), index, None);
+        write((&oracle.write_url(), "anonymous"), index, Some(("region", REGIONS[index])));
     }
-    Some(Clusters { eu, us, _edge: edge, judge })
+    Some(Clusters { eu, us, _edge: edge, oracle })
 }
 
-pub(crate) fn at(seconds: i64) -> String {
+/// Returns the API time parameter for `seconds` after the first sample.
+pub(crate) fn time_param(seconds: i64) -> String {
     (T0 + seconds).to_string()
 }
 
-/// Asks both endpoints and the judge.
-fn check(clusters: &Clusters) {
-    let (start, end) = (at(300), at(STEP * STEPS));
-    let mut wrong = Vec::new();
+/// Asserts that both Varve clusters return the oracle's result for every query.
+fn assert_matches_oracle(clusters: &Clusters) {
+    let (start, end) = (time_param(300), time_param(STEP * STEPS));
+    let mut mismatches = Vec::new();
     let mut found = 0;
     for query in QUERIES {
         let instant = [("query", query), ("time", end.as_str())];
@@ -192,40 +199,45 @@ fn check(clusters: &Clusters) {
         for (path, params) in [("/api/v1/query", &instant[..]), ("/api/v1/query_range", &range[..])]
         {
             for varve in [&clusters.eu, &clusters.us] {
-                match ask_both(&varve.url(""), clusters.judge.url(), path, params) {
-                    Err(e) => wrong.push(format!("{path} {query}: {e}")),
-                    Ok(data) => found += samples(&data),
+                match query_and_compare(&varve.url(""), clusters.oracle.url(), path, params) {
+                    Err(e) => mismatches.push(format!("{path} {query}: {e}")),
+                    Ok(data) => found += count_samples(&data),
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "{} answers differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(found > 5_000, "{found} samples show little");
+    assert!(
+        mismatches.is_empty(),
+        "{} results differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
+    assert!(found > 5_000, "only {found} samples were compared");
 }
 
-fn ask(varve: &Varve, path: &str, params: &[(&str, &str)]) -> Response {
+fn get(varve: &Varve, path: &str, params: &[(&str, &str)]) -> Response {
     http::get(&varve.url(path), params)
 }
 
 #[test]
-fn three_clusters_answer_as_one() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn queries_over_three_clusters_match_a_single_server() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let Some(clusters) = start(dir.path()) else { return };
-    check(&clusters);
+    assert_matches_oracle(&clusters);
     clusters.us.ship();
-    check(&clusters);
-    // Results have travelled, where they could, and not samples.
-    let metrics = ask(&clusters.us, "/metrics", &[]).body;
+    assert_matches_oracle(&clusters);
+    // Where possible, the remote cluster evaluated subexpressions instead of sending raw samples.
+    let metrics = get(&clusters.us, "/metrics", &[]).body;
     let calls = |call: &str| {
         let name = format!("varve_querier_queries_total{{call=\"{call}\",outcome=\"ok\"}} ");
         let line = metrics.lines().find_map(|line| line.strip_prefix(&name));
         line.and_then(|count| count.parse::<u32>().ok()).unwrap_or(0)
     };
     let executed = calls("execute");
-    assert!(executed >= 100, "{executed} parts were evaluated there");
+    assert!(executed >= 100, "only {executed} subexpressions were evaluated remotely");
 
     let list =
-        |path: &str, params: &[(&str, &str)]| ask(&clusters.eu, path, params).json()["data"].take();
+        |path: &str, params: &[(&str, &str)]| get(&clusters.eu, path, params).json()["data"].take();
     assert_eq!(list("/api/v1/label/region/values", &[]), json!(REGIONS));
     let some = [("match[]", "up{region!=\"eu\"}")];
     assert_eq!(list("/api/v1/label/region/values", &some), json!(["edge", "us"]));
@@ -245,71 +257,80 @@ fn three_clusters_answer_as_one() {
     one.exemplars.push(exemplar);
     let kind = v1::metric_metadata::MetricType::Histogram as i32;
     let (metric_family_name, help) = ("latency".to_owned(), "Time to answer.".to_owned());
-    let said = v1::MetricMetadata { r#type: kind, metric_family_name, help, ..Default::default() };
-    let request = v1::WriteRequest { timeseries: vec![one], metadata: vec![said] };
+    let entry = v1::MetricMetadata { r#type: kind, metric_family_name, help, ..Default::default() };
+    let request = v1::WriteRequest { timeseries: vec![one], metadata: vec![entry] };
     let written = send(&clusters.us.write_url(), "anonymous", prompb::compress(&request));
     assert_eq!(written.status, 204, "{}", written.body);
-    let over =
-        [("query", "latency_bucket{region=~\"eu|us\"}"), ("start", &at(0)), ("end", &at(90))];
-    let found = list("/api/v1/query_exemplars", &over);
+    let exemplar_params = [
+        ("query", "latency_bucket{region=~\"eu|us\"}"),
+        ("start", &time_param(0)),
+        ("end", &time_param(90)),
+    ];
+    let found = list("/api/v1/query_exemplars", &exemplar_params);
     assert_eq!(found[0]["seriesLabels"]["region"], "us", "{found}");
     assert_eq!(found[0]["exemplars"][0]["labels"], json!({"trace_id": "77"}), "{found}");
     let found = list("/api/v1/metadata", &[]);
-    let said = json!([{"type": "histogram", "help": "Time to answer.", "unit": ""}]);
-    assert_eq!(found["latency"], said, "{found}");
+    let expected = json!([{"type": "histogram", "help": "Time to answer.", "unit": ""}]);
+    assert_eq!(found["latency"], expected, "{found}");
 }
 
-/// Series dealt out to five clusters by one of their labels, which each cluster's get back; two
-/// have the same. Random queries of the whole language are answered as by one that has them all.
+/// Splits the series across five clusters by the value of one label, which federation adds back.
+/// Two clusters have the same value. Random queries must return the same results as a single server
+/// with all series.
 #[test]
-fn random_queries_over_five_clusters_are_answered_as_over_one() {
+fn random_queries_over_five_clusters_match_a_single_server() {
     const LABEL: &str = "a";
     const VALUES: [&str; 5] = ["0", "1", "2", "3", "3"];
-    let seed = seed::given().unwrap_or(77);
-    let dir = tempfile::tempdir().expect("make a folder");
+    let seed = seed::from_env().unwrap_or(77);
+    let dir = tempfile::tempdir().expect("create a directory");
     let data = Data::new(seed).with_label(LABEL);
-    let Some(pair) = Pair::start(BINARY, dir.path(), &data, false) else { return };
-    let all = [0, 1, 2, 3, 4].map(|at| Varve::new(BINARY, &format!("cluster-{at}"), dir.path()));
+    let Some(pair) = ServerPair::start(BINARY, dir.path(), &data, false) else { return };
+    let all =
+        [0, 1, 2, 3, 4].map(|index| Varve::new(BINARY, &format!("cluster-{index}"), dir.path()));
     let urls: Vec<String> = all.iter().map(|varve| varve.url("")).collect();
     let others = VALUES.iter().zip(&urls).skip(1);
     let others: Vec<_> = others.map(|(value, url)| (*value, "varve", url.as_str())).collect();
     let [first, rest @ ..] = all;
-    let section = section(LABEL, VALUES[0], &others);
-    let first = first.config(&format!("{section}querier: {{max_concurrent: 100}}\n")).started();
+    let federation = federation_config(LABEL, VALUES[0], &others);
+    let first = first.config(&format!("{federation}querier: {{max_concurrent: 100}}\n")).started();
     let _rest = rest.map(Varve::started);
     for (value, url) in VALUES.iter().zip(&urls) {
         let server = Server { url: url.clone(), write_path: "/api/v1/write".to_owned() };
-        server.write(&data.without_label(LABEL, value).requests()).expect("it takes its series");
+        server
+            .write(&data.without_label(LABEL, value).requests())
+            .expect("write the cluster's series");
     }
-    pair.judge().write(&data.requests()).expect("the judge takes all");
+    pair.oracle().write(&data.requests()).expect("write all series to the oracle");
     let ours = Server { url: first.url(""), write_path: String::new() };
-    let court = Court::new(ours, pair.judge(), || pair.jury());
-    let (numbers, options) = (0..varve_testkit::cases(2000), Options::default());
+    let targets = Targets::new(ours, pair.oracle(), || pair.start_perturbed_oracles());
+    let (numbers, options) = (0..varve_testkit::cases(400, 2000), Options::default());
     let round = Round { seed, numbers, options, broken: false, threads: 3 };
-    let mut report = round::ask(&court, &data, &round);
-    // Other clusters told of custom buckets at which the whole query does not look.
+    let mut report = round::run(&targets, &data, &round);
+    // Regression cases: remote clusters returned annotations about custom buckets that the full
+    // query never evaluates.
     for number in [16076, 20693, 26674, 30021, 42188] {
-        report.merge(round::ask(
-            &court,
+        report.merge(round::run(
+            &targets,
             &data,
             &Round { numbers: number..number + 1, ..round.clone() },
         ));
     }
     let findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();
     assert!(findings.is_empty(), "{}\n{}", report.summary(), findings.join("\n\n"));
-    assert!(report.with_data * 100 >= report.asked * 50, "{}", report.summary());
+    assert!(report.with_data * 100 >= report.queries * 50, "{}", report.summary());
 }
 
-/// Random queries seldom have these, and each goes wrong when results are put together.
+/// Merging the clusters' partial results would give a wrong result for these queries. Random
+/// queries rarely cover these cases.
 #[test]
-fn what_does_not_add_up_is_made_of_samples() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn aggregations_with_unmergeable_partial_results_are_correct() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let us = Varve::new(BINARY, "us", dir.path()).started();
-    let config = section("region", "eu", &[("us", "varve", &us.url(""))]);
+    let config = federation_config("region", "eu", &[("us", "varve", &us.url(""))]);
     let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     write((&eu.write_url(), "anonymous"), 1, None);
     write((&us.write_url(), "anonymous"), 2, None);
-    let end = at(STEP * STEPS);
+    let end = time_param(STEP * STEPS);
     let point = json!({"timeUnixNano": format!("{end}000000000"), "count": "1", "zeroCount": "1"});
     let histogram = json!({"aggregationTemporality": 2, "dataPoints": [point]});
     let metrics = [json!({"name": "temperature", "exponentialHistogram": histogram})];
@@ -321,29 +342,31 @@ fn what_does_not_add_up_is_made_of_samples() {
     for (query, expected) in [
         ("count(topk(scalar(count(up)) - 1, up))", json!("3")),
         ("avg(up * 1e308)", json!("1e+308")),
-        // Floats meet a histogram in one cluster: of the other nothing is left either.
+        // One cluster has both floats and a histogram, so the whole sum is dropped, including the
+        // other cluster's floats.
         ("sum(temperature)", Value::Null),
     ] {
-        let answer = ask(&eu, "/api/v1/query", &[("query", query), ("time", &end)]);
-        assert_eq!(answer.status, 200, "{query}: {}", answer.body);
-        assert_eq!(answer.json()["data"]["result"][0]["value"][1], expected, "{}", answer.body);
+        let response = get(&eu, "/api/v1/query", &[("query", query), ("time", &end)]);
+        assert_eq!(response.status, 200, "{query}: {}", response.body);
+        assert_eq!(response.json()["data"]["result"][0]["value"][1], expected, "{}", response.body);
     }
 }
 
-/// As in Mimir: the header names several, and a label tells them apart.
+/// As in Mimir, the header lists several tenants, and the `__tenant_id__` label distinguishes their
+/// series.
 #[test]
-fn several_tenants_answer_as_one() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let Some(judge) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
+fn multi_tenant_queries_match_a_single_server() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let Some(oracle) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     for (region, tenant) in ["a", "b", "c"].iter().enumerate() {
         write((&varve.write_url(), tenant), region, None);
         if region < 2 {
             let label = Some(("__tenant_id__", *tenant));
-            write((&judge.write_url(), "anonymous"), region, label);
+            write((&oracle.write_url(), "anonymous"), region, label);
         }
     }
-    let several = Client::new("b|a", Duration::from_secs(20));
+    let multi_tenant = Client::new("b|a", Duration::from_secs(20));
     let end = T0 + STEP * STEPS;
     for query in [
         "up",
@@ -351,84 +374,85 @@ fn several_tenants_answer_as_one() {
         "topk(3, temperature{__tenant_id__=~\"a|c\"})",
         "sum(up{__tenant_id__!=\"b\"}) / sum(up)",
     ] {
-        let ours = several.query(&varve.url(""), query, end);
-        let ours = ours.unwrap_or_else(|answer| panic!("{query}: {}", answer.body));
-        let theirs = several.query(judge.url(), query, end).expect("the judge answers");
-        assert!(samples(&ours) > 0, "{query} finds nothing");
-        same(&ours, &theirs).unwrap_or_else(|e| panic!("{query}: {e}"));
+        let ours = multi_tenant.query(&varve.url(""), query, end);
+        let ours = ours.unwrap_or_else(|response| panic!("{query}: {}", response.body));
+        let theirs = multi_tenant.query(oracle.url(), query, end).expect("query the oracle");
+        assert!(count_samples(&ours) > 0, "{query} returned no data");
+        compare_data(&ours, &theirs).unwrap_or_else(|e| panic!("{query}: {e}"));
     }
-    let values = several.get(&varve.url("/api/v1/label/__tenant_id__/values"), &[]);
+    let values = multi_tenant.get(&varve.url("/api/v1/label/__tenant_id__/values"), &[]);
     assert_eq!(values.json()["data"], json!(["a", "b"]), "{}", values.body);
     let written = send(&varve.write_url(), "a|b", body(Vec::new()));
-    assert_eq!(written.status, 400, "a write is of one tenant: {}", written.body);
+    assert_eq!(written.status, 400, "a write must have exactly one tenant: {}", written.body);
 }
 
 #[test]
-fn a_cluster_that_is_away_is_an_error_or_told_of() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn unavailable_cluster_causes_an_error_or_a_partial_response() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let Some(mut clusters) = start(dir.path()) else { return };
     let (end, query) =
-        (at(STEP * STEPS), "sum by (region) (up) + sum by (region) (temperature * 0)");
+        (time_param(STEP * STEPS), "sum by (region) (up) + sum by (region) (temperature * 0)");
     let params = [("query", query), ("time", end.as_str())];
-    let lacking = [params[0], params[1], ("partial_response", "true")];
-    let regions = |answer: &Response| {
-        let found = answer.json()["data"]["result"].take();
+    let partial = [params[0], params[1], ("partial_response", "true")];
+    let regions = |response: &Response| {
+        let found = response.json()["data"]["result"].take();
         let region = |one: &Value| one["metric"]["region"].as_str().map(str::to_owned);
         let found = found.as_array().into_iter().flatten().filter_map(region);
         found.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>()
     };
     clusters.us.process().signal("STOP");
     for _ in 0..2 {
-        let begun = Instant::now();
-        let strict = ask(&clusters.eu, "/api/v1/query", &params);
+        let started_at = Instant::now();
+        let strict = get(&clusters.eu, "/api/v1/query", &params);
         assert_eq!(strict.status, 503, "{}", strict.body);
         assert!(strict.body.contains("cluster region=\\\"us\\\""), "{}", strict.body);
-        assert!(strict.body.contains("no whole answer within 2s"), "{}", strict.body);
-        let answer = ask(&clusters.eu, "/api/v1/query", &lacking);
-        assert_eq!(regions(&answer), ["edge", "eu"], "{}", answer.body);
-        let warning = answer.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
-        assert!(warning.contains("is missing from this answer"), "{warning}");
-        let coverage = answer.headers.get("x-varve-coverage").cloned().unwrap_or_default();
-        let coverage: Value = serde_json::from_str(&coverage).expect("a coverage object");
+        assert!(strict.body.contains("no complete response within 2s"), "{}", strict.body);
+        let response = get(&clusters.eu, "/api/v1/query", &partial);
+        assert_eq!(regions(&response), ["edge", "eu"], "{}", response.body);
+        let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
+        assert!(warning.contains("is missing from this result"), "{warning}");
+        let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
+        let coverage: Value = serde_json::from_str(&coverage).expect("parse the coverage header");
         assert_eq!(
             (&coverage["complete"], &coverage["missing_clusters"]),
             (&json!(false), &json!(["us"]))
         );
-        assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
-        // What does not concern it is not touched by that.
+        assert!(started_at.elapsed() < Duration::from_secs(20), "{:?}", started_at.elapsed());
+        // Queries that exclude the unavailable cluster are unaffected.
         let other = [("query", "sum(up{region!=\"us\"})"), params[1]];
-        assert_eq!(ask(&clusters.eu, "/api/v1/query", &other).status, 200);
-        let values = ask(&clusters.eu, "/api/v1/label/region/values", &[("partial_response", "1")]);
+        assert_eq!(get(&clusters.eu, "/api/v1/query", &other).status, 200);
+        let values = get(&clusters.eu, "/api/v1/label/region/values", &[("partial_response", "1")]);
         assert_eq!(values.json()["data"], json!(["edge", "eu"]), "{}", values.body);
         for list in ["/api/v1/metadata", "/api/v1/query_exemplars"] {
-            let answer = ask(&clusters.eu, list, &[("query", "up"), lacking[2]]);
-            assert!(answer.body.contains("is missing from this answer"), "{}", answer.body);
+            let response = get(&clusters.eu, list, &[("query", "up"), partial[2]]);
+            assert!(response.body.contains("is missing from this result"), "{}", response.body);
         }
         clusters.us.kill();
-        // After some failures nobody waits for it.
-        wait_for("it is away", Duration::from_secs(20), || {
-            let begun = Instant::now();
-            ask(&clusters.eu, "/api/v1/query", &lacking);
-            (begun.elapsed() < Duration::from_millis(500)).then_some(())
+        // After several failures, queries no longer wait for the cluster.
+        wait_for("queries skip the unavailable cluster", Duration::from_secs(20), || {
+            let started_at = Instant::now();
+            get(&clusters.eu, "/api/v1/query", &partial);
+            (started_at.elapsed() < Duration::from_millis(500)).then_some(())
         });
     }
     clusters.us.start();
     let client = Client::new("anonymous", Duration::from_secs(20));
-    wait_for("it is there again", Duration::from_secs(30), || {
+    wait_for("the cluster is available again", Duration::from_secs(30), || {
         client.query(&clusters.eu.url(""), "count by (region) (up)", T0 + STEP * STEPS).ok()
     });
 }
 
-/// A cluster that evaluates nothing, and of which each read breaks off half way.
-fn breaks_off() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
+/// Starts a fake cluster that truncates every remote read response and does not support remote
+/// evaluation. Returns its URL.
+fn start_truncating_cluster() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind a free port");
+    let url = format!("http://{}", listener.local_addr().expect("get the local address"));
     std::thread::spawn(move || {
         for mut stream in listener.incoming().filter_map(Result::ok) {
             let mut request = vec![0; 64 << 10];
             let read = stream.read(&mut request).unwrap_or(0);
             let is_read = request[..read].starts_with(b"POST /api/v1/read ");
-            let answer = match is_read {
+            let response = match is_read {
                 true => {
                     "HTTP/1.1 200 OK\r\ncontent-length: 1000\r\ncontent-type: \
                      application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse\r\n\r\n\x7f"
@@ -437,82 +461,95 @@ fn breaks_off() -> String {
                     "HTTP/1.1 501 Not Implemented\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
                 }
             };
-            // Whoever has gone need not be answered.
-            let _ = stream.write_all(answer.as_bytes());
+            // The client may have disconnected.
+            let _ = stream.write_all(response.as_bytes());
         }
     });
     url
 }
 
 #[test]
-fn nothing_is_used_of_a_cluster_that_breaks_off() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let other = breaks_off();
-    let config = section("region", "eu", &[("us", "varve", &other)]);
+fn truncated_response_of_a_cluster_is_discarded() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let other = start_truncating_cluster();
+    let config = federation_config("region", "eu", &[("us", "varve", &other)]);
     let varve = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     write((&varve.write_url(), "anonymous"), 1, None);
-    let params = [("query", "sum(up)"), ("time", &*at(STEP * STEPS))];
-    let strict = ask(&varve, "/api/v1/query", &params);
+    let params = [("query", "sum(up)"), ("time", &*time_param(STEP * STEPS))];
+    let strict = get(&varve, "/api/v1/query", &params);
     assert_eq!(strict.status, 503, "{}", strict.body);
     assert!(strict.body.contains("cluster region=\\\"us\\\""), "{}", strict.body);
-    let lacking = ask(&varve, "/api/v1/query", &[params[0], params[1], ("partial_response", "1")]);
-    assert_eq!(lacking.json()["data"]["result"][0]["value"][1], "2", "{}", lacking.body);
-    assert!(lacking.body.contains("is missing from this answer"), "{}", lacking.body);
+    let partial = get(&varve, "/api/v1/query", &[params[0], params[1], ("partial_response", "1")]);
+    assert_eq!(partial.json()["data"]["result"][0]["value"][1], "2", "{}", partial.body);
+    assert!(partial.body.contains("is missing from this result"), "{}", partial.body);
 }
 
-/// One of another build, or with other features, may read a query otherwise.
+/// A cluster with another version or other features may interpret a query differently.
 #[test]
-fn a_cluster_with_another_language_sends_samples() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn cluster_with_different_promql_features_sends_raw_samples() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let features = "querier: {features: [promql-experimental-functions]}\n";
     let us = Varve::new(BINARY, "us", dir.path()).config(features).started();
-    let config = section("region", "eu", &[("us", "varve", &us.url(""))]);
+    let config = federation_config("region", "eu", &[("us", "varve", &us.url(""))]);
     let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     write((&eu.write_url(), "anonymous"), 1, None);
     write((&us.write_url(), "anonymous"), 2, None);
     for (query, expected) in [("sum(up)", "4"), ("count(up{region=\"us\"})", "2")] {
-        let answer = ask(&eu, "/api/v1/query", &[("query", query), ("time", &at(STEP * STEPS))]);
-        assert_eq!(answer.json()["data"]["result"][0]["value"][1], expected, "{}", answer.body);
+        let response =
+            get(&eu, "/api/v1/query", &[("query", query), ("time", &time_param(STEP * STEPS))]);
+        assert_eq!(response.json()["data"]["result"][0]["value"][1], expected, "{}", response.body);
     }
-    let metrics = ask(&us, "/metrics", &[]).body;
-    assert!(!metrics.contains("call=\"execute\""), "it has evaluated nothing");
+    let metrics = get(&us, "/metrics", &[]).body;
+    assert!(
+        !metrics.contains("call=\"execute\""),
+        "the remote cluster must not evaluate subexpressions"
+    );
 }
 
-/// No clock of an asked cluster takes part, and nothing is remembered of what it has.
+/// The remote cluster's clock does not affect the result, and its list of metrics is not cached.
 #[test]
-fn a_cluster_whose_clock_is_ahead_answers_with_its_newest_metric() {
-    if !varve_tests::parts::require("faketime") {
+fn new_metric_is_visible_despite_remote_clock_skew() {
+    if varve_testkit::dependency::require("faketime").is_none() {
         return;
     }
-    let dir = tempfile::tempdir().expect("make a folder");
+    let dir = tempfile::tempdir().expect("create a directory");
     let us = Varve::new(BINARY, "us", dir.path())
         .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
         .env("FAKETIME", "+1h")
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
         .started();
-    let config = section("region", "eu", &[("us", "varve", &us.url(""))]);
+    let config = federation_config("region", "eu", &[("us", "varve", &us.url(""))]);
     let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     let result = |varve: &Varve, query: &str| {
-        ask(varve, "/api/v1/query", &[("query", query)]).json()["data"]["result"].take()
+        get(varve, "/api/v1/query", &[("query", query)]).json()["data"]["result"].take()
     };
-    let [here, there] = [&eu, &us].map(|varve| result(varve, "1")[0].as_f64().expect("a time"));
-    assert!(there - here > 3599.0, "{here} and {there}");
+    let [local_time, remote_time] =
+        [&eu, &us].map(|varve| result(varve, "1")[0].as_f64().expect("read the server's time"));
+    assert!(
+        remote_time - local_time > 3599.0,
+        "the clocks are not one hour apart: {local_time} and {remote_time}"
+    );
 
     let queries = ["sum(young)", "young{region=\"us\"}", "quantile(1, young)"];
     assert_eq!(queries.map(|query| result(&eu, query)), [json!([]), json!([]), json!([])]);
-    let young = series(&[("__name__", "young")], &[(here as i64 * 1000, 7.0)]);
+    let young = series(&[("__name__", "young")], &[(local_time as i64 * 1000, 7.0)]);
     assert_eq!(send(&us.write_url(), "anonymous", body(vec![young])).status, 204);
     assert_eq!(queries.map(|query| result(&eu, query)[0]["value"][1].take()), ["7"; 3]);
 }
 
 #[test]
-fn a_login_in_the_url_of_a_cluster_is_refused_unseen() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn credentials_in_a_cluster_url_are_rejected_and_not_printed() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let file = dir.path().join("varve.yaml");
-    let config = section("region", "eu", &[("us", "varve", "http://ann:secret@127.0.0.1:1")]);
+    let config =
+        federation_config("region", "eu", &[("us", "varve", "http://ann:secret@127.0.0.1:1")]);
     std::fs::write(&file, config).expect("write the configuration");
     let mut check = std::process::Command::new(BINARY);
-    let output = check.args(["config", "check", "--config-file"]).arg(file).output().expect("run");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.contains("headers.Authorization") && !told.contains("secret"), "{told}");
+    let output =
+        check.args(["config", "check", "--config-file"]).arg(file).output().expect("run varve");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        stderr.contains("an Authorization entry in its headers") && !stderr.contains("secret"),
+        "{stderr}"
+    );
 }

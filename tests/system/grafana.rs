@@ -1,5 +1,5 @@
-//! What Grafana's data source asks, by the methods and with the parameters that it uses
-//! (grafana/grafana-prometheus-datasource, August 2026), is answered as Prometheus answers it.
+//! Compares Varve with Prometheus on the requests that Grafana's data source sends, with the same
+//! methods and parameters (grafana/grafana-prometheus-datasource, August 2026).
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{Response, get, post};
 use varve_tests::process::wait_for;
 
-use crate::recent;
+use crate::recent_data;
 
 type Method = fn(&str, &[(&str, &str)]) -> Response;
 
 #[test]
-fn grafana_is_answered_as_by_prometheus() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let Some((varve, judge)) = recent::start(dir.path(), "anonymous") else { return };
+fn grafana_requests_match_prometheus() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let Some((varve, oracle)) = recent_data::start(dir.path(), "anonymous") else { return };
     let ours = |path: &str| varve.url(&format!("/prometheus/api/v1/{path}"));
     let check = |method: Method, path: &str, params: &[&[(&str, &str)]]| {
-        let [ours, theirs] = [ours(path), format!("{}/api/v1/{path}", judge.url())]
-            .map(|url| in_any_order(&method(&url, &params.concat())));
+        let [ours, theirs] = [ours(path), format!("{}/api/v1/{path}", oracle.url())]
+            .map(|url| normalized_data(&method(&url, &params.concat())));
         assert_eq!(ours, theirs, "{path} {params:?}");
         ours
     };
@@ -27,22 +27,22 @@ fn grafana_is_answered_as_by_prometheus() {
     let [start, end] = [now - 60, now].map(|seconds| seconds.to_string());
     let (range, limit) = (&[("start", &*start), ("end", &*end)], &[("limit", "40000")]);
 
-    // Health, and the probe for exemplars, whose times are milliseconds.
+    // The health check, and the probe for exemplar support, which sends times in milliseconds.
     assert_eq!(check(post, "query", &[&[("query", "1+1"), ("time", "4")]])["result"][1], "2");
     let in_ms =
         [("query", "test"), ("start", &format!("{start}000")), ("end", &format!("{end}000"))];
     assert_eq!(check(get, "query_exemplars", &[&in_ms]), json!([]));
 
-    // The metrics browser and variables. Names that are not plain are escaped in paths.
+    // The metrics browser and template variables. UTF-8 label names are escaped in paths.
     let all = &[("match[]", "{__name__!=\"\"}")];
-    let odd = &[("match[]", "{\"odd.metric_total\"}")];
+    let utf8_name = &[("match[]", "{\"odd.metric_total\"}")];
     let lists: [(Method, &str, &[_]); 8] = [
         (get, "labels", &[]),
-        (post, "labels", odd),
+        (post, "labels", utf8_name),
         (get, "label/__name__/values", &[]),
         (get, "label/job/values", &[("match[]", "{__name__=~\"gen_.*\"}")]),
-        (get, "label/U__a_2e_b/values", odd),
-        (get, "series", odd),
+        (get, "label/U__a_2e_b/values", utf8_name),
+        (get, "series", utf8_name),
         (post, "series", all),
         (post, "query_exemplars", &[("query", "sum(rate(gen_counter_total[1m]))")]),
     ];
@@ -52,11 +52,11 @@ fn grafana_is_answered_as_by_prometheus() {
     let metadata = get(&ours("metadata"), limit).json();
     assert_eq!(metadata["data"]["gen_counter_total"][0]["type"], "counter", "{metadata}");
 
-    // A panel: steps are seconds with a fraction.
+    // A panel query. The step is in fractional seconds.
     let panel = [("query", "sum by (job) (gen_decimal)"), ("step", "0.5"), ("timeout", "60s")];
     assert_ne!(check(post, "query_range", &[&panel, range])["result"], json!([]));
 
-    // The pages of alerts, and what tells Grafana that rules can be edited.
+    // The alerting pages, and the feature flag that enables rule editing in Grafana.
     let features = &get(&ours("status/buildinfo"), &[]).json()["data"]["features"];
     assert_eq!(features["ruler_config_api"], "true", "{features}");
     for (path, list) in [("rules", "groups"), ("alerts", "alerts")] {
@@ -66,10 +66,11 @@ fn grafana_is_answered_as_by_prometheus() {
     }
 }
 
-/// The data of an answer. Lists of objects have no order.
-fn in_any_order(answer: &Response) -> Value {
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    let mut data = answer.json()["data"].take();
+/// Returns the `data` field of a response. Lists of objects are sorted, because their order is
+/// unspecified.
+fn normalized_data(response: &Response) -> Value {
+    assert_eq!(response.status, 200, "{}", response.body);
+    let mut data = response.json()["data"].take();
     if let Some(list) = data.as_array_mut().filter(|list| list.iter().all(Value::is_object)) {
         list.sort_by_key(Value::to_string);
     }

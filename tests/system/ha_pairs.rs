@@ -1,5 +1,6 @@
-//! An HA pair: two Prometheus servers that differ in their label `prometheus_replica`
-//! scrape the same target, and one series is stored. One dies, and the series goes on.
+//! Tests deduplication of HA pairs. Two Prometheus servers that differ only in the
+//! `prometheus_replica` label scrape the same target, and Varve stores one series. The series
+//! continues when one server stops.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -15,27 +16,32 @@ use crate::BINARY;
 
 const INTERVAL: u64 = 5;
 
-/// The values of an instant query, with their labels.
-fn ask(varve: &Varve, query: &str) -> Vec<(serde_json::Value, f64)> {
-    let answer = get(&varve.url("/api/v1/query"), &[("query", query)]).json();
+/// Returns the labels and value of each series in the result of an instant query.
+fn instant_query(varve: &Varve, query: &str) -> Vec<(serde_json::Value, f64)> {
+    let response = get(&varve.url("/api/v1/query"), &[("query", query)]).json();
     let value = |one: &serde_json::Value| {
         let value = one["value"][1].as_str().and_then(|value| value.parse().ok());
-        (one["metric"].clone(), value.expect("a number"))
+        (one["metric"].clone(), value.expect("parse the value"))
     };
-    answer["data"]["result"].as_array().expect("a vector").iter().map(value).collect()
+    response["data"]["result"]
+        .as_array()
+        .expect("the result is a vector")
+        .iter()
+        .map(value)
+        .collect()
 }
 
-/// The value of a query that answers with one series.
-fn one(varve: &Varve, query: &str) -> f64 {
-    let all = ask(varve, query);
+/// Returns the value of a query whose result is one series without the replica label.
+fn single_value(varve: &Varve, query: &str) -> f64 {
+    let all = instant_query(varve, query);
     assert_eq!(all.len(), 1, "{query}: {all:?}");
     assert!(all[0].0.get("prometheus_replica").is_none(), "{all:?}");
     all[0].1
 }
 
 #[test]
-fn two_servers_are_one_and_either_may_die() {
-    let dirs = [(); 3].map(|()| tempfile::tempdir().expect("make a folder"));
+fn ha_pair_is_deduplicated_and_fails_over() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().expect("create a directory"));
     let varve = Varve::new(BINARY, "varve", dirs[0].path()).started();
     let target = varve.url("").replace("http://", "");
     let jobs = format!(
@@ -47,23 +53,23 @@ fn two_servers_are_one_and_either_may_die() {
     };
     let (Some(first), Some(mut second)) = (start(1, "a"), start(2, "b")) else { return };
     sleep(Duration::from_secs(45));
-    let scrapes = one(&varve, "count_over_time(up{job='pair'}[30s])");
-    assert!((5.0..=7.0).contains(&scrapes), "{scrapes} samples of 6 scrapes");
+    let scrapes = single_value(&varve, "count_over_time(up{job='pair'}[30s])");
+    assert!((5.0..=7.0).contains(&scrapes), "{scrapes} samples stored for 6 scrapes");
     let counter = "varve_distributor_received_samples_total{job='pair'}";
-    assert_eq!(one(&varve, &format!("resets({counter}[30s])")), 0.0);
+    assert_eq!(single_value(&varve, &format!("resets({counter}[30s])")), 0.0);
 
     first.stop();
     sleep(Duration::from_secs(25));
-    second.must_run();
-    let scrapes = one(&varve, "count_over_time(up{job='pair'}[20s])");
-    assert!((3.0..=5.0).contains(&scrapes), "{scrapes} samples of 4 scrapes");
-    assert_eq!(one(&varve, "up{job='pair'}"), 1.0);
-    assert_eq!(one(&varve, &format!("resets({counter}[1m])")), 0.0);
+    second.assert_running();
+    let scrapes = single_value(&varve, "count_over_time(up{job='pair'}[20s])");
+    assert!((3.0..=5.0).contains(&scrapes), "{scrapes} samples stored for 4 scrapes");
+    assert_eq!(single_value(&varve, "up{job='pair'}"), 1.0);
+    assert_eq!(single_value(&varve, &format!("resets({counter}[1m])")), 0.0);
 }
 
 #[test]
-fn exemplars_are_those_of_the_server_that_is_followed() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn exemplars_come_from_the_selected_replica() {
+    let dir = tempfile::tempdir().expect("create a directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let now = SystemClock.now_ms() - 120_000;
     for scrape in 0..6 {
@@ -71,18 +77,21 @@ fn exemplars_are_those_of_the_server_that_is_followed() {
             let at = now + scrape * 15_000 + delay;
             let labels = [("__name__", "orders_total"), ("prometheus_replica", replica)];
             let trace = Label { name: "trace_id".into(), value: format!("{replica}{scrape}") };
-            // Prometheus sends them as series of their own.
-            let mut alone = series(&labels, &[]);
-            alone.exemplars = vec![Exemplar { labels: vec![trace], value: 1.0, timestamp: at }];
-            let both = vec![series(&labels, &[(at, scrape as f64)]), alone];
+            // Prometheus sends exemplars in separate series entries without samples.
+            let mut exemplar_only = series(&labels, &[]);
+            exemplar_only.exemplars =
+                vec![Exemplar { labels: vec![trace], value: 1.0, timestamp: at }];
+            let both = vec![series(&labels, &[(at, scrape as f64)]), exemplar_only];
             assert_eq!(send(&varve.write_url(), "anonymous", body(both)).status, 204);
         }
     }
     let times = [now, now + 120_000].map(|ms| (ms / 1000).to_string());
     let params = [("query", "orders_total"), ("start", &*times[0]), ("end", &*times[1])];
     let found = get(&varve.url("/api/v1/query_exemplars"), &params).json();
-    let all = found["data"][0]["exemplars"].as_array().expect("exemplars");
-    let ids = all.iter().map(|one| one["labels"]["trace_id"].as_str().expect("an id"));
-    // Until each has sent twice nobody is followed.
+    let all = found["data"][0]["exemplars"].as_array().expect("the exemplars are a list");
+    let ids = all
+        .iter()
+        .map(|one| one["labels"]["trace_id"].as_str().expect("the exemplar has a trace ID"));
+    // No replica is selected until each has sent two samples, so skip the first four exemplars.
     assert_eq!(ids.skip(4).collect::<Vec<_>>(), ["a2", "a3", "a4", "a5"]);
 }

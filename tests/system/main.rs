@@ -1,59 +1,61 @@
-//! Whole-system tests: the real binary beside real neighbours. One program, so
-//! that the product is linked once and tests that wait let others run.
+//! System tests that run the Varve binary with real external dependencies.
 //!
-//! Nothing here may measure CPU, memory or delay: `tests/measured` does.
+//! All tests are in one test program, so the product is linked once and tests that wait can run
+//! concurrently with others.
+//!
+//! Tests that measure CPU time, memory or latency belong in `tests/measured`.
 
 mod access;
-mod answer_cache;
 mod api_parameters;
 mod bad_input;
 mod bucket_options;
 mod buckets;
+mod chaos;
+mod client_compatibility;
 mod cluster;
 mod collector;
+mod compaction;
 mod compare_tool;
 mod configuration;
 mod crash;
 mod deletions;
 mod differential;
-mod edge;
 mod end_to_end;
 mod federation;
-mod fleet;
-mod forty_days;
 mod grafana;
 mod ha_pairs;
-mod history;
-mod kills;
+mod import_export;
 mod kubernetes;
-mod levels;
-mod moves;
 mod nodes;
 mod open_files;
 mod otlp;
-mod own_alerts;
 mod pages;
+mod partition_moves;
 mod promqltest;
-mod pushes;
+mod pushgateway;
 mod query_cost;
 mod query_plan;
 mod query_stats;
-mod recent;
+mod random_kills;
+mod recent_data;
+mod reference;
 mod regexes;
 mod remote_read;
 mod remote_write_2;
 mod replicas;
+mod results_cache;
 mod retention;
 mod rollups;
 mod rules;
 mod seam;
+mod self_monitoring;
 mod senders;
-mod settings;
-mod shortage;
 mod small_disks;
-mod storms;
+mod storage_failures;
+mod storage_maintenance;
 mod thanos;
 mod usage;
+mod workload;
 
-/// The binary under test, built by cargo for this program.
+/// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");

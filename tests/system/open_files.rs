@@ -1,5 +1,5 @@
-//! More clients than a process may have files open: those beyond are told so,
-//! and what is on disk goes on. An empty server has few files open.
+//! Tests the open file limit. Connections beyond the limit are refused with an explanation, while
+//! the WAL and shipping continue to work. An empty server has few open files.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,61 +15,74 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 const T0: i64 = 1_700_000_000_000;
-/// The hard limit; the soft one is far lower.
-const FILES: usize = 256;
-const SOON: Duration = Duration::from_secs(60);
+/// Hard limit on open files. The soft limit is much lower.
+const MAX_OPEN_FILES: usize = 256;
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The binary under a limit of open files.
-fn limited(dir: &Path) -> String {
+/// Writes a script that runs the binary with a low open file limit, and returns its path.
+fn write_wrapper_script(dir: &Path) -> String {
     let script = dir.join("limited");
-    let text = format!("#!/bin/sh\nulimit -S -n 64\nulimit -H -n {FILES}\nexec {BINARY} \"$@\"\n");
+    let text = format!(
+        "#!/bin/sh\nulimit -S -n 64\nulimit -H -n {MAX_OPEN_FILES}\nexec {BINARY} \"$@\"\n"
+    );
     std::fs::write(&script, text).expect("write the script");
-    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("let it run");
+    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755))
+        .expect("make the script executable");
     script.to_string_lossy().into_owned()
 }
 
-/// The answer to a connection that asks for nothing; none when it is served.
-fn refusal(mut stream: &TcpStream) -> Option<String> {
-    stream.set_read_timeout(Some(Duration::from_millis(1))).expect("limit the wait");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok().map(|_| answer)
+/// Returns the response that the server sent before any request, or `None` if the connection is
+/// still open.
+fn read_refusal(mut stream: &TcpStream) -> Option<String> {
+    stream.set_read_timeout(Some(Duration::from_millis(1))).expect("set the read timeout");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok().map(|_| response)
 }
 
 #[test]
-fn clients_do_not_take_the_files_of_log_and_shipping() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    // Small segments, so that the log needs new files all the time.
-    let config = "ingester: {log_segment: 64KiB, seal_interval: 1s}\n";
-    let mut varve = Varve::new(&limited(dir.path()), "varve", dir.path()).config(config).started();
+fn connections_cannot_exhaust_file_descriptors_of_wal_and_shipping() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    // Small segments make the WAL open new files frequently.
+    let config = "ingester: {wal_segment_size: 64KiB, seal_interval: 1s}\n";
+    let mut varve =
+        Varve::new(&write_wrapper_script(dir.path()), "varve", dir.path()).config(config).started();
     let pid = varve.process().pid();
-    let open = || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("list its files").count();
-    assert!(open() < 100, "{} files are open", open());
+    let open_files =
+        || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("list open files").count();
+    assert!(open_files() < 100, "{} files are open", open_files());
 
-    let (client, write_url) = (Client::new("t", SOON), varve.write_url());
+    let (client, write_url) = (Client::new("t", TIMEOUT), varve.write_url());
     let write = |n: i64| {
         let noise = format!("{n:04}").repeat(500);
         let one = series(&[("__name__", "m"), ("noise", &noise)], &[(T0 + n, n as f64)]);
-        let answer = client.write(&write_url, V1, body(vec![one]));
-        assert_eq!(answer.status, 204, "write {n}: {}", answer.body);
+        let response = client.write(&write_url, V1, body(vec![one]));
+        assert_eq!(response.status, 204, "write {n}: {}", response.body);
     };
     write(0);
-    let mut others: Vec<TcpStream> = Vec::new();
+    let mut connections: Vec<TcpStream> = Vec::new();
     let address = varve.url("").replace("http://", "");
-    let told = wait_for("a connection is refused", SOON, || {
-        others.extend((0..FILES / 4).map(|_| TcpStream::connect(&address).expect("connect")));
-        others.iter().filter_map(refusal).find(|answer| !answer.is_empty())
+    let rejection = wait_for("a connection is refused", TIMEOUT, || {
+        connections.extend(
+            (0..MAX_OPEN_FILES / 4).map(|_| TcpStream::connect(&address).expect("connect")),
+        );
+        connections.iter().filter_map(read_refusal).find(|response| !response.is_empty())
     });
-    assert!(told.starts_with("HTTP/1.1 503 ") && told.contains("ulimit -n"), "{told}");
-    assert!(varve.process().output().contains("connection refused"), "the log does not say so");
+    assert!(
+        rejection.starts_with("HTTP/1.1 503 ") && rejection.contains("ulimit -n"),
+        "{rejection}"
+    );
+    assert!(varve.process().output().contains("connection refused"), "the refusal was not logged");
     (1..200).for_each(write);
     let shipped = client.post_form(&varve.url("/api/v1/admin/ship"), &[]);
     assert_eq!(shipped.status, 200, "{}", shipped.body);
     (200..300).for_each(write);
-    // None of them ever ends its request.
-    for mut stream in &others {
+    // These clients never complete their requests.
+    for mut stream in &connections {
         let _ = stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n");
     }
-    wait_for("others are served again", SOON, || (varve.try_ship().status == 200).then_some(()));
+    wait_for("new connections are served again", TIMEOUT, || {
+        (varve.try_ship().status == 200).then_some(())
+    });
     let metrics = client.get(&varve.url("/metrics"), &[]).body;
     let failed = |name| metrics.lines().any(|l: &str| l.starts_with(name) && !l.ends_with(" 0"));
     assert!(!failed("varve_ingester_seal_failures_total"), "seals failed");

@@ -1,20 +1,20 @@
-//! OpenTelemetry's metrics, as its senders bring them.
+//! Tests OTLP ingestion, with the Python SDK and with handwritten requests.
 
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::dependency;
 use varve_tests::http::{self, Response};
-use varve_tests::parts;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
 
-/// The values of all series that a server has, by name and labels.
+/// Returns the labels and current value of each series that matches `selector`, as sorted strings.
 pub(crate) fn series(url: &str, selector: &str) -> Vec<String> {
-    let answer = http::get(&format!("{url}/api/v1/query"), &[("query", selector)]).json();
-    let shown = |series: &Value| {
+    let response = http::get(&format!("{url}/api/v1/query"), &[("query", selector)]).json();
+    let render = |series: &Value| {
         let value = match &series["value"][1] {
             Value::Null => format!("histogram of {}", series["histogram"][1]["count"]),
             value => value.to_string(),
@@ -22,29 +22,29 @@ pub(crate) fn series(url: &str, selector: &str) -> Vec<String> {
         format!("{} {value}", series["metric"]).replace('"', "'")
     };
     let mut found: Vec<String> =
-        answer["data"]["result"].as_array().into_iter().flatten().map(shown).collect();
+        response["data"]["result"].as_array().into_iter().flatten().map(render).collect();
     found.sort();
     found
 }
 
 #[test]
-fn the_python_sdk_needs_the_endpoint_only() {
+fn python_sdk_needs_only_the_endpoint() {
     let has_sdk =
         Command::new("python3").args(["-c", "import opentelemetry.exporter.otlp"]).output();
     if !has_sdk.is_ok_and(|out| out.status.success()) {
-        return parts::missing("opentelemetry-exporter-otlp");
+        return dependency::skip_not_installed("opentelemetry-exporter-otlp");
     }
-    let dir = tempfile::tempdir().expect("make a folder");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/otlp/sdk.py");
     for protocol in ["http", "grpc"] {
-        let sent = Command::new("python3")
+        let output = Command::new("python3")
             .arg(&script)
             .arg(protocol)
             .env("OTEL_EXPORTER_OTLP_ENDPOINT", varve.url(""))
             .output()
             .expect("run python3");
-        assert!(sent.status.success(), "{protocol}: {}", String::from_utf8_lossy(&sent.stderr));
+        assert!(output.status.success(), "{protocol}: {}", String::from_utf8_lossy(&output.stderr));
         let labels = format!("'instance':'pod-1','job':'shop/{protocol}'");
         let mut expected = vec![
             format!("{{'__name__':'active_conns',{labels}}} '3'"),
@@ -70,11 +70,11 @@ fn the_python_sdk_needs_the_endpoint_only() {
 }
 
 #[test]
-fn a_bad_point_is_told_and_the_rest_is_stored() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn invalid_points_are_reported_and_valid_points_are_stored() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let limits = "limits: {inline: {tenants: {t: {otlp: {promote_resource_attributes: [zone], translation_strategy: NoTranslation}}}}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(limits).started();
-    let now = u64::try_from(SystemClock.now_ms()).expect("after 1970") * 1_000_000;
+    let now = u64::try_from(SystemClock.now_ms()).expect("the time is after 1970") * 1_000_000;
     let point = |value: f64, before_s: u64| json!({"timeUnixNano": (now - before_s * 1_000_000_000).to_string(), "asDouble": value});
     let request = json!({"resourceMetrics": [{
         "resource": {"attributes": [{"key": "zone", "value": {"stringValue": "a"}}]},
@@ -85,18 +85,18 @@ fn a_bad_point_is_told_and_the_rest_is_stored() {
             {"name": "future", "gauge": {"dataPoints": [{"timeUnixNano": (now + 7_200_000_000_000).to_string(), "asInt": "1"}]}},
         ]}],
     }]});
-    let send = |path: &str, kind: &str, body: Vec<u8>| -> Response {
-        let request = http::client().post(varve.url(path)).header("Content-Type", kind);
+    let send = |path: &str, content_type: &str, body: Vec<u8>| -> Response {
+        let request = http::client().post(varve.url(path)).header("Content-Type", content_type);
         http::send(request.header("X-Scope-OrgID", "t").body(body))
     };
     for path in
         ["/v1/metrics", "/otlp/v1/metrics", "/api/v1/otlp/v1/metrics", "/tenant/t/v1/metrics"]
     {
-        let answer = send(path, "application/json", request.to_string().into_bytes());
-        assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-        let partial = answer.json()["partialSuccess"].take();
+        let response = send(path, "application/json", request.to_string().into_bytes());
+        assert_eq!(response.status, 200, "{path}: {}", response.body);
+        let partial = response.json()["partialSuccess"].take();
         assert_eq!(partial["rejectedDataPoints"], "2", "{partial}");
-        let message = partial["errorMessage"].as_str().expect("a text");
+        let message = partial["errorMessage"].as_str().expect("errorMessage is a string");
         assert!(
             message.contains("deltatocumulative") && message.contains("creation_grace_period"),
             "{message}"
@@ -108,13 +108,13 @@ fn a_bad_point_is_told_and_the_rest_is_stored() {
     let values = found["data"]["result"][0]["values"].as_array().map(Vec::len);
     assert_eq!(values, Some(2), "{found}");
 
-    for (kind, body, status) in [
+    for (content_type, body, status) in [
         ("text/plain", "{}", 415),
         ("application/json", "{", 400),
         ("application/x-protobuf", "{}", 400),
         ("application/json", "{}", 200),
     ] {
-        let answer = send("/v1/metrics", kind, body.into());
-        assert_eq!(answer.status, status, "{kind} {body}: {}", answer.body);
+        let response = send("/v1/metrics", content_type, body.into());
+        assert_eq!(response.status, status, "{content_type} {body}: {}", response.body);
     }
 }

@@ -1,11 +1,16 @@
-//! Prometheus' own test scripts of PromQL, and ours beside them, in five
-//! settings: the engine over lists in memory, over rollups wherever these may
-//! answer, over a head, over shipped blocks, and the running binary over HTTP. Every evaluation has to give what
-//! its script expects, in every variation that Prometheus' runner tries.
+//! Runs Prometheus' PromQL test scripts, and Varve's own, against five backends:
 //!
-//! Prometheus' scripts are not part of this repository: `VARVE_PROMQLTEST_DIR`
-//! names the folder that holds them (promql/promqltest/testdata of Prometheus
-//! 3.16). The binary is started by the command of docs/operations/promqltest.md.
+//! - in-memory series,
+//! - rollups, for the queries that can use them,
+//! - a head,
+//! - shipped blocks, and
+//! - the running binary, over HTTP.
+//!
+//! Every evaluation must return the result that its script expects, in each variation that
+//! Prometheus' test runner tries.
+//!
+//! Prometheus' scripts come from its Go module (`varve_testkit::conformance`). The binary is
+//! started with the command in docs/development/promql-conformance.md.
 
 use varve_tests::promqltest::check;
 use varve_tests::promqltest::http::Http;
@@ -16,17 +21,17 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 #[test]
-fn the_engine_over_memory_gives_the_expected_answers() {
+fn scripts_pass_over_memory() {
     check(&mut Memory::new(), "memory");
 }
 
 #[test]
-fn the_engine_over_rollups_gives_the_expected_answers() {
+fn scripts_pass_over_rollups() {
     check(&mut Memory::rolled_up(), "rollups");
 }
 
 #[test]
-fn the_engine_over_a_head_gives_the_expected_answers() {
+fn scripts_pass_over_head() {
     let mut services = Services::head();
     check(&mut services, "head");
     let (heads, blocks) = services.series_sent();
@@ -34,7 +39,7 @@ fn the_engine_over_a_head_gives_the_expected_answers() {
 }
 
 #[test]
-fn the_engine_over_shipped_blocks_gives_the_expected_answers() {
+fn scripts_pass_over_shipped_blocks() {
     let mut services = Services::blocks();
     check(&mut services, "blocks");
     let (heads, blocks) = services.series_sent();
@@ -42,10 +47,10 @@ fn the_engine_over_shipped_blocks_gives_the_expected_answers() {
 }
 
 #[test]
-fn the_running_binary_gives_the_expected_answers() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn scripts_pass_over_http() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path())
-        .documented("docs/operations/promqltest.md")
+        .with_documented_args("docs/development/promql-conformance.md")
         .started();
     check(&mut Http::new(&varve), "http");
 }

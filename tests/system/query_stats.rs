@@ -1,20 +1,19 @@
-//! What a query is said to have cost: `stats=all` as the judge has it, and the
-//! query log.
+//! Tests query statistics (`stats=all`) against the oracle, and the query log.
 
 use serde_json::Value;
 use varve_tests::client::{Client, V1};
-use varve_tests::flood::long;
 use varve_tests::http::{client, get, send};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
 use varve_tests::traffic::T0;
 use varve_tests::varve::Varve;
+use varve_tests::write_load::long_request;
 
 use crate::BINARY;
 
 const SAMPLES: usize = 900;
 
-/// Each counts samples in another way.
+/// Queries that each count samples in a different way.
 const QUERIES: [&str; 23] = [
     "load",
     "load offset 2m",
@@ -42,27 +41,27 @@ const QUERIES: [&str; 23] = [
 ];
 
 #[test]
-fn samples_are_counted_as_the_judge_counts_them() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn sample_statistics_match_prometheus() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let options = OracleOptions::default();
-    let Some(judge) = Oracle::start(dir.path(), &options) else { return };
+    let Some(oracle) = Oracle::start(dir.path(), &options) else { return };
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let client = Client::new("anonymous", std::time::Duration::from_secs(60));
-    let body = long("load", (5, SAMPLES), T0);
-    for url in [varve.write_url(), judge.write_url()] {
-        let answer = client.write(&url, V1, body.clone());
-        assert_eq!(answer.status / 100, 2, "{url}: {}", answer.body);
+    let body = long_request("load", (5, SAMPLES), T0);
+    for url in [varve.write_url(), oracle.write_url()] {
+        let response = client.write(&url, V1, body.clone());
+        assert_eq!(response.status / 100, 2, "{url}: {}", response.body);
     }
     let (start, end) = (T0 / 1000 + 300, T0 / 1000 + SAMPLES as i64 - 7);
     let (start, end) = (start.to_string(), end.to_string());
     let counts = |base: &str, path: &str, params: &[(&str, &str)]| -> [Value; 3] {
-        let answer = get(&format!("{base}{path}"), params);
-        assert_eq!(answer.status, 200, "{base}{path} {params:?}: {}", answer.body);
-        let samples = answer.json()["data"]["stats"]["samples"].take();
+        let response = get(&format!("{base}{path}"), params);
+        assert_eq!(response.status, 200, "{base}{path} {params:?}: {}", response.body);
+        let samples = response.json()["data"]["stats"]["samples"].take();
         assert!(samples["peakSamples"].is_u64(), "{samples}");
         ["totalQueryableSamples", "samplesRead", "seriesTouched"].map(|name| samples[name].clone())
     };
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for query in QUERIES {
         let query = query.replace("@ 1000", &format!("@ {end}"));
         let instant = [("query", query.as_str()), ("time", &end), ("stats", "all")];
@@ -78,18 +77,20 @@ fn samples_are_counted_as_the_judge_counts_them() {
             ("/api/v1/query_range", range("60")),
         ] {
             let (ours, theirs) =
-                (counts(&varve.url(""), path, &params), counts(judge.url(), path, &params));
+                (counts(&varve.url(""), path, &params), counts(oracle.url(), path, &params));
             if ours != theirs {
-                wrong.push(format!("{path} {query}: {ours:?}, the judge counts {theirs:?}"));
+                mismatches.push(format!(
+                    "{path} {query}: Varve counts {ours:?}, the oracle counts {theirs:?}"
+                ));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn each_query_leaves_a_line_in_the_log() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn query_log_has_one_line_per_query() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let log = dir.path().join("queries.log");
     let config = format!("querier: {{query_log_file: '{}'}}\n", log.display());
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
@@ -100,11 +101,13 @@ fn each_query_leaves_a_line_in_the_log() {
         let request = request.header("User-Agent", "a-script/2");
         send(request.header("X-Varve-Peer", "192.0.2.1"));
     }
-    let lines: Vec<Value> = wait_for("two lines", std::time::Duration::from_secs(10), || {
-        let text = std::fs::read_to_string(&log).unwrap_or_default();
-        let lines: Vec<_> = text.lines().map(|l| serde_json::from_str(l).expect("JSON")).collect();
-        (lines.len() == 2).then_some(lines)
-    });
+    let lines: Vec<Value> =
+        wait_for("the query log has two lines", std::time::Duration::from_secs(10), || {
+            let text = std::fs::read_to_string(&log).unwrap_or_default();
+            let lines: Vec<_> =
+                text.lines().map(|l| serde_json::from_str(l).expect("JSON")).collect();
+            (lines.len() == 2).then_some(lines)
+        });
     let expected = serde_json::json!({
         "query": "vector(1)",
         "start": "1970-01-01T00:16:40.500Z",
@@ -115,11 +118,11 @@ fn each_query_leaves_a_line_in_the_log() {
     assert_eq!(lines[0]["msg"], "promql query logged");
     assert_eq!(lines[0]["tenant"], "anonymous");
     assert!(lines[0]["error"].is_null(), "{}", lines[0]);
-    // Whatever a client says of its address.
+    // The address that the client claims in `X-Varve-Peer` is ignored.
     let caller = serde_json::json!({"clientIP": "127.0.0.1", "userAgent": "a-script/2"});
     assert_eq!(lines[0]["httpRequest"], caller);
-    let asked = get(&varve.url("/api/v1/admin/queries"), &[]).json();
-    let slowest = &asked["data"]["slowest"][0];
+    let queries = get(&varve.url("/api/v1/admin/queries"), &[]).json();
+    let slowest = &queries["data"]["slowest"][0];
     assert_eq!([&slowest["address"], &slowest["agent"]], ["127.0.0.1", "a-script/2"]);
     let stats = &lines[0]["stats"];
     assert_eq!(stats["samples"]["totalQueryableSamples"], 0);

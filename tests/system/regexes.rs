@@ -1,13 +1,15 @@
-//! Regular expressions are taken, refused, and match as in Prometheus: odd
-//! patterns over odd strings, in matchers and in `label_replace`. What is known
-//! to differ (docs/gaps) must differ, so that it is taken off once it does not.
+//! Checks that Varve accepts, rejects and matches regular expressions as Prometheus does, in
+//! matchers and in `label_replace`.
+//!
+//! The known differences (docs/reference/known-limitations.md) are asserted too, so that a fix also
+//! updates that page.
 
 use varve_model::{Labels, Series};
 use varve_promql::parse::quote;
-use varve_tests::differ::answer::{Order, same};
-use varve_tests::differ::court::{Pair, Server, client};
+use varve_tests::differ::compare::{Order, compare_responses};
 use varve_tests::differ::data::Data;
 use varve_tests::differ::query::Query;
+use varve_tests::differ::servers::{Server, ServerPair, client};
 use varve_wire::prompb::{RequestV2, compress};
 
 use crate::BINARY;
@@ -187,9 +189,9 @@ const PATTERNS: [&str; 164] = [
     "((a{30}|b)c{2}){34}",
 ];
 
-/// Taken by Prometheus, where they match nothing, and refused by Varve: no
-/// string in UTF-8 has half of a surrogate pair.
-const KNOWN: [&str; 3] = ["\\x{d800}", "\\p{Cs}", "[\\x{d800}-\\x{dfff}]"];
+/// Patterns that Prometheus accepts and Varve rejects. They match nothing, because UTF-8 cannot
+/// encode a surrogate code point.
+const KNOWN_DIFFERENCES: [&str; 3] = ["\\x{d800}", "\\p{Cs}", "[\\x{d800}-\\x{dfff}]"];
 
 fn write(server: &Server) {
     let mut request = RequestV2::new();
@@ -204,7 +206,7 @@ fn write(server: &Server) {
     server.write(&[compress(&request.finish())]).unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// The queries that show what a pattern takes.
+/// Returns queries that use `pattern` in both regex matchers and in `label_replace`.
 fn queries(pattern: &str) -> [Query; 3] {
     let quoted = quote(pattern);
     [
@@ -216,31 +218,36 @@ fn queries(pattern: &str) -> [Query; 3] {
 }
 
 #[test]
-fn odd_patterns_are_those_of_prometheus() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn edge_case_patterns_match_like_prometheus() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let data = Data::new(1);
-    let Some(pair) = Pair::start(BINARY, dir.path(), &data, false) else { return };
-    let (ours, judge) = (pair.ours(), pair.judge());
+    let Some(pair) = ServerPair::start(BINARY, dir.path(), &data, false) else { return };
+    let (ours, oracle) = (pair.ours(), pair.oracle());
     write(&ours);
-    write(&judge);
+    write(&oracle);
     let client = client();
-    let ask = |url: &str, query: &Query| {
+    let run_query = |url: &str, query: &Query| {
         let (path, params) = query.request();
         let params: Vec<_> = params.iter().map(|(k, v)| (*k, v.as_str())).collect();
         client.post_form(&format!("{url}{path}"), &params)
     };
-    let (mut wrong, mut taken) = (Vec::new(), 0);
+    let (mut mismatches, mut valid) = (Vec::new(), 0);
     for query in PATTERNS.into_iter().flat_map(queries) {
-        let (a, b) = (ask(&ours.url, &query), ask(&judge.url, &query));
-        taken += usize::from(b.status == 200);
-        if let Err(difference) = same(&a, &b, Order::Free) {
-            wrong.push(format!("{}: {}", query.text, difference.what));
+        let (a, b) = (run_query(&ours.url, &query), run_query(&oracle.url, &query));
+        valid += usize::from(b.status == 200);
+        if let Err(difference) = compare_responses(&a, &b, Order::Any) {
+            mismatches.push(format!("{}: {}", query.text, difference.description));
         }
     }
-    assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(taken > 250, "only {taken} of the queries are valid");
-    for query in KNOWN.into_iter().flat_map(queries) {
-        let (a, b) = (ask(&ours.url, &query), ask(&judge.url, &query));
+    assert!(
+        mismatches.is_empty(),
+        "{} results differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
+    assert!(valid > 250, "only {valid} of the queries are valid");
+    for query in KNOWN_DIFFERENCES.into_iter().flat_map(queries) {
+        let (a, b) = (run_query(&ours.url, &query), run_query(&oracle.url, &query));
         assert_eq!((a.status / 100, b.status), (4, 200), "{}: {} {}", query.text, a.body, b.body);
     }
 }

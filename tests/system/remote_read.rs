@@ -1,7 +1,10 @@
-//! Remote read: what Varve answers holds the samples that Prometheus answers
-//! with, in both forms, from memory and from blocks; Prometheus' own appender
-//! would write the same chunks; and Debian's Prometheus 2.42 answers queries
-//! over Varve's data, of the tenant that basic authentication or the URL names.
+//! Tests remote read against Prometheus:
+//!
+//! - Both response types contain the same samples as Prometheus returns, from heads and from
+//!   blocks.
+//! - Prometheus' appender encodes the same chunks.
+//! - Debian's Prometheus 2.42 can query a tenant that is selected by basic authentication or by the
+//!   URL.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,9 +12,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::dependency;
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
-use varve_tests::parts;
 use varve_tests::process::{Process, free_port, wait_for};
 use varve_tests::remote_read::{SAMPLES, STREAMED, decode, frames, matcher, post, request};
 use varve_tests::varve::Varve;
@@ -21,26 +24,27 @@ use crate::BINARY;
 const STEP: i64 = 4000;
 const STEPS: i64 = 300;
 
-/// Generates in the judge and waits until Varve has it; returns the range.
-fn filled(varve: &Varve, tenant: &str, judge: &mut Oracle) -> (i64, i64) {
+/// Generates samples in the oracle and waits until they are forwarded to Varve. Returns their time
+/// range.
+fn generate_samples(varve: &Varve, tenant: &str, oracle: &mut Oracle) -> (i64, i64) {
     let start = (SystemClock.now_ms() / STEP + 2) * STEP;
-    // As far as Varve takes samples of the future.
+    // Stay within Varve's limit for future timestamps.
     let end = start + (STEPS - 1) * STEP / 10;
     let step = STEP / 10;
-    assert_eq!(judge.generate(start, end, step), 9 * 2 * STEPS as usize);
+    assert_eq!(oracle.generate(start, end, step), 9 * 2 * STEPS as usize);
     let time = format!("{}.{:03}", end / 1000, end % 1000);
     let last = [("query", "count(last_over_time({__name__=~\"gen_.+\"}[1s]))"), ("time", &time)];
     let url = varve.url(&format!("/tenant/{tenant}/api/v1/query"));
     wait_for("the last samples arrive", Duration::from_secs(60), || {
-        let answer = http::get(&url, &last).json();
-        (answer["data"]["result"][0]["value"][1] == "18").then_some(())
+        let response = http::get(&url, &last).json();
+        (response["data"]["result"][0]["value"][1] == "18").then_some(())
     });
     (start, end)
 }
 
 fn start(dir: &Path, tenant: &str) -> Option<(Varve, Oracle)> {
     let varve = Varve::new(BINARY, "varve", dir)
-        .config("ingester: {hold: 0}\nserver: {tenant_from_basic_auth: true}\n")
+        .config("ingester: {shipped_retention: 0}\nserver: {tenant_from_basic_auth: true}\n")
         .started();
     let url = varve.url(&format!("/tenant/{tenant}/api/v1/write"));
     let options = OracleOptions {
@@ -48,20 +52,20 @@ fn start(dir: &Path, tenant: &str) -> Option<(Varve, Oracle)> {
         plain_chunks: true,
         ..OracleOptions::default()
     };
-    Oracle::start(dir, &options).map(|judge| (varve, judge))
+    Oracle::start(dir, &options).map(|oracle| (varve, oracle))
 }
 
 #[test]
-fn both_forms_hold_what_prometheus_holds() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let Some((varve, mut judge)) = start(dir.path(), "anonymous") else { return };
-    let (from, to) = filled(&varve, "anonymous", &mut judge);
+fn sampled_and_streamed_responses_match_prometheus() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let Some((varve, mut oracle)) = start(dir.path(), "anonymous") else { return };
+    let (from, to) = generate_samples(&varve, "anonymous", &mut oracle);
 
-    let theirs = format!("{}/api/v1/read", judge.url());
+    let theirs = format!("{}/api/v1/read", oracle.url());
     let ours = varve.url("/api/v1/read");
     let ranges = [(from, to), (from + 10 * STEP, to - 10 * STEP), (from + 1, from + 1)];
-    for step in ["recent", "shipped"] {
-        if step == "shipped" {
+    for stage in ["recent", "shipped"] {
+        if stage == "shipped" {
             assert!(!varve.ship().is_empty());
         }
         for (pattern, range) in [
@@ -71,45 +75,51 @@ fn both_forms_hold_what_prometheus_holds() {
             ("gen_gauge", ranges[2]),
             ("nothing", ranges[0]),
         ] {
-            let ask =
+            let read_request =
                 |accepted: &[i32]| request(accepted, vec![matcher("__name__", pattern)], range);
-            let want = decode(&post(&theirs, ask(&[SAMPLES]), None));
-            let name = format!("{step}, {pattern}, {range:?}");
+            let want = decode(&post(&theirs, read_request(&[SAMPLES]), None));
+            let name = format!("{stage}, {pattern}, {range:?}");
             for accepted in [&[][..], &[SAMPLES], &[9, STREAMED, SAMPLES]] {
-                let got = decode(&post(&ours, ask(accepted), None));
+                let got = decode(&post(&ours, read_request(accepted), None));
                 assert!(got == want, "{name}, {accepted:?}: {got:?}\nis not\n{want:?}");
             }
-            // Prometheus streams whole chunks, so only all of time can be compared.
+            // Prometheus streams whole chunks, so only the full time range is comparable.
             if range == ranges[0] {
-                let streamed = decode(&post(&theirs, ask(&[STREAMED]), None));
-                assert!(streamed == want, "{name}: the decoder reads Prometheus' chunks wrongly");
+                let streamed = decode(&post(&theirs, read_request(&[STREAMED]), None));
+                assert!(streamed == want, "{name}: the test decoder misreads Prometheus' chunks");
             }
-            let answer = post(&ours, ask(&[STREAMED]), None);
-            let again = post(&format!("{}/transcode", judge.url()), answer.body.clone(), None);
-            assert_eq!(again.status, 200, "{name}: {}", String::from_utf8_lossy(&again.body));
-            assert_eq!(frames(&again.body), frames(&answer.body), "{name}");
+            let response = post(&ours, read_request(&[STREAMED]), None);
+            let transcoded =
+                post(&format!("{}/transcode", oracle.url()), response.body.clone(), None);
+            assert_eq!(
+                transcoded.status,
+                200,
+                "{name}: {}",
+                String::from_utf8_lossy(&transcoded.body)
+            );
+            assert_eq!(frames(&transcoded.body), frames(&response.body), "{name}");
         }
     }
 }
 
-/// The result of a query, sorted.
-fn ask(url: &str, query: &str, (from, to): (i64, i64)) -> (u16, Value) {
+/// Runs a range query and returns the status and the result, sorted by labels.
+fn query_range(url: &str, query: &str, (from, to): (i64, i64)) -> (u16, Value) {
     let (from, to) = ((from / 1000).to_string(), (to / 1000).to_string());
     let params = [("query", query), ("start", &from), ("end", &to), ("step", "10")];
-    let answer = http::get(&format!("{url}/api/v1/query_range"), &params);
-    let mut result = answer.json()["data"]["result"].as_array().cloned().unwrap_or_default();
+    let response = http::get(&format!("{url}/api/v1/query_range"), &params);
+    let mut result = response.json()["data"]["result"].as_array().cloned().unwrap_or_default();
     result.sort_by_key(|s| s["metric"].to_string());
-    (answer.status, Value::Array(result))
+    (response.status, Value::Array(result))
 }
 
 #[test]
-fn debians_prometheus_reads_a_tenants_data() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    if !parts::require("prometheus") {
+fn debian_prometheus_reads_data_of_a_tenant() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    if dependency::require("prometheus").is_none() {
         return;
     }
-    let Some((varve, mut judge)) = start(dir.path(), "reader") else { return };
-    let (from, to) = filled(&varve, "reader", &mut judge);
+    let Some((varve, mut oracle)) = start(dir.path(), "reader") else { return };
+    let (from, to) = generate_samples(&varve, "reader", &mut oracle);
     let by_user =
         format!("{}\n    basic_auth: {{username: reader, password: x}}", varve.url("/api/v1/read"));
     let by_path = varve.url("/tenant/reader/api/v1/read");
@@ -131,8 +141,8 @@ fn debians_prometheus_reads_a_tenants_data() {
         wait_for("prometheus is ready", Duration::from_secs(60), || {
             (http::get(&format!("{reader}/-/ready"), &[]).status == 200).then_some(())
         });
-        // What 2.42 and 3.16 answer alike; it passes over native histograms
-        // of a remote read.
+        // Queries that have the same result in Prometheus 2.42 and 3.16. Version 2.42 ignores
+        // native histograms in remote read responses.
         for query in [
             "gen_counter_total",
             "gen_stale",
@@ -141,10 +151,10 @@ fn debians_prometheus_reads_a_tenants_data() {
             "rate(gen_counter_total[29s]) > 0",
             "count({__name__=~\"gen_(gauge|decimal)\", job=\"job-1\"})",
         ] {
-            let (status, want) = ask(&varve.url("/tenant/reader"), query, (from, to));
+            let (status, want) = query_range(&varve.url("/tenant/reader"), query, (from, to));
             assert_eq!(status, 200, "{query}");
             assert!(want.as_array().is_some_and(|r| !r.is_empty()), "{query}: no data");
-            assert_eq!(ask(&reader, query, (from, to)), (200, want), "{name}: {query}");
+            assert_eq!(query_range(&reader, query, (from, to)), (200, want), "{name}: {query}");
         }
     }
 }

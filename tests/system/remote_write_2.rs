@@ -1,14 +1,14 @@
-//! Prometheus 3.16's own sender: its storage holds floats, histograms of
-//! every kind, exemplars, metadata and start timestamps, and its queue manager
-//! sends them on by remote write 2.0. Everything must arrive; and the
-//! `Written` headers must be exact, also when a part is refused.
+//! Tests remote write 2.0 with the queue manager of Prometheus 3.16 as the sender.
+//!
+//! Floats, all kinds of histograms, exemplars, metadata and start timestamps must arrive. The
+//! `Written` response headers must be exact, even if part of a request is refused.
 
 use std::time::Duration;
 
 use prost::Message;
 use varve_model::TimeRange;
 use varve_runtime::{Clock, SystemClock};
-use varve_tests::compare::{ask_both, samples};
+use varve_tests::compare::{count_samples, query_and_compare};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
@@ -27,29 +27,30 @@ fn now_ms() -> i64 {
 }
 
 #[test]
-fn everything_that_prometheus_sends_arrives() {
-    let dir = tempfile::tempdir().expect("make a folder");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config("ingester: {hold: 0}\n").started();
+fn all_data_from_prometheus_sender_is_stored() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path())
+        .config("ingester: {shipped_retention: 0}\n")
+        .started();
     let forward = Some((varve.write_url(), "v2"));
     let options = OracleOptions { forward, ..OracleOptions::default() };
-    let Some(mut judge) = Oracle::start(dir.path(), &options) else { return };
+    let Some(mut oracle) = Oracle::start(dir.path(), &options) else { return };
 
-    // 118 samples of each series. The sender passes over what is older than
-    // itself, so they lie in the next minutes, within what Varve takes of the
-    // future.
+    // Each series has 118 samples. The sender skips samples from before it started, so the
+    // timestamps are in the next few minutes, within Varve's limit for future timestamps.
     let start = (now_ms() / STEP + 2) * STEP;
     let end = start + 117 * STEP;
-    let sent = judge.generate(start, end, STEP);
+    let sent = oracle.generate(start, end, STEP);
     assert_eq!(sent, 9 * 2 * 118);
     let time = format!("{}", end / 1000);
     let last = [("query", "count(last_over_time({__name__=~\"gen_.+\"}[1s]))"), ("time", &time)];
     wait_for("the last samples arrive", Duration::from_secs(60), || {
-        let answer = http::get(&varve.url("/api/v1/query"), &last).json();
-        (answer["data"]["result"][0]["value"][1] == "18").then_some(())
+        let response = http::get(&varve.url("/api/v1/query"), &last).json();
+        (response["data"]["result"][0]["value"][1] == "18").then_some(())
     });
 
-    for step in ["recent", "shipped"] {
-        if step == "shipped" {
+    for stage in ["recent", "shipped"] {
+        if stage == "shipped" {
             assert!(!varve.ship().is_empty());
         }
         let (from, to) = (format!("{}", start / 1000), format!("{}", end / 1000));
@@ -74,52 +75,57 @@ fn everything_that_prometheus_sends_arrives() {
                 ),
             ];
             for (path, params) in &queries {
-                let data = ask_both(&varve.url(""), judge.url(), path, params)
-                    .unwrap_or_else(|e| panic!("{step}: {path} {params:?}: {e}"));
-                assert!(samples(&data) > 0, "{step}: {path} {params:?}: no data");
+                let data = query_and_compare(&varve.url(""), oracle.url(), path, params)
+                    .unwrap_or_else(|e| panic!("{stage}: {path} {params:?}: {e}"));
+                assert!(count_samples(&data) > 0, "{stage}: {path} {params:?}: no data");
             }
         }
         let range = [("query", "{__name__=~\"gen_.+\"}"), ("start", &from), ("end", &to)];
-        exemplars_equal(&varve, &judge, &range);
-        metadata_is_there(&varve);
+        assert_exemplars_match(&varve, &oracle, &range);
+        assert_metadata(&varve);
     }
-    start_timestamps_are_there(&varve, start, end);
+    assert_start_timestamps(&varve, start, end);
 }
 
-fn exemplars_equal(varve: &Varve, judge: &Oracle, range: &[(&str, &str)]) {
+fn assert_exemplars_match(varve: &Varve, oracle: &Oracle, range: &[(&str, &str)]) {
     let sorted = |url: &str| {
-        let answer = http::get(&format!("{url}/api/v1/query_exemplars"), range);
-        assert_eq!(answer.status, 200, "{}", answer.body);
-        let mut list = answer.json()["data"].as_array().cloned().unwrap_or_default();
+        let response = http::get(&format!("{url}/api/v1/query_exemplars"), range);
+        assert_eq!(response.status, 200, "{}", response.body);
+        let mut list = response.json()["data"].as_array().cloned().unwrap_or_default();
         list.sort_by_key(|s| s["seriesLabels"].to_string());
         list
     };
-    let (ours, theirs) = (sorted(&varve.url("")), sorted(judge.url()));
+    let (ours, theirs) = (sorted(&varve.url("")), sorted(oracle.url()));
     assert_eq!(theirs.len(), 4);
     assert_eq!(ours, theirs);
 }
 
-fn metadata_is_there(varve: &Varve) {
-    let answer = http::get(&varve.url("/api/v1/metadata"), &[]).json();
+fn assert_metadata(varve: &Varve) {
+    let response = http::get(&varve.url("/api/v1/metadata"), &[]).json();
     for (metric, kind) in
         [("gen_counter_total", "counter"), ("gen_gauge", "gauge"), ("gen_custom", "histogram")]
     {
         let expected = serde_json::json!([{
             "type": kind, "help": format!("Help of {metric}."), "unit": "units",
         }]);
-        assert_eq!(answer["data"][metric], expected, "{metric}: {answer}");
+        assert_eq!(response["data"][metric], expected, "{metric}: {response}");
     }
 }
 
-/// No function of the language shows start timestamps yet, so they are read
-/// where the querier reads them: over `Store.Select`.
-fn start_timestamps_are_there(varve: &Varve, start: i64, end: i64) {
+/// Checks start timestamps through the `Store.Select` RPC, because no PromQL function exposes them
+/// yet.
+fn assert_start_timestamps(varve: &Varve, start: i64, end: i64) {
     let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
     let address = format!("http://{}", varve.grpc_address());
-    // Calls between processes carry the secret of their cluster.
-    let known = std::fs::read(varve.data_dir().join("cluster.json")).expect("read the table");
-    let known: serde_json::Value = serde_json::from_slice(&known).expect("is JSON");
-    let secret = known["table"]["secret"].as_str().expect("a secret").parse().expect("is ASCII");
+    // RPCs between processes must include the cluster secret.
+    let state =
+        std::fs::read(varve.data_dir().join("cluster.json")).expect("read the cluster table");
+    let state: serde_json::Value = serde_json::from_slice(&state).expect("parse the cluster table");
+    let secret = state["table"]["secret"]
+        .as_str()
+        .expect("the table has a secret")
+        .parse()
+        .expect("the secret is ASCII");
     let starts = runtime.block_on(async {
         let mut client =
             v1::store_client::StoreClient::connect(address).await.expect("connect to varve");
@@ -140,16 +146,17 @@ fn start_timestamps_are_there(varve: &Varve, start: i64, end: i64) {
         request.metadata_mut().insert("varve-cluster-secret", secret);
         let mut frames = client.select(request).await.expect("select").into_inner();
         let mut starts = Vec::new();
-        while let Some(frame) = frames.message().await.expect("a frame") {
-            for series in varve_store_rpc::frames::read_frame(frame).expect("a valid frame").series
+        while let Some(frame) = frames.message().await.expect("receive a frame") {
+            for series in
+                varve_store_rpc::frames::read_frame(frame).expect("decode the frame").series
             {
-                let (floats, _) = series.decode(TimeRange::ALL).expect("decodes");
+                let (floats, _) = series.decode(TimeRange::ALL).expect("decode the series");
                 starts.push((0..floats.len()).map(|i| floats.start(i)).collect::<Vec<_>>());
             }
         }
         starts
     });
-    // The generator restarts the counter every 20 samples.
+    // The generator resets the counter every 20 samples.
     let expected: Vec<i64> = (0..118).map(|i| start + (i - i % 20) * STEP - 1).collect();
     assert_eq!(starts.len(), 2);
     assert!(starts.iter().all(|s| *s == expected), "{starts:?}");
@@ -157,7 +164,7 @@ fn start_timestamps_are_there(varve: &Varve, start: i64, end: i64) {
 
 #[test]
 fn written_headers_are_exact() {
-    let dir = tempfile::tempdir().expect("make a folder");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let now = now_ms();
     let symbols = ["", "__name__", "a", "b", "c", "trace_id", "x"].map(str::to_owned).to_vec();
@@ -178,25 +185,30 @@ fn written_headers_are_exact() {
     let with_exemplar =
         v2::TimeSeries { exemplars: vec![exemplar], ..series(3, &[(now, 1.0), (now + 1, 2.0)]) };
     let cases: [(&str, Vec<v2::TimeSeries>, u16, [&str; 3]); 4] = [
-        ("all taken", vec![series(2, &[(now, 1.0)]), with_exemplar], 204, ["3", "0", "1"]),
-        ("the same again", vec![series(2, &[(now, 1.0)])], 204, ["1", "0", "0"]),
+        ("all accepted", vec![series(2, &[(now, 1.0)]), with_exemplar], 204, ["3", "0", "1"]),
+        ("identical duplicate", vec![series(2, &[(now, 1.0)])], 204, ["1", "0", "0"]),
         (
-            "a neighbour in the far future",
+            "one series in the far future",
             vec![series(2, &[(now + 1, 1.0)]), series(4, &[(far, 1.0)])],
             400,
             ["1", "0", "0"],
         ),
-        ("another value at the same time", vec![series(2, &[(now, 5.0)])], 400, ["0", "0", "0"]),
+        (
+            "different value at the same timestamp",
+            vec![series(2, &[(now, 5.0)])],
+            400,
+            ["0", "0", "0"],
+        ),
     ];
-    for (what, timeseries, status, written) in cases {
+    for (case, timeseries, status, written) in cases {
         let request = v2::Request { symbols: symbols.clone(), timeseries };
         let body = compress(&request.encode_to_vec());
-        let answer = send_as(&varve.write_url(), "t", V2, body);
-        assert_eq!(answer.status, status, "{what}: {}", answer.body);
+        let response = send_as(&varve.write_url(), "t", V2, body);
+        assert_eq!(response.status, status, "{case}: {}", response.body);
         for (kind, expected) in ["samples", "histograms", "exemplars"].iter().zip(written) {
             let header = format!("x-prometheus-remote-write-{kind}-written");
-            let found = answer.headers.get(&header).map(String::as_str);
-            assert_eq!(found, Some(expected), "{what}: {header}");
+            let found = response.headers.get(&header).map(String::as_str);
+            assert_eq!(found, Some(expected), "{case}: {header}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Three replicas of each partition, of which any one may die, stand still or lose its
-//! disk, under writers and readers ([`crate::fleet`]): both go on without it, and lose
-//! nothing that was acknowledged.
+//! Tests partitions with three replicas under concurrent writes and queries ([`crate::workload`]). Any
+//! one replica may crash, pause or lose its disk. Writes and queries must continue, and no
+//! acknowledged sample may be lost.
 
 use std::path::Path;
 use std::thread;
@@ -14,140 +14,142 @@ use varve_tests::varve::{Varve, status};
 
 use crate::BINARY;
 use crate::cluster::Cluster;
-use crate::fleet::{CONFIG, Fleet};
-use crate::kills::millis;
+use crate::random_kills::random_delay;
+use crate::workload::{CONFIG, Workload};
 
 #[test]
-fn any_ingester_may_be_away() {
-    let seed = seed("any_ingester_may_be_away");
+fn cluster_tolerates_failure_of_any_ingester() {
+    let seed = seed("cluster_tolerates_failure_of_any_ingester");
     let mut random = StdRng::seed_from_u64(seed);
-    let dir = tempfile::tempdir().expect("make a folder");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("cluster: {{partitions: 4}}{CONFIG}");
-    let mut cluster = Cluster::of_roles(dir.path(), &config, 3).started();
-    let (fleet, threads) = Fleet::start(cluster.urls(), seed);
+    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3).started();
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
     for round in 0..9 {
-        fleet.goes_on(&threads);
-        thread::sleep(millis(&mut random, 0..1500));
+        workload.wait_for_progress(&threads);
+        thread::sleep(random_delay(&mut random, 0..1500));
         let victim = &mut cluster.all[round % 3];
         if round < 6 {
             victim.kill();
-            fleet.goes_on(&threads);
+            workload.wait_for_progress(&threads);
             victim.start();
         } else {
             victim.process().signal("STOP");
-            fleet.goes_on(&threads);
+            workload.wait_for_progress(&threads);
             victim.process().signal("CONT");
         }
     }
-    // All at once.
-    fleet.goes_on(&threads);
+    // Kill all ingesters at once.
+    workload.wait_for_progress(&threads);
     cluster.all[..3].iter_mut().for_each(Varve::kill);
-    fleet.must_run(&threads);
+    workload.assert_running(&threads);
     cluster.all[..3].iter_mut().for_each(Varve::launch);
-    fleet.goes_on(&threads);
-    fleet.finish(threads);
-    fleet.compare("after the last start");
+    workload.wait_for_progress(&threads);
+    workload.finish(threads);
+    workload.compare("after the last start");
     cluster.ship();
-    fleet.compare("shipped");
+    workload.compare("shipped");
 }
 
-/// As in an upgrade, and in one when `VARVE_UPGRADE_FROM` names the binary of an earlier
-/// build (`make upgrade`).
+/// Simulates a rolling upgrade. If `VARVE_UPGRADE_FROM` is the path of an earlier build's binary
+/// (`make upgrade`), the cluster starts with that binary.
 #[test]
-fn processes_restart_one_after_the_other() {
-    let seed = seed("processes_restart_one_after_the_other");
-    let dir = tempfile::tempdir().expect("make a folder");
+fn rolling_restart_loses_no_samples() {
+    let seed = seed("rolling_restart_loses_no_samples");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("cluster: {{partitions: 4}}{CONFIG}");
-    let mut cluster = Cluster::of_roles(dir.path(), &config, 3);
+    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3);
     if let Some(earlier) = std::env::var_os("VARVE_UPGRADE_FROM") {
         cluster.all.iter_mut().for_each(|varve| varve.set_binary(Path::new(&earlier)));
     }
     let mut cluster = cluster.started();
-    let (fleet, threads) = Fleet::start(cluster.urls(), seed);
-    for place in 0..cluster.all.len() {
-        fleet.goes_on(&threads);
-        let begun = Instant::now();
-        cluster.all[place].terminate();
-        let took = begun.elapsed();
-        assert!(took < Duration::from_secs(30), "it took {took:?} to stop");
-        cluster.all[place].set_binary(Path::new(BINARY));
-        if place < 3 {
-            fleet.goes_on(&threads);
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
+    for index in 0..cluster.all.len() {
+        workload.wait_for_progress(&threads);
+        let start = Instant::now();
+        cluster.all[index].terminate();
+        let elapsed = start.elapsed();
+        assert!(elapsed < Duration::from_secs(30), "shutdown took {elapsed:?}");
+        cluster.all[index].set_binary(Path::new(BINARY));
+        if index < 3 {
+            workload.wait_for_progress(&threads);
         }
-        cluster.all[place].start();
+        cluster.all[index].start();
     }
-    fleet.finish(threads);
-    fleet.compare("after all restarts");
+    workload.finish(threads);
+    workload.compare("after all restarts");
     cluster.ship();
-    fleet.compare("shipped");
+    workload.compare("shipped");
 }
 
 #[test]
-fn a_lost_disk_loses_nothing() {
-    let seed = seed("a_lost_disk_loses_nothing");
-    let dir = tempfile::tempdir().expect("make a folder");
+fn lost_disk_loses_no_samples() {
+    let seed = seed("lost_disk_loses_no_samples");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("cluster: {{partitions: 4}}{CONFIG}");
-    let mut cluster = Cluster::of_roles(dir.path(), &config, 3).started();
-    let (fleet, threads) = Fleet::start(cluster.urls(), seed);
+    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3).started();
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
     for victim in 0..2 {
-        fleet.goes_on(&threads);
-        let number = status(&cluster.all[victim]).expect("it answers").node;
+        workload.wait_for_progress(&threads);
+        let number = status(&cluster.all[victim]).expect("get the cluster status").node;
         let ingester = &mut cluster.all[victim];
         ingester.kill();
-        std::fs::remove_dir_all(ingester.data_dir()).expect("lose the data folder");
-        fleet.goes_on(&threads);
-        // It comes back as another node, and the last one is given up.
+        std::fs::remove_dir_all(ingester.data_dir()).expect("delete the data directory");
+        workload.wait_for_progress(&threads);
+        // The process rejoins as a new node, and the old node is forgotten.
         ingester.start();
-        let give_up = || {
+        let try_forget = || {
             let forget = ["forget", &number.to_string(), "--yes"];
             cluster.all[4].cluster(&forget).ok()
         };
-        let told = wait_for("it is given up", Duration::from_secs(60), give_up);
-        assert!(told.contains("nothing is lost"), "{told}");
-        fleet.goes_on(&threads);
+        let output = wait_for("the old node is forgotten", Duration::from_secs(60), try_forget);
+        assert!(output.contains("loses no data"), "{output}");
+        workload.wait_for_progress(&threads);
         cluster.settle();
     }
-    fleet.finish(threads);
-    fleet.compare("with other disks");
+    workload.finish(threads);
+    workload.compare("after replacing disks");
     cluster.ship();
-    fleet.compare("shipped");
+    workload.compare("shipped");
 }
 
 #[test]
-fn a_deleted_data_folder_ends_its_process() {
-    let seed = seed("a_deleted_data_folder_ends_its_process");
-    let dir = tempfile::tempdir().expect("make a folder");
+#[ignore = "long tier"]
+fn process_exits_when_its_data_dir_is_deleted() {
+    let seed = seed("process_exits_when_its_data_dir_is_deleted");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("cluster: {{partitions: 4}}{CONFIG}");
-    let mut cluster = Cluster::of_roles(dir.path(), &config, 3).started();
-    let (fleet, threads) = Fleet::start(cluster.urls(), seed);
-    fleet.goes_on(&threads);
-    // The controller, then one that is none: others know in both cases.
+    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3).started();
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
+    workload.wait_for_progress(&threads);
+    // First the controller, then another node. In both cases, the remaining nodes learn why it
+    // stopped.
     for victim in 0..2 {
-        let number = status(&cluster.all[victim]).expect("it answers").node;
-        delete_folder(&cluster.all[victim].data_dir());
-        cluster.all[victim].wait_for_end();
-        let told = wait_for("others tell why", Duration::from_secs(60), || {
-            let told = cluster.all[2].cluster(&["status"]).ok()?;
-            told.contains(&format!("node {number} at")).then_some(told)
+        let number = status(&cluster.all[victim]).expect("get the cluster status").node;
+        delete_dir(&cluster.all[victim].data_dir());
+        cluster.all[victim].wait_for_exit();
+        let output = wait_for("another node reports the cause", Duration::from_secs(60), || {
+            let output = cluster.all[2].cluster(&["status"]).ok()?;
+            output.contains(&format!("node {number} at")).then_some(output)
         });
-        assert!(told.contains("has stopped: ") && told.contains("deleted"), "{told}");
-        assert!(told.contains(&format!("varve cluster forget {number}")), "{told}");
-        fleet.goes_on(&threads);
+        assert!(output.contains("has stopped: ") && output.contains("deleted"), "{output}");
+        assert!(output.contains(&format!("varve cluster forget {number}")), "{output}");
+        workload.wait_for_progress(&threads);
         cluster.all[victim].start();
         let forget = ["forget", &number.to_string(), "--yes"];
-        let give_up = || cluster.all[2].cluster(&forget).ok();
-        wait_for("it is given up", Duration::from_secs(60), give_up);
+        let try_forget = || cluster.all[2].cluster(&forget).ok();
+        wait_for("the old node is forgotten", Duration::from_secs(60), try_forget);
         cluster.settle();
     }
-    fleet.finish(threads);
-    fleet.compare("with other folders");
+    workload.finish(threads);
+    workload.compare("after replacing data directories");
 }
 
-/// Deletes a folder under a process that makes files in it.
-pub(crate) fn delete_folder(dir: &Path) {
+/// Deletes a directory, retrying because a running process may be creating files in it.
+pub(crate) fn delete_dir(dir: &Path) {
     let deleted = || match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => None,
         _ => Some(()),
     };
-    wait_for("the folder is deleted", Duration::from_secs(10), deleted);
+    wait_for("the directory is deleted", Duration::from_secs(10), deleted);
 }

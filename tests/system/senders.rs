@@ -1,5 +1,5 @@
-//! Two clusters whose Prometheus servers have the same external labels, and then fall silent:
-//! Varve says so.
+//! Tests sender monitoring: label collisions, senders that are down, behind or refused, and
+//! cardinality spikes.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use varve_tests::varve::Varve;
 
 use crate::BINARY;
 
-/// What kube-state-metrics of a cluster says of it, as a stock kube-prometheus-stack writes it.
+/// Writes the kube-state-metrics series that identify a cluster, with the default external labels
+/// of kube-prometheus-stack.
 fn write(varve: &Varve, instance: &str, created: f64) {
     let labels = |name| {
         [
@@ -29,58 +30,61 @@ fn write(varve: &Varve, instance: &str, created: f64) {
 }
 
 #[test]
-fn clusters_that_write_under_one_name_are_told_of() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn label_collision_and_sender_down_alerts_fire() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path());
-    let varve = varve.config("ruler: {silent_after: 20s}\n").started();
+    let varve = varve.config("ruler: {sender_down_after: 20s}\n").started();
     let alert = |name: &str| {
-        let answer = http::get(&varve.url("/api/v1/alerts"), &[]).json();
-        let alerts = answer["data"]["alerts"].as_array().cloned().unwrap_or_default();
+        let response = http::get(&varve.url("/api/v1/alerts"), &[]).json();
+        let alerts = response["data"]["alerts"].as_array().cloned().unwrap_or_default();
         alerts.into_iter().find(|alert| alert["labels"]["alertname"] == name)
     };
-    let mixed = || alert("SendersMixed");
-    // Whom the expression finds that is shown for an alert.
-    let found = |name: &str| {
+    let collision_alert = || alert("SenderLabelCollision");
+    // Runs the expression that the rules API shows for an alert, and returns the labels of the
+    // first result.
+    let expression_labels = |name: &str| {
         let rules = http::get(&varve.url("/api/v1/rules"), &[("rule_name[]", name)]).json();
-        let query = rules["data"]["groups"][0]["rules"][0]["query"].as_str().expect("a text");
-        let answer = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
-        answer["data"]["result"][0]["metric"].clone()
+        let query = rules["data"]["groups"][0]["rules"][0]["query"]
+            .as_str()
+            .expect("the query is a string");
+        let response = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
+        response["data"]["result"][0]["metric"].clone()
     };
     let sender = serde_json::json!({"prometheus": "monitoring/k8s"});
-    let metric = |line: &str| http::get(&varve.url("/metrics"), &[]).body.contains(line);
+    let has_metric = |line: &str| http::get(&varve.url("/metrics"), &[]).body.contains(line);
     write(&varve, "10.244.0.7:8080", 1_700_000_000.0);
     let labels = r#"{sender_cluster="",sender_prometheus="monitoring/k8s",sender_replica="prometheus-k8s-0",tenant="anonymous"}"#;
-    wait_for("the sender is known", Duration::from_secs(30), || {
-        metric(&format!("varve_sender_samples_total{labels} 2")).then_some(())
+    wait_for("the sender is tracked", Duration::from_secs(30), || {
+        has_metric(&format!("varve_sender_samples_total{labels} 2")).then_some(())
     });
-    assert_eq!(mixed(), None);
+    assert_eq!(collision_alert(), None);
 
     write(&varve, "10.244.0.9:8080", 1_710_000_000.0);
-    let told = wait_for("both are named", Duration::from_secs(30), mixed);
-    let text = told["annotations"]["summary"].as_str().expect("a text");
-    for part in ["monitoring/k8s", "10.244.0.7:8080", "10.244.0.9:8080", "externalLabels"] {
-        assert!(text.contains(part), "{part} is not in {text}");
+    let firing = wait_for("SenderLabelCollision fires", Duration::from_secs(30), collision_alert);
+    let text = firing["annotations"]["summary"].as_str().expect("the summary is a string");
+    for expected in ["monitoring/k8s", "10.244.0.7:8080", "10.244.0.9:8080", "externalLabels"] {
+        assert!(text.contains(expected), "{expected} is not in {text}");
     }
-    assert!(metric("varve_ruler_mixed_senders 1"));
-    assert_eq!(found("SendersMixed"), sender);
+    assert!(has_metric("varve_sender_label_collisions 1"));
+    assert_eq!(expression_labels("SenderLabelCollision"), sender);
 
-    wait_for("it is silent", Duration::from_secs(60), || alert("SenderSilent"));
-    assert_eq!(found("SenderSilent"), sender);
+    wait_for("SenderDown fires", Duration::from_secs(60), || alert("SenderDown"));
+    assert_eq!(expression_labels("SenderDown"), sender);
 
-    let told = varve.cluster(&["status"]).expect("the cluster's state");
-    assert!(told.contains("Nothing has come of Prometheus"), "{told}");
+    let output = varve.cluster(&["status"]).expect("run `varve cluster status`");
+    assert!(output.contains("No samples have been received from Prometheus"), "{output}");
 
-    // As the documentation has it: without the replica.
+    // Forget the sender as documented, without the replica label.
     let forget = varve.url("/api/v1/admin/senders/forget");
     assert_eq!(http::post(&forget, &[("prometheus", "monitoring/k8s")]).status, 200);
     assert_eq!(http::get(&varve.url("/api/v1/senders"), &[]).body.matches("k8s").count(), 0);
 }
 
 #[test]
-fn a_sender_that_is_behind_or_refused_is_named() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn lagging_sender_and_its_refusal_reasons_are_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let limits = "{inline: {defaults: {ingestion_rate: 1, ingestion_burst: 5}}}";
-    let config = format!("ruler: {{silent_after: 20s}}\nlimits: {limits}\n");
+    let config = format!("ruler: {{sender_down_after: 20s}}\nlimits: {limits}\n");
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
     let write = |samples: &[(i64, f64)]| {
         let up = series(&[("__name__", "up"), ("cluster", "eu")], samples);
@@ -90,44 +94,46 @@ fn a_sender_that_is_behind_or_refused_is_named() {
     let old = now - 600_000;
     assert_eq!(write(&[(now + 86_400_000, 1.0)]), 400);
     assert_eq!([write(&[(old, 1.0)]), write(&[(old, 2.0)])], [204, 204]);
-    wait_for("it is behind, and over its rate", Duration::from_secs(60), || {
+    wait_for("the sender is reported as behind and rate limited", Duration::from_secs(60), || {
         write(&[(old, 1.0); 4]);
-        let told =
-            ["alerts", "senders"].map(|of| http::get(&varve.url(&format!("/api/v1/{of}")), &[]));
-        let told = told.map(|answer| answer.body).concat();
+        let responses = ["alerts", "senders"]
+            .map(|path| http::get(&varve.url(&format!("/api/v1/{path}")), &[]));
+        let responses = responses.map(|response| response.body).concat();
         let all = ["SenderBehind", "far_future", "duplicate_timestamp", "rate_limited"];
-        all.iter().all(|part| told.contains(part)).then_some(())
+        all.iter().all(|expected| responses.contains(expected)).then_some(())
     });
 }
 
 #[test]
-fn a_flood_of_new_series_is_told_of() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn cardinality_spike_is_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path());
-    let varve = varve.config("ruler: {silent_after: 20s, flood_series: 1000}\n").started();
+    let varve =
+        varve.config("ruler: {sender_down_after: 20s, series_growth_threshold: 1000}\n").started();
     let write = |job: &str, ago_s: i64, size: f64| {
         let name = "scrape_samples_post_metric_relabeling";
         let labels = [("__name__", name), ("cluster", "eu"), ("job", job), ("prometheus", "m/k8s")];
         let sample = series(&labels, &[(SystemClock.now_ms() - ago_s * 1000, size)]);
         assert_eq!(send(&varve.write_url(), "anonymous", body(vec![sample])).status, 204);
     };
-    // An hour ago, and now.
+    // Write the scrape sizes of an hour ago and of now.
     ["shop", "node"].iter().for_each(|job| write(job, 3660, 500.0));
     write("node", 0, 600.0);
     write("shop", 0, 9_000.0);
-    let told = wait_for("the cluster has a problem", Duration::from_secs(60), || {
+    let output = wait_for("the cluster status reports the spike", Duration::from_secs(60), || {
         varve.cluster(&["status"]).ok().filter(|status| status.contains("eu"))
     });
-    for part in ["from 1000 to 9600", "8500 of them by job \"shop\"", "write_relabel_configs"] {
-        assert!(told.contains(part), "{part}: {told}");
+    for expected in ["from 1000 to 9600", "Job \"shop\" added 8500", "write_relabel_configs"] {
+        assert!(output.contains(expected), "{expected}: {output}");
     }
     let metrics = http::get(&varve.url("/metrics"), &[]).body;
     let labels = r#"{sender_cluster="eu",sender_prometheus="m/k8s",tenant="anonymous"}"#;
-    assert!(metrics.contains(&format!("varve_sender_flood_series{labels} 8600")), "{metrics}");
-    let rules = http::get(&varve.url("/api/v1/rules"), &[("rule_name[]", "SenderGrows")]).json();
+    assert!(metrics.contains(&format!("varve_sender_series_growth{labels} 8600")), "{metrics}");
+    let rules =
+        http::get(&varve.url("/api/v1/rules"), &[("rule_name[]", "SenderCardinalitySpike")]).json();
     let rule = &rules["data"]["groups"][0]["rules"][0];
     assert_eq!(rule["alerts"][0]["labels"]["cluster"], "eu", "{rules}");
-    let query = rule["query"].as_str().expect("a text");
+    let query = rule["query"].as_str().expect("the query is a string");
     let found = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
     assert_eq!(found["data"]["result"][0]["metric"]["prometheus"], "m/k8s", "{found}");
 }

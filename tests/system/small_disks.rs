@@ -1,79 +1,84 @@
-//! Volumes that others have filled but for some MiB: what refuses a write starts
-//! at once what ends the refusal.
+//! Tests volumes that other files have almost filled. Refusing a write must immediately trigger the
+//! work that frees disk space.
 
 use std::time::Duration;
 
 use varve_tests::client::{Client, V1};
-use varve_tests::flood;
 use varve_tests::process::wait_for;
 use varve_tests::report::report;
 use varve_tests::varve::Varve;
 use varve_tests::volume::Volume;
+use varve_tests::write_load;
 
 use crate::BINARY;
 
 const T0: i64 = 1_700_000_000_000;
-/// Far less than the time between two seals.
-const SOON: Duration = Duration::from_secs(60);
-/// Series of a request, which takes some 350 KB of the log.
+/// Timeout for a write. It is much shorter than the seal interval.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of series per request. A request uses about 350 KB of the WAL.
 const SERIES: usize = 200;
-/// Far more than there is room for.
+/// Number of requests. Their total size far exceeds the free space.
 const REQUESTS: usize = 80;
 
-/// A volume of `mib` MiB of which `left` are free, and a log in segments of some
-/// MiB.
-fn check(mib: u64, left: u64, segment: u64) {
-    let dir = tempfile::tempdir().expect("make a folder");
+/// Asserts that all requests eventually succeed on a volume of `mib` MiB with `free` MiB available.
+/// WAL segments are `segment` MiB each.
+fn check_writes_continue(mib: u64, free: u64, segment: u64) {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path())
         .bucket(&dir.path().join("bucket").to_string_lossy());
     let Some(volume) = Volume::mount(&varve.data_dir(), mib) else { return };
-    // The log's first segment is there before others come.
-    let config = format!("ingester: {{log_segment: {segment}MiB}}\n");
+    // Start before filling the volume, so that the first WAL segment exists.
+    let config = format!("ingester: {{wal_segment_size: {segment}MiB}}\n");
     let varve = varve.config(&config).started();
-    let client = Client::new("t", SOON);
+    let client = Client::new("t", TIMEOUT);
     let write = |k: usize| {
-        let values = flood::noise(SERIES, 2400 + 16 * k);
-        client.write(&varve.write_url(), V1, flood::wide(&format!("m{k}"), &values, (T0, k as f64)))
+        let values = write_load::random_label_values(SERIES, 2400 + 16 * k);
+        client.write(
+            &varve.write_url(),
+            V1,
+            write_load::wide_request(&format!("m{k}"), &values, (T0, k as f64)),
+        )
     };
     assert_eq!(write(0).status, 204);
-    volume.fill_but(left);
+    volume.fill_leaving(free);
     let mut refused = 0;
     for k in 1..REQUESTS {
-        wait_for(&format!("{mib} MiB: request {k}"), SOON, || {
-            let answer = write(k);
-            if answer.status == 204 {
+        wait_for(&format!("{mib} MiB: request {k}"), TIMEOUT, || {
+            let response = write(k);
+            if response.status == 204 {
                 return Some(());
             }
-            assert_eq!(answer.status, 503, "{}", answer.body);
+            assert_eq!(response.status, 503, "{}", response.body);
             refused += 1;
             None
         });
     }
-    report(format!("{mib} MiB, {left} left: refused {refused} times"));
-    let at = (T0 / 1000).to_string();
-    let query = [("query", "count({__name__=~\"m.+\"})"), ("time", &at)];
-    let answer = client.get(&varve.url("/api/v1/query"), &query);
-    let count = answer.json()["data"]["result"][0]["value"][1].clone();
-    assert_eq!(count, (REQUESTS * SERIES).to_string(), "{mib} MiB: {}", answer.body);
+    report(format!("{mib} MiB, {free} MiB free: refused {refused} times"));
+    let time = (T0 / 1000).to_string();
+    let query = [("query", "count({__name__=~\"m.+\"})"), ("time", &time)];
+    let response = client.get(&varve.url("/api/v1/query"), &query);
+    let count = response.json()["data"]["result"][0]["value"][1].clone();
+    assert_eq!(count, (REQUESTS * SERIES).to_string(), "{mib} MiB: {}", response.body);
 }
 
 #[test]
-fn writes_go_on_beside_little_room() {
-    // Too much is reserved for what is in memory; then the disk is at its mark.
-    check(300, 100, 64);
-    check(2 << 10, 110, 64);
-    check(20 << 10, 1030, 8);
+fn writes_continue_with_little_free_space() {
+    // The ingester first reserves too much space for the data in memory, and then reaches the high
+    // watermark.
+    check_writes_continue(300, 100, 64);
+    check_writes_continue(2 << 10, 110, 64);
+    check_writes_continue(20 << 10, 1030, 8);
 }
 
 #[test]
-fn a_full_disk_is_a_problem_of_the_cluster() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn cluster_status_reports_full_disk() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path());
     let Some(volume) = Volume::mount(&varve.data_dir(), 300) else { return };
     let varve = varve.started();
-    volume.fill_but(5);
-    let told = wait_for("it is told", SOON, || {
-        varve.cluster(&["status"]).ok().filter(|told| told.contains("is full"))
+    volume.fill_leaving(5);
+    let output = wait_for("the status reports the full disk", TIMEOUT, || {
+        varve.cluster(&["status"]).ok().filter(|output| output.contains("is full"))
     });
-    assert!(told.contains("503") && told.contains("ingester.disk_high_water"), "{told}");
+    assert!(output.contains("503") && output.contains("ingester.disk_high_watermark"), "{output}");
 }

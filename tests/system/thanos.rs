@@ -1,8 +1,9 @@
-//! Thanos beside Varve, each an endpoint of the other: sidecars of an HA pair, a store
-//! gateway over exported blocks, and a querier. And its ruler, which asks and writes to Varve.
+//! Tests interoperability with Thanos. Varve and a Thanos querier are endpoints of each other. The
+//! querier also reads from the sidecars of an HA pair and from a store gateway over exported
+//! blocks. A second test runs a Thanos ruler that queries and writes to Varve.
 //!
 //! ```text
-//! Varve (eu) ◀──▶ querier of Thanos ──▶ two sidecars (edge), a store gateway (us)
+//! Varve (eu) ◀──▶ Thanos querier ──▶ two sidecars (edge), a store gateway (us)
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,40 +13,40 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::dependency;
 use varve_tests::client::Client;
-use varve_tests::compare::{same, samples};
+use varve_tests::compare::{compare_data, count_samples};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
-use varve_tests::parts;
 use varve_tests::process::{Process, free_port, wait_for};
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::thanos::Thanos;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
-use crate::federation::{QUERIES, REGIONS, at, region};
+use crate::federation::{QUERIES, REGIONS, region, time_param};
 
-/// The last sample, in seconds after the first.
+/// Time of the last sample, in seconds after the first.
 const END: i64 = 1200;
 
-/// Writes the series of a region with some more labels, which take the place of their own.
-fn write(url: &str, number: usize, more: &[(&str, &str)]) {
+/// Writes the series of a region with `extra` labels, which override labels of the same name.
+fn write(url: &str, number: usize, extra: &[(&str, &str)]) {
     let all = region(number).into_iter().map(|(labels, samples)| {
         let own = labels.iter().map(|(name, value)| (*name, value.as_str()));
-        let labels: BTreeMap<&str, &str> = own.chain(more.iter().copied()).collect();
+        let labels: BTreeMap<&str, &str> = own.chain(extra.iter().copied()).collect();
         series(&labels.into_iter().collect::<Vec<_>>(), &samples)
     });
-    let answer = send(url, "anonymous", body(all.collect()));
-    assert_eq!(answer.status / 100, 2, "{url}: {}", answer.body);
+    let response = send(url, "anonymous", body(all.collect()));
+    assert_eq!(response.status / 100, 2, "{url}: {}", response.body);
 }
 
-/// One of an HA pair, with its sidecar.
+/// Starts one Prometheus server of an HA pair and its sidecar.
 fn prometheus(dir: &Path, replica: &str) -> Option<(Process, Thanos)> {
     let (port, name) = (free_port(), format!("prometheus-{replica}"));
     let config = dir.join(format!("{name}.yml"));
     let labels = format!("global:\n  external_labels: {{region: edge, replica: {replica}}}\n");
     std::fs::write(&config, labels).expect("write configuration");
-    let mut command = Command::new(parts::built("prometheus-3")?);
+    let mut command = Command::new(dependency::require("prometheus-3")?);
     command.arg(format!("--config.file={}", config.display()));
     command.arg(format!("--storage.tsdb.path={}", dir.join(&name).display()));
     command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
@@ -62,7 +63,7 @@ fn prometheus(dir: &Path, replica: &str) -> Option<(Process, Thanos)> {
     Some((server, sidecar))
 }
 
-/// A store gateway over what a Varve has shipped, exported.
+/// Starts a Thanos store gateway over blocks that are exported from Varve.
 fn store_gateway(dir: &Path) -> Option<Thanos> {
     let varve = Varve::new(BINARY, "us", dir)
         .bucket(&format!("file://{}", dir.join("us-bucket").display()));
@@ -81,56 +82,69 @@ fn store_gateway(dir: &Path) -> Option<Thanos> {
     Thanos::start("store", dir, "store", &[&format!("--data-dir={}", cache.display()), &bucket])
 }
 
-/// The answers of a server over a range, against those of a judge.
-fn check(url: &str, judge: &Oracle, queries: impl IntoIterator<Item = &'static str>) {
-    let (start, end) = (at(300), at(END));
-    let (mut wrong, mut found) = (Vec::new(), 0);
+/// Asserts that range queries return the same results from `url` and from the oracle.
+fn assert_results_match(
+    url: &str,
+    oracle: &Oracle,
+    queries: impl IntoIterator<Item = &'static str>,
+) {
+    let (start, end) = (time_param(300), time_param(END));
+    let (mut mismatches, mut found) = (Vec::new(), 0);
     for query in queries {
         let range = [("query", query), ("start", &start), ("end", &end), ("step", "40")];
-        let ask = |url: &str| http::get(&format!("{url}/api/v1/query_range"), &range);
-        let (ours, judged) = (ask(url), ask(judge.url()));
-        if (ours.status, judged.status) != (200, 200) {
-            let text = format!("{query}: {} against {}", ours.body, judged.body);
-            wrong.extend((ours.status != judged.status).then_some(text));
+        let query_range = |url: &str| http::get(&format!("{url}/api/v1/query_range"), &range);
+        let (ours, expected) = (query_range(url), query_range(oracle.url()));
+        if (ours.status, expected.status) != (200, 200) {
+            let text = format!("{query}: got {}, expected {}", ours.body, expected.body);
+            mismatches.extend((ours.status != expected.status).then_some(text));
             continue;
         }
-        let (ours, judged) = (ours.json()["data"].take(), judged.json()["data"].take());
-        found += samples(&judged);
-        wrong.extend(same(&ours, &judged).err().map(|e| format!("{query}: {e}")));
+        let (ours, expected) = (ours.json()["data"].take(), expected.json()["data"].take());
+        found += count_samples(&expected);
+        mismatches.extend(compare_data(&ours, &expected).err().map(|e| format!("{query}: {e}")));
     }
-    assert!(wrong.is_empty(), "{} answers of {url} differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(found > 1_000, "{found} samples show little");
+    assert!(
+        mismatches.is_empty(),
+        "{} results from {url} differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
+    assert!(found > 1_000, "only {found} samples were compared");
 }
 
 #[test]
-fn thanos_and_varve_are_endpoints_of_each_other() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn thanos_and_varve_query_each_other() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let dir = dir.path();
     let pair = ["a", "b"].map(|replica| prometheus(dir, replica));
     let [Some((_a, a)), Some((_b, b))] = pair else { return };
     let Some(store) = store_gateway(dir) else { return };
-    let judge = |name: &str| {
-        std::fs::create_dir(dir.join(name)).expect("make a folder");
+    let start_oracle = |name: &str| {
+        std::fs::create_dir(dir.join(name)).expect("create a directory");
         Oracle::start(&dir.join(name), &OracleOptions::default())
     };
-    let (Some(theirs), Some(ours)) = (judge("thanos-judge"), judge("judge")) else { return };
+    let (Some(theirs), Some(ours)) = (start_oracle("thanos-oracle"), start_oracle("oracle")) else {
+        return;
+    };
 
     let port = free_port();
     let endpoints = [a.address(), b.address(), store.address(), format!("127.0.0.1:{port}")];
     let endpoints = endpoints.map(|address| format!("--endpoint={address}"));
     let mut flags: Vec<&str> = endpoints.iter().map(String::as_str).collect();
     flags.extend(["--query.replica-label=replica", "--no-query.partial-response"]);
-    let querier = Thanos::start("querier", dir, "query", &flags).expect("it is installed");
-    let other = format!("{{value: thanos, kind: thanos, url: 'http://{}'}}", querier.address());
+    let querier = Thanos::start("querier", dir, "query", &flags).expect("Thanos is installed");
+    let other =
+        format!("{{label_value: thanos, kind: thanos, url: 'http://{}'}}", querier.address());
     let config = format!(
-        "federation: {{label: region, value: eu, replica_labels: [replica], clusters: [{other}], \
+        "federation: {{label: region, label_value: eu, replica_labels: [replica], clusters: [{other}], \
          store_api: {{listen: '127.0.0.1:{port}'}}}}\n"
     );
     let varve = Varve::new(BINARY, "eu", dir).config(&config).started();
     write(&varve.write_url(), 1, &[]);
     for (number, name) in REGIONS.iter().enumerate() {
         write(&theirs.write_url(), number, &[("region", name)]);
-        // What comes by way of Thanos has its label already; what is ours does not come.
+        // Series from Thanos already have a `region` label, which becomes `original_region`.
+        // Varve's own series do not come back through Thanos.
         let labels = [("region", "thanos"), ("original_region", name)];
         let labels = if number == 1 { &[("region", "eu")][..] } else { &labels };
         write(&ours.write_url(), number, labels);
@@ -141,17 +155,17 @@ fn thanos_and_varve_are_endpoints_of_each_other() {
         let all: Vec<&Value> = stores.flatten().collect();
         (all.len() == 4 && all.iter().all(|one| one["lastError"].is_null())).then_some(())
     });
-    check(&varve.url(""), &ours, QUERIES);
-    // It refuses a selector of nothing but external labels, and from a counter that was
-    // reset it extrapolates further than Prometheus, as it adds up the values before.
-    let is_alike =
+    assert_results_match(&varve.url(""), &ours, QUERIES);
+    // Thanos rejects selectors that have only external labels. After a counter reset, it also
+    // extrapolates further than Prometheus, because it adds the values from before the reset.
+    let is_comparable =
         |query: &&str| *query != "{region=\"edge\"}" && !query.contains("requests_total");
-    check(&querier.url(), &theirs, QUERIES.into_iter().filter(is_alike));
+    assert_results_match(&querier.url(), &theirs, QUERIES.into_iter().filter(is_comparable));
 
     let list = |url: String, params: &[(&str, &str)]| http::get(&url, params).json()["data"].take();
     let names = list(varve.url("/api/v1/labels"), &[("match[]", "temperature")]);
     let expected = json!(["__name__", "instance", "job", "original_region", "region"]);
-    assert_eq!(names, expected, "those that tell replicas apart are none");
+    assert_eq!(names, expected, "replica labels must be removed");
     let values = |url: String, label: &str| {
         list(format!("{url}/api/v1/label/{label}/values"), &[("match[]", "up")])
     };
@@ -161,7 +175,7 @@ fn thanos_and_varve_are_endpoints_of_each_other() {
     check_rules(&varve, &querier);
 }
 
-/// Thanos' querier shows the rules and alerts of Varve.
+/// Asserts that the Thanos querier lists Varve's rules and alerts.
 fn check_rules(varve: &Varve, querier: &Thanos) {
     let group = json!({"name": "g", "interval": "1s", "rules": [
         {"record": "one", "expr": "vector(1)"},
@@ -176,7 +190,7 @@ fn check_rules(varve: &Varve, querier: &Thanos) {
         assert_eq!(found.status, 200, "{}", found.body);
         found.json()["data"]["groups"][0]["rules"].clone()
     };
-    let firing = wait_for("it fires", Duration::from_secs(60), || {
+    let firing = wait_for("the alert fires", Duration::from_secs(60), || {
         Some(rules("alert")[0].clone()).filter(|rule| rule["state"] == "firing")
     });
     assert_eq!(firing["alerts"][0]["labels"], json!({"alertname": "Always", "region": "eu"}));
@@ -187,8 +201,8 @@ fn check_rules(varve: &Varve, querier: &Thanos) {
 }
 
 #[test]
-fn a_ruler_of_thanos_keeps_its_results_in_varve() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn thanos_ruler_stores_results_and_alert_state_in_varve() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let dir = dir.path();
     let varve = Varve::new(BINARY, "varve", dir).started();
     let now = SystemClock.now_ms();
@@ -202,15 +216,16 @@ fn a_ruler_of_thanos_keeps_its_results_in_varve() {
         {"alert": "Down", "expr": "up == 0", "for": "2s", "labels": {"severity": "page"}},
     ]}]});
     std::fs::write(dir.join("rules.yml"), rules.to_string()).expect("write rules");
-    let to = json!({"remote_write": [{"url": varve.write_url()}]});
-    // One after the other, with folders of their own, as pods without a volume have them.
+    let remote_write = json!({"remote_write": [{"url": varve.write_url()}]});
+    // Run two rulers in sequence with separate data directories, like pods without a persistent
+    // volume.
     let mut since = Value::Null;
     for name in ["first", "second"] {
         let flags = [
             format!("--data-dir={}", dir.join(name).display()),
             format!("--rule-file={}", dir.join("rules.yml").display()),
             format!("--query={}", varve.url("")),
-            format!("--remote-write.config={to}"),
+            format!("--remote-write.config={remote_write}"),
             format!("--label=replica=\"{name}\""),
         ];
         let mut flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -218,17 +233,20 @@ fn a_ruler_of_thanos_keeps_its_results_in_varve() {
         let Some(_ruler) = Thanos::start(name, dir, "rule", &flags) else { return };
         let value = |selector: &str| {
             let query = selector.replace('}', &format!(",replica=\"{name}\"}}"));
-            // It sends what it has every 15 s.
+            // The ruler sends its samples every 15 s.
             wait_for(&query, Duration::from_secs(90), || {
-                let answer = http::get(&varve.url("/api/v1/query"), &[("query", &query)]).json();
-                answer["data"]["result"][0]["value"].get(1).cloned()
+                let response = http::get(&varve.url("/api/v1/query"), &[("query", &query)]).json();
+                response["data"]["result"][0]["value"].get(1).cloned()
             })
         };
         assert_eq!(value("job:up:sum{job=\"node\"}"), "1");
         let alert = "{alertname=\"Down\",instance=\"b\",severity=\"page\"}";
         assert_eq!(value(&format!("ALERTS{}", alert.replace('}', ",alertstate=\"firing\"}"))), "1");
-        let begun = value(&format!("ALERTS_FOR_STATE{alert}"));
-        assert!(since.is_null() || since == begun, "{since} became {begun}");
-        since = begun;
+        let active_at = value(&format!("ALERTS_FOR_STATE{alert}"));
+        assert!(
+            since.is_null() || since == active_at,
+            "the alert's start time changed from {since} to {active_at}"
+        );
+        since = active_at;
     }
 }

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Runs Thanos' own acceptance tests for stores against a Varve, whose binary is the
-# argument. Needs Go; takes minutes, as they are compiled within Thanos' module.
+# Runs Thanos' StoreAPI acceptance tests against Varve. Requires Go. Takes several minutes, because
+# the tests are compiled as part of the Thanos module.
+#
+# Usage: run.sh VARVE_BINARY
 set -euo pipefail
 varve=$(realpath "$1") here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d) pid=''
@@ -11,11 +13,11 @@ cp -R "$source/." "$work/thanos"
 chmod -R u+w "$work/thanos"
 cp "$here/varve_test.go" "$work/thanos/pkg/store/"
 
-# Each case has a tenant to itself.
+# Each test case uses its own tenant.
 tenants=$(seq 60 | sed 's/.*/case-&: case-&/' | paste -sd, -)
 http=127.0.0.1:21977 store=127.0.0.1:21978
 cat >"$work/varve.yaml" <<YAML
-federation: {label: region, value: eu-west, store_api: {listen: '$store', tenants: {$tenants}}}
+federation: {label: region, label_value: eu-west, store_api: {listen: '$store', tenants: {$tenants}}}
 YAML
 "$varve" run --config-file "$work/varve.yaml" --data-dir "$work/data" \
   --http-listen "$http" --grpc-listen 127.0.0.1:0 >"$work/log" 2>&1 &

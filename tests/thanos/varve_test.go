@@ -1,5 +1,5 @@
-// Thanos' own acceptance tests for stores, run against a Varve: this file is put beside
-// them (tests/system/thanos.rs).
+// Runs Thanos' StoreAPI acceptance tests against Varve. run.sh copies this file into
+// Thanos' pkg/store package, which defines the tests.
 
 package store
 
@@ -27,20 +27,20 @@ import (
 	"github.com/thanos-io/thanos/pkg/store/storepb"
 )
 
-// unnamed is the metric of series without one, which cannot be written. It is left out
-// of what comes back.
-const unnamed = "unnamed"
+// placeholderName is the metric name given to series without a name, which Varve would
+// refuse. It is removed from responses.
+const placeholderName = "unnamed"
 
-// written sends what is appended by remote write.
-type written struct {
+// remoteWriteAppender buffers samples and sends them to Varve by remote write on Commit.
+type remoteWriteAppender struct {
 	storage.Appender
 	tenant  string
 	request prompb.WriteRequest
 }
 
-func (w *written) Append(_ storage.SeriesRef, l labels.Labels, t int64, v float64) (storage.SeriesRef, error) {
+func (w *remoteWriteAppender) Append(_ storage.SeriesRef, l labels.Labels, t int64, v float64) (storage.SeriesRef, error) {
 	if l.Get(labels.MetricName) == "" {
-		l = labels.NewBuilder(l).Set(labels.MetricName, unnamed).Labels()
+		l = labels.NewBuilder(l).Set(labels.MetricName, placeholderName).Labels()
 	}
 	w.request.Timeseries = append(w.request.Timeseries, prompb.TimeSeries{
 		Labels:  prompb.FromLabels(l, nil),
@@ -49,7 +49,7 @@ func (w *written) Append(_ storage.SeriesRef, l labels.Labels, t int64, v float6
 	return 0, nil
 }
 
-func (w *written) Commit() error {
+func (w *remoteWriteAppender) Commit() error {
 	body, err := w.request.Marshal()
 	if err != nil {
 		return err
@@ -61,30 +61,30 @@ func (w *written) Commit() error {
 	request.Header.Set("X-Scope-OrgID", w.tenant)
 	request.Header.Set("Content-Encoding", "snappy")
 	request.Header.Set("Content-Type", "application/x-protobuf")
-	answer, err := http.DefaultClient.Do(request)
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode/100 != 2 {
-		text, _ := io.ReadAll(answer.Body)
-		return fmt.Errorf("%s: %s", answer.Status, text)
+	defer response.Body.Close()
+	if response.StatusCode/100 != 2 {
+		text, _ := io.ReadAll(response.Body)
+		return fmt.Errorf("%s: %s", response.Status, text)
 	}
 	return nil
 }
 
-// varveStore is a store at the other end of a connection.
+// varveStore is a StoreServer that forwards requests to Varve for one tenant.
 type varveStore struct {
 	client storepb.StoreClient
 	tenant string
 }
 
-func (r varveStore) named(ctx context.Context) context.Context {
+func (r varveStore) withTenant(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "thanos-tenant", r.tenant)
 }
 
 func (r varveStore) Series(request *storepb.SeriesRequest, server storepb.Store_SeriesServer) error {
-	stream, err := r.client.Series(r.named(server.Context()), request)
+	stream, err := r.client.Series(r.withTenant(server.Context()), request)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (r varveStore) Series(request *storepb.SeriesRequest, server storepb.Store_
 		}
 		if series := response.GetSeries(); series != nil {
 			series.Labels = slices.DeleteFunc(series.Labels, func(l labelpb.ZLabel) bool {
-				return l.Name == labels.MetricName && l.Value == unnamed
+				return l.Name == labels.MetricName && l.Value == placeholderName
 			})
 		}
 		if err := server.Send(response); err != nil {
@@ -108,21 +108,21 @@ func (r varveStore) Series(request *storepb.SeriesRequest, server storepb.Store_
 }
 
 func (r varveStore) LabelNames(ctx context.Context, request *storepb.LabelNamesRequest) (*storepb.LabelNamesResponse, error) {
-	response, err := r.client.LabelNames(r.named(ctx), request)
+	response, err := r.client.LabelNames(r.withTenant(ctx), request)
 	if err != nil {
 		return nil, err
 	}
 	metrics, err := r.LabelValues(ctx, &storepb.LabelValuesRequest{
 		Label: labels.MetricName, Start: request.Start, End: request.End,
 	})
-	if err == nil && slices.Equal(metrics.Values, []string{unnamed}) {
+	if err == nil && slices.Equal(metrics.Values, []string{placeholderName}) {
 		response.Names = slices.DeleteFunc(response.Names, func(name string) bool { return name == labels.MetricName })
 	}
 	return response, err
 }
 
 func (r varveStore) LabelValues(ctx context.Context, request *storepb.LabelValuesRequest) (*storepb.LabelValuesResponse, error) {
-	return r.client.LabelValues(r.named(ctx), request)
+	return r.client.LabelValues(r.withTenant(ctx), request)
 }
 
 func TestVarve(t *testing.T) {
@@ -134,9 +134,9 @@ func TestVarve(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	var tenants atomic.Int32
 	start := func(t *testing.T, _ labels.Labels, appendTo func(storage.Appender)) storepb.StoreServer {
-		// Each case has a tenant to itself.
+		// Each test case uses its own tenant.
 		tenant := fmt.Sprintf("case-%d", tenants.Add(1))
-		appendTo(&written{tenant: tenant})
+		appendTo(&remoteWriteAppender{tenant: tenant})
 		return varveStore{client: storepb.NewStoreClient(connection), tenant: tenant}
 	}
 	testStoreAPIsAcceptance(t, start)

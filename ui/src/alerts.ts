@@ -1,63 +1,63 @@
-// What fires: alerts of Varve's rules, and those that the clusters' own Prometheus servers have
-// found and written as ALERTS. Beside them the rules, with what became of their evaluation.
+// The Alerts page. It shows the alerts of Varve's rules, the alerts that Prometheus servers wrote as
+// `ALERTS` series, and the rules with their evaluation status.
 
 import { call, every, query } from "./api";
-import { choice, filter, h, labels, selecting, show, type Child } from "./dom";
+import { segmentedControl, filter, h, labels, hasSelection, show, type Child } from "./dom";
 import { age, dateTime, long } from "./format";
-import { failure, figure, state } from "./parts";
-import { link, ruleTable, type Group, type Shown } from "./rules";
+import { errorMessage, stat, state } from "./components";
+import { link, ruleTable, type Group, type StateFilter } from "./rules";
 
 interface Alert {
   labels: Record<string, string>;
   annotations: Record<string, string>;
   state: "firing" | "pending";
-  /** Milliseconds since the epoch; 0 = not known. */
+  /** Time at which the alert became active, in milliseconds since the epoch. 0 if unknown. */
   since: number;
-  /** Whether a rule of Varve's found it. */
-  own: boolean;
+  /** Whether the alert comes from a rule that Varve evaluates. */
+  local: boolean;
 }
 
-interface Found {
+interface ApiAlert {
   labels: Record<string, string>;
   annotations: Record<string, string>;
   state: "firing" | "pending";
   activeAt: string;
 }
 
-const key = (of: Record<string, string>): string => JSON.stringify(Object.entries(of).sort());
+const key = (labelSet: Record<string, string>): string => JSON.stringify(Object.entries(labelSet).sort());
 
-/** Those that are in the series ALERTS and are none of the own ones. */
-async function written(own: Alert[], signal: AbortSignal): Promise<Alert[]> {
-  const [found, starts] = await Promise.all([query("ALERTS", signal), query("ALERTS_FOR_STATE", signal)]);
+/** Returns the alerts in the `ALERTS` series that do not come from Varve's rules. */
+async function fetchRemoteAlerts(local: Alert[], signal: AbortSignal): Promise<Alert[]> {
+  const [response, starts] = await Promise.all([query("ALERTS", signal), query("ALERTS_FOR_STATE", signal)]);
   const since = new Map(
     starts.map(({ metric, value }) => [key({ ...metric, __name__: "" }), Number(value?.[1]) * 1000]),
   );
-  const known = new Set(own.map((alert) => key({ ...alert.labels, __name__: "" })));
-  return found.flatMap(({ metric }) => {
+  const localKeys = new Set(local.map((alert) => key({ ...alert.labels, __name__: "" })));
+  return response.flatMap(({ metric }) => {
     const { alertstate, ...rest } = metric;
     const name = key({ ...rest, __name__: "" });
-    if (known.has(name)) return [];
+    if (localKeys.has(name)) return [];
     delete rest.__name__;
     return {
       labels: rest,
       annotations: {},
       state: alertstate === "firing" ? "firing" : "pending",
       since: since.get(name) ?? 0,
-      own: false,
+      local: false,
     };
   });
 }
 
-export function alerts(within: HTMLElement, signal: AbortSignal): void {
+export function alerts(container: HTMLElement, signal: AbortSignal): void {
   let groups: Group[] = [];
   let all: Alert[] | null = null;
-  let trouble: unknown = null;
+  let lastError: unknown = null;
   let view: "alerts" | "rules" = location.search.includes("view=rules") ? "rules" : "alerts";
-  let shown: Shown = "all";
+  let stateFilter: StateFilter = "all";
   let cluster = "";
-  let wanted = "";
+  let search = "";
 
-  const figures = h("div", { class: "figures" });
+  const stats = h("div", { class: "stats" });
   const notes = h("div", null);
   const list = h("div", { class: "scroll" });
   const clusters = h("select", {
@@ -65,44 +65,44 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
     onchange: () => ((cluster = clusters.value), draw()),
   });
   show(
-    within,
-    h("div", { class: "title" }, h("h1", null, "Alerts"), figures),
+    container,
+    h("div", { class: "title" }, h("h1", null, "Alerts"), stats),
     notes,
     h(
       "div",
-      { class: "tools" },
-      choice(
-        "What is shown",
+      { class: "toolbar" },
+      segmentedControl(
+        "View",
         [
           ["alerts", "Alerts"],
           ["rules", "Rules"],
         ],
         view,
-        (chosen) => ((view = chosen), draw()),
+        (selected) => ((view = selected), draw()),
       ),
-      choice(
+      segmentedControl(
         "State",
         [
           ["all", "All"],
           ["firing", "Firing"],
           ["pending", "Pending"],
         ],
-        shown,
-        (chosen) => ((shown = chosen), draw()),
+        stateFilter,
+        (selected) => ((stateFilter = selected), draw()),
       ),
       clusters,
-      filter("Filter by name, label or text", (text) => ((wanted = text.toLowerCase()), draw())),
+      filter("Filter by name, label or text", (text) => ((search = text.toLowerCase()), draw())),
     ),
     list,
   );
 
-  const fits = (...texts: string[]): boolean => {
+  const matches = (...texts: string[]): boolean => {
     const text = texts.join(" ").toLowerCase();
-    return wanted.split(/\s+/).every((word) => text.includes(word));
+    return search.split(/\s+/).every((word) => text.includes(word));
   };
 
   function draw(): void {
-    if (all === null || selecting(list)) return;
+    if (all === null || hasSelection(list)) return;
     const names = [...new Set(all.map((alert) => alert.labels.cluster ?? ""))]
       .filter((name) => name !== "")
       .sort();
@@ -118,37 +118,40 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
     const failing = rules.filter((rule) => rule.health === "err").length;
     const firing = all.filter((alert) => alert.state === "firing").length;
     show(
-      figures,
-      figure("firing", long(firing), firing > 0 ? "bad" : ""),
-      figure("pending", long(all.length - firing)),
-      figure(rules.length === 1 ? "rule" : "rules", long(rules.length)),
-      failing > 0 && figure("failing", long(failing), "bad"),
+      stats,
+      stat("firing", long(firing), firing > 0 ? "bad" : ""),
+      stat("pending", long(all.length - firing)),
+      stat(rules.length === 1 ? "rule" : "rules", long(rules.length)),
+      failing > 0 && stat("failing", long(failing), "bad"),
     );
-    show(notes, trouble !== null && failure(trouble));
-    show(list, view === "alerts" ? drawAlerts(all) : ruleTable(groups, { state: shown, cluster, fits }));
+    show(notes, lastError !== null && errorMessage(lastError));
+    show(
+      list,
+      view === "alerts" ? drawAlerts(all) : ruleTable(groups, { state: stateFilter, cluster, matches }),
+    );
   }
 
   function drawAlerts(all: Alert[]): Child {
-    const some = all.filter(
+    const visible = all.filter(
       (alert) =>
-        (shown === "all" || alert.state === shown) &&
+        (stateFilter === "all" || alert.state === stateFilter) &&
         (cluster === "" || alert.labels.cluster === cluster) &&
-        fits(...Object.entries(alert.labels).flat(), ...Object.values(alert.annotations)),
+        matches(...Object.entries(alert.labels).flat(), ...Object.values(alert.annotations)),
     );
-    if (some.length === 0)
-      return h("p", { class: "quiet" }, all.length === 0 ? "Nothing fires." : "None fits the filter.");
-    // Those of one name and the same labels, of which most have the same values.
+    if (visible.length === 0)
+      return h("p", { class: "muted" }, all.length === 0 ? "No firing alerts." : "No matches.");
+    // Group alerts by name and label names. Within a group, most label values are equal.
     const kind = (alert: Alert): string =>
       JSON.stringify([alert.labels.alertname ?? "", Object.keys(alert.labels).sort()]);
-    const byKind = Map.groupBy(some, kind);
-    const worst = (alerts: Alert[]): number => {
+    const byKind = Map.groupBy(visible, kind);
+    const urgency = (alerts: Alert[]): number => {
       const severities = ["critical", "warning", "info", "none"];
-      const of = (alert: Alert): number =>
+      const rank = (alert: Alert): number =>
         (alert.state === "firing" ? 0 : 10) + ((severities.indexOf(alert.labels.severity ?? "") + 5) % 5);
-      return Math.min(...alerts.map(of));
+      return Math.min(...alerts.map(rank));
     };
     const sorted = [...byKind].sort(
-      ([a, some], [b, others]) => worst(some) - worst(others) || a.localeCompare(b),
+      ([a, some], [b, others]) => urgency(some) - urgency(others) || a.localeCompare(b),
     );
     return h(
       "table",
@@ -157,7 +160,7 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
     );
   }
 
-  /** Alerts of one name and kind: what they have in common stands once. */
+  /** Renders a group of alerts. Labels common to the group are shown once. */
   function group(alerts: Alert[]): HTMLElement {
     const first = alerts[0]!.labels;
     const name = first.alertname ?? "";
@@ -170,9 +173,10 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
     const rule = groups
       .flatMap((group) => group.rules)
       .find((rule) => rule.name === name && rule.type === "alerting");
-    const place = (alert: Alert): string => alert.labels.cluster ?? "";
+    const clusterOf = (alert: Alert): string => alert.labels.cluster ?? "";
     alerts.sort(
-      (a, b) => a.state.localeCompare(b.state) || place(a).localeCompare(place(b)) || a.since - b.since,
+      (a, b) =>
+        a.state.localeCompare(b.state) || clusterOf(a).localeCompare(clusterOf(b)) || a.since - b.since,
     );
     const title = h(
       "th",
@@ -190,7 +194,7 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
           { title: alert.annotations.summary ?? alert.annotations.description },
           i === 0 && title,
           h("td", null, state(alert.state, alert.state === "firing" ? "bad" : "warn")),
-          h("td", null, h("b", null, place(alert))),
+          h("td", null, h("b", null, clusterOf(alert))),
           h(
             "td",
             { class: "n", title: alert.since > 0 ? `since ${dateTime(alert.since)}` : "" },
@@ -202,29 +206,31 @@ export function alerts(within: HTMLElement, signal: AbortSignal): void {
     );
   }
 
-  const note = (error: unknown): void => void (signal.aborted || (trouble = error));
+  const recordError = (error: unknown): void => void (signal.aborted || (lastError = error));
 
   async function refresh(): Promise<void> {
-    trouble = null;
-    // Where one half does not answer the other is shown all the same.
-    const found = await call<{ alerts: Found[] }>("alerts", {}, signal).catch(note);
-    const own = (found?.data.alerts ?? []).map((alert): Alert => ({
+    lastError = null;
+    // If one of the two sources fails, still show the other.
+    const response = await call<{ alerts: ApiAlert[] }>("alerts", {}, signal).catch(recordError);
+    const local = (response?.data.alerts ?? []).map((alert): Alert => ({
       ...alert,
       since: Date.parse(alert.activeAt),
-      own: true,
+      local: true,
     }));
-    const others = await written(own, signal).catch(note);
+    const others = await fetchRemoteAlerts(local, signal).catch(recordError);
     if (signal.aborted) return;
-    all = [...own, ...(others ?? (all ?? []).filter((alert) => !alert.own))];
+    all = [...local, ...(others ?? (all ?? []).filter((alert) => !alert.local))];
     draw();
   }
 
-  async function evaluations(): Promise<void> {
-    const found = await call<{ groups: Group[] }>("rules", { exclude_alerts: "true" }, signal).catch(note);
-    groups = found?.data.groups ?? groups;
+  async function refreshRules(): Promise<void> {
+    const response = await call<{ groups: Group[] }>("rules", { exclude_alerts: "true" }, signal).catch(
+      recordError,
+    );
+    groups = response?.data.groups ?? groups;
     draw();
   }
 
   every(10, signal, refresh);
-  every(30, signal, evaluations);
+  every(30, signal, refreshRules);
 }

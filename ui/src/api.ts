@@ -1,15 +1,15 @@
-// Calls of the HTTP API, for the tenant that the user has chosen.
+// Client for the HTTP API. Requests use the tenant that the user has selected.
 
 import { root, tenant } from "./settings";
 
-export interface Answer<T> {
+export interface ApiResponse<T> {
   data: T;
   warnings: string[];
   infos: string[];
-  /** What the answer was made from, where the server says so. */
+  /** Completeness of the result, if the server reports it. */
   coverage: Coverage | null;
-  /** Milliseconds until it was here. */
-  took: number;
+  /** Duration of the request in milliseconds. */
+  durationMs: number;
 }
 
 export interface Coverage {
@@ -18,8 +18,8 @@ export interface Coverage {
   [more: string]: unknown;
 }
 
-/** An answer that is none. */
-export class Refused extends Error {
+/** An error response from the API, or a network error with status 0. */
+export class ApiError extends Error {
   constructor(
     readonly status: number,
     readonly kind: string,
@@ -31,28 +31,28 @@ export class Refused extends Error {
 
 export type Params = [string, string][] | Record<string, string>;
 
-/** Asks a route below `api/v1/`. Parameters go into a form when there may be many. */
+/** Calls a route under `api/v1/`. POST sends the parameters as a form, which suits long values. */
 export async function call<T>(
   route: string,
   params: Params = {},
   signal?: AbortSignal,
   method: "GET" | "POST" = "GET",
-): Promise<Answer<T>> {
+): Promise<ApiResponse<T>> {
   const url = new URL(`api/v1/${route}`, root);
   const form = new URLSearchParams(params);
   const headers: Record<string, string> = { Accept: "application/json" };
   if (tenant.value !== "") headers["X-Scope-OrgID"] = tenant.value;
   if (method === "GET") url.search = form.toString();
-  const begun = performance.now();
+  const startedAt = performance.now();
   let response: Response;
   try {
     response = await fetch(url, { method, headers, signal, body: method === "POST" ? form : undefined });
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Refused(0, "away", `${root.host} does not answer`);
+    throw new ApiError(0, "unreachable", `Failed to connect to ${root.host}.`);
   }
   const text = await response.text();
-  const took = performance.now() - begun;
+  const durationMs = performance.now() - startedAt;
   let body: {
     status?: string;
     error?: string;
@@ -64,22 +64,22 @@ export async function call<T>(
   try {
     body = JSON.parse(text);
   } catch {
-    throw new Refused(response.status, "", `${response.status} ${text.slice(0, 500)}`);
+    throw new ApiError(response.status, "", `${response.status} ${text.slice(0, 500)}`);
   }
   if (body.status !== "success") {
-    throw new Refused(response.status, body.errorType ?? "", body.error ?? `status ${response.status}`);
+    throw new ApiError(response.status, body.errorType ?? "", body.error ?? `status ${response.status}`);
   }
-  const covered = response.headers.get("X-Varve-Coverage");
+  const coverageHeader = response.headers.get("X-Varve-Coverage");
   return {
     data: body.data as T,
     warnings: body.warnings ?? [],
     infos: body.infos ?? [],
-    coverage: covered ? (JSON.parse(covered) as Coverage) : null,
-    took,
+    coverage: coverageHeader ? (JSON.parse(coverageHeader) as Coverage) : null,
+    durationMs,
   };
 }
 
-/** A series at one time. */
+/** One sample of an instant vector. */
 export interface Sample {
   metric: Record<string, string>;
   value?: [number, string];
@@ -92,23 +92,23 @@ export interface Histogram {
   buckets?: [number, string, string, string][];
 }
 
-/** The series of an instant query. */
+/** Runs an instant query and returns its samples. */
 export async function query(text: string, signal?: AbortSignal): Promise<Sample[]> {
   const answer = await call<{ result: Sample[] }>("query", { query: text }, signal, "POST");
   return answer.data.result;
 }
 
-/** Repeats something until the page is left, and waits while nobody looks. */
+/** Runs `task` periodically until `signal` aborts. Pauses while the browser tab is hidden. */
 export function every(seconds: number, signal: AbortSignal, task: () => Promise<unknown>): void {
   let timer = 0;
-  const again = async (): Promise<void> => {
+  const tick = async (): Promise<void> => {
     clearTimeout(timer);
     await task().catch((error: unknown) => {
       if (!signal.aborted) console.error(error);
     });
-    if (!signal.aborted && !document.hidden) timer = setTimeout(again, seconds * 1000);
+    if (!signal.aborted && !document.hidden) timer = setTimeout(tick, seconds * 1000);
   };
-  document.addEventListener("visibilitychange", () => document.hidden || void again(), { signal });
+  document.addEventListener("visibilitychange", () => document.hidden || void tick(), { signal });
   signal.addEventListener("abort", () => clearTimeout(timer));
-  void again();
+  void tick();
 }

@@ -1,2 +1,2 @@
-// esbuild makes one style sheet of those that are imported.
+// esbuild bundles all imported CSS files into one style sheet.
 declare module "*.css";

@@ -1,11 +1,11 @@
-// Elements of the page, made without a framework and without inline styles, which the server's
-// Content-Security-Policy forbids.
+// DOM helpers. They use no framework and no inline styles, which the server's Content-Security-Policy
+// forbids.
 
 export type Child = Node | string | number | null | undefined | false | Child[];
 
 type Props = Record<string, unknown>;
 
-/** An element. `on…` properties are listeners, `class` and attributes are given by name. */
+/** Creates an element. `on…` properties become event listeners; most others become attributes. */
 export function h<K extends keyof HTMLElementTagNameMap>(
   tag: K,
   props: Props | null,
@@ -35,20 +35,20 @@ function append(to: Element, children: Child[]): void {
   }
 }
 
-/** Shows something in place of what an element has. */
-export function show(within: Element, ...children: Child[]): void {
-  const kept = document.createElement("div");
-  append(kept, children);
-  within.replaceChildren(...kept.childNodes);
+/** Replaces the children of `container`. */
+export function show(container: Element, ...children: Child[]): void {
+  const staging = document.createElement("div");
+  append(staging, children);
+  container.replaceChildren(...staging.childNodes);
 }
 
-/** Text to copy, with a button that does. */
+/** Returns a code block with a copy button. */
 export function copyable(text: string): HTMLElement {
   const button = h("button", { class: "copy", type: "button", onclick: () => void copy() }, "Copy");
   async function copy(): Promise<void> {
     let done = false;
     try {
-      // There is no clipboard where the page came without TLS.
+      // The Clipboard API is unavailable on pages served without TLS.
       await navigator.clipboard.writeText(text);
       done = true;
     } catch {
@@ -62,13 +62,13 @@ export function copyable(text: string): HTMLElement {
   return h("div", { class: "copyable" }, code, button);
 }
 
-/** Labels as small tags; those of `hidden` are left out. */
-export function labels(of: Record<string, string>, ...hidden: string[]): HTMLElement {
-  const shown = Object.entries(of).filter(([name]) => !hidden.includes(name));
+/** Renders a label set as tags, omitting the label names in `hidden`. */
+export function labels(labelSet: Record<string, string>, ...hidden: string[]): HTMLElement {
+  const visible = Object.entries(labelSet).filter(([name]) => !hidden.includes(name));
   return h(
     "span",
     { class: "labels" },
-    shown.map(([name, value]) => [
+    visible.map(([name, value]) => [
       name === "__name__"
         ? h("b", { class: "mono" }, value)
         : h("span", { class: "label" }, h("i", null, `${name}=`), value === "" ? '""' : value),
@@ -77,7 +77,7 @@ export function labels(of: Record<string, string>, ...hidden: string[]): HTMLEle
   );
 }
 
-/** A field that filters what is on the page. */
+/** Returns a search input that calls `changed` on every keystroke. */
 export function filter(placeholder: string, changed: (text: string) => void, value = ""): HTMLInputElement {
   const input = h("input", {
     type: "search",
@@ -90,11 +90,11 @@ export function filter(placeholder: string, changed: (text: string) => void, val
   return input;
 }
 
-/** A choice of one of a few, such as table or graph. */
-export function choice<T extends string>(
+/** Returns a group of buttons of which exactly one is selected. */
+export function segmentedControl<T extends string>(
   name: string,
   options: readonly (readonly [T, string])[],
-  chosen: T,
+  selected: T,
   changed: (value: T) => void,
 ): HTMLElement {
   const buttons = options.map(([value, text]) =>
@@ -103,7 +103,7 @@ export function choice<T extends string>(
       {
         type: "button",
         "data-value": value,
-        "aria-pressed": String(value === chosen),
+        "aria-pressed": String(value === selected),
         onclick: () => {
           for (const [index, button] of buttons.entries()) {
             button.setAttribute("aria-pressed", String(options[index]![0] === value));
@@ -114,11 +114,11 @@ export function choice<T extends string>(
       text,
     ),
   );
-  return h("div", { class: "choice", role: "group", "aria-label": name }, buttons);
+  return h("div", { class: "segmented", role: "group", "aria-label": name }, buttons);
 }
 
-/** Whether the user is selecting text there, which drawing anew would take away. */
-export function selecting(within: Element): boolean {
+/** Returns whether the user has selected text in `container`. Redrawing would clear the selection. */
+export function hasSelection(container: Element): boolean {
   const selection = getSelection();
-  return selection !== null && !selection.isCollapsed && within.contains(selection.anchorNode);
+  return selection !== null && !selection.isCollapsed && container.contains(selection.anchorNode);
 }

@@ -1,5 +1,5 @@
-// The field for an expression: PromQL in colours, completion from the data, and the server's own
-// errors where they stand in the text.
+// The PromQL editor, with syntax highlighting, completion from stored data, and the server's parse errors
+// shown inline.
 
 import {
   autocompletion,
@@ -16,7 +16,7 @@ import { tags } from "@lezer/highlight";
 import { PromQLExtension } from "@prometheus-io/codemirror-promql";
 import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm/client/prometheus";
 
-import { call, Refused } from "./api";
+import { call, ApiError } from "./api";
 import { h } from "./dom";
 
 export interface Editor {
@@ -26,61 +26,65 @@ export interface Editor {
   destroy(): void;
 }
 
-/** What completion asks for: names and values of the last hours. */
+/** Returns the completion client. It lists names and values from the last 12 hours and caches them. */
 function client(): PrometheusClient {
   const since = (): Record<string, string> => ({ start: String(Math.floor(Date.now() / 1000) - 12 * 3600) });
-  const kept = new Map<string, { at: number; answer: Promise<unknown> }>();
-  const ask = <T>(route: string, params: Record<string, string>, none: T): Promise<T> => {
+  const cache = new Map<string, { at: number; result: Promise<unknown> }>();
+  const cachedCall = <T>(route: string, params: Record<string, string>, fallback: T): Promise<T> => {
     const key = JSON.stringify([route, params["match[]"]]);
-    const known = kept.get(key);
-    if (known && Date.now() - known.at < 300_000) return known.answer as Promise<T>;
-    const answer = call<T>(route, params)
-      .then((found) => found.data)
-      .catch(() => none);
-    kept.set(key, { at: Date.now(), answer });
-    return answer;
+    const cached = cache.get(key);
+    if (cached && Date.now() - cached.at < 300_000) return cached.result as Promise<T>;
+    const result = call<T>(route, params)
+      .then(({ data }) => data)
+      .catch(() => fallback);
+    cache.set(key, { at: Date.now(), result });
+    return result;
   };
-  const of = (metric?: string): Record<string, string> =>
+  const scope = (metric?: string): Record<string, string> =>
     metric ? { ...since(), "match[]": `{__name__=${JSON.stringify(metric)}}` } : since();
   return {
-    labelNames: (metric) => ask<string[]>("labels", of(metric), []),
+    labelNames: (metric) => cachedCall<string[]>("labels", scope(metric), []),
     labelValues: (label, metric) =>
-      ask<string[]>(`label/${encodeURIComponent(label)}/values`, { ...of(metric), limit: "10000" }, []),
-    metricNames: () => ask<string[]>("label/__name__/values", since(), []),
-    metricMetadata: () => ask("metadata", {}, {}),
+      cachedCall<string[]>(
+        `label/${encodeURIComponent(label)}/values`,
+        { ...scope(metric), limit: "10000" },
+        [],
+      ),
+    metricNames: () => cachedCall<string[]>("label/__name__/values", since(), []),
+    metricMetadata: () => cachedCall("metadata", {}, {}),
     series: async () => [],
-    flags: () => ask("status/flags", {}, {}),
+    flags: () => cachedCall("status/flags", {}, {}),
   };
 }
 
 const shared = client();
 
-/** The place that an error names as `line:column`, in bytes, both from 1. */
-function place(text: string, line: number, column: number): number {
+/** Converts a 1-based line and byte column to an offset in `text`. */
+function offsetOf(text: string, line: number, column: number): number {
   const lines = text.split("\n");
   const before = lines.slice(0, line - 1).reduce((sum, one) => sum + one.length + 1, 0);
   const bytes = new TextEncoder().encode(lines[line - 1] ?? "").slice(0, column - 1);
   return Math.min(before + new TextDecoder().decode(bytes).length, text.length);
 }
 
-async function check(view: EditorView): Promise<Diagnostic[]> {
+async function lint(view: EditorView): Promise<Diagnostic[]> {
   const text = view.state.doc.toString();
   if (text.trim() === "") return [];
   try {
     await call("parse_query", { query: text }, undefined, "POST");
     return [];
   } catch (error) {
-    const found = error instanceof Refused ? /(\d+):(\d+): parse error: (.*)/s.exec(error.message) : null;
-    if (!found) return [];
-    const from = place(text, Number(found[1]), Number(found[2]));
+    const match = error instanceof ApiError ? /(\d+):(\d+): parse error: (.*)/s.exec(error.message) : null;
+    if (!match) return [];
+    const from = offsetOf(text, Number(match[1]), Number(match[2]));
     const word = /^[\w:.]+|^./s.exec(text.slice(from));
-    // At the end of the text there is nothing to underline but what stands before.
+    // For an error at the end of the text, underline the last character.
     const [begin, end] = word ? [from, from + word[0].length] : [Math.max(0, text.length - 1), text.length];
-    return [{ from: begin, to: end, severity: "error", message: found[3]! }];
+    return [{ from: begin, to: end, severity: "error", message: match[3]! }];
   }
 }
 
-const colours = HighlightStyle.define([
+const highlightStyle = HighlightStyle.define([
   { tag: tags.name, color: "var(--text)" },
   { tag: tags.number, color: "var(--code-number)" },
   { tag: tags.string, color: "var(--code-string)" },
@@ -93,7 +97,7 @@ const colours = HighlightStyle.define([
   { tag: tags.invalid, color: "var(--bad)" },
 ]);
 
-const look = EditorView.theme({
+const editorTheme = EditorView.theme({
   "&": { background: "var(--card)", border: "1px solid var(--line)", borderRadius: "5px", fontSize: "13px" },
   "&.cm-focused": { outline: "none", borderColor: "var(--accent)" },
   ".cm-scroller": { fontFamily: "var(--mono)", lineHeight: "1.5" },
@@ -116,7 +120,7 @@ const look = EditorView.theme({
   ".cm-completionInfo": { maxWidth: "32em", padding: "4px 8px" },
   ".cm-diagnostic": { padding: "4px 8px" },
   ".cm-diagnostic-error": { borderLeft: "3px solid var(--bad)" },
-  // Its own underline is an image from a data: URL, which the policy forbids.
+  // The default underline is a data: URL image, which the Content-Security-Policy forbids.
   ".cm-lintRange-error": {
     backgroundImage: "none",
     textDecoration: "underline wavy var(--bad) 1px",
@@ -127,7 +131,7 @@ const look = EditorView.theme({
 
 export function editor(text: string, run: () => void, changed: () => void): Editor {
   const element = h("div", { class: "editor" });
-  // Within a shadow root the styles of CodeMirror are no inline ones, which are forbidden.
+  // In a shadow root, CodeMirror uses constructed style sheets instead of forbidden inline styles.
   const root = element.attachShadow({ mode: "open" });
   const enter = { key: "Enter", run: () => (run(), true), shift: insertNewlineAndIndent };
   const language = new PromQLExtension().activateLinter(false).setComplete({ remote: shared });
@@ -141,7 +145,7 @@ export function editor(text: string, run: () => void, changed: () => void): Edit
         closeBrackets(),
         bracketMatching(),
         autocompletion({ icons: false }),
-        // Completion has Enter first, when it is open.
+        // While the completion list is open, it handles Enter first.
         Prec.high(keymap.of(completionKeymap)),
         keymap.of([
           enter,
@@ -151,10 +155,10 @@ export function editor(text: string, run: () => void, changed: () => void): Edit
           ...historyKeymap,
         ]),
         language.asExtension(),
-        linter(check, { delay: 300 }),
-        syntaxHighlighting(colours),
-        look,
-        placeholder("Expression, such as sum by (cluster) (up); Enter runs it"),
+        linter(lint, { delay: 300 }),
+        syntaxHighlighting(highlightStyle),
+        editorTheme,
+        placeholder("Enter an expression, such as sum by (cluster) (up), and press Enter"),
         EditorView.lineWrapping,
         EditorView.contentAttributes.of({ "aria-label": "Expression" }),
         EditorView.updateListener.of((update) => update.docChanged && changed()),

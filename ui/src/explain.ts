@@ -1,9 +1,9 @@
-// The plan of a query: what each part costs, as docs/operations/explain.md has it.
+// The Explain view: the query plan with the cost of each node. See docs/query/explain.md.
 
-import { call, type Answer } from "./api";
+import { call, type ApiResponse } from "./api";
 import { h, show, type Child } from "./dom";
 import { bytes, duration, short } from "./format";
-import { failure, table } from "./parts";
+import { errorMessage, table } from "./components";
 
 interface Cost {
   series: number;
@@ -15,49 +15,49 @@ interface Cost {
   seconds: number;
 }
 
-interface Part {
+interface PlanNode {
   operator: string;
   text: string;
   steps: number;
   estimated: Cost;
   measured?: Cost;
-  parts: Part[];
+  children: PlanNode[];
 }
 
-/** The plan as a table, each part below the one that it is made for. */
-function plan(root: Part): Child {
+/** Renders the plan as a table, with each node indented below its parent. */
+function plan(root: PlanNode): Child {
   const rows: { cells: Child[] }[] = [];
-  const walk = (part: Part, depth: number): void => {
-    const cost = part.measured ?? part.estimated;
-    const measured = part.measured !== undefined;
-    const of = (show: (cost: Cost) => string): Child =>
-      measured ? h("span", { title: `${show(part.estimated)} estimated` }, show(cost)) : show(cost);
+  const walk = (node: PlanNode, depth: number): void => {
+    const cost = node.measured ?? node.estimated;
+    const measured = node.measured !== undefined;
+    const cell = (show: (cost: Cost) => string): Child =>
+      measured ? h("span", { title: `${show(node.estimated)} estimated` }, show(cost)) : show(cost);
     const name = h(
       "span",
-      { class: "part" },
-      h("b", null, part.operator),
+      { class: "plan-node" },
+      h("b", null, node.operator),
       " ",
-      h("code", { title: part.text }, part.text),
+      h("code", { title: node.text }, node.text),
     );
     name.style.paddingLeft = `${depth * 1.1}rem`;
     rows.push({
       cells: [
         name,
-        short(part.steps),
-        of(({ series }) => short(series)),
-        of(({ samples }) => short(samples)),
-        cost.bytes > 0 && of((cost) => bytes(cost.bytes)),
+        short(node.steps),
+        cell(({ series }) => short(series)),
+        cell(({ samples }) => short(samples)),
+        cost.bytes > 0 && cell((cost) => bytes(cost.bytes)),
         cost.resolutions.join(", "),
-        of(({ memoryBytes }) => bytes(memoryBytes)),
-        of(({ seconds }) => duration(seconds)),
+        cell(({ memoryBytes }) => bytes(memoryBytes)),
+        cell(({ seconds }) => duration(seconds)),
       ],
     });
-    part.parts.forEach((inner) => walk(inner, depth + 1));
+    node.children.forEach((child) => walk(child, depth + 1));
   };
   walk(root, 0);
   return table(
     [
-      ["Part", "wide"],
+      ["Operator", "wide"],
       ["Steps", "n"],
       ["Series", "n"],
       ["Samples", "n"],
@@ -70,36 +70,36 @@ function plan(root: Part): Child {
   );
 }
 
-/** Shows what a query is expected to cost, and what it does when that is asked for. */
+/** Renders the estimated plan, with a button that runs the query and shows the measured costs. */
 export async function explainView(
-  within: HTMLElement,
+  container: HTMLElement,
   range: Record<string, string>,
   signal: AbortSignal,
-): Promise<Answer<unknown>> {
-  const expected = await call<{ explain: Part }>(
+): Promise<ApiResponse<unknown>> {
+  const estimate = await call<{ explain: PlanNode }>(
     "query_range",
     { ...range, explain: "true" },
     signal,
     "POST",
   );
-  const measure = h("button", { type: "button", onclick: () => void run() }, "Run it and measure");
-  const hint = h("p", { class: "quiet" }, "Expected; no sample was read. ", measure);
-  const tree = h("div", { class: "scroll" }, plan(expected.data.explain));
-  show(within, hint, tree);
+  const measure = h("button", { type: "button", onclick: () => void run() }, "Run and measure");
+  const hint = h("p", { class: "muted" }, "Estimated costs. No samples were read. ", measure);
+  const tree = h("div", { class: "scroll" }, plan(estimate.data.explain));
+  show(container, hint, tree);
   async function run(): Promise<void> {
     measure.disabled = true;
     try {
-      const answer = await call<{ analysis: Part }>(
+      const response = await call<{ analysis: PlanNode }>(
         "query_range",
         { ...range, analyze: "true" },
         signal,
         "POST",
       );
-      show(hint, `Measured: ${duration(answer.took / 1000)} in all.`);
-      show(tree, plan(answer.data.analysis));
+      show(hint, `Measured: ${duration(response.durationMs / 1000)} in total.`);
+      show(tree, plan(response.data.analysis));
     } catch (error) {
-      if (!signal.aborted) show(hint, failure(error));
+      if (!signal.aborted) show(hint, errorMessage(error));
     }
   }
-  return expected;
+  return estimate;
 }

@@ -1,17 +1,17 @@
-// Numbers and times for people: a 24-hour clock, in local time or UTC.
+// Formats and parses numbers and times. Times use a 24-hour clock in local time or UTC.
 
 import { zone } from "./settings";
 
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
-const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const integer = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
-/** 1234567 as `1.23M`. */
+/** Formats 1234567 as `1.23M`. */
 export const short = (n: number): string => compact.format(n);
 
-/** 1234567 as `1,234,567`. */
-export const long = (n: number): string => whole.format(n);
+/** Formats 1234567 as `1,234,567`. */
+export const long = (n: number): string => integer.format(n);
 
-/** Bytes, in units of 1,024. */
+/** Formats a size in binary units. */
 export function bytes(n: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
@@ -19,7 +19,7 @@ export function bytes(n: number): string {
   return `${n < 10 && unit > 0 ? n.toFixed(1) : Math.round(n)} ${units[unit]}`;
 }
 
-/** How long something is, from milliseconds to days. */
+/** Formats a duration in units from milliseconds to days. */
 export function duration(seconds: number): string {
   if (seconds < 0) return "0 s";
   if (seconds < 1) return `${seconds < 0.01 ? (seconds * 1000).toFixed(1) : Math.round(seconds * 1000)} ms`;
@@ -29,15 +29,15 @@ export function duration(seconds: number): string {
   return `${Math.floor(seconds / 86400)} d ${Math.floor((seconds % 86400) / 3600)} h`;
 }
 
-/** An age, in whole units. */
+/** Formats a duration without fractions of a second. */
 export function age(seconds: number): string {
   return seconds < 60 ? `${Math.max(0, Math.round(seconds))} s` : duration(seconds);
 }
 
-const two = (n: number): string => String(n).padStart(2, "0");
+const pad2 = (n: number): string => String(n).padStart(2, "0");
 
-/** Year, month, day, hour, minute, second as the user's clock has them. */
-export function parts(ms: number): [number, number, number, number, number, number] {
+/** Returns year, month, day, hour, minute and second in the selected time zone. */
+export function dateParts(ms: number): [number, number, number, number, number, number] {
   const t = new Date(ms);
   return zone.value === "utc"
     ? [
@@ -51,23 +51,23 @@ export function parts(ms: number): [number, number, number, number, number, numb
     : [t.getFullYear(), t.getMonth() + 1, t.getDate(), t.getHours(), t.getMinutes(), t.getSeconds()];
 }
 
-/** `2026-12-21 17:05:09` */
+/** Formats a time as `2026-12-21 17:05:09`. */
 export function dateTime(ms: number): string {
-  const [year, month, day, hour, minute, second] = parts(ms);
-  return `${year}-${two(month)}-${two(day)} ${two(hour)}:${two(minute)}:${two(second)}`;
+  const [year, month, day, hour, minute, second] = dateParts(ms);
+  return `${year}-${pad2(month)}-${pad2(day)} ${pad2(hour)}:${pad2(minute)}:${pad2(second)}`;
 }
 
-/** `17:05:09`, with the date unless it is today's. */
+/** Formats a time as `17:05:09`, with the date unless it is today. */
 export function time(ms: number): string {
   const text = dateTime(ms);
   return text.slice(0, 10) === dateTime(Date.now()).slice(0, 10) ? text.slice(11) : text;
 }
 
-/** The milliseconds of `2026-12-21 17:05`, with or without seconds; NaN when it is no time. */
+/** Parses `2026-12-21 17:05`, with optional seconds, into milliseconds. Returns NaN if invalid. */
 export function parseTime(text: string): number {
-  const found = /^\s*(\d{4})-(\d\d?)-(\d\d?)(?:[ T](\d\d?):(\d\d)(?::(\d\d))?)?\s*$/.exec(text);
-  if (!found) return NaN;
-  const [year, month, day, hour, minute, second] = found.slice(1).map((part) => Number(part ?? 0)) as [
+  const match = /^\s*(\d{4})-(\d\d?)-(\d\d?)(?:[ T](\d\d?):(\d\d)(?::(\d\d))?)?\s*$/.exec(text);
+  if (!match) return NaN;
+  const [year, month, day, hour, minute, second] = match.slice(1).map((part) => Number(part ?? 0)) as [
     number,
     number,
     number,
@@ -82,7 +82,7 @@ export function parseTime(text: string): number {
 
 const UNITS: Record<string, number> = { ms: 0.001, s: 1, m: 60, h: 3600, d: 86400, w: 604800, y: 31536000 };
 
-/** The seconds of a duration of Prometheus, such as `1h30m`, or of a number; NaN when it is none. */
+/** Parses a number or a Prometheus duration such as `1h30m` into seconds. Returns NaN if invalid. */
 export function parseDuration(text: string): number {
   const trimmed = text.trim();
   if (/^\d+(\.\d+)?$/.test(trimmed)) return Number(trimmed);
@@ -92,13 +92,13 @@ export function parseDuration(text: string): number {
   return sum;
 }
 
-/** Seconds as a duration of Prometheus: 5400 is `1h30m`. */
-export function showDuration(seconds: number): string {
+/** Formats seconds as a Prometheus duration: 5400 becomes `1h30m`. */
+export function formatDuration(seconds: number): string {
   let text = "";
-  let left = Math.round(seconds);
+  let remaining = Math.round(seconds);
   for (const unit of ["w", "d", "h", "m", "s"]) {
-    const count = Math.floor(left / UNITS[unit]!);
-    left -= count * UNITS[unit]!;
+    const count = Math.floor(remaining / UNITS[unit]!);
+    remaining -= count * UNITS[unit]!;
     if (count > 0) text += `${count}${unit}`;
   }
   return text || "0s";

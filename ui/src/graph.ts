@@ -1,21 +1,21 @@
-// Series over time, drawn by uPlot, with what lies under the pointer and the list of series.
+// The Graph view: a uPlot chart with a tooltip and a legend.
 
 import uPlot from "uplot";
 
 import { h, labels, show } from "./dom";
-import { dateTime, parts } from "./format";
+import { dateTime, dateParts } from "./format";
 import { zone } from "./settings";
-import type { Range } from "./times";
+import type { Range } from "./time-range";
 
 export interface Line {
   metric: Record<string, string>;
   values?: [number, string][];
 }
 
-/** The most lines that are asked for: more say nothing to the eye, and cost the browser seconds. */
-export const MOST_LINES = 500;
+/** Maximum number of series requested. More are unreadable and take seconds to draw. */
+export const MAX_LINES = 500;
 
-const COLOURS = [
+const COLORS = [
   "#2b8f86",
   "#d9693f",
   "#4a7fc9",
@@ -32,14 +32,14 @@ const COLOURS = [
 
 const css = (name: string): string => getComputedStyle(document.documentElement).getPropertyValue(name);
 
-/** The colour that a role has now; uPlot draws on a canvas, which knows no variables. */
-function colour(role: string): string {
+/** Resolves a CSS color variable, because uPlot draws on a canvas and cannot use variables. */
+function resolveColor(variable: string): string {
   const probe = h("i", null);
-  probe.style.color = css(role);
+  probe.style.color = css(variable);
   document.body.append(probe);
-  const found = getComputedStyle(probe).color;
+  const resolved = getComputedStyle(probe).color;
   probe.remove();
-  return found;
+  return resolved;
 }
 
 const number = (text: string): number | null => {
@@ -47,43 +47,45 @@ const number = (text: string): number | null => {
   return Number.isFinite(value) ? value : null;
 };
 
-/** Labels of the axis of time, with the date where a day begins. */
+/** Formats the time axis, adding the date to the first tick of each day. */
 function ticks(splits: number[], step: number): string[] {
   let day = "";
   return splits.map((at) => {
-    const [, month, date, hour, minute, second] = parts(at * 1000);
-    const two = (n: number): string => String(n).padStart(2, "0");
-    const today = `${two(month)}-${two(date)}`;
-    const clock = `${two(hour)}:${two(minute)}${step < 60 ? `:${two(second)}` : ""}`;
+    const [, month, date, hour, minute, second] = dateParts(at * 1000);
+    const pad2 = (n: number): string => String(n).padStart(2, "0");
+    const today = `${pad2(month)}-${pad2(date)}`;
+    const clock = `${pad2(hour)}:${pad2(minute)}${step < 60 ? `:${pad2(second)}` : ""}`;
     const text = step >= 86400 ? today : day === today ? clock : `${clock}\n${today}`;
     day = today;
     return text;
   });
 }
 
-/** Numbers of the other axis, short. */
+/** Formats the value axis with SI prefixes. */
 function scale(splits: number[]): string[] {
-  const most = Math.max(...splits.map(Math.abs));
+  const max = Math.max(...splits.map(Math.abs));
   const [unit, name] =
-    most >= 1e15 || (most > 0 && most < 1e-3)
+    max >= 1e15 || (max > 0 && max < 1e-3)
       ? [0, ""]
-      : most >= 1e12
+      : max >= 1e12
         ? [1e12, "T"]
-        : most >= 1e9
+        : max >= 1e9
           ? [1e9, "G"]
-          : most >= 1e6
+          : max >= 1e6
             ? [1e6, "M"]
-            : most >= 1e4
+            : max >= 1e4
               ? [1e3, "k"]
               : [1, ""];
   if (unit === 0) return splits.map((n) => n.toPrecision(3));
   return splits.map((n) => `${Number((n / unit).toPrecision(6))}${name}`);
 }
 
-/** Draws lines at each `step` seconds from `start` to `end`; `zoom` is told what was
- * dragged over. Returns what ends it. */
+/**
+ * Draws `lines` and calls `zoom` with the time range that the user drags over. Returns a function that
+ * destroys the graph.
+ */
 export function graph(
-  within: HTMLElement,
+  container: HTMLElement,
   lines: Line[],
   { start, end, step }: Range,
   zoom: (from: number, to: number) => void,
@@ -105,34 +107,34 @@ export function graph(
   );
   const hidden = Object.keys(common);
   const plot = h("div", { class: "plot" });
-  const tip = h("div", { class: "tip", hidden: true });
+  const tooltip = h("div", { class: "tooltip", hidden: true });
   const entries = lines.map((line, i) => {
     const swatch = h("i", { class: "swatch" });
-    swatch.style.background = COLOURS[i % COLOURS.length]!;
+    swatch.style.background = COLORS[i % COLORS.length]!;
     const rest = labels(line.metric, ...hidden);
     return h(
       "button",
-      { type: "button", class: "entry", onclick: () => only(i) },
+      { type: "button", class: "entry", onclick: () => toggleIsolate(i) },
       swatch,
       rest.childElementCount ? rest : "value",
     );
   });
   show(
-    within,
+    container,
     plot,
-    hidden.length > 0 && h("p", { class: "common" }, "All: ", labels(common)),
+    hidden.length > 0 && h("p", { class: "common" }, "Common labels: ", labels(common)),
     h("div", { class: "legend" }, entries),
   );
 
   let focused = 0;
-  const [line, soft] = [colour("--line"), colour("--soft")];
+  const [line, soft] = [resolveColor("--line"), resolveColor("--soft")];
   const axis = {
     stroke: soft,
     grid: { stroke: line, width: 1 },
     ticks: { stroke: line, width: 1, size: 4 },
     font: "11px system-ui, sans-serif",
   };
-  const drawn = new uPlot(
+  const chart = new uPlot(
     {
       width: plot.clientWidth,
       height: 300,
@@ -149,7 +151,7 @@ export function graph(
       series: [
         {},
         ...lines.map((_, i) => ({
-          stroke: COLOURS[i % COLOURS.length],
+          stroke: COLORS[i % COLORS.length],
           width: 1.4,
           points: { size: 4 },
           spanGaps: false,
@@ -157,7 +159,7 @@ export function graph(
       ],
       hooks: {
         setSeries: [(_, series) => (focused = series ?? 0)],
-        setCursor: [point],
+        setCursor: [updateTooltip],
         setSelect: [
           (plot) => {
             const { left, width } = plot.select;
@@ -169,15 +171,15 @@ export function graph(
     [times, ...columns] as uPlot.AlignedData,
     plot,
   );
-  drawn.over.append(tip);
+  chart.over.append(tooltip);
 
-  function point(plot: uPlot): void {
+  function updateTooltip(plot: uPlot): void {
     const { idx, left = 0, top = 0 } = plot.cursor;
     const value = idx == null ? null : plot.data[focused]?.[idx];
-    tip.hidden = focused === 0 || idx == null || value == null;
-    if (tip.hidden) return;
+    tooltip.hidden = focused === 0 || idx == null || value == null;
+    if (tooltip.hidden) return;
     show(
-      tip,
+      tooltip,
       h("b", null, String(value)),
       " ",
       dateTime(times[idx!]! * 1000),
@@ -185,25 +187,27 @@ export function graph(
       labels(lines[focused - 1]!.metric),
     );
     const right = left > plot.over.clientWidth / 2;
-    tip.style.left = right ? "" : `${left + 14}px`;
-    tip.style.right = right ? `${plot.over.clientWidth - left + 14}px` : "";
-    tip.style.top = `${Math.max(0, Math.min(top, plot.over.clientHeight - tip.offsetHeight))}px`;
+    tooltip.style.left = right ? "" : `${left + 14}px`;
+    tooltip.style.right = right ? `${plot.over.clientWidth - left + 14}px` : "";
+    tooltip.style.top = `${Math.max(0, Math.min(top, plot.over.clientHeight - tooltip.offsetHeight))}px`;
   }
 
-  let alone = -1;
-  /** Shows one line, and all again when it was the only one. */
-  function only(i: number): void {
-    alone = alone === i ? -1 : i;
-    drawn.batch(() => lines.forEach((_, at) => drawn.setSeries(at + 1, { show: alone < 0 || at === alone })));
-    entries.forEach((entry, at) => entry.classList.toggle("off", alone >= 0 && at !== alone));
+  let isolated = -1;
+  /** Isolates one series, or shows all series again if it was already isolated. */
+  function toggleIsolate(i: number): void {
+    isolated = isolated === i ? -1 : i;
+    chart.batch(() =>
+      lines.forEach((_, at) => chart.setSeries(at + 1, { show: isolated < 0 || at === isolated })),
+    );
+    entries.forEach((entry, at) => entry.classList.toggle("off", isolated >= 0 && at !== isolated));
   }
 
   const size = new ResizeObserver(
-    () => plot.clientWidth > 0 && drawn.setSize({ width: plot.clientWidth, height: 300 }),
+    () => plot.clientWidth > 0 && chart.setSize({ width: plot.clientWidth, height: 300 }),
   );
   size.observe(plot);
   return () => {
     size.disconnect();
-    drawn.destroy();
+    chart.destroy();
   };
 }

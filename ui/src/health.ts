@@ -1,17 +1,17 @@
-// What is wrong, whom it hurts, and what to type; then the nodes.
+// The Health page: current problems with their impact and fix, the nodes, and this process.
 
 import { call, every } from "./api";
-import { copyable, h, selecting, show, type Child } from "./dom";
+import { copyable, h, hasSelection, show, type Child } from "./dom";
 import { age, bytes, dateTime, long, short } from "./format";
-import { failure, figure, state, table, type Column } from "./parts";
-import { queries } from "./queries";
+import { errorMessage, stat, state, table, type Column } from "./components";
+import { activeQueries } from "./active-queries";
 import { root } from "./settings";
 
 interface Problem {
-  what: string;
-  hurts: string;
+  summary: string;
+  impact: string;
   remedy: string;
-  /** What to type, where that does not stand in the remedy. */
+  /** A command to run, if the remedy does not contain one. */
   command?: string;
 }
 
@@ -22,10 +22,10 @@ interface Node {
   roles: string[];
   sinceMs: number;
   leaving: boolean;
-  answers: boolean;
-  silentSinceMs: number;
+  up: boolean;
+  downSinceMs: number;
   partitions: number[];
-  held: number[];
+  storedPartitions: number[];
   atRisk: number[];
 }
 
@@ -43,7 +43,7 @@ interface Cluster {
 interface Block {
   minTime: number;
   stats: { numSamples: number; numSeries: number };
-  setAside?: string;
+  quarantineReason?: string;
   ulid: string;
 }
 
@@ -55,7 +55,7 @@ interface Alerts {
   alerts: { labels: Record<string, string>; annotations: Record<string, string> }[];
 }
 
-/** What is shown of this process. */
+/** Pattern of the process metrics that the page displays. */
 const METRICS =
   "process_.*|varve_ingester_(disk_used_ratio|unshipped_cuts)|varve_compactor_(read|written)_bytes_total";
 
@@ -66,31 +66,33 @@ const NODES: Column[] = [
   ["Zone"],
   ["Roles", "wide"],
   ["Partitions", "n"],
-  ["Holds", "n", "Partitions of which it has samples that have not shipped"],
-  ["At risk", "n", "Partitions whose newest samples would be lost with its disk"],
-  ["Since", "n"],
+  ["Stored", "n", "Partitions with unshipped samples on this node"],
+  ["At risk", "n", "Partitions whose latest samples would be lost if this node's disk failed"],
+  ["Age", "n", "Time since the node joined the cluster"],
 ];
 
-/** A server that is silent or behind, or of which there are several under one name. */
-function ofSender({ labels, annotations }: Alerts["alerts"][number]): Problem {
+/** Converts a sender alert to a problem. */
+function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Problem {
   const { cluster = "", prometheus = "" } = labels;
-  const what = annotations.summary ?? "";
-  if (labels.alertname === "SendersMixed") return { what, hurts: "queries over these clusters", remedy: "" };
-  const hurts = `dashboards and alerts of ${cluster || prometheus}`;
+  const summary = annotations.summary ?? "";
+  if (labels.alertname === "SenderLabelCollision")
+    return { summary, impact: "queries mix the series of these clusters", remedy: "" };
+  const impact = `dashboards and alerts for ${cluster || prometheus} lack recent data`;
   if (labels.alertname === "SenderBehind")
-    return { what, hurts, remedy: "see on the page Senders what is refused" };
+    return { summary, impact, remedy: "check the Senders page for refused samples" };
   const forget = new URL("api/v1/admin/senders/forget", root);
   forget.search = new URLSearchParams({ cluster, prometheus }).toString();
   return {
-    what,
-    hurts,
-    remedy: "see that it runs, and what its log says of remote write; if it is no more:",
+    summary,
+    impact,
+    remedy:
+      "check that the sender is running and look for remote write errors in its log. If it was decommissioned, run:",
     command: `curl -X POST '${forget}'`,
   };
 }
 
-/** What is wrong beside the nodes: with senders, rules and blocks of the tenant. */
-async function ofTenant(signal: AbortSignal): Promise<Problem[]> {
+/** Fetches the tenant's problems with senders, rules and blocks. */
+async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[]> {
   const none = (): null => null;
   const [alerts, rules, blocks] = await Promise.all([
     call<Alerts>("alerts", {}, signal).catch(none),
@@ -98,130 +100,132 @@ async function ofTenant(signal: AbortSignal): Promise<Problem[]> {
     call<{ blocks: Block[] }>("status/tsdb/blocks", {}, signal).catch(none),
   ]);
   const senders = (alerts?.data.alerts ?? []).filter(({ labels }) =>
-    /^Senders?(Silent|Behind|Mixed)$/.test(labels.alertname ?? ""),
+    /^Sender(Down|Behind|LabelCollision)$/.test(labels.alertname ?? ""),
   );
   const failing = (rules?.data.groups ?? []).flatMap((group) =>
     group.rules.filter((rule) => rule.health === "err").map((rule) => ({ ...rule, group: group.name })),
   );
-  const aside = (blocks?.data.blocks ?? []).filter((block) => block.setAside !== undefined);
+  const quarantined = (blocks?.data.blocks ?? []).filter((block) => block.quarantineReason !== undefined);
   return [
-    ...senders.map(ofSender),
+    ...senders.map(senderProblem),
     ...failing.map((rule) => ({
-      what: `rule ${rule.name} of group ${rule.group} fails`,
-      hurts: "whoever waits for its alerts or series",
-      remedy: `see to what it says: ${rule.lastError ?? ""}`,
+      summary: `rule ${rule.name} in group ${rule.group} is failing`,
+      impact: "the rule produces no alerts or series",
+      remedy: `resolve the evaluation error: ${rule.lastError ?? ""}`,
     })),
-    ...aside.map((block) => ({
-      what: `block ${block.ulid} cannot be read: ${block.setAside}`,
-      hurts: `queries of ${dateTime(block.minTime)} and after lack its samples`,
+    ...quarantined.map((block) => ({
+      summary: `block ${block.ulid} is quarantined: ${block.quarantineReason}`,
+      impact: `queries omit the block's samples, which start at ${dateTime(block.minTime)}`,
       remedy: "",
     })),
   ];
 }
 
-/** What to do, with the command to copy. */
+/** Renders a remedy, with its command in a copyable block. */
 function remedy({ remedy: text, command }: Problem): Child {
-  const within = /varve (cluster|tools) [^;,]+$/.exec(text);
+  const match = /varve (cluster|tools) [^;,]+$/.exec(text);
   if (command) return [text, copyable(command)];
-  return within ? [text.slice(0, within.index).trim(), copyable(within[0])] : text;
+  return match ? [text.slice(0, match.index).trim(), copyable(match[0])] : text;
 }
 
-export function health(within: HTMLElement, signal: AbortSignal): void {
-  const figures = h("div", { class: "figures" });
+export function health(container: HTMLElement, signal: AbortSignal): void {
+  const stats = h("div", { class: "stats" });
   const problems = h("div", null);
   const nodes = h("div", { class: "scroll" });
-  const asked = h("div", null);
+  const queryList = h("div", null);
   const process = h("div", null);
   show(
-    within,
-    h("div", { class: "title" }, h("h1", null, "Health"), figures),
+    container,
+    h("div", { class: "title" }, h("h1", null, "Health"), stats),
     problems,
     h("h2", null, "Nodes"),
     nodes,
-    asked,
+    queryList,
     process,
   );
 
-  function draw({ nodes: all, partitions, moving, controller, node }: Cluster, found: Problem[]): void {
-    const silent = all.filter((node) => !node.answers).length;
+  function draw({ nodes: all, partitions, moving, controller, node }: Cluster, allProblems: Problem[]): void {
+    const down = all.filter((node) => !node.up).length;
     show(
-      figures,
-      figure(all.length === 1 ? "node" : "nodes", long(all.length)),
-      silent > 0 && figure("silent", long(silent), "bad"),
-      figure("partitions", long(partitions)),
-      moving > 0 && figure("moving", long(moving), "warn"),
+      stats,
+      stat(all.length === 1 ? "node" : "nodes", long(all.length)),
+      down > 0 && stat("down", long(down), "bad"),
+      stat("partitions", long(partitions)),
+      moving > 0 && stat("partitions moving", long(moving), "warn"),
     );
-    if (!selecting(problems)) {
+    if (!hasSelection(problems)) {
       show(
         problems,
-        found.length === 0
-          ? h("p", { class: "fine" }, state("All is well", "good"))
+        allProblems.length === 0
+          ? h("p", { class: "healthy" }, state("No problems detected", "good"))
           : h(
               "ol",
               { class: "problems" },
-              found.map((problem) =>
+              allProblems.map((problem) =>
                 h(
                   "li",
-                  { class: problem.hurts === "" ? "mild" : "" },
-                  h("b", null, problem.what),
-                  problem.hurts !== "" && h("div", null, h("small", null, "Hurts "), problem.hurts),
-                  problem.remedy !== "" && h("div", null, h("small", null, "Do "), remedy(problem)),
+                  { class: problem.impact === "" ? "minor" : "" },
+                  h("b", null, problem.summary),
+                  problem.impact !== "" && h("div", null, h("small", null, "Impact: "), problem.impact),
+                  problem.remedy !== "" && h("div", null, h("small", null, "Fix: "), remedy(problem)),
                 ),
               ),
             ),
       );
     }
-    if (selecting(nodes)) return;
+    if (hasSelection(nodes)) return;
     show(
       nodes,
       table(
         NODES,
-        all.map((one) => ({
-          key: String(one.node),
+        all.map((member) => ({
+          key: String(member.node),
           cells: [
-            one.answers
-              ? state(one.leaving ? "leaves" : "answers", one.leaving ? "warn" : "good")
-              : state("silent", "bad"),
-            one.node,
+            member.up
+              ? state(member.leaving ? "draining" : "up", member.leaving ? "warn" : "good")
+              : state("down", "bad"),
+            member.node,
             [
-              one.address,
-              one.node === node && h("small", null, " (asked)"),
-              one.node === controller && h("small", null, " (controller)"),
+              member.address,
+              member.node === node && h("small", null, " (this node)"),
+              member.node === controller && h("small", null, " (controller)"),
             ],
-            one.zone,
-            one.roles.join(", "),
-            one.partitions.length,
-            one.held.length,
-            one.atRisk.length > 0
-              ? h("span", { class: all.length > 2 ? "warn-text" : "" }, one.atRisk.length)
+            member.zone,
+            member.roles.join(", "),
+            member.partitions.length,
+            member.storedPartitions.length,
+            member.atRisk.length > 0
+              ? h("span", { class: all.length > 2 ? "warn-text" : "" }, member.atRisk.length)
               : "0",
-            one.answers
-              ? h("span", { title: dateTime(one.sinceMs) }, age((Date.now() - one.sinceMs) / 1000))
-              : `silent for ${age((Date.now() - one.silentSinceMs) / 1000)}`,
+            member.up
+              ? h("span", { title: dateTime(member.sinceMs) }, age((Date.now() - member.sinceMs) / 1000))
+              : `down for ${age((Date.now() - member.downSinceMs) / 1000)}`,
           ],
         })),
       ),
     );
   }
 
-  /** What is wrong beside the nodes, which costs more to ask. */
-  let others: Problem[] | null = null;
+  /** The tenant's problems. They are costlier to fetch, so they are refreshed less often. */
+  let tenantProblems: Problem[] | null = null;
 
   async function refresh(): Promise<void> {
     try {
-      others ??= await ofTenant(signal);
+      tenantProblems ??= await fetchTenantProblems(signal);
       const cluster = await call<Cluster>("admin/cluster", {}, signal);
-      const own = others;
-      const rest = cluster.data.problems.filter(({ what }) => !own.some((known) => known.what === what));
-      draw(cluster.data, [...rest, ...own]);
+      const cached = tenantProblems;
+      const rest = cluster.data.problems.filter(
+        ({ summary }) => !cached.some((other) => other.summary === summary),
+      );
+      draw(cluster.data, [...rest, ...cached]);
     } catch (error) {
-      if (!signal.aborted) show(problems, failure(error));
+      if (!signal.aborted) show(problems, errorMessage(error));
     }
   }
 
-  /** What the tenant has, and what answers here. */
-  async function about(): Promise<void> {
-    if (others !== null) others = await ofTenant(signal);
+  /** Refreshes the tenant's problems and the details of this process. */
+  async function refreshDetails(): Promise<void> {
+    if (tenantProblems !== null) tenantProblems = await fetchTenantProblems(signal);
     const none = (): null => null;
     const [build, run, blocks, metrics] = await Promise.all([
       call<Record<string, string>>("status/buildinfo", {}, signal).catch(none),
@@ -240,7 +244,10 @@ export function health(within: HTMLElement, signal: AbortSignal): void {
     const waiting = value("varve_ingester_unshipped_cuts");
     const compacted = value("varve_compactor_read_bytes_total");
     const rows: [string, Child][] = [
-      ["Version", `${build?.data.varveVersion ?? "?"}, speaks as Prometheus ${build?.data.version ?? "?"}`],
+      [
+        "Version",
+        `${build?.data.varveVersion ?? "?"}, compatible with Prometheus ${build?.data.version ?? "?"}`,
+      ],
       ["Started", run && dateTime(Date.parse(run.data.startTime ?? ""))],
       ["Host", run?.data.hostname],
       ["Memory", memory > 0 && bytes(memory)],
@@ -252,21 +259,21 @@ export function health(within: HTMLElement, signal: AbortSignal): void {
       [
         "Disk",
         disk > 0 && [
-          `${(100 * disk).toFixed(0)} % in use`,
-          waiting > 0 && `, ${long(waiting)} ${waiting === 1 ? "window waits" : "windows wait"} to ship`,
+          `${(100 * disk).toFixed(0)} % used`,
+          waiting > 0 && `, ${long(waiting)} ${waiting === 1 ? "window" : "windows"} waiting to be shipped`,
         ],
       ],
       [
         "Compaction",
         compacted > 0 &&
-          `${bytes(compacted)} of blocks made ${bytes(value("varve_compactor_written_bytes_total"))} since the start`,
+          `${bytes(compacted)} read and ${bytes(value("varve_compactor_written_bytes_total"))} written since startup`,
       ],
       [
         "Blocks",
         blocks &&
           (listed.length === 0
-            ? "none yet: samples ship about every two hours"
-            : `${long(listed.length)} with ${short(listed.reduce((sum, block) => sum + block.stats.numSamples, 0))} samples, back to ${dateTime(oldest)}`),
+            ? "none yet; blocks are shipped about every two hours"
+            : `${long(listed.length)} with ${short(listed.reduce((sum, block) => sum + block.stats.numSamples, 0))} samples, the oldest from ${dateTime(oldest)}`),
       ],
     ];
     show(
@@ -277,18 +284,18 @@ export function health(within: HTMLElement, signal: AbortSignal): void {
         null,
         rows.filter(([, value]) => value).map(([name, value]) => [h("dt", null, name), h("dd", null, value)]),
       ),
-      h(
-        "p",
-        null,
-        h("a", { href: new URL("ui/licenses.txt", root).href }, "Licences of what these pages are made from"),
-      ),
+      h("p", null, h("a", { href: new URL("ui/licenses.txt", root).href }, "Third-party licenses")),
     );
   }
 
   every(5, signal, refresh);
-  // A process without queries has none to show.
-  every(5, signal, async () => selecting(asked) || queries(asked, signal).catch(() => show(asked)));
-  every(10, signal, about);
+  // The request fails on a process without the querier role; hide the section then.
+  every(
+    5,
+    signal,
+    async () => hasSelection(queryList) || activeQueries(queryList, signal).catch(() => show(queryList)),
+  );
+  every(10, signal, refreshDetails);
 }
 
 interface Family {

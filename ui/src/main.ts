@@ -1,4 +1,4 @@
-// The frame around the pages: where one goes, the tenant, the time zone and the colours.
+// The application shell: navigation, tenant selection, time zone and theme.
 
 import "uplot/dist/uPlot.min.css";
 import "./style.css";
@@ -9,10 +9,10 @@ import { health } from "./health";
 import { queries } from "./query";
 import { senders } from "./senders";
 import { series } from "./series";
-import { onSettings, root, tenant, tenantOfAddress, theme, zone } from "./settings";
+import { onSettingsChange, root, tenant, defaultTenant, theme, zone } from "./settings";
 
-/** Shows itself within an element until the signal says that the user has left. */
-export type Page = (within: HTMLElement, signal: AbortSignal) => void;
+/** Renders a page into `container`. The signal aborts when the user navigates away. */
+export type Page = (container: HTMLElement, signal: AbortSignal) => void;
 
 const PAGES: [string, string, Page][] = [
   ["", "Senders", senders],
@@ -24,27 +24,27 @@ const PAGES: [string, string, Page][] = [
 
 const main = h("main", null);
 const links = PAGES.map(([path, name]) => h("a", { href: new URL(`./${path}`, root).href }, name));
-let leave = new AbortController();
+let pageLifetime = new AbortController();
 
 function open(): void {
-  leave.abort();
-  leave = new AbortController();
-  const asked = location.pathname.replace(/\/+$/, "").split("/").pop();
-  // Links in alerts of Prometheus lead to `graph`.
-  const path = asked === "graph" ? "query" : asked;
-  const found = PAGES.findIndex(([name]) => name !== "" && name === path);
-  const [, name, page] = PAGES[Math.max(found, 0)]!;
+  pageLifetime.abort();
+  pageLifetime = new AbortController();
+  const segment = location.pathname.replace(/\/+$/, "").split("/").pop();
+  // Links in alerts point to `graph`, as in Prometheus.
+  const path = segment === "graph" ? "query" : segment;
+  const index = PAGES.findIndex(([name]) => name !== "" && name === path);
+  const [, name, page] = PAGES[Math.max(index, 0)]!;
   links.forEach((link, i) => {
-    if (i === Math.max(found, 0)) link.setAttribute("aria-current", "page");
+    if (i === Math.max(index, 0)) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   });
   document.title = `${name} · Varve`;
   show(main);
-  page(main, leave.signal);
+  page(main, pageLifetime.signal);
 }
 
-/** Goes to a page without loading the frame again. */
-function follow(event: MouseEvent): void {
+/** Handles clicks on internal links without reloading the document. */
+function onLinkClick(event: MouseEvent): void {
   const link = (event.target as Element).closest?.("a");
   if (
     !link ||
@@ -56,7 +56,7 @@ function follow(event: MouseEvent): void {
   )
     return;
   const to = new URL(link.href);
-  const name = to.href.startsWith(root.href) ? to.pathname.slice(root.pathname.length) : "elsewhere";
+  const name = to.href.startsWith(root.href) ? to.pathname.slice(root.pathname.length) : "external";
   if (link.target !== "" || !PAGES.some(([path]) => path === name)) return;
   event.preventDefault();
   history.pushState(null, "", to);
@@ -68,31 +68,31 @@ function tenantField(): HTMLElement {
   const input = h("input", {
     id: "tenant",
     size: "10",
-    placeholder: tenantOfAddress,
+    placeholder: defaultTenant,
     value: tenant.value,
     spellcheck: "false",
     autocomplete: "off",
-    title: "Whose data is shown (X-Scope-OrgID); several as a|b",
+    title: "Tenant to query (X-Scope-OrgID). Separate several tenants with |",
     onchange: () => (tenant.value = input.value.trim()),
   });
   return h("label", { class: "tenant" }, h("span", null, "Tenant "), input);
 }
 
 function toggles(): HTMLElement {
-  const clock = h("button", { type: "button", title: "Local time or UTC" });
-  const colours = h("button", { type: "button", title: "Colours: as the system has them, light, or dark" });
-  clock.addEventListener("click", () => (zone.value = zone.value === "utc" ? "" : "utc"));
-  colours.addEventListener("click", () => {
+  const zoneButton = h("button", { type: "button", title: "Switch between local time and UTC" });
+  const themeButton = h("button", { type: "button", title: "Theme: auto, light or dark" });
+  zoneButton.addEventListener("click", () => (zone.value = zone.value === "utc" ? "" : "utc"));
+  themeButton.addEventListener("click", () => {
     theme.value = { "": "light", light: "dark", dark: "" }[theme.value] ?? "";
   });
-  const say = (): void => {
-    clock.textContent = zone.value === "utc" ? "UTC" : "Local time";
-    colours.textContent = { light: "Light", dark: "Dark" }[theme.value] ?? "Auto";
+  const render = (): void => {
+    zoneButton.textContent = zone.value === "utc" ? "UTC" : "Local time";
+    themeButton.textContent = { light: "Light", dark: "Dark" }[theme.value] ?? "Auto";
     document.documentElement.dataset.theme = theme.value;
   };
-  say();
-  onSettings(say);
-  return h("span", { class: "toggles" }, clock, colours);
+  render();
+  onSettingsChange(render);
+  return h("span", { class: "toggles" }, zoneButton, themeButton);
 }
 
 document.body.append(
@@ -110,9 +110,9 @@ document.body.append(
   ),
   main,
 );
-document.addEventListener("click", follow);
+document.addEventListener("click", onLinkClick);
 addEventListener("popstate", open);
-onSettings(open);
-// Graphs have the colours of when they were drawn.
+onSettingsChange(open);
+// Graphs are drawn on a canvas, so redraw them when the system theme changes.
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", open);
 open();

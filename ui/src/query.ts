@@ -1,15 +1,15 @@
-// Expressions and what they come to: as a graph, as a table, or as a plan with its costs. What is
-// asked stands in the address, by the names that Prometheus' own links have.
+// The Query page: shows expressions as a graph, a table or a query plan. The URL holds the page state,
+// with the same parameter names as the Prometheus UI.
 
-import { call, type Answer } from "./api";
-import { choice, h, show, type Child } from "./dom";
+import { call, type ApiResponse } from "./api";
+import { segmentedControl, h, show, type Child } from "./dom";
 import { editor } from "./editor";
 import { explainView } from "./explain";
-import { duration, long, showDuration } from "./format";
-import { graph, MOST_LINES, type Line } from "./graph";
-import { failure } from "./parts";
-import { count, MOST_ROWS, results, type Result } from "./results";
-import { Times } from "./times";
+import { duration, long, formatDuration } from "./format";
+import { graph, MAX_LINES, type Line } from "./graph";
+import { errorMessage } from "./components";
+import { count, MAX_ROWS, results, type Result } from "./results";
+import { TimeRangePicker } from "./time-range";
 
 type View = "graph" | "table" | "explain";
 const VIEWS = [
@@ -27,80 +27,89 @@ interface Panel {
   destroy(): void;
 }
 
-/** What the address asks for; a link of Prometheus means its first times for all. */
-function asked(address: URLSearchParams): { panels: { text: string; view: View }[]; times: Times } {
+/** Parses the page state from the URL. The first panel's time range applies to all panels. */
+function parseUrl(search: URLSearchParams): {
+  panels: { text: string; view: View }[];
+  times: TimeRangePicker;
+} {
   const panels: { text: string; view: View }[] = [];
-  for (let i = 0; address.has(`g${i}.expr`); i++) {
-    const tab = address.get(`g${i}.tab`) ?? "graph";
+  for (let i = 0; search.has(`g${i}.expr`); i++) {
+    const tab = search.get(`g${i}.tab`) ?? "graph";
     const view = tab === "1" || tab === "table" ? "table" : tab === "explain" ? "explain" : "graph";
-    panels.push({ text: address.get(`g${i}.expr`)!, view });
+    panels.push({ text: search.get(`g${i}.expr`)!, view });
   }
-  return { panels, times: Times.from(address) };
+  return { panels, times: TimeRangePicker.from(search) };
 }
 
-export function queries(within: HTMLElement, signal: AbortSignal): void {
-  const { panels: wanted, times } = asked(new URLSearchParams(location.search));
+export function queries(container: HTMLElement, signal: AbortSignal): void {
+  const { panels: initial, times } = parseUrl(new URLSearchParams(location.search));
   let panels: Panel[] = [];
   const list = h("div", null);
-  const all = (): void => panels.forEach((panel) => panel.run());
+  const runAll = (): void => panels.forEach((panel) => panel.run());
 
-  let later = 0;
-  signal.addEventListener("abort", () => clearTimeout(later));
+  let saveTimer = 0;
+  signal.addEventListener("abort", () => clearTimeout(saveTimer));
 
-  /** Writes what is asked into the address, which browsers let pages do some times a second. */
-  function remember(): void {
-    clearTimeout(later);
-    later = setTimeout(write, 300);
+  /** Saves the page state to the URL. Debounced, because browsers rate-limit history updates. */
+  function scheduleSave(): void {
+    clearTimeout(saveTimer);
+    saveTimer = setTimeout(write, 300);
   }
 
   function write(): void {
     const url = new URL(location.href);
-    const address = new URLSearchParams();
+    const search = new URLSearchParams();
     panels.forEach((panel, i) => {
-      address.set(`g${i}.expr`, panel.text());
-      address.set(`g${i}.tab`, { graph: "0", table: "1", explain: "explain" }[panel.view()]);
-      times.write(address, i);
+      search.set(`g${i}.expr`, panel.text());
+      search.set(`g${i}.tab`, { graph: "0", table: "1", explain: "explain" }[panel.view()]);
+      times.write(search, i);
     });
-    url.search = address.toString();
+    url.search = search.toString();
     history.replaceState(null, "", url);
   }
 
   function add(text = "", view: View = "graph"): Panel {
-    const made = panel(text, view, times, remember, () => {
-      made.destroy();
-      panels = panels.filter((other) => other !== made);
+    const created = panel(text, view, times, scheduleSave, () => {
+      created.destroy();
+      panels = panels.filter((other) => other !== created);
       if (panels.length === 0) add();
-      remember();
+      scheduleSave();
     });
-    panels.push(made);
-    list.append(made.element);
-    return made;
+    panels.push(created);
+    list.append(created.element);
+    return created;
   }
 
-  const bar = times.controls(() => (remember(), all()));
+  const bar = times.controls(() => (scheduleSave(), runAll()));
   show(
-    within,
+    container,
     h("h1", { class: "hidden" }, "Query"),
     bar,
     list,
     h("button", { type: "button", onclick: () => add().focus() }, "Add an expression"),
   );
-  if (wanted.length === 0) add().focus();
-  for (const { text, view } of wanted) add(text, view);
-  all();
+  if (initial.length === 0) add().focus();
+  for (const { text, view } of initial) add(text, view);
+  runAll();
   signal.addEventListener("abort", () => panels.forEach((panel) => panel.destroy()));
 }
 
-function panel(text: string, view: View, times: Times, changed: () => void, remove: () => void): Panel {
+function panel(
+  text: string,
+  view: View,
+  times: TimeRangePicker,
+  changed: () => void,
+  remove: () => void,
+): Panel {
   let running = new AbortController();
-  /** Ends the graph that is shown, which stays until the next answer is here. */
-  let end = (): void => {};
+  /** Destroys the current graph. The graph stays visible until the next result arrives. */
+  let destroyGraph = (): void => {};
   const input = editor(text, () => (changed(), run()), changed);
-  const facts = h("span", { class: "facts", role: "status" });
+  const status = h("span", { class: "query-stats", role: "status" });
   const notes = h("div", null);
   const output = h("div", { class: "output" });
-  const views = choice("View", VIEWS, view, (chosen) => {
-    view = chosen;
+  const views = segmentedControl("View", VIEWS, view, (selected) => {
+    view = selected;
     changed();
     run();
   });
@@ -109,9 +118,9 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
     { class: "panel" },
     h(
       "div",
-      { class: "ask" },
+      { class: "query-input" },
       input.element,
-      h("button", { type: "button", class: "main run", onclick: () => (changed(), run()) }, "Run"),
+      h("button", { type: "button", class: "primary run", onclick: () => (changed(), run()) }, "Run"),
       h(
         "button",
         {
@@ -124,7 +133,7 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
         "✕",
       ),
     ),
-    h("div", { class: "tools" }, views, facts),
+    h("div", { class: "toolbar" }, views, status),
     notes,
     output,
   );
@@ -138,30 +147,30 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
       element.removeAttribute("aria-busy");
       show(output);
       show(notes);
-      show(facts);
+      show(status);
       return;
     }
     element.setAttribute("aria-busy", "true");
-    show(facts, "Running…");
-    const begun = Date.now();
+    show(status, "Running…");
+    const startedAt = Date.now();
     const timer = setInterval(
-      () => show(facts, `Running for ${duration((Date.now() - begun) / 1000)}…`),
+      () => show(status, `Running for ${duration((Date.now() - startedAt) / 1000)}…`),
       1000,
     );
     signal.addEventListener("abort", () => clearInterval(timer));
     try {
-      const [answer, what] = await ask(query, signal);
+      const [response, summary] = await execute(query, signal);
       if (signal.aborted) return;
-      show(facts, about(answer, what));
+      show(status, queryStats(response, summary));
       show(
         notes,
-        answer.warnings.map((text) => h("p", { class: "warning" }, text)),
-        answer.infos.map((text) => h("p", { class: "info" }, text)),
+        response.warnings.map((text) => h("p", { class: "warning" }, text)),
+        response.infos.map((text) => h("p", { class: "info" }, text)),
       );
     } catch (error) {
       if (signal.aborted) return;
-      show(facts);
-      show(notes, failure(error));
+      show(status);
+      show(notes, errorMessage(error));
       show(output);
     } finally {
       clearInterval(timer);
@@ -169,46 +178,46 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
     }
   }
 
-  /** Asks and shows; returns how many there are. */
-  async function ask(query: string, signal: AbortSignal): Promise<[Answer<unknown>, string]> {
+  /** Runs the query and renders the result. Returns the response and a summary of its size. */
+  async function execute(query: string, signal: AbortSignal): Promise<[ApiResponse<unknown>, string]> {
     const range = times.range(output.clientWidth);
-    const asked = { query, start: String(range.start), end: String(range.end), step: String(range.step) };
+    const params = { query, start: String(range.start), end: String(range.end), step: String(range.step) };
     if (view === "table") {
-      const answer = await call<Result>(
+      const response = await call<Result>(
         "query",
-        { query, time: String(times.end()), limit: String(MOST_ROWS) },
+        { query, time: String(times.end()), limit: String(MAX_ROWS) },
         signal,
         "POST",
       );
-      end();
-      show(output, results(answer.data));
-      return [answer, series(count(answer.data))];
+      destroyGraph();
+      show(output, results(response.data));
+      return [response, series(count(response.data))];
     }
-    if (view === "explain") return [await explainView(output, asked, signal), ""];
-    const answer = await call<{ result: Line[] }>(
+    if (view === "explain") return [await explainView(output, params, signal), ""];
+    const response = await call<{ result: Line[] }>(
       "query_range",
-      { ...asked, limit: String(MOST_LINES) },
+      { ...params, limit: String(MAX_LINES) },
       signal,
       "POST",
     );
-    const { result } = answer.data;
+    const { result } = response.data;
     const lines = result.filter((line) => line.values !== undefined);
-    end();
+    destroyGraph();
     if (lines.length > 0) {
-      end = graph(output, lines, range, (from, to) => times.zoom(from, to));
+      destroyGraph = graph(output, lines, range, (from, to) => times.zoom(from, to));
     } else {
       show(
         output,
         h(
           "p",
-          { class: "quiet" },
+          { class: "muted" },
           result.length > 0
-            ? "Only native histograms, which Table shows: histogram_quantile(0.9, …) makes lines of them."
-            : "No series in this time.",
+            ? "The result contains only native histograms. Use the Table view, or graph histogram_quantile(0.9, …)."
+            : "No series in this time range.",
         ),
       );
     }
-    return [answer, `${series(result.length)} every ${showDuration(range.step)}`];
+    return [response, `${series(result.length)}, step ${formatDuration(range.step)}`];
   }
 
   return {
@@ -219,7 +228,7 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
     focus: input.focus,
     destroy: () => {
       running.abort();
-      end();
+      destroyGraph();
       input.destroy();
       element.remove();
     },
@@ -228,17 +237,17 @@ function panel(text: string, view: View, times: Times, changed: () => void, remo
 
 const series = (n: number): string => `${long(n)} series`;
 
-/** What an answer was made from, and how long it took. */
-function about({ coverage, took }: Answer<unknown>, what: string): Child {
+/** Renders the result's size, duration, resolution and completeness. */
+function queryStats({ coverage, durationMs }: ApiResponse<unknown>, summary: string): Child {
   const missing = (coverage?.missing_clusters as string[] | undefined) ?? [];
   const from = coverage?.resolutions?.filter((resolution) => resolution !== "raw") ?? [];
   return [
-    what && h("span", null, what),
-    h("span", null, duration(took / 1000)),
+    summary && h("span", null, summary),
+    h("span", null, duration(durationMs / 1000)),
     from.length > 0 &&
       h(
         "span",
-        { title: "Windows that stand for raw samples" },
+        { title: "Rollups were read in place of raw samples" },
         `resolution ${coverage!.resolutions!.join(", ")}`,
       ),
     coverage &&
@@ -246,7 +255,7 @@ function about({ coverage, took }: Answer<unknown>, what: string): Child {
         "span",
         { class: coverage.complete === false ? "warn-text" : "", title: JSON.stringify(coverage) },
         coverage.complete === false
-          ? `incomplete${missing.length > 0 ? `: without ${missing.join(", ")}` : ""}`
+          ? `incomplete${missing.length > 0 ? `: missing ${missing.join(", ")}` : ""}`
           : "complete",
       ),
   ];

@@ -1,8 +1,8 @@
-// Rules that Varve evaluates, and what became of their last evaluation.
+// The table of rules that Varve evaluates, with the outcome of their last evaluation.
 
 import { h, labels, type Child } from "./dom";
 import { age, dateTime, duration, long } from "./format";
-import { state, table, type Column } from "./parts";
+import { state, table, type Column } from "./components";
 import { root } from "./settings";
 
 interface Rule {
@@ -19,51 +19,57 @@ interface Rule {
 
 export interface Group {
   name: string;
-  /** With the value in it where the group is evaluated for each of a label. */
+  /** The rule file. For a group that is evaluated per label value, it ends in `(label="value")`. */
   file: string;
   rules: Rule[];
 }
 
-export type Shown = "all" | "firing" | "pending";
+export type StateFilter = "all" | "firing" | "pending";
 
-/** More are not read, and forty clusters may have thousands. */
-const MOST = 300;
+/** Maximum number of rows. A fleet of clusters can have thousands of rules. */
+const MAX_ROWS = 300;
 
-const COLUMNS: Column[] = [["State"], ["Rule", "wide"], ["Group"], ["Evaluated", "n"], ["Took", "n"]];
+const COLUMNS: Column[] = [
+  ["State"],
+  ["Rule", "wide"],
+  ["Group"],
+  ["Last evaluation", "n"],
+  ["Duration", "n"],
+];
 
-/** Where the graph of an expression is. */
+/** Returns the URL of the Query page for an expression. */
 export function link(expression: string): string {
   const url = new URL("query", root);
   url.search = new URLSearchParams({ "g0.expr": expression, "g0.tab": "0" }).toString();
   return url.href;
 }
 
-function stateOf({ health, state: of }: Rule): HTMLElement {
+function stateOf({ health, state: alertState }: Rule): HTMLElement {
   if (health === "err") return state("failing", "bad");
-  if (of === "firing") return state(of, "bad");
-  if (of === "pending") return state(of, "warn");
-  return health === "ok" ? state(of ?? "records", "good") : state("waits", "idle");
+  if (alertState === "firing") return state(alertState, "bad");
+  if (alertState === "pending") return state(alertState, "warn");
+  return health === "ok" ? state(alertState ?? "ok", "good") : state("not evaluated", "idle");
 }
 
-/** The one cluster that a rule is for. */
-function ofCluster({ file }: Group, { labels }: Rule): string | undefined {
+/** Returns the cluster of a rule, or `undefined` if it applies to all clusters. */
+function clusterOf({ file }: Group, { labels }: Rule): string | undefined {
   return labels.cluster ?? /\(cluster="(.*)"\)$/.exec(file)?.[1];
 }
 
-/** The rules of a state and a cluster whose texts fit, those that fail first. */
+/** Renders the rules that match the filters, failing rules first. */
 export function ruleTable(
   groups: Group[],
-  wanted: { state: Shown; cluster: string; fits: (...texts: string[]) => boolean },
+  filters: { state: StateFilter; cluster: string; matches: (...texts: string[]) => boolean },
 ): Child {
-  const { cluster, fits } = wanted;
+  const { cluster, matches } = filters;
   const order = { err: 0, unknown: 1, ok: 2 };
   const rows = groups
     .flatMap((group) => group.rules.map((rule) => ({ group, rule })))
-    .filter(({ rule }) => wanted.state === "all" || rule.state === wanted.state)
-    // Rules that are for no single cluster are for each.
-    .filter(({ group, rule }) => [cluster, undefined].includes(ofCluster(group, rule)) || cluster === "")
+    .filter(({ rule }) => filters.state === "all" || rule.state === filters.state)
+    // A rule without a cluster matches every cluster filter.
+    .filter(({ group, rule }) => [cluster, undefined].includes(clusterOf(group, rule)) || cluster === "")
     .filter(({ group: { name, file }, rule }) => {
-      return fits(
+      return matches(
         rule.name,
         rule.query,
         name,
@@ -76,14 +82,14 @@ export function ruleTable(
   if (groups.length === 0) {
     return h(
       "p",
-      { class: "quiet" },
-      "Varve evaluates no rules: ruler.rule_files names some, or upload them.",
+      { class: "muted" },
+      "No rules are configured. Set ruler.rule_files or upload rule groups through the API.",
     );
   }
   return [
     table(
       COLUMNS,
-      rows.slice(0, MOST).map(({ group, rule }) => {
+      rows.slice(0, MAX_ROWS).map(({ group, rule }) => {
         const at = Date.parse(rule.lastEvaluation);
         const each = /\((\w+=".*")\)$/.exec(group.file)?.[1];
         const text = [
@@ -91,7 +97,7 @@ export function ruleTable(
           " ",
           labels(rule.labels),
           h("small", { class: "mono" }, rule.query),
-          rule.lastError && h("p", { class: "failure" }, rule.lastError),
+          rule.lastError && h("p", { class: "error" }, rule.lastError),
         ];
         const when = h("span", { title: dateTime(at) }, `${age((Date.now() - at) / 1000)} ago`);
         return {
@@ -105,7 +111,12 @@ export function ruleTable(
         };
       }),
     ),
-    rows.length === 0 && h("p", { class: "quiet" }, "None fits the filter."),
-    rows.length > MOST && h("p", { class: "quiet" }, `${long(rows.length - MOST)} more: filter them.`),
+    rows.length === 0 && h("p", { class: "muted" }, "No matches."),
+    rows.length > MAX_ROWS &&
+      h(
+        "p",
+        { class: "muted" },
+        `${long(rows.length - MAX_ROWS)} more rules. Use the filter to narrow the list.`,
+      ),
   ];
 }

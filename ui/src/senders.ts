@@ -1,19 +1,19 @@
-// The first page: who writes, what is late, and what was refused.
+// The Senders page, which is the home page: each sender's status, lag and refused samples.
 
 import { call, every, query } from "./api";
-import { choice, filter, h, selecting, show, type Child } from "./dom";
+import { segmentedControl, filter, h, hasSelection, show, type Child } from "./dom";
 import { age, dateTime, long, short } from "./format";
-import { failure, figure, state, table, type Column } from "./parts";
+import { errorMessage, stat, state, table, type Column } from "./components";
 import { setup } from "./setup";
 
-/** Seconds from which on a server is said to be behind. */
-const BEHIND = 120;
+/** Lag in seconds above which a sender is shown as behind. */
+const BEHIND_SECONDS = 120;
 
 interface Sender {
   cluster: string;
   prometheus: string;
   replica: string;
-  silent: boolean;
+  down: boolean;
   newestSample: string;
   lag: number;
   lastWrite: string;
@@ -28,13 +28,13 @@ interface Alert {
   annotations: Record<string, string>;
 }
 
-/** Series that a server's targets have, now and a day ago. */
+/** The number of series that a sender scrapes, now and one day ago. */
 interface Size {
   now: number;
   before?: number;
 }
 
-/** What a scrape says of its target: one sample for each, so the sum costs little. */
+/** Start of the query for series counts. It reads one sample per target, so it is cheap. */
 const SIZE = "sum by (cluster, prometheus) (scrape_samples_post_metric_relabeling";
 
 const COLUMNS: Column[] = [
@@ -42,85 +42,85 @@ const COLUMNS: Column[] = [
   ["Cluster"],
   ["Server"],
   ["Replica"],
-  ["Newest sample", "n", "How old it is"],
+  ["Newest sample", "n", "Age of the newest sample"],
   ["Samples/s", "n"],
-  ["Series", "n", "What its targets exposed in their last scrapes"],
-  ["Since yesterday", "n"],
+  ["Series", "n", "Series in the last scrape of the sender's targets"],
+  ["24h change", "n"],
   ["Refused samples", "wide"],
 ];
 
-const nameOf = (of: { cluster?: string; prometheus?: string }): string =>
-  JSON.stringify([of.cluster ?? "", of.prometheus ?? ""]);
+const nameOf = (item: { cluster?: string; prometheus?: string }): string =>
+  JSON.stringify([item.cluster ?? "", item.prometheus ?? ""]);
 
-export function senders(within: HTMLElement, signal: AbortSignal): void {
+export function senders(container: HTMLElement, signal: AbortSignal): void {
   let all: Sender[] | null = null;
-  let mixed = new Map<string, string>();
+  let collisions = new Map<string, string>();
   let sizes = new Map<string, Size>();
-  let wanted = "";
+  let search = "";
   let order: "worst" | "name" = "worst";
   let adding = false;
 
-  const figures = h("div", { class: "figures" });
-  const title = h("div", { class: "title" }, h("h1", null, "Senders"), figures);
+  const stats = h("div", { class: "stats" });
+  const title = h("div", { class: "title" }, h("h1", null, "Senders"), stats);
   const problems = h("div", null);
   const list = h("div", { class: "scroll" });
   const add = h("button", { type: "button", onclick: () => ((adding = !adding), draw()) }, "Add a sender");
-  const how = h("section", { class: "setup" });
-  const first = h("div", null, h("h1", null, "Nothing has been sent yet"), setup(true));
+  const instructions = h("section", { class: "setup" });
+  const emptyState = h("div", null, h("h1", null, "No data received yet"), setup(true));
   const tools = h(
     "div",
-    { class: "tools" },
-    filter("Filter by cluster, server or refusal", (text) => ((wanted = text.toLowerCase()), draw())),
-    choice(
+    { class: "toolbar" },
+    filter("Filter by cluster, server or error", (text) => ((search = text.toLowerCase()), draw())),
+    segmentedControl(
       "Order",
       [
-        ["worst", "Worst first"],
+        ["worst", "Problems first"],
         ["name", "By name"],
       ],
       order,
-      (chosen) => ((order = chosen), draw()),
+      (selected) => ((order = selected), draw()),
     ),
     add,
   );
-  show(within, title, problems, h("p", { class: "quiet" }, "Asking…"));
+  show(container, title, problems, h("p", { class: "muted" }, "Loading…"));
 
-  const isMixed = (sender: Sender): boolean => mixed.has(nameOf(sender));
+  const hasCollision = (sender: Sender): boolean => collisions.has(nameOf(sender));
   const refusals = (sender: Sender): number => Object.values(sender.refused).reduce((sum, n) => sum + n, 0);
-  const badness = (sender: Sender): number =>
-    (sender.silent ? 8 : 0) +
-    (isMixed(sender) ? 4 : 0) +
-    (sender.lag > BEHIND ? 2 : 0) +
+  const severity = (sender: Sender): number =>
+    (sender.down ? 8 : 0) +
+    (hasCollision(sender) ? 4 : 0) +
+    (sender.lag > BEHIND_SECONDS ? 2 : 0) +
     (refusals(sender) > 0 ? 1 : 0);
 
   function draw(): void {
     if (all === null) return;
     if (all.length === 0) {
-      if (!first.isConnected) show(within, first);
+      if (!emptyState.isConnected) show(container, emptyState);
       return;
     }
-    if (!list.isConnected) show(within, title, problems, tools, how, list);
-    if (adding !== how.childElementCount > 0) show(how, adding && setup(false));
+    if (!list.isConnected) show(container, title, problems, tools, instructions, list);
+    if (adding !== instructions.childElementCount > 0) show(instructions, adding && setup(false));
     add.setAttribute("aria-expanded", String(adding));
 
     const clusters = new Set(all.map((sender) => sender.cluster));
-    const silent = all.filter((sender) => sender.silent).length;
+    const down = all.filter((sender) => sender.down).length;
     const rate = all.reduce((sum, sender) => sum + sender.samplesPerSecond, 0);
     const series = [...sizes.values()].reduce((sum, size) => sum + size.now, 0);
     show(
-      figures,
-      figure(clusters.size === 1 ? "cluster" : "clusters", long(clusters.size)),
-      figure(all.length === 1 ? "server" : "servers", long(all.length)),
-      silent > 0 && figure("silent", long(silent), "bad"),
-      mixed.size > 0 && figure("mixed up", long(mixed.size), "bad"),
-      figure("samples/s", short(rate)),
-      series > 0 && figure("series", short(series)),
+      stats,
+      stat(clusters.size === 1 ? "cluster" : "clusters", long(clusters.size)),
+      stat(all.length === 1 ? "server" : "servers", long(all.length)),
+      down > 0 && stat("down", long(down), "bad"),
+      collisions.size > 0 && stat("with label collisions", long(collisions.size), "bad"),
+      stat("samples/s", short(rate)),
+      series > 0 && stat("series", short(series)),
     );
     show(
       problems,
-      [...mixed.values()].map((text) => h("p", { class: "failure" }, text)),
+      [...collisions.values()].map((text) => h("p", { class: "error" }, text)),
     );
 
-    if (selecting(list)) return;
+    if (hasSelection(list)) return;
     const text = (sender: Sender): string =>
       [sender.cluster, sender.prometheus, sender.replica, sender.lastRefusal, ...Object.keys(sender.refused)]
         .join(" ")
@@ -129,28 +129,28 @@ export function senders(within: HTMLElement, signal: AbortSignal): void {
       [a.cluster, a.prometheus, a.replica]
         .join("\0")
         .localeCompare([b.cluster, b.prometheus, b.replica].join("\0"));
-    const shown = all
-      .filter((sender) => text(sender).includes(wanted))
-      .sort((a, b) => (order === "worst" ? badness(b) - badness(a) : 0) || byName(a, b));
+    const visible = all
+      .filter((sender) => text(sender).includes(search))
+      .sort((a, b) => (order === "worst" ? severity(b) - severity(a) : 0) || byName(a, b));
     show(
       list,
-      table(COLUMNS, shown.map(row)),
-      shown.length === 0 && h("p", { class: "quiet" }, "None fits the filter."),
+      table(COLUMNS, visible.map(row)),
+      visible.length === 0 && h("p", { class: "muted" }, "No matches."),
     );
   }
 
   function row(sender: Sender): { cells: Child[]; key: string } {
     const size = sizes.get(nameOf(sender));
     const refused = Object.entries(sender.refused).sort(([, a], [, b]) => b - a);
-    const named = (name: string): Child => name || h("span", { class: "quiet" }, "none");
+    const named = (name: string): Child => name || h("span", { class: "muted" }, "none");
     const cells = [
-      sender.silent
-        ? state("silent", "bad")
-        : isMixed(sender)
-          ? state("mixed up", "bad")
-          : sender.lag > BEHIND
+      sender.down
+        ? state("down", "bad")
+        : hasCollision(sender)
+          ? state("label collision", "bad")
+          : sender.lag > BEHIND_SECONDS
             ? state("behind", "warn")
-            : state("writes", "good"),
+            : state("up", "good"),
       h("b", null, named(sender.cluster)),
       named(sender.prometheus),
       named(sender.replica),
@@ -162,8 +162,8 @@ export function senders(within: HTMLElement, signal: AbortSignal): void {
         refused.map(([reason, count]) =>
           h("span", { class: "label", title: long(count) }, `${reason} ${short(count)}`),
         ),
-        // How many of the last request it were stands in the counts.
-        h("small", null, sender.lastRefusal.replace(/^.*?, the rest is kept: /, "")),
+        // Strip the summary of the last request, because the counts are shown separately.
+        h("small", null, sender.lastRefusal.replace(/^.*?, all others were written\. Refused: /, "")),
       ],
     ];
     return { cells, key: sender.cluster };
@@ -171,39 +171,43 @@ export function senders(within: HTMLElement, signal: AbortSignal): void {
 
   async function refresh(): Promise<void> {
     try {
-      const [answer, alerts] = await Promise.all([
+      const [response, alerts] = await Promise.all([
         call<Sender[]>("senders", {}, signal),
         call<{ alerts: Alert[] }>("alerts", {}, signal),
       ]);
-      const found = alerts.data.alerts.filter((alert) => alert.labels.alertname === "SendersMixed");
-      mixed = new Map(found.map((alert) => [nameOf(alert.labels), alert.annotations.summary ?? ""]));
-      const isFirst = (all ?? []).length === 0 && answer.data.length > 0;
-      all = answer.data;
+      const collisionAlerts = alerts.data.alerts.filter(
+        (alert) => alert.labels.alertname === "SenderLabelCollision",
+      );
+      collisions = new Map(
+        collisionAlerts.map((alert) => [nameOf(alert.labels), alert.annotations.summary ?? ""]),
+      );
+      const isFirst = (all ?? []).length === 0 && response.data.length > 0;
+      all = response.data;
       draw();
-      if (isFirst) void measure();
+      if (isFirst) void refreshSeriesCounts();
     } catch (error) {
-      if (!signal.aborted) show(list.isConnected ? problems : within, failure(error));
+      if (!signal.aborted) show(list.isConnected ? problems : container, errorMessage(error));
     }
   }
 
-  async function measure(): Promise<void> {
+  async function refreshSeriesCounts(): Promise<void> {
     const [now, before] = await Promise.all([query(`${SIZE})`, signal), query(`${SIZE} offset 1d)`, signal)]);
-    sizes = new Map(now.map((of) => [nameOf(of.metric), { now: Number(of.value?.[1]) }]));
-    for (const of of before) {
-      const size = sizes.get(nameOf(of.metric));
-      if (size) size.before = Number(of.value?.[1]);
+    sizes = new Map(now.map((item) => [nameOf(item.metric), { now: Number(item.value?.[1]) }]));
+    for (const item of before) {
+      const size = sizes.get(nameOf(item.metric));
+      if (size) size.before = Number(item.value?.[1]);
     }
     draw();
   }
 
   every(3, signal, refresh);
-  every(60, signal, measure);
+  every(60, signal, refreshSeriesCounts);
 }
 
-/** By how much a server's series have grown in a day. */
+/** Renders the change in a sender's series count over the last day. */
 function growth(size: Size | undefined): Child {
   if (!size?.before) return "–";
-  const share = size.now / size.before - 1;
-  const text = `${share < 0 ? "−" : "+"}${Math.abs(share * 100).toFixed(Math.abs(share) < 0.1 ? 1 : 0)} %`;
-  return h("span", { class: share > 0.25 ? "warn-text" : "", title: `${long(size.before)} a day ago` }, text);
+  const ratio = size.now / size.before - 1;
+  const text = `${ratio < 0 ? "−" : "+"}${Math.abs(ratio * 100).toFixed(Math.abs(ratio) < 0.1 ? 1 : 0)} %`;
+  return h("span", { class: ratio > 0.25 ? "warn-text" : "", title: `${long(size.before)} a day ago` }, text);
 }

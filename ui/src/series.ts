@@ -1,12 +1,12 @@
-// What is stored by metric, label and cluster in a range of time, how that has grown, when it was
-// last asked for, and the relabelling that would drop the largest.
+// The Series page: storage usage and growth by metric, cluster or label, the time of each metric's last
+// query, and relabeling rules to drop metrics.
 
 import { call, every } from "./api";
-import { choice, filter, h, selecting, show, type Child } from "./dom";
-import { age, bytes, dateTime, long, short, showDuration } from "./format";
-import { failure, figure, table, type Column } from "./parts";
-import { relabelling } from "./relabelling";
-import { Times } from "./times";
+import { segmentedControl, filter, h, hasSelection, show, type Child } from "./dom";
+import { age, bytes, dateTime, long, short, formatDuration } from "./format";
+import { errorMessage, stat, table, type Column } from "./components";
+import { relabeling } from "./relabeling";
+import { TimeRangePicker } from "./time-range";
 
 interface Sums {
   series: number;
@@ -17,15 +17,15 @@ interface Sums {
 
 interface Value extends Sums {
   value: string;
-  /** When a query last named the metric. */
-  lastAskedMs?: number;
+  /** Last time a query selected this metric by name. */
+  lastQueriedMs?: number;
 }
 
 interface Usage {
   total: Sums;
   count: number;
   values: Value[];
-  askedSinceMs: number;
+  queriesTrackedSinceMs: number;
 }
 
 type By = "metric" | "cluster" | "label";
@@ -35,64 +35,64 @@ const VIEWS = [
   ["label", "Label"],
 ] as const;
 
-type Order = "series" | "bytes" | "growth" | "asked";
+type Order = "series" | "bytes" | "growth" | "queried";
 const ORDERS = [
   ["series", "Most series"],
   ["bytes", "Most bytes"],
   ["growth", "Growth"],
-  ["asked", "Not asked for"],
+  ["queried", "Least recently queried"],
 ] as const;
 
-/** More rows than anybody reads; order and filter look through all that came. */
-const ROWS = 100;
-const ASKED = "2000";
+/** Maximum number of rows displayed. Sorting and filtering apply to all fetched rows. */
+const MAX_ROWS = 100;
+const FETCH_LIMIT = "2000";
 
-/** How much earlier the time is with which it is compared; empty = right before. */
-const BEFORE = [
-  ["", "Growth since the time before"],
-  ["1d", "Growth since a day earlier"],
-  ["1w", "Growth since a week earlier"],
+/** Offsets of the comparison range. Empty means the immediately preceding range. */
+const OFFSETS = [
+  ["", "Compare with previous period"],
+  ["1d", "Compare with one day earlier"],
+  ["1w", "Compare with one week earlier"],
 ] as const;
 
-const growth = (of: Sums): number => of.series - of.seriesBefore;
+const growth = (item: Sums): number => item.series - item.seriesBefore;
 
-/** `+1,234`, and what that is of what there was. */
-function grown(of: Sums): string {
-  const more = growth(of);
-  if (of.seriesBefore === 0) return more === 0 ? "" : "new";
-  const share = (100 * more) / of.seriesBefore;
-  return more === 0 ? "0" : `${more > 0 ? "+" : "−"}${long(Math.abs(more))} (${Math.round(share)} %)`;
+/** Formats the growth as a count and a percentage, such as `+1,234 (5 %)`. */
+function formatGrowth(item: Sums): string {
+  const delta = growth(item);
+  if (item.seriesBefore === 0) return delta === 0 ? "" : "new";
+  const percent = (100 * delta) / item.seriesBefore;
+  return delta === 0 ? "0" : `${delta > 0 ? "+" : "−"}${long(Math.abs(delta))} (${Math.round(percent)} %)`;
 }
 
-export function series(within: HTMLElement, signal: AbortSignal): void {
-  let found: Usage | null = null;
+export function series(container: HTMLElement, signal: AbortSignal): void {
+  let usage: Usage | null = null;
   let by: By = "metric";
   let order: Order = "series";
-  let wanted = "";
+  let search = "";
   let cluster = "";
   let label = "job";
   let earlier = "";
-  /** What is asked for now: answers to what was asked before come too late. */
-  let asking = new AbortController();
-  const times = Times.from(new URLSearchParams());
-  const chosen = new Set<string>();
+  /** Aborts the current request when a newer one starts. */
+  let request = new AbortController();
+  const times = TimeRangePicker.from(new URLSearchParams());
+  const selected = new Set<string>();
 
-  const figures = h("div", { class: "figures" });
+  const stats = h("div", { class: "stats" });
   const notes = h("div", null);
   const list = h("div", { class: "scroll" });
   const drop = h("aside", null);
-  const inCluster = h("select", {
+  const clusterSelect = h("select", {
     "aria-label": "Cluster",
-    onchange: () => ((cluster = inCluster.value), void refresh()),
+    onchange: () => ((cluster = clusterSelect.value), void refresh()),
   });
-  const ofLabel = h("input", {
+  const labelInput = h("input", {
     "aria-label": "Label",
     placeholder: "Label",
     size: 12,
     value: label,
     spellcheck: "false",
     hidden: true,
-    onchange: () => ((label = ofLabel.value.trim() || "job"), void refresh()),
+    onchange: () => ((label = labelInput.value.trim() || "job"), void refresh()),
   });
   const orders = h(
     "select",
@@ -102,141 +102,148 @@ export function series(within: HTMLElement, signal: AbortSignal): void {
   const before = h(
     "select",
     { "aria-label": "Growth", onchange: () => ((earlier = before.value), void refresh()) },
-    BEFORE.map(([value, text]) => h("option", { value }, text)),
+    OFFSETS.map(([value, text]) => h("option", { value }, text)),
   );
   show(
-    within,
-    h("div", { class: "title" }, h("h1", null, "Series"), figures),
+    container,
+    h("div", { class: "title" }, h("h1", null, "Series"), stats),
     times.controls(() => void refresh(), false),
     h(
       "div",
-      { class: "tools" },
-      choice("By", VIEWS, by, (next) => {
+      { class: "toolbar" },
+      segmentedControl("By", VIEWS, by, (next) => {
         by = next;
-        ofLabel.hidden = by !== "label";
+        labelInput.hidden = by !== "label";
         void refresh();
       }),
-      ofLabel,
-      inCluster,
+      labelInput,
+      clusterSelect,
       before,
       orders,
-      filter("Filter by name", (text) => ((wanted = text.toLowerCase()), draw())),
+      filter("Filter by name", (text) => ((search = text.toLowerCase()), draw())),
     ),
     notes,
     h("div", { class: "split" }, list, drop),
   );
 
   function draw(): void {
-    if (found === null || selecting(within)) return;
-    const { total, values, count, askedSinceMs } = found;
+    if (usage === null || hasSelection(container)) return;
+    const { total, values, count, queriesTrackedSinceMs } = usage;
     show(
-      figures,
-      figure("series", long(total.series)),
-      figure("samples", short(total.samples)),
-      figure("stored", bytes(total.bytes)),
-      total.seriesBefore > 0 && figure("growth", grown(total)),
+      stats,
+      stat("series", long(total.series)),
+      stat("samples", short(total.samples)),
+      stat("stored", bytes(total.bytes)),
+      total.seriesBefore > 0 && stat("growth", formatGrowth(total)),
     );
-    const asked = (of: Value): number => of.lastAskedMs ?? 0;
-    const orderly: Record<Order, (a: Value, b: Value) => number> = {
+    const lastQueried = (item: Value): number => item.lastQueriedMs ?? 0;
+    const comparators: Record<Order, (a: Value, b: Value) => number> = {
       series: (a, b) => b.series - a.series,
       bytes: (a, b) => b.bytes - a.bytes,
       growth: (a, b) => growth(b) - growth(a),
-      asked: (a, b) => asked(a) - asked(b) || b.series - a.series,
+      queried: (a, b) => lastQueried(a) - lastQueried(b) || b.series - a.series,
     };
-    const fitting = values
-      .filter(({ value }) => value.toLowerCase().includes(wanted))
-      .sort(orderly[by === "metric" || order !== "asked" ? order : "series"]);
+    const visible = values
+      .filter(({ value }) => value.toLowerCase().includes(search))
+      .sort(comparators[by === "metric" || order !== "queried" ? order : "series"]);
     const columns: Column[] = [
       [{ metric: "Metric", cluster: "Cluster", label }[by], "wide"],
       ["Series", "n"],
-      ["Growth", "n", `How many series more than ${earlier || showDuration(times.length())} earlier`],
-      ["Bytes", "n", "About what is stored of them in this time"],
+      [
+        "Growth",
+        "n",
+        `Change in series count compared with ${earlier || formatDuration(times.length())} earlier`,
+      ],
+      ["Bytes", "n", "Estimated storage size in this time range"],
     ];
-    const since = dateTime(askedSinceMs);
+    const since = dateTime(queriesTrackedSinceMs);
     if (by === "metric") {
-      const known = `By queries that name it, to the process that answers this page, since ${since}`;
-      columns.push(["Last asked for", "n", known]);
+      const tooltip = `Last query on this process that selected the metric by name, tracked since ${since}`;
+      columns.push(["Last queried", "n", tooltip]);
     }
     show(
       list,
       table(
         columns,
-        fitting.slice(0, ROWS).map((value) => row(value, total)),
+        visible.slice(0, MAX_ROWS).map((value) => row(value, total)),
       ),
       h(
         "p",
-        { class: "quiet" },
-        fitting.length > ROWS && `${long(fitting.length - ROWS)} more. `,
-        count > values.length && `Of ${long(count)} these are the ${long(values.length)} with most series. `,
-        fitting.length === 0 && (count === 0 ? "Nothing is stored of this time. " : "None fits the filter. "),
+        { class: "muted" },
+        visible.length > MAX_ROWS && `${long(visible.length - MAX_ROWS)} more. `,
+        count > values.length && `Showing the top ${long(values.length)} of ${long(count)} by series count. `,
+        visible.length === 0 && (count === 0 ? "No data in this time range. " : "No matches. "),
         by === "metric" &&
           count > 0 &&
-          `“Last asked for” counts queries that name the metric and came to this process since ${since}.`,
+          `“Last queried” covers queries on this process that selected the metric by name since ${since}.`,
       ),
     );
     drawDrop();
   }
 
   function drawDrop(): void {
-    show(drop, by === "metric" && relabelling([...chosen], cluster));
+    show(drop, by === "metric" && relabeling([...selected], cluster));
   }
 
-  function row(of: Value, total: Sums): { cells: Child[]; key: string } {
+  function row(item: Value, total: Sums): { cells: Child[]; key: string } {
     const bar = h("i", null);
-    bar.style.width = `${Math.min(100, (100 * of.series) / total.series)}%`;
-    const name = of.value === "" ? h("span", { class: "quiet" }, "none") : of.value;
-    const title = by === "metric" && of.value !== "" ? metric(of.value) : h("span", { class: "mono" }, name);
-    const cells: Child[] = [title, [long(of.series), h("span", { class: "share" }, bar)]];
-    cells.push(grown(of), bytes(of.bytes));
+    bar.style.width = `${Math.min(100, (100 * item.series) / total.series)}%`;
+    const name = item.value === "" ? h("span", { class: "muted" }, "none") : item.value;
+    const title =
+      by === "metric" && item.value !== "" ? metric(item.value) : h("span", { class: "mono" }, name);
+    const cells: Child[] = [title, [long(item.series), h("span", { class: "bar" }, bar)]];
+    cells.push(formatGrowth(item), bytes(item.bytes));
     if (by === "metric") {
-      cells.push(of.lastAskedMs ? `${age((Date.now() - of.lastAskedMs) / 1000)} ago` : "not known");
+      cells.push(item.lastQueriedMs ? `${age((Date.now() - item.lastQueriedMs) / 1000)} ago` : "unknown");
     }
-    return { key: of.value, cells };
+    return { key: item.value, cells };
   }
 
-  /** A metric that can be chosen to be dropped, and shows what makes it large. */
+  /** Renders a metric with a checkbox to drop it and a button that shows its label cardinality. */
   function metric(name: string): Child {
     const box = h("input", {
       type: "checkbox",
-      checked: chosen.has(name),
+      checked: selected.has(name),
       "aria-label": `Drop ${name}`,
       onchange: () => {
-        if (box.checked) chosen.add(name);
-        else chosen.delete(name);
+        if (box.checked) selected.add(name);
+        else selected.delete(name);
         drawDrop();
       },
     });
-    const more = h("div", null);
-    const why = h(
+    const details = h("div", null);
+    const labelsButton = h(
       "button",
       {
         type: "button",
         class: "plain small",
-        title: "How many values each of its labels has",
-        onclick: () => void labelsOf(name, more),
+        title: "Show the number of values per label",
+        onclick: () => void toggleLabelCounts(name, details),
       },
       "labels",
     );
-    return [h("label", { class: "mono" }, box, " ", name), " ", why, more];
+    return [h("label", { class: "mono" }, box, " ", name), " ", labelsButton, details];
   }
 
-  /** Start and end of the chosen time, as parameters. */
+  /** Returns the selected time range as request parameters. */
   function range(): { start: string; end: string } {
     const end = times.end();
     return { start: String(end - times.length()), end: String(end) };
   }
 
-  async function labelsOf(name: string, more: HTMLElement): Promise<void> {
-    if (more.childElementCount > 0) return show(more);
+  async function toggleLabelCounts(name: string, details: HTMLElement): Promise<void> {
+    if (details.childElementCount > 0) return show(details);
     const selector = `{__name__=${JSON.stringify(name)}${cluster && `,cluster=${JSON.stringify(cluster)}`}}`;
-    const of = { "match[]": selector, ...range() };
+    const params = { "match[]": selector, ...range() };
     try {
-      const names = (await call<string[]>("labels", of, signal)).data.filter((label) => label !== "__name__");
+      const names = (await call<string[]>("labels", params, signal)).data.filter(
+        (label) => label !== "__name__",
+      );
       const counts = await Promise.all(
         names.map(async (label) => {
           const values = await call<string[]>(
             `label/${encodeURIComponent(label)}/values`,
-            { ...of, limit: "10000" },
+            { ...params, limit: "10000" },
             signal,
           );
           return { label, count: values.data.length };
@@ -244,7 +251,7 @@ export function series(within: HTMLElement, signal: AbortSignal): void {
       );
       counts.sort((a, b) => b.count - a.count);
       show(
-        more,
+        details,
         counts.map(({ label, count }) => [
           h(
             "span",
@@ -256,46 +263,49 @@ export function series(within: HTMLElement, signal: AbortSignal): void {
         ]),
       );
     } catch (error) {
-      if (!signal.aborted) show(more, failure(error));
+      if (!signal.aborted) show(details, errorMessage(error));
     }
   }
 
-  /** Offers the clusters that there are in the chosen time. */
-  async function clusters(now: AbortSignal): Promise<void> {
-    const names = (await call<string[]>("label/cluster/values", range(), now)).data;
+  /** Fills the cluster selector with the clusters in the selected time range. */
+  async function clusters(requestSignal: AbortSignal): Promise<void> {
+    const names = (await call<string[]>("label/cluster/values", range(), requestSignal)).data;
     if (cluster !== "" && !names.includes(cluster)) names.push(cluster);
     show(
-      inCluster,
+      clusterSelect,
       h("option", { value: "" }, "All clusters"),
       names.sort().map((name) => h("option", { value: name }, name)),
     );
-    inCluster.value = cluster;
+    clusterSelect.value = cluster;
   }
 
   async function refresh(): Promise<void> {
-    asking.abort();
-    asking = new AbortController();
-    const now = AbortSignal.any([signal, asking.signal]);
+    request.abort();
+    request = new AbortController();
+    const requestSignal = AbortSignal.any([signal, request.signal]);
     const params: Record<string, string> = {
       ...range(),
       by: { metric: "__name__", cluster: "cluster", label }[by],
-      limit: ASKED,
+      limit: FETCH_LIMIT,
       offset: earlier,
     };
     if (cluster !== "") params["match[]"] = `{cluster=${JSON.stringify(cluster)}}`;
     list.setAttribute("aria-busy", "true");
     try {
-      const [answer] = await Promise.all([call<Usage>("status/usage", params, now), clusters(now)]);
-      found = answer.data;
+      const [response] = await Promise.all([
+        call<Usage>("status/usage", params, requestSignal),
+        clusters(requestSignal),
+      ]);
+      usage = response.data;
       show(
         notes,
-        answer.warnings.map((text) => h("p", { class: "warning" }, text)),
+        response.warnings.map((text) => h("p", { class: "warning" }, text)),
       );
       draw();
     } catch (error) {
-      if (!now.aborted) show(notes, failure(error));
+      if (!requestSignal.aborted) show(notes, errorMessage(error));
     }
-    if (!now.aborted) list.removeAttribute("aria-busy");
+    if (!requestSignal.aborted) list.removeAttribute("aria-busy");
   }
 
   every(300, signal, refresh);

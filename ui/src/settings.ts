@@ -1,10 +1,10 @@
-// What the user has chosen for this browser: colours, time zone, tenant.
+// User preferences stored in this browser: theme, time zone and tenant.
 
-/** The folder that the pages stand in, below whatever path. */
+/** The base URL of the UI, including any path prefix. */
 export const root = new URL(document.baseURI);
 
-/** Whose data the server shows when the pages ask for no tenant. */
-export const tenantOfAddress = document.documentElement.dataset.tenant ?? "";
+/** The tenant that the server uses for requests without `X-Scope-OrgID`. */
+export const defaultTenant = document.documentElement.dataset.tenant ?? "";
 
 const listeners = new Set<() => void>();
 
@@ -16,7 +16,7 @@ function read(name: string): string {
   }
 }
 
-/** A choice that is kept. */
+/** A preference that is persisted in `localStorage`. */
 class Setting {
   #value: string;
 
@@ -33,24 +33,24 @@ class Setting {
     try {
       localStorage.setItem(`varve:${root.pathname}:${this.name}`, value);
     } catch {
-      // It holds until the page is left.
+      // Storage is unavailable, so the value lasts only until the page is reloaded.
     }
     for (const changed of listeners) changed();
   }
 }
 
-/** The tenant that is asked for; empty = that of the address. */
+/** The selected tenant. Empty means `defaultTenant`. */
 export const tenant = new Setting("tenant");
-/** `utc`, or empty for the browser's own time. */
+/** `utc`, or empty for the browser's time zone. */
 export const zone = new Setting("zone");
-/** `light`, `dark`, or empty for what the system has. */
+/** `light`, `dark`, or empty for the system preference. */
 export const theme = new Setting("theme");
 
-export function onSettings(changed: () => void): void {
+export function onSettingsChange(changed: () => void): void {
   listeners.add(changed);
 }
 
-/** Whether the page is dark now. */
+/** Returns whether the dark theme is active. */
 export function dark(): boolean {
   return theme.value === "" ? matchMedia("(prefers-color-scheme: dark)").matches : theme.value === "dark";
 }

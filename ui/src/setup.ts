@@ -1,6 +1,6 @@
-// What to paste where, so that data comes here, with the address by which this page was asked.
+// Configuration snippets for sending data to this server, using the URL of the current page.
 
-import { choice, copyable, h, show, type Child } from "./dom";
+import { segmentedControl, copyable, h, show, type Child } from "./dom";
 import { root, tenant } from "./settings";
 
 const kinds = [
@@ -11,13 +11,13 @@ const kinds = [
 ] as const;
 type Kind = (typeof kinds)[number][0];
 
-/** How to send to this server, and how Grafana asks it. */
+/** Renders setup instructions for senders and for Grafana. */
 export function setup(waiting: boolean): HTMLElement {
   const base = root.href.replace(/\/$/, "");
   const text = h("div", null);
   const draw = (kind: Kind): void => show(text, steps(kind, base));
   draw("stack");
-  const here = /^(localhost|127\.|\[::1\])/.test(root.hostname);
+  const isLoopback = /^(localhost|127\.|\[::1\])/.test(root.hostname);
   return h(
     "div",
     null,
@@ -25,15 +25,15 @@ export function setup(waiting: boolean): HTMLElement {
       h(
         "p",
         { class: "waiting" },
-        "Paste this where your metrics are. This page shows the first data by itself.",
+        "Add this configuration to your metrics source. This page updates when the first data arrives.",
       ),
-    choice("What sends", kinds, "stack", draw),
+    segmentedControl("Source", kinds, "stack", draw),
     text,
-    here &&
+    isLoopback &&
       h(
         "p",
-        { class: "quiet" },
-        `${root.host} is this server only as seen from here. Elsewhere write the address by which it is reached, within Kubernetes http://varve.monitoring.svc:9009.`,
+        { class: "muted" },
+        `${root.host} only works on this machine. From other machines, use an address that reaches this server; in Kubernetes, http://varve.monitoring.svc:9009.`,
       ),
   );
 }
@@ -46,7 +46,7 @@ function steps(kind: Kind, base: string): Child {
         h(
           "p",
           null,
-          "In the values of the chart. Each cluster needs a name of its own, or their series run into each other:",
+          "Add this to the chart's values. Give each cluster a unique name, or their series will collide:",
         ),
         copyable(
           `prometheus:
@@ -60,7 +60,7 @@ function steps(kind: Kind, base: string): Child {
       ];
     case "prometheus":
       return [
-        h("p", null, "In prometheus.yml, then reload it:"),
+        h("p", null, "Add this to prometheus.yml, then reload Prometheus:"),
         copyable(
           `global:
   external_labels:
@@ -73,7 +73,7 @@ remote_write:
       ];
     case "collector":
       return [
-        h("p", null, "In the Collector's configuration, beside the receivers that it has:"),
+        h("p", null, "Add this to the Collector's configuration, next to its existing receivers:"),
         copyable(
           `processors:
   attributes/cluster:
@@ -92,9 +92,9 @@ service:
       ];
     case "grafana":
       return [
-        h("p", null, "Add a data source of the type Prometheus, by hand with this URL:"),
+        h("p", null, "Add a Prometheus data source with this URL:"),
         copyable(base),
-        h("p", null, "or from a file in provisioning/datasources:"),
+        h("p", null, "Or provision it with a file in provisioning/datasources:"),
         copyable(
           `apiVersion: 1
 datasources:

@@ -1,5 +1,6 @@
-//! `varve-cost`: what writing, keeping and finding metrics costs, in Varve and
-//! in its neighbours. One subcommand answers one question; see README.md.
+//! `varve-cost` measures the cost of writing, storing and querying metrics in Varve and its peers.
+//!
+//! Each subcommand runs one benchmark. See `README.md`.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,222 +14,223 @@ use varve_benches::cost::{
     write,
 };
 
-/// Measures Varve beside VictoriaMetrics and Prometheus.
+/// Benchmark Varve against VictoriaMetrics and Prometheus.
 #[derive(Debug, Parser)]
 #[command(name = "varve-cost", version, max_term_width = 100)]
 struct Flags {
-    /// Varve's program, of a release build.
+    /// Path of the Varve binary. Use a release build.
     #[arg(long, global = true, default_value = "target/release/varve")]
     varve: PathBuf,
-    /// VictoriaMetrics' program.
+    /// Path of the VictoriaMetrics binary.
     #[arg(long, global = true, default_value = "victoria-metrics")]
     victoria: PathBuf,
-    /// Prometheus' program.
+    /// Path of the Prometheus binary.
     #[arg(long, global = true, default_value = "prometheus")]
     prometheus: PathBuf,
-    /// The load generator; default: beside this program.
+    /// Path of the load generator. Defaults to varve-load in the directory of this binary.
     #[arg(long, global = true)]
     load: Option<PathBuf>,
-    /// Who takes part.
+    /// Servers to benchmark.
     #[arg(long, global = true, value_delimiter = ',', default_value = "varve,victoria,prometheus")]
     servers: Vec<Kind>,
-    /// Folder for the servers' data; what is in its subfolders is deleted.
+    /// Directory for server data. The contents of its subdirectories are deleted.
     #[arg(long, global = true, default_value = "target/cost")]
     temp: PathBuf,
-    /// Folder for results.
+    /// Directory to write reports to.
     #[arg(long, global = true, default_value = "benches/results")]
     results: PathBuf,
-    /// What the page calls this run, such as the commit.
+    /// Name of this run in the report, such as a commit hash.
     #[arg(long, global = true, default_value = "unnamed")]
     label: String,
-    /// Connections of the load.
+    /// Number of connections that the load generator opens.
     #[arg(long, global = true, default_value_t = 4)]
     connections: usize,
-    /// Varve: seconds between two seals. The default of the product, ten
-    /// minutes, would be never in a run that sends hours within a minute.
+    /// Interval between Varve's seals, in seconds. With Varve's default of ten minutes, a run that
+    /// sends hours of samples in one minute would never seal.
     #[arg(long, global = true, default_value_t = 10)]
     seal_seconds: u64,
-    /// Times that everything is done; the page has medians.
+    /// Number of rounds of the write benchmark. The report shows medians.
     #[arg(long, global = true, default_value_t = 1)]
     rounds: usize,
     #[command(subcommand)]
-    question: Question,
+    benchmark: Benchmark,
 }
 
 #[derive(Debug, Subcommand)]
-enum Question {
-    /// What does a sample cost to write, and how fast can they come?
+enum Benchmark {
+    /// Measure CPU time per written sample and write throughput.
     Write {
-        /// Numbers of series.
+        /// Series counts to test.
         #[arg(long, value_delimiter = ',', default_value = "20000,100000,1000000")]
         series: Vec<u32>,
-        /// Samples of each run.
+        /// Number of samples per run.
         #[arg(long, default_value_t = 30_000_000)]
         samples: u64,
-        /// Numbers of samples of a request.
+        /// Request sizes to test, in samples.
         #[arg(long, value_delimiter = ',', default_value = "2000")]
         request: Vec<u64>,
     },
-    /// How much memory does an active series take?
+    /// Measure memory per active series.
     Memory {
-        /// Series.
+        /// Number of active series.
         #[arg(long, default_value_t = 100_000)]
         series: u32,
-        /// Seconds of samples' time between two scrapes.
+        /// Scrape interval, in seconds of simulated time.
         #[arg(long, default_value_t = 15)]
         interval: u64,
-        /// Samples a second; 45 minutes of samples' time take 2700 / interval × series / rate
+        /// Samples sent per second. The 45 simulated minutes take 2700 / interval × series / rate
         /// seconds.
         #[arg(long, default_value_t = 130_000.0)]
         rate: f64,
-        /// How the series change, a run each.
+        /// Series churn patterns to test, one run each.
         #[arg(long, value_delimiter = ',', default_value = "steady,churn,rollout")]
         changes: Vec<memory::Change>,
     },
-    /// How many bytes does a sample take where it is kept?
+    /// Measure stored bytes per sample.
     Bytes {
-        /// Recorded scrapes (.bin.xz); without it, only made-up data.
+        /// File of recorded scrapes (.bin.xz). If omitted, only synthetic data is used.
         #[arg(long)]
         recorded: Option<PathBuf>,
-        /// Series of the made-up data.
+        /// Number of synthetic series.
         #[arg(long, default_value_t = 20_000)]
         series: u32,
-        /// Partitions of Varve to try.
+        /// Varve partition counts to test.
         #[arg(long, value_delimiter = ',', default_value = "1,16")]
         partitions: Vec<u32>,
     },
-    /// How long after a kill -9 does it serve again?
+    /// Measure the recovery time after kill -9.
     Restart {
-        /// Series.
+        /// Number of series.
         #[arg(long, default_value_t = 1_000_000)]
         series: u32,
-        /// Scrapes before the kill; 40 are ten minutes.
+        /// Number of scrapes sent before the kill. 40 scrapes cover ten minutes.
         #[arg(long, default_value_t = 40)]
         scrapes: u64,
     },
-    /// How soon after it is sent is a sample in an answer?
+    /// Measure the time until a written sample is queryable.
     Freshness {
-        /// Series of the load.
+        /// Number of series in the background load.
         #[arg(long, default_value_t = 20_000)]
         series: u32,
-        /// Samples a second of the load.
+        /// Samples per second of the background load.
         #[arg(long, default_value_t = 50_000.0)]
         rate: f64,
-        /// Seconds of load.
+        /// Duration of the background load, in seconds.
         #[arg(long, default_value_t = 60.0)]
         seconds: f64,
     },
-    /// What does a dashboard cost to look at? The servers' data stays in
-    /// --temp, for the next time.
+    /// Measure the cost of dashboard queries. Server data is kept in --temp and reused by later
+    /// runs.
     Queries {
-        /// Series.
+        /// Number of series.
         #[arg(long, default_value_t = 100_000)]
         series: u32,
-        /// Hours of data.
+        /// Hours of data to load.
         #[arg(long, default_value_t = 24)]
         hours: u32,
-        /// Repetitions of each query after the first.
+        /// Number of warm repetitions of each query.
         #[arg(long, default_value_t = 5)]
         repetitions: usize,
-        /// Ask only the panel of this number.
+        /// Query only the panel with this number. 0 queries all panels.
         #[arg(long, default_value_t = 0)]
         only: usize,
     },
-    /// What does the last hour cost to look at?
+    /// Measure the cost of queries over the last hour.
     Recent {
-        /// Series.
+        /// Number of series.
         #[arg(long, default_value_t = 20_000)]
         series: u32,
-        /// Seconds between two scrapes, and between two steps; it divides ten minutes.
+        /// Scrape interval and query step, in seconds. Must divide ten minutes evenly.
         #[arg(long, default_value_t = 15)]
         interval: u32,
-        /// Varve has shipped the first half of the hour.
+        /// Make Varve ship the first half of the hour before it is queried.
         #[arg(long)]
         half_shipped: bool,
-        /// Repetitions of each query after the first.
+        /// Number of warm repetitions of each query.
         #[arg(long, default_value_t = 9)]
         repetitions: usize,
     },
-    /// What does a long history cost to keep, and to look at? What the servers
-    /// were filled with stays in --temp, for the next time.
+    /// Measure the storage and query cost of a long history. Server data is kept in --temp and
+    /// reused by later runs.
     History {
-        /// What is measured; the page keeps what it has of the others.
+        /// Parts to measure. The report keeps earlier results of the other parts.
         #[arg(long, value_delimiter = ',', default_value = "compactors,months,rollups,bytes")]
         parts: Vec<history::Part>,
-        /// Numbers of series; compactors and rollups are measured with the first.
+        /// Series counts to test. The compactors and rollups parts use the first count.
         #[arg(long, value_delimiter = ',', default_value = "1000,10000")]
         series: Vec<u32>,
-        /// Days of their history. Thanos makes windows of an hour from 14 on.
+        /// Length of the history, in days. Thanos needs at least 14 to downsample to one hour.
         #[arg(long, default_value_t = 30)]
         days: u32,
-        /// Series of the history that is asked for from windows of an hour alone.
+        /// Number of series in the long history, which is queried only from one-hour rollups.
         #[arg(long, default_value_t = 10_000)]
         long_series: u32,
-        /// Days of it.
+        /// Length of the long history, in days.
         #[arg(long, default_value_t = 364)]
         long_days: u32,
-        /// Repetitions of each question after the first, of those that take a
-        /// second or less.
+        /// Number of warm repetitions of each query. Queries slower than about one second are
+        /// repeated fewer times.
         #[arg(long, default_value_t = 5)]
         repetitions: usize,
-        /// Thanos' program.
+        /// Path of the Thanos binary.
         #[arg(long, default_value = "thanos")]
         thanos: PathBuf,
     },
-    /// What do three replicas cost?
+    /// Measure the cost of three replicas.
     Replicas {
-        /// Series.
+        /// Number of series.
         #[arg(long, default_value_t = 100_000)]
         series: u32,
-        /// Samples of each.
+        /// Number of samples per series.
         #[arg(long, default_value_t = 120)]
         scrapes: u32,
-        /// Thanos' program.
+        /// Path of the Thanos binary.
         #[arg(long, default_value = "thanos")]
         thanos: PathBuf,
-        /// Cortex' program.
+        /// Path of the Cortex binary.
         #[arg(long, default_value = "cortex")]
         cortex: PathBuf,
     },
-    /// What do ten thousand rules cost?
+    /// Measure the cost of evaluating 10,000 rules.
     Rules {
-        /// Series.
+        /// Number of series.
         #[arg(long, default_value_t = 100_000)]
         series: u32,
-        /// Minutes of evaluations that are measured.
+        /// Duration of the measurement with rules, in minutes.
         #[arg(long, default_value_t = 5)]
         minutes: u64,
-        /// Minutes without rules before, which tell what writes take.
+        /// Duration of the baseline without rules, in minutes. The baseline measures the cost of
+        /// writes.
         #[arg(long, default_value_t = 2)]
         idle: u64,
     },
-    /// How soon after an outage have forty senders caught up?
+    /// Measure how long senders take to catch up after an outage.
     Outage {
-        /// Senders.
+        /// Number of senders.
         #[arg(long, default_value_t = 40)]
         senders: usize,
-        /// Series of each.
+        /// Number of series per sender.
         #[arg(long, default_value_t = 2_500)]
         series: u32,
-        /// Minutes for which Varve is away.
+        /// Duration of the outage, in minutes.
         #[arg(long, default_value_t = 30)]
         minutes: u64,
     },
-    /// What does a question over ten clusters cost?
+    /// Measure the cost of federated queries over several clusters.
     Clusters {
-        /// Clusters.
+        /// Number of clusters.
         #[arg(long, default_value_t = 10)]
         clusters: usize,
-        /// Series of each.
+        /// Number of series per cluster.
         #[arg(long, default_value_t = 100_000)]
         series: u32,
-        /// Milliseconds that a message takes from one to another.
+        /// One-way network delay between clusters, in milliseconds.
         #[arg(long, default_value_t = 25)]
         delay: u64,
-        /// Repetitions of each question after the first.
+        /// Number of warm repetitions of each query.
         #[arg(long, default_value_t = 5)]
         repetitions: usize,
-        /// Thanos' program.
+        /// Path of the Thanos binary.
         #[arg(long, default_value = "thanos")]
         thanos: PathBuf,
     },
@@ -236,12 +238,12 @@ enum Question {
 
 fn main() -> io::Result<()> {
     let flags = Flags::parse();
-    let beside = std::env::current_exe()?.with_file_name("varve-load");
+    let default_load = std::env::current_exe()?.with_file_name("varve-load");
     let bench = Bench {
         varve: flags.varve,
         victoria: flags.victoria,
         prometheus: flags.prometheus,
-        load: flags.load.unwrap_or(beside),
+        load: flags.load.unwrap_or(default_load),
         servers: flags.servers,
         temp: std::path::absolute(flags.temp)?,
         results: flags.results,
@@ -250,44 +252,51 @@ fn main() -> io::Result<()> {
         seal_seconds: flags.seal_seconds,
         rounds: flags.rounds.max(1),
     };
-    match flags.question {
-        Question::Write { series, samples, request } => {
-            write::ask(&bench, &series, samples, &request)
+    match flags.benchmark {
+        Benchmark::Write { series, samples, request } => {
+            write::run(&bench, &series, samples, &request)
         }
-        Question::Memory { series, interval, rate, changes } => {
-            memory::ask(&bench, &memory::Shape { series, interval, rate, changes })
+        Benchmark::Memory { series, interval, rate, changes } => {
+            memory::run(&bench, &memory::Params { series, interval, rate, changes })
         }
-        Question::Bytes { recorded, series, partitions } => {
-            bytes::ask(&bench, recorded.as_deref(), series, &partitions)
+        Benchmark::Bytes { recorded, series, partitions } => {
+            bytes::run(&bench, recorded.as_deref(), series, &partitions)
         }
-        Question::Restart { series, scrapes } => restart::ask(&bench, series, scrapes),
-        Question::Freshness { series, rate, seconds } => {
-            freshness::ask(&bench, series, rate, seconds)
+        Benchmark::Restart { series, scrapes } => restart::run(&bench, series, scrapes),
+        Benchmark::Freshness { series, rate, seconds } => {
+            freshness::run(&bench, series, rate, seconds)
         }
-        Question::Queries { series, hours, repetitions, only } => {
-            queries::ask(&bench, queries::Shape { series, hours, repetitions, only })
+        Benchmark::Queries { series, hours, repetitions, only } => {
+            queries::run(&bench, queries::Params { series, hours, repetitions, only })
         }
-        Question::Recent { series, interval, half_shipped, repetitions } => {
-            recent::ask(&bench, recent::Shape { series, interval, half_shipped, repetitions })
+        Benchmark::Recent { series, interval, half_shipped, repetitions } => {
+            recent::run(&bench, recent::Params { series, interval, half_shipped, repetitions })
         }
-        Question::History { parts, series, days, long_series, long_days, repetitions, thanos } => {
-            let shape =
-                history::Shape { parts, series, days, long_series, long_days, repetitions, thanos };
-            history::ask(&bench, &shape)
+        Benchmark::History { parts, series, days, long_series, long_days, repetitions, thanos } => {
+            let params = history::Params {
+                parts,
+                series,
+                days,
+                long_series,
+                long_days,
+                repetitions,
+                thanos,
+            };
+            history::run(&bench, &params)
         }
-        Question::Replicas { series, scrapes, thanos, cortex } => {
-            replicas::ask(&bench, &replicas::Shape { series, scrapes, thanos, cortex })
+        Benchmark::Replicas { series, scrapes, thanos, cortex } => {
+            replicas::run(&bench, &replicas::Params { series, scrapes, thanos, cortex })
         }
-        Question::Rules { series, minutes, idle } => {
-            rules::ask(&bench, rules::Shape { series, minutes, idle })
+        Benchmark::Rules { series, minutes, idle } => {
+            rules::run(&bench, rules::Params { series, minutes, idle })
         }
-        Question::Outage { senders, series, minutes } => {
-            outage::ask(&bench, outage::Shape { senders, series, minutes })
+        Benchmark::Outage { senders, series, minutes } => {
+            outage::run(&bench, outage::Params { senders, series, minutes })
         }
-        Question::Clusters { clusters, series, delay, repetitions, thanos } => {
+        Benchmark::Clusters { clusters, series, delay, repetitions, thanos } => {
             let delay = Duration::from_millis(delay);
-            let shape = clusters::Shape { clusters, series, delay, repetitions, thanos };
-            clusters::ask(&bench, &shape)
+            let params = clusters::Params { clusters, series, delay, repetitions, thanos };
+            clusters::run(&bench, &params)
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What every question needs: the programs, a folder for each run, a load as
-//! a process of its own, and the turn of the servers.
+//! Infrastructure shared by all cost benchmarks: binary paths, data directories, the load generator
+//! process, and the order of servers.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,71 +9,71 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::machine;
-use super::process::{Watch, memory};
+use super::process::{RssSampler, memory};
 use super::report::Report;
 use super::server::{Kind, Server, Setup};
 
-/// The programs and places of all benches.
+/// Settings shared by all cost benchmarks.
 #[derive(Clone, Debug)]
 pub struct Bench {
-    /// Program of Varve.
+    /// Path of the Varve binary.
     pub varve: PathBuf,
-    /// Program of VictoriaMetrics.
+    /// Path of the VictoriaMetrics binary.
     pub victoria: PathBuf,
-    /// Program of Prometheus.
+    /// Path of the Prometheus binary.
     pub prometheus: PathBuf,
-    /// Program of the load generator.
+    /// Path of the load generator binary.
     pub load: PathBuf,
-    /// Who takes part.
+    /// Servers to benchmark.
     pub servers: Vec<Kind>,
-    /// Where servers keep their data.
+    /// Directory for server data.
     pub temp: PathBuf,
-    /// Where results go.
+    /// Directory for reports.
     pub results: PathBuf,
-    /// What this run is called, such as the commit.
+    /// Name of this run, such as a commit hash.
     pub label: String,
-    /// Connections of the load.
+    /// Number of connections that the load generator opens.
     pub connections: usize,
-    /// Varve: seconds between two seals.
+    /// Interval between Varve's seals, in seconds.
     pub seal_seconds: u64,
-    /// Times that everything is done.
+    /// Number of rounds of the write benchmark.
     pub rounds: usize,
 }
 
-/// What a load said of itself.
+/// The JSON summary that `varve-load` prints when it finishes.
 #[derive(Clone, Debug)]
-pub struct Load(Value);
+pub struct LoadSummary(Value);
 
-impl Load {
-    /// One of its numbers; 0 when it has none of that name.
+impl LoadSummary {
+    /// Returns the numeric field `key`, or 0 if there is none.
     pub fn number(&self, key: &str) -> f64 {
         self.0[key].as_f64().unwrap_or(0.0)
     }
 }
 
-/// A run from an empty server to the end of the forced work.
+/// Measurements of one write run, from an empty server to the end of [`Server::flush`].
 #[derive(Debug)]
-pub struct Run {
-    /// The server.
+pub struct WriteRun {
+    /// The measured server.
     pub kind: Kind,
-    /// The load's own figures.
-    pub load: Load,
-    /// How long the forced work took.
-    pub force: Duration,
-    /// CPU of the server from the first sample to the end of the forced work.
+    /// The load generator's summary.
+    pub load: LoadSummary,
+    /// Wall time of the final flush.
+    pub flush: Duration,
+    /// CPU time of the server, from the first sample to the end of the flush.
     pub cpu: Duration,
-    /// CPU of everybody but the server and the load meanwhile.
+    /// CPU time of all processes except the server and the load generator during the run.
     pub others: Duration,
-    /// All the time meanwhile.
+    /// Wall time of the run.
     pub wall: Duration,
-    /// The most memory, in bytes.
+    /// Peak resident memory of the server, in bytes.
     pub peak: u64,
-    /// What is kept for good, in bytes.
+    /// Size of the server's long-term storage after the flush, in bytes.
     pub bytes: u64,
 }
 
 impl Bench {
-    /// The setup of a server whose data lies in a folder of that name.
+    /// Returns the default setup for a server. Its data directory is derived from `name`.
     pub fn setup(&self, kind: Kind, name: &str) -> Setup {
         let program = match kind {
             Kind::Varve => &self.varve,
@@ -86,7 +86,7 @@ impl Bench {
             dir: self.temp.join(format!("{name}-{}", kind.name().to_lowercase())),
             partitions: 1,
             seal_seconds: self.seal_seconds,
-            hold_seconds: 300,
+            shipped_retention_seconds: 300,
             caches: true,
             rollups: false,
             port: 0,
@@ -95,101 +95,103 @@ impl Bench {
         }
     }
 
-    /// The servers, another one first each time.
-    pub fn turn(&self, turn: usize) -> Vec<Kind> {
+    /// Returns the servers rotated by `rotation` positions, so that each gets to run first.
+    pub fn rotated_servers(&self, rotation: usize) -> Vec<Kind> {
         let mut kinds = self.servers.clone();
-        let by = turn % kinds.len().max(1);
+        let by = rotation % kinds.len().max(1);
         kinds.rotate_left(by);
         kinds
     }
 
-    /// Starts a load towards a URL of remote write.
+    /// Starts the load generator against the remote write endpoint `url`.
     ///
     /// # Errors
-    /// When there is no such program.
+    /// Fails if the process cannot be started.
     pub fn start_load(&self, url: &str, flags: &[String]) -> io::Result<Child> {
         let mut command = Command::new(&self.load);
         command.arg("--url").arg(url).args(flags);
         command.arg("--connections").arg(self.connections.to_string());
         command.stdout(Stdio::piped());
-        command.spawn().map_err(|e| io::Error::other(format!("{}: {e}", self.load.display())))
+        command
+            .spawn()
+            .map_err(|e| io::Error::other(format!("failed to start {}: {e}", self.load.display())))
     }
 
-    /// Waits for a load's end. Refused samples are an error: the answer would
-    /// be about something else than what was asked.
+    /// Waits for the load generator to exit and returns its summary.
     ///
     /// # Errors
-    /// When it failed, or samples were refused.
-    pub fn end_load(child: Child) -> io::Result<Load> {
+    /// Fails if the load generator failed. Also fails if the server refused samples, because the
+    /// measurement would not cover the intended workload.
+    pub fn wait_for_load(child: Child) -> io::Result<LoadSummary> {
         let output = child.wait_with_output()?;
         if !output.status.success() {
-            return Err(io::Error::other(format!("the load has failed: {}", output.status)));
+            return Err(io::Error::other(format!("load generator failed: {}", output.status)));
         }
         let value: Value = serde_json::from_slice(&output.stdout).map_err(io::Error::other)?;
         if value["refused"].as_u64() != Some(0) {
-            return Err(io::Error::other(format!("samples were refused: {value}")));
+            return Err(io::Error::other(format!("server refused samples: {value}")));
         }
-        Ok(Load(value))
+        Ok(LoadSummary(value))
     }
 
-    /// Starts a server, sends a load, forces the rest, and measures.
+    /// Starts a server, sends the load described by `flags`, flushes the server, and returns the
+    /// measurements. Deletes the server's data afterward.
     ///
     /// # Errors
-    /// When anything of it fails.
-    pub fn run(&self, setup: Setup, flags: &[String]) -> io::Result<Run> {
+    /// Fails if the server, the load generator or the flush fails.
+    pub fn run_write(&self, setup: Setup, flags: &[String]) -> io::Result<WriteRun> {
         let kind = setup.kind;
         let mut server = Server::start(setup)?;
-        let watch = Watch::begin(server.process.pid());
-        let (begun, idle, busy) = (Instant::now(), server.process.cpu(), machine::busy());
-        let load = Self::end_load(self.start_load(&server.write_url(), flags)?)?;
-        server.process.must_run()?;
-        let forced = Instant::now();
-        server.force()?;
-        let force = forced.elapsed();
-        let (wall, cpu) = (begun.elapsed(), server.process.cpu() - idle);
+        let sampler = RssSampler::start(server.process.pid());
+        let (started, cpu_before, system_cpu_before) =
+            (Instant::now(), server.process.cpu(), machine::total_cpu_time());
+        let load = Self::wait_for_load(self.start_load(&server.write_url(), flags)?)?;
+        server.process.check_running()?;
+        let flush_started = Instant::now();
+        server.flush()?;
+        let flush = flush_started.elapsed();
+        let (wall, cpu) = (started.elapsed(), server.process.cpu() - cpu_before);
         let load_cpu = load.number("cpu_seconds") + load.number("setup_cpu_seconds");
-        let ours = cpu + Duration::from_secs_f64(load_cpu);
-        let others = (machine::busy() - busy).saturating_sub(ours);
-        let peak = memory(server.process.pid(), "VmHWM").unwrap_or(0).max(watch.highest());
-        drop(watch);
-        let bytes = server.bytes();
+        let own_cpu = cpu + Duration::from_secs_f64(load_cpu);
+        let others = (machine::total_cpu_time() - system_cpu_before).saturating_sub(own_cpu);
+        let peak = memory(server.process.pid(), "VmHWM").unwrap_or(0).max(sampler.peak());
+        drop(sampler);
+        let bytes = server.stored_bytes();
         server.process.kill();
         std::fs::remove_dir_all(&server.setup.dir)?;
-        Ok(Run { kind, load, force, cpu, others, wall, peak, bytes })
+        Ok(WriteRun { kind, load, flush, cpu, others, wall, peak, bytes })
     }
 
-    /// A page with the circumstances of this run.
+    /// Creates a report that records the date, machine, versions and command of this run.
     pub fn report(&self, name: &str, title: &str) -> Report {
-        let mut circumstances = vec![
-            format!("Date: {}; run: {}", machine::date(), self.label),
-            format!("Machine: {}, shared by server and load", machine::describe()),
+        let mut environment = vec![
+            format!("Date: {}; run label: {}", machine::date(), self.label),
+            format!(
+                "Machine: {}, shared by the server and the load generator",
+                machine::describe()
+            ),
         ];
         for kind in &self.servers {
             let version = machine::version(&self.setup(*kind, "").program);
-            circumstances.push(format!("{}: {version}", kind.name()));
+            environment.push(format!("{}: {version}", kind.name()));
         }
-        // Programs by name alone: their folders are nobody's business.
-        let words = std::env::args().map(|word| match word.starts_with('/') {
-            true => word.rsplit('/').next().unwrap_or_default().to_owned(),
-            false => word,
+        // Strip directories from absolute paths, so that reports do not reveal them.
+        let args = std::env::args().map(|arg| match arg.starts_with('/') {
+            true => arg.rsplit('/').next().unwrap_or_default().to_owned(),
+            false => arg,
         });
-        circumstances.push(format!("Command: `{}`", words.collect::<Vec<_>>().join(" ")));
-        Report {
-            name: name.to_owned(),
-            title: title.to_owned(),
-            circumstances,
-            ..Report::default()
-        }
+        environment.push(format!("Command: `{}`", args.collect::<Vec<_>>().join(" ")));
+        Report { name: name.to_owned(), title: title.to_owned(), environment, ..Report::default() }
     }
 }
 
-/// Says how far a bench is, on standard error.
-pub fn say(line: &str) {
+/// Prints a progress message to standard error.
+pub fn log_progress(line: &str) {
     use std::io::Write;
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// The middle one.
+/// Returns the median of `values`, or NaN if there are none.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)

@@ -1,54 +1,55 @@
-//! How many bytes does a sample take where it is kept?
+//! Measures stored bytes per sample.
 //!
-//! Everything counts: labels, index, catalog. All data lies within one window
-//! of two hours, as a real window would when it is shipped.
+//! The size includes labels, indexes and the catalog. All data is in one two-hour window, as it
+//! would be when Varve ships it.
 
 use std::io;
 use std::path::Path;
 
-use super::bench::{Bench, say};
+use super::bench::{Bench, log_progress};
 use super::plot;
 use super::server::Kind;
 use crate::clock::now_ms;
 use crate::load::recorded;
 use crate::scrape;
 
-/// Length of a window.
+/// Length of an ingestion window.
 const WINDOW_MS: i64 = 2 * 3600 * 1000;
-/// Scrapes of 15 s that fill a window.
+/// Number of scrapes in one window at a 15 s interval.
 const SCRAPES: u64 = 480;
 
-/// Data with a name, as flags of the load.
-struct Data {
+/// A named dataset, defined by load generator flags.
+struct Dataset {
     name: String,
     flags: Vec<String>,
 }
 
-/// Measures each server on each data, and writes the page. Without a file of
-/// recorded scrapes, only made-up data is used.
+/// Measures each server on each dataset and writes the report.
+///
+/// `file` names recorded scrapes. Without it, only synthetic data is used.
 ///
 /// # Errors
-/// When a run fails.
-pub fn ask(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) -> io::Result<()> {
-    let mut report =
-        bench.report("cost-bytes", "How many bytes does a sample take where it is kept?");
+/// Fails if a run fails.
+pub fn run(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) -> io::Result<()> {
+    let mut report = bench.report("cost-bytes", "Stored bytes per sample");
     report.notes = vec![
-        "All bytes of the bucket (Varve, after a forced ship, catalog included), of data and \
-         indexdb (VictoriaMetrics, after a forced merge), of the compacted blocks (Prometheus, a \
-         snapshot with its head). Recorded data: 2,007 series of three exporters, 1 s, for 32 \
-         minutes, true times; its thinning keeps every 15th scrape. All data lies in one window \
-         of two hours."
+        "For Varve, the size is the whole bucket after a forced ship, including the catalog. For \
+         VictoriaMetrics, it is `data` and `indexdb` after a forced merge. For Prometheus, it is \
+         the compacted blocks of a snapshot that includes the head. The recorded data has 2,007 \
+         series from three exporters, scraped every second for 32 minutes, with their original \
+         timestamps. The thinned variant keeps every 15th scrape. All data is in one two-hour \
+         window."
             .to_owned(),
     ];
-    report.head = [
-        "data",
-        "server",
-        "partitions",
+    report.header = [
+        "Data",
+        "Server",
+        "Partitions",
         "M samples",
-        "bytes",
+        "Bytes",
         "B/sample",
-        "/ VictoriaMetrics",
-        "/ Prometheus",
+        "Ratio to VictoriaMetrics",
+        "Ratio to Prometheus",
     ]
     .map(str::to_owned)
     .to_vec();
@@ -60,54 +61,54 @@ pub fn ask(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) 
         }
     }
     let mut groups = Vec::new();
-    for data in all_data(file, series)? {
+    for dataset in datasets(file, series)? {
         let mut results = Vec::new();
         for (kind, count) in &kinds {
             let mut setup = bench.setup(*kind, "bytes");
             setup.partitions = *count;
-            let run = bench.run(setup, &data.flags)?;
+            let run = bench.run_write(setup, &dataset.flags)?;
             let samples = run.load.number("acknowledged");
-            say(&format!(
+            log_progress(&format!(
                 "{}: {} {count}: {:.4}",
-                data.name,
+                dataset.name,
                 kind.name(),
                 run.bytes as f64 / samples
             ));
             results.push((run.bytes, samples));
         }
-        let each = |(bytes, samples): &(u64, f64)| *bytes as f64 / samples;
-        let to = |peer: Kind, own: f64| {
-            let at = kinds.iter().position(|(kind, _)| *kind == peer);
-            let peer = at.and_then(|at| results.get(at)).map(each);
-            peer.map_or_else(String::new, |peer| format!("{:.2}", own / peer))
+        let per_sample = |(bytes, samples): &(u64, f64)| *bytes as f64 / samples;
+        let ratio_to = |peer: Kind, value: f64| {
+            let index = kinds.iter().position(|(kind, _)| *kind == peer);
+            let peer = index.and_then(|index| results.get(index)).map(per_sample);
+            peer.map_or_else(String::new, |peer| format!("{:.2}", value / peer))
         };
         for ((kind, count), result) in kinds.iter().zip(&results) {
             report.rows.push(vec![
-                data.name.clone(),
+                dataset.name.clone(),
                 kind.name().to_owned(),
                 if *kind == Kind::Varve { count.to_string() } else { String::new() },
                 format!("{:.2}", result.1 / 1e6),
                 result.0.to_string(),
-                format!("{:.3}", each(result)),
-                to(Kind::Victoria, each(result)),
-                to(Kind::Prometheus, each(result)),
+                format!("{:.3}", per_sample(result)),
+                ratio_to(Kind::Victoria, per_sample(result)),
+                ratio_to(Kind::Prometheus, per_sample(result)),
             ]);
         }
-        groups.push((data.name, results.iter().map(|r| Some(each(r))).collect()));
+        groups.push((dataset.name, results.iter().map(|r| Some(per_sample(r))).collect()));
     }
     let name = |(kind, count): &(Kind, u32)| match kind {
-        Kind::Varve => format!("{} ({count} partitions)", kind.name()),
+        Kind::Varve => format!("{} (partitions: {count})", kind.name()),
         _ => kind.name().to_owned(),
     };
     let names: Vec<String> = kinds.iter().map(name).collect();
     report.plots =
-        vec![("cost-bytes.svg".to_owned(), plot::bars("Bytes per sample kept", &names, &groups))];
+        vec![("cost-bytes.svg".to_owned(), plot::bars("Stored bytes per sample", &names, &groups))];
     report.write(&bench.results)
 }
 
-fn all_data(file: Option<&Path>, series: u32) -> io::Result<Vec<Data>> {
-    // The newest whole window that has passed; its beginning belongs to the
-    // one before, and the jitter of the first scrape must not.
+fn datasets(file: Option<&Path>, series: u32) -> io::Result<Vec<Dataset>> {
+    // Use the latest complete window. Its start timestamp belongs to the previous window, so add 6
+    // ms to keep the first scrape inside despite jitter.
     let start =
         |length: i64| ((now_ms() - length).div_euclid(WINDOW_MS) * WINDOW_MS + 6).to_string();
     let mut all = Vec::new();
@@ -119,7 +120,7 @@ fn all_data(file: Option<&Path>, series: u32) -> io::Result<Vec<Data>> {
                 ("--thin", thin.to_string()),
                 ("--start", start(length)),
             ];
-            all.push(data(name, &flags));
+            all.push(dataset(name, &flags));
         }
     }
     let flags = [
@@ -127,11 +128,11 @@ fn all_data(file: Option<&Path>, series: u32) -> io::Result<Vec<Data>> {
         ("--scrapes", SCRAPES.to_string()),
         ("--start", start(WINDOW_MS)),
     ];
-    all.push(data(&format!("made up 15 s, {series} series"), &flags));
+    all.push(dataset(&format!("synthetic 15 s, {series} series"), &flags));
     Ok(all)
 }
 
-fn data(name: &str, flags: &[(&str, String)]) -> Data {
+fn dataset(name: &str, flags: &[(&str, String)]) -> Dataset {
     let flags = flags.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]);
-    Data { name: name.to_owned(), flags: flags.collect() }
+    Dataset { name: name.to_owned(), flags: flags.collect() }
 }

@@ -1,17 +1,17 @@
-//! Forty queries as dashboards over a Kubernetes cluster ask them.
+//! Forty queries typical of Kubernetes dashboards.
 //!
-//! They were fixed before anything was measured with them, and stay: a
-//! comparison whose questions follow its answers says nothing. All have data
-//! over what `varve-load` makes up.
+//! The queries were chosen before the first measurement. Do not change them: tuning queries to the
+//! results would bias the comparison. All of them return data for the series that `varve-load`
+//! generates.
 
-/// One panel.
+/// The query of one dashboard panel.
 #[derive(Clone, Copy, Debug)]
 pub struct Panel {
-    /// The expression.
+    /// The PromQL expression.
     pub expr: &'static str,
-    /// How many hours it shows, up to the end of the data; 0 = the end alone.
+    /// Length of the range in hours, ending at the end of the data. 0 means an instant query.
     pub hours: u32,
-    /// Seconds between two points.
+    /// Query step, in seconds.
     pub step: u32,
 }
 
@@ -19,14 +19,14 @@ const fn range(hours: u32, step: u32, expr: &'static str) -> Panel {
     Panel { expr, hours, step }
 }
 
-/// An expression at one time.
+/// Returns a panel with an instant query.
 pub(super) const fn instant(expr: &'static str) -> Panel {
     Panel { expr, hours: 0, step: 0 }
 }
 
-/// All panels, in the order of their numbers.
+/// All panels. Reports number them from 1 in this order.
 pub const PANELS: [Panel; 40] = [
-    // The cluster at a glance: a thousand series each, a whole day.
+    // Cluster overview: about 1,000 series per query, over a whole day.
     range(24, 300, "sum(rate(container_cpu_usage_seconds_total[5m]))"),
     range(24, 300, "sum by (namespace) (rate(container_cpu_usage_seconds_total[5m]))"),
     range(24, 300, "sum by (namespace) (container_memory_working_set_bytes)"),
@@ -39,7 +39,7 @@ pub const PANELS: [Panel; 40] = [
     range(24, 600, "avg by (service) (avg_over_time(go_goroutines[10m]))"),
     range(24, 300, "sum by (namespace) (increase(go_memstats_alloc_bytes_total[1h]))"),
     range(24, 300, "stddev by (service) (go_memstats_heap_objects)"),
-    // A namespace, pod by pod, six hours to the minute.
+    // One namespace by pod, mostly over six hours at a one-minute step.
     range(6, 60, "sum by (pod) (rate(container_cpu_usage_seconds_total{namespace=\"shop\"}[5m]))"),
     range(6, 60, "sum by (pod) (container_memory_working_set_bytes{namespace=\"payments\"})"),
     range(
@@ -65,7 +65,7 @@ pub const PANELS: [Panel; 40] = [
     range(6, 60, "delta(go_goroutines{service=\"checkout\"}[10m])"),
     range(24, 600, "quantile_over_time(0.95, checkout_queue_depth[30m])"),
     range(24, 300, "min_over_time(cart_api_cache_hit_ratio[15m])"),
-    // A service: requests, errors, durations.
+    // One service: request rate, errors and duration.
     range(24, 120, "sum by (code) (rate(checkout_http_requests_total[5m]))"),
     range(
         24,
@@ -96,7 +96,7 @@ pub const PANELS: [Panel; 40] = [
          / sum(rate(checkout_http_requests_total[5m] offset 12h))",
     ),
     range(6, 300, "max_over_time(sum(rate(checkout_http_requests_total[5m]))[1h:5m])"),
-    // All services at once: twelve thousand series.
+    // All services together: 12,000 series.
     range(6, 120, "sum by (service) (rate({__name__=~\".+_http_requests_total\"}[5m]))"),
     range(
         6,
@@ -115,7 +115,7 @@ pub const PANELS: [Panel; 40] = [
         1200,
         "sum by (namespace, code) (increase({__name__=~\".+_http_requests_total\",code!~\"2..\"}[20m]))",
     ),
-    // Single numbers and tables: one time.
+    // Single values and tables: instant queries.
     instant("sum(increase(checkout_http_requests_total[24h]))"),
     instant("sum by (namespace) (rate(container_cpu_usage_seconds_total[5m]))"),
     instant("topk(20, process_resident_memory_bytes)"),
@@ -127,23 +127,22 @@ pub const PANELS: [Panel; 40] = [
 ];
 
 impl Panel {
-    /// Path and query of the request, for data that ends at `end_ms` and is
-    /// `hours` long.
+    /// Returns the request path and query string, for `hours` of data that end at `end_ms`.
     pub fn path(&self, end_ms: i64, hours: u32) -> String {
         let (end, query) = (end_ms / 1000, escape(self.expr));
         match self.hours {
             0 => format!("/api/v1/query?query={query}&time={end}"),
-            asked => {
-                // The first windows are not full of data; whole steps.
-                let shown = i64::from(asked.min(hours)) * 3600;
+            panel_hours => {
+                // Skip the first step, whose lookback window is incomplete, and use whole steps.
+                let range_seconds = i64::from(panel_hours.min(hours)) * 3600;
                 let step = i64::from(self.step);
-                let start = end - (shown / step - 1).max(1) * step;
+                let start = end - (range_seconds / step - 1).max(1) * step;
                 format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}")
             }
         }
     }
 
-    /// What it shows, for people.
+    /// Returns the range and step in human-readable form.
     pub fn window(&self) -> String {
         match (self.hours, self.step) {
             (0, _) => "instant".to_owned(),
@@ -153,13 +152,13 @@ impl Panel {
     }
 }
 
-/// Text as a part of a query string.
+/// Percent-encodes text for use in a query string.
 pub(super) fn escape(text: &str) -> String {
-    let one = |b: u8| match b {
+    let encode = |b: u8| match b {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b'.' => char::from(b).to_string(),
         _ => format!("%{b:02X}"),
     };
-    text.bytes().map(one).collect()
+    text.bytes().map(encode).collect()
 }
 
 #[cfg(test)]
@@ -169,13 +168,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forty_different_panels() {
+    fn panels_are_distinct() {
         let all: BTreeSet<_> = PANELS.iter().map(|p| (p.expr, p.hours, p.step)).collect();
         assert_eq!(all.len(), 40);
     }
 
     #[test]
-    fn a_panel_shows_no_more_than_there_is() {
+    fn panel_range_is_limited_to_available_data() {
         let panel = range(24, 300, "up{a=\"b\"}");
         let path = panel.path(1_800_000_000_000, 6);
         let start = 1_800_000_000 - 6 * 3600 + 300;

@@ -1,49 +1,49 @@
-//! How much memory does an active series take?
+//! Measures memory per active series.
 //!
-//! 45 minutes of samples' time, accelerated to a steady rate: steady, with
-//! 10 % of the pods replaced an hour, and with all replaced at once. Varve
-//! seals every ten minutes of samples' time and ships everything once.
+//! Each run sends 45 simulated minutes at a constant, accelerated rate. The series are either
+//! constant, replaced at 10% of the pods per hour, or replaced all at once. Varve seals every ten
+//! simulated minutes and ships all data once.
 
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::bench::{Bench, say};
+use super::bench::{Bench, log_progress};
 use super::plot;
-use super::process::{self, Watch};
+use super::process::{self, RssSampler};
 use super::report::Report;
 use super::server::{Kind, Server};
 
-/// Seconds of samples' time in the run; what happens when.
-const LENGTH: u64 = 45 * 60;
-const ROLLOUT: u64 = 22 * 60;
-const SHIP: u64 = 32 * 60;
+/// Length of a run, in simulated seconds. The rollout and the ship use the same clock.
+const RUN_SECONDS: u64 = 45 * 60;
+const ROLLOUT_AT_SECONDS: u64 = 22 * 60;
+const SHIP_AT_SECONDS: u64 = 32 * 60;
 
-/// What is sent.
+/// Parameters of the memory benchmark.
 #[derive(Clone, Debug)]
-pub struct Shape {
-    /// Active series.
+pub struct Params {
+    /// Number of active series.
     pub series: u32,
-    /// Seconds of samples' time between two scrapes.
+    /// Scrape interval, in simulated seconds.
     pub interval: u64,
-    /// Samples a second.
+    /// Samples sent per second.
     pub rate: f64,
-    /// How the series change, a run each.
+    /// Series churn patterns to test, one run each.
     pub changes: Vec<Change>,
 }
 
-impl Shape {
-    /// How many times faster than real time it goes.
+impl Params {
+    /// Returns the ratio of simulated time to real time.
     fn speed(&self) -> f64 {
         self.rate * self.interval as f64 / f64::from(self.series)
     }
 }
 
-/// How the set of series changes.
+/// How the set of series changes during a run.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum Change {
-    /// Not at all.
+    /// The series do not change.
     Steady,
-    /// A tenth of the pods is replaced in an hour.
+    /// 10% of the pods are replaced per hour.
     Churn,
     /// All pods are replaced at once.
     Rollout,
@@ -53,7 +53,7 @@ impl Change {
     fn name(self) -> &'static str {
         match self {
             Self::Steady => "steady",
-            Self::Churn => "10 %/h churn",
+            Self::Churn => "10%/h churn",
             Self::Rollout => "full rollout",
         }
     }
@@ -62,11 +62,14 @@ impl Change {
         match self {
             Self::Steady => vec![],
             Self::Churn => vec!["--churn".to_owned(), "0.1".to_owned()],
-            Self::Rollout => vec!["--rollout".to_owned(), (ROLLOUT / interval).to_string()],
+            Self::Rollout => {
+                vec!["--rollout".to_owned(), (ROLLOUT_AT_SECONDS / interval).to_string()]
+            }
         }
     }
 
-    /// Series with a sample within 20 minutes at the end, for each scraped.
+    /// Returns the ratio of active series to scraped series at the end of a run. A series is active
+    /// if it has a sample in the last 20 minutes.
     fn active(self) -> f64 {
         match self {
             Self::Churn => 1.0 + 0.1 / 3.0,
@@ -75,8 +78,8 @@ impl Change {
     }
 }
 
-/// What one run showed, in bytes.
-struct Seen {
+/// The resident memory of one run, in bytes. `points` is a plot of megabytes over seconds.
+struct MemoryUsage {
     before: u64,
     peak: u64,
     loaded: u64,
@@ -84,54 +87,55 @@ struct Seen {
     points: Vec<(f64, f64)>,
 }
 
-/// Measures each server under each change, and writes the page.
+/// Measures each server with each churn pattern and writes the report.
 ///
 /// # Errors
-/// When a run fails.
-pub fn ask(bench: &Bench, shape: &Shape) -> io::Result<()> {
-    let Shape { series, interval, rate, ref changes } = *shape;
+/// Fails if a run fails.
+pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    let Params { series, interval, rate, ref changes } = *params;
     let name = format!("cost-memory-{series}");
-    let mut report = bench.report(&name, "How much memory does an active series take?");
+    let mut report = bench.report(&name, "Memory per active series");
     report.notes = vec![format!(
-        "{series} series, {} scrapes of {interval} s, sent {:.1} times faster than real time \
-         ({rate:.0} samples a second, of who takes them). Varve seals every 10 minutes of samples' \
-         time, and everything is shipped at minute {}; a shipped sample is held 5 minutes more. \
-         The others do what they do by themselves. A rollout comes at minute {}. RSS is read every \
-         200 ms; \"loaded\" is the mean of the last 5 s under load, \"settled\" that of the last \
-         5 s of 30 s without load. Per active series means: with a sample within 20 minutes.",
-        LENGTH / interval,
-        shape.speed(),
-        SHIP / 60,
-        ROLLOUT / 60,
+        "The load is {series} series with {} scrapes at {interval} s, sent at {:.1} times real \
+         time (up to {rate:.0} samples per second). Varve seals every 10 simulated minutes, \
+         ships all data at minute {}, and keeps shipped samples for 5 more minutes. The peers \
+         follow their own schedules. The rollout is at minute {}. RSS is sampled every 200 ms. \
+         \"Loaded\" is the mean of the last 5 s under load, and \"settled\" is the mean of the \
+         last 5 s of a 30 s idle period. A series is active if it has a sample in the last 20 \
+         minutes.",
+        RUN_SECONDS / interval,
+        params.speed(),
+        SHIP_AT_SECONDS / 60,
+        ROLLOUT_AT_SECONDS / 60,
     )];
-    report.head = [
-        "change",
-        "server",
-        "RSS before MB",
-        "peak MB",
-        "loaded MB",
-        "settled MB",
-        "peak B/series",
-        "loaded B/series",
-        "settled B/series",
+    report.header = [
+        "Scenario",
+        "Server",
+        "Initial RSS (MB)",
+        "Peak (MB)",
+        "Loaded (MB)",
+        "Settled (MB)",
+        "Peak (B/series)",
+        "Loaded (B/series)",
+        "Settled (B/series)",
     ]
     .map(str::to_owned)
     .to_vec();
     let mut groups = Vec::new();
-    for (turn, change) in changes.iter().copied().enumerate() {
+    for (run_index, change) in changes.iter().copied().enumerate() {
         let (mut lines, mut bars) = (Vec::new(), vec![None; bench.servers.len()]);
-        for kind in bench.turn(turn) {
-            let seen = observe(bench, kind, change, shape)?;
+        for kind in bench.rotated_servers(run_index) {
+            let usage = measure(bench, kind, change, params)?;
             let active = f64::from(series) * change.active();
-            row(&mut report, kind, change, &seen, active);
+            row(&mut report, kind, change, &usage, active);
             if let Some(at) = bench.servers.iter().position(|k| *k == kind) {
-                bars[at] = Some(seen.peak as f64 / active);
+                bars[at] = Some(usage.peak as f64 / active);
             }
-            lines.push((kind.name().to_owned(), seen.points));
+            lines.push((kind.name().to_owned(), usage.points));
         }
         groups.push((change.name().to_owned(), bars));
         let title = format!("RSS in MB, {series} series, {}", change.name());
-        let file = format!("{name}-{turn}.svg");
+        let file = format!("{name}-{run_index}.svg");
         report.plots.push((file, plot::lines(&title, "s", &lines)));
     }
     let names: Vec<String> = bench.servers.iter().map(|k| k.name().to_owned()).collect();
@@ -140,64 +144,65 @@ pub fn ask(bench: &Bench, shape: &Shape) -> io::Result<()> {
     report.write(&bench.results)
 }
 
-fn observe(bench: &Bench, kind: Kind, change: Change, shape: &Shape) -> io::Result<Seen> {
-    let speed = shape.speed();
+fn measure(bench: &Bench, kind: Kind, change: Change, params: &Params) -> io::Result<MemoryUsage> {
+    let speed = params.speed();
     let mut setup = bench.setup(kind, "memory");
     setup.seal_seconds = ((600.0 / speed) as u64).max(1);
-    setup.hold_seconds = ((300.0 / speed) as u64).max(1);
+    setup.shipped_retention_seconds = ((300.0 / speed) as u64).max(1);
     let mut server = Server::start(setup)?;
     let pid = server.process.pid();
     let before = process::memory(pid, "VmRSS").unwrap_or(0);
-    let watch = Watch::begin(pid);
-    let begun = Instant::now();
-    let mut flags = change.flags(shape.interval);
+    let sampler = RssSampler::start(pid);
+    let started = Instant::now();
+    let mut flags = change.flags(params.interval);
     for (flag, value) in [
-        ("--series", shape.series.to_string()),
-        ("--interval", shape.interval.to_string()),
-        ("--scrapes", (LENGTH / shape.interval).to_string()),
+        ("--series", params.series.to_string()),
+        ("--interval", params.interval.to_string()),
+        ("--scrapes", (RUN_SECONDS / params.interval).to_string()),
         ("--speed", speed.to_string()),
     ] {
         flags.extend([flag.to_owned(), value]);
     }
     let load = bench.start_load(&server.write_url(), &flags)?;
     if kind == Kind::Varve {
-        let due = Duration::from_secs_f64(SHIP as f64 / speed);
-        std::thread::sleep(due.saturating_sub(begun.elapsed()));
-        server.force()?;
+        let due = Duration::from_secs_f64(SHIP_AT_SECONDS as f64 / speed);
+        std::thread::sleep(due.saturating_sub(started.elapsed()));
+        server.flush()?;
     }
-    Bench::end_load(load)?;
-    let ended = begun.elapsed();
+    Bench::wait_for_load(load)?;
+    let ended = started.elapsed();
     std::thread::sleep(Duration::from_secs(30));
-    server.process.must_run()?;
-    let peak = process::memory(pid, "VmHWM").unwrap_or(0).max(watch.highest());
-    let all = watch.end();
+    server.process.check_running()?;
+    let peak = process::memory(pid, "VmHWM").unwrap_or(0).max(sampler.peak());
+    let samples = sampler.finish();
     let mean = |end: Duration| {
         let begin = end.saturating_sub(Duration::from_secs(5));
-        let within = || all.iter().filter(|(at, _)| (begin..=end).contains(at)).map(|(_, rss)| rss);
+        let within =
+            || samples.iter().filter(|(at, _)| (begin..=end).contains(at)).map(|(_, rss)| rss);
         within().sum::<u64>() / (within().count() as u64).max(1)
     };
-    let last = all.last().map_or(ended, |(at, _)| *at);
-    let points = all.iter().map(|(at, rss)| (at.as_secs_f64(), *rss as f64 / 1e6)).collect();
-    let seen = Seen { before, peak, loaded: mean(ended), settled: mean(last), points };
+    let last = samples.last().map_or(ended, |(at, _)| *at);
+    let points = samples.iter().map(|(at, rss)| (at.as_secs_f64(), *rss as f64 / 1e6)).collect();
+    let usage = MemoryUsage { before, peak, loaded: mean(ended), settled: mean(last), points };
     server.process.kill();
     std::fs::remove_dir_all(&server.setup.dir)?;
-    Ok(seen)
+    Ok(usage)
 }
 
-fn row(report: &mut Report, kind: Kind, change: Change, seen: &Seen, active: f64) {
-    let mega = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
-    let each = |bytes: u64| format!("{:.0}", bytes as f64 / active);
+fn row(report: &mut Report, kind: Kind, change: Change, usage: &MemoryUsage, active: f64) {
+    let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
+    let per_series = |bytes: u64| format!("{:.0}", bytes as f64 / active);
     let row = vec![
         change.name().to_owned(),
         kind.name().to_owned(),
-        mega(seen.before),
-        mega(seen.peak),
-        mega(seen.loaded),
-        mega(seen.settled),
-        each(seen.peak),
-        each(seen.loaded),
-        each(seen.settled),
+        megabytes(usage.before),
+        megabytes(usage.peak),
+        megabytes(usage.loaded),
+        megabytes(usage.settled),
+        per_series(usage.peak),
+        per_series(usage.loaded),
+        per_series(usage.settled),
     ];
-    say(&row.join(" | "));
+    log_progress(&row.join(" | "));
     report.rows.push(row);
 }

@@ -1,5 +1,4 @@
-//! A server under measurement: started with its output in a file, ended by
-//! its own id, its memory looked at five times a second.
+//! Runs server processes and measures their CPU time, memory and disk usage.
 
 use std::fs::File;
 use std::io;
@@ -13,10 +12,10 @@ use std::time::{Duration, Instant};
 use crate::cpu;
 use crate::load::http::Connection;
 
-/// How long a server may take to start.
-const START: Duration = Duration::from_secs(120);
+/// Maximum time for a server to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A running server; dropping it kills it.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -24,73 +23,77 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command; what it prints goes to a file.
+    /// Spawns a command and appends its standard output and error to the file `log`.
     ///
     /// # Errors
-    /// When there is no such program.
+    /// Fails if the log file cannot be opened or the process cannot be started.
     pub fn start(command: &mut Command, log: &Path) -> io::Result<Self> {
         let open = || File::options().create(true).append(true).open(log);
         let program = command.get_program().to_string_lossy().into_owned();
         let child = command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).spawn();
-        let child = child.map_err(|e| io::Error::other(format!("start {program}: {e}")))?;
+        let child =
+            child.map_err(|e| io::Error::other(format!("failed to start {program}: {e}")))?;
         Ok(Self { child, log: log.to_owned() })
     }
 
-    /// Its id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// CPU time of all its threads so far.
+    /// Returns the CPU time of all threads so far.
     pub fn cpu(&self) -> Duration {
         cpu::process(self.pid()).unwrap_or_default()
     }
 
-    /// An error with the end of what it printed, if it has ended.
+    /// Checks that the process is still running.
     ///
     /// # Errors
-    /// When it has ended.
-    pub fn must_run(&mut self) -> io::Result<()> {
-        self.child.try_wait()?.map_or(Ok(()), |status| Err(self.ended(status)))
+    /// Fails if the process has exited. The error includes the last lines of its log.
+    pub fn check_running(&mut self) -> io::Result<()> {
+        self.child.try_wait()?.map_or(Ok(()), |status| Err(self.exit_error(status)))
     }
 
-    /// Waits until it answers a path with 200, at a port on loopback.
+    /// Waits until a GET request for `path` on the loopback port returns 200.
     ///
     /// # Errors
-    /// When it ends, or takes two minutes.
+    /// Fails if the process exits or is not ready within two minutes.
     pub fn wait_for(&mut self, port: u16, path: &str) -> io::Result<()> {
-        let get =
-            || Connection::new(&format!("127.0.0.1:{port}"), START).send("GET", path, "", b"");
-        let begun = Instant::now();
-        while !get().is_ok_and(|answer| answer.status == 200) {
-            self.must_run()?;
-            if begun.elapsed() > START {
-                return Err(io::Error::other(format!("{path} does not become ready")));
+        let get = || {
+            Connection::new(&format!("127.0.0.1:{port}"), START_TIMEOUT).send("GET", path, "", b"")
+        };
+        let started = Instant::now();
+        while !get().is_ok_and(|response| response.status == 200) {
+            self.check_running()?;
+            if started.elapsed() > START_TIMEOUT {
+                return Err(io::Error::other(format!(
+                    "timed out waiting for {path} to return 200"
+                )));
             }
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// With the end of what it printed, when it fails.
+    /// Fails if the exit status is not success. The error includes the last lines of the log.
     pub fn wait(&mut self) -> io::Result<()> {
         match self.child.wait()? {
             status if status.success() => Ok(()),
-            status => Err(self.ended(status)),
+            status => Err(self.exit_error(status)),
         }
     }
 
-    fn ended(&self, status: ExitStatus) -> io::Error {
+    fn exit_error(&self, status: ExitStatus) -> io::Error {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let tail: Vec<&str> = text.lines().rev().take(12).collect();
         let tail = tail.into_iter().rev().collect::<Vec<_>>().join("\n");
-        io::Error::other(format!("a server has ended ({status}):\n{tail}"))
+        io::Error::other(format!("process exited ({status}):\n{tail}"))
     }
 
-    /// kill -9, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -103,69 +106,70 @@ impl Drop for Process {
     }
 }
 
-/// Bytes of memory of a process: `VmRSS`, or `VmHWM` for its peak.
+/// Returns a memory field of `/proc/<pid>/status` in bytes, such as `VmRSS`, or `VmHWM` for the
+/// peak.
 pub fn memory(pid: u32, field: &str) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|l| l.strip_prefix(field)?.strip_prefix(':'))?;
     line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kb| kb << 10)
 }
 
-/// Looks at a process' memory every 200 ms until it is dropped.
+/// A background thread that samples a process' resident memory every 200 ms until dropped.
 #[derive(Debug)]
-pub struct Watch {
+pub struct RssSampler {
     stop: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<Vec<(Duration, u64)>>>,
-    highest: Arc<AtomicU64>,
+    peak: Arc<AtomicU64>,
 }
 
-impl Watch {
-    /// Begins.
-    pub fn begin(pid: u32) -> Self {
-        let (stop, highest) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (ended, most) = (Arc::clone(&stop), Arc::clone(&highest));
+impl RssSampler {
+    /// Starts sampling the process `pid`.
+    pub fn start(pid: u32) -> Self {
+        let (stop, peak) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (stopped, thread_peak) = (Arc::clone(&stop), Arc::clone(&peak));
         let thread = std::thread::spawn(move || {
-            let (begun, mut seen) = (Instant::now(), Vec::new());
-            while !ended.load(Ordering::Relaxed) {
+            let (started, mut samples) = (Instant::now(), Vec::new());
+            while !stopped.load(Ordering::Relaxed) {
                 let Some(rss) = memory(pid, "VmRSS") else { break };
-                most.fetch_max(rss, Ordering::Relaxed);
-                seen.push((begun.elapsed(), rss));
+                thread_peak.fetch_max(rss, Ordering::Relaxed);
+                samples.push((started.elapsed(), rss));
                 std::thread::sleep(Duration::from_millis(200));
             }
-            seen
+            samples
         });
-        Self { stop, thread: Some(thread), highest }
+        Self { stop, thread: Some(thread), peak }
     }
 
-    /// The most that was seen so far, in bytes.
-    pub fn highest(&self) -> u64 {
-        self.highest.load(Ordering::Relaxed)
+    /// Returns the highest sample so far, in bytes.
+    pub fn peak(&self) -> u64 {
+        self.peak.load(Ordering::Relaxed)
     }
 
-    /// Ends; returns what was seen and when, since the beginning.
-    pub fn end(mut self) -> Vec<(Duration, u64)> {
+    /// Stops sampling. Returns each sample as the time since the start and the size in bytes.
+    pub fn finish(mut self) -> Vec<(Duration, u64)> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
     }
 }
 
-impl Drop for Watch {
+impl Drop for RssSampler {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-/// Takes a folder's files out of the page cache.
+/// Evicts all files under a directory from the page cache.
 ///
 /// # Errors
-/// When the folder cannot be read.
-pub fn evict(folder: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+/// Fails if the directory cannot be read or `dd` cannot be started.
+pub fn evict(dir: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             evict(&path)?;
             continue;
         }
-        // Reads nothing, but tells the kernel that the file is not needed.
+        // This reads nothing, but advises the kernel to drop the file's cached pages.
         let mut command = Command::new("dd");
         command.arg(format!("if={}", path.display())).args(["iflag=nocache", "count=0"]);
         command.stderr(Stdio::null()).status()?;
@@ -173,24 +177,24 @@ pub fn evict(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Bytes of all files below a folder, as long as they are. Hard links count
-/// each time.
-pub fn folder_bytes(path: &Path) -> u64 {
-    folder(path, &std::fs::Metadata::len)
+/// Returns the total length of all files under a directory, in bytes. Each hard link counts
+/// separately.
+pub fn dir_size(path: &Path) -> u64 {
+    sum_file_sizes(path, &std::fs::Metadata::len)
 }
 
-/// Bytes that all files below a folder take on the disk: those that were
-/// made long beforehand take only what was written.
-pub fn folder_allocated(path: &Path) -> u64 {
-    folder(path, &|data| 512 * data.blocks())
+/// Returns the disk space allocated to all files under a directory, in bytes. Holes in sparse files
+/// do not count.
+pub fn dir_allocated_size(path: &Path) -> u64 {
+    sum_file_sizes(path, &|metadata| 512 * metadata.blocks())
 }
 
-fn folder(path: &Path, size: &dyn Fn(&std::fs::Metadata) -> u64) -> u64 {
+fn sum_file_sizes(path: &Path, size: &dyn Fn(&std::fs::Metadata) -> u64) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
-    let one = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(data) if data.is_dir() => folder(&entry.path(), size),
-        Ok(data) => size(&data),
+    let entry_size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => sum_file_sizes(&entry.path(), size),
+        Ok(metadata) => size(&metadata),
         Err(_) => 0,
     };
-    entries.filter_map(Result::ok).map(one).sum()
+    entries.filter_map(Result::ok).map(entry_size).sum()
 }

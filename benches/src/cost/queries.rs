@@ -1,108 +1,113 @@
-//! What does a dashboard cost to look at?
+//! Measures the cost of dashboard queries.
 //!
-//! A day of a cluster is written once and kept, the newest hours where the
-//! server holds recent samples, the rest where it keeps the old. All servers
-//! then run at the same time on the same data and are asked the same
-//! [`PANELS`] in turn: once after a start with nothing in the page cache, then
-//! again and again.
+//! One day of a cluster's samples is loaded once and reused by later runs. The latest hours stay in
+//! each server's recent storage, and the rest is in its long-term storage. All servers then run at
+//! the same time and receive the [`PANELS`] queries in turn. The first round follows a start with
+//! an empty page cache, and the other rounds are warm.
 
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::answer::{Difference, Points};
-use super::bench::{Bench, say};
+use super::bench::{Bench, log_progress};
 use super::dashboards::{PANELS, Panel};
 use super::plot;
 use super::process;
+use super::query_result::{Difference, QueryResult};
 use super::server::{Kind, Server, Setup};
-use super::timing::{Timing, geometric};
+use super::timing::{Timing, geometric_mean};
 use crate::clock::now_ms;
 
-/// Seconds between two scrapes.
-const INTERVAL: u64 = 60;
+/// Scrape interval, in seconds.
+const INTERVAL_SECONDS: u64 = 60;
 
-/// What is asked for.
+/// Parameters of the dashboard benchmark.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    /// Series.
+pub struct Params {
+    /// Number of series.
     pub series: u32,
-    /// Hours of data.
+    /// Hours of data to load.
     pub hours: u32,
-    /// Repetitions of each query after the first.
+    /// Number of warm repetitions of each query.
     pub repetitions: usize,
-    /// The only panel that is asked, by its number; 0 = all.
+    /// Number of the only panel to query, or 0 for all panels.
     pub only: usize,
 }
 
-impl Shape {
-    /// Hours that Varve keeps in its head: as many as Prometheus may.
-    fn recent(&self) -> u64 {
+impl Params {
+    /// Returns the hours of data that stay in Varve's head. Prometheus' head holds up to the same
+    /// amount.
+    fn head_hours(&self) -> u64 {
         u64::from((self.hours / 8).clamp(1, 3))
     }
 
     fn scrapes(&self) -> u64 {
-        u64::from(self.hours) * 3600 / INTERVAL
+        u64::from(self.hours) * 3600 / INTERVAL_SECONDS
     }
 }
 
-/// One server while it is asked.
-struct Asked {
+/// A running server and its measurements.
+struct MeasuredServer {
     server: Server,
-    /// By panel.
-    costs: Vec<Timing>,
-    answers: Vec<Points>,
+    /// Timings, indexed by panel.
+    timings: Vec<Timing>,
+    results: Vec<QueryResult>,
     rss: u64,
 }
 
-/// Writes what is missing, asks all panels, and writes the page.
+/// Loads the data if necessary, queries all panels, and writes the report.
 ///
 /// # Errors
-/// When a server fails, an answer is empty, or Varve answers other than
-/// Prometheus.
-pub fn ask(bench: &Bench, shape: Shape) -> io::Result<()> {
-    let end_ms = end_of_data(bench, shape)?;
+/// Fails if a server fails, a result is empty, or Varve's results differ from Prometheus' results.
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
+    let end_ms = end_of_data(bench, params)?;
     let setup = |kind: Kind| {
-        let name = format!("queries-{}-{}", shape.series, shape.hours);
+        let name = format!("queries-{}-{}", params.series, params.hours);
         Setup { caches: false, ..bench.setup(kind, &name) }
     };
     let mut loads = Vec::new();
-    for kind in bench.turn(0) {
-        loads.push(load(bench, shape, setup(kind), end_ms)?);
+    for kind in bench.rotated_servers(0) {
+        loads.push(load(bench, params, setup(kind), end_ms)?);
     }
     let mut all = Vec::new();
-    for kind in bench.turn(0) {
+    for kind in bench.rotated_servers(0) {
         let setup = setup(kind);
         process::evict(&setup.dir)?;
         let server = Server::open(setup)?;
-        server.settle(Duration::from_secs(120));
+        server.wait_idle(Duration::from_secs(120));
         let pid = server.process.pid();
         std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
         let rss = process::memory(pid, "VmRSS").unwrap_or(0);
-        let costs = vec![Timing::default(); PANELS.len()];
-        all.push(Asked { server, costs, answers: vec![Points::default(); PANELS.len()], rss });
+        let timings = vec![Timing::default(); PANELS.len()];
+        all.push(MeasuredServer {
+            server,
+            timings,
+            results: vec![QueryResult::default(); PANELS.len()],
+            rss,
+        });
     }
-    let chosen = |i: &usize| shape.only == 0 || shape.only == i + 1;
-    let panels: Vec<usize> = (0..PANELS.len()).filter(chosen).collect();
-    for round in 0..=shape.repetitions {
-        for (turn, i) in panels.iter().enumerate() {
-            let path = PANELS[*i].path(end_ms, shape.hours);
+    let is_selected = |i: &usize| params.only == 0 || params.only == i + 1;
+    let panels: Vec<usize> = (0..PANELS.len()).filter(is_selected).collect();
+    for round in 0..=params.repetitions {
+        for (position, i) in panels.iter().enumerate() {
+            let path = PANELS[*i].path(end_ms, params.hours);
             for k in 0..all.len() {
-                let at = (k + turn + round) % all.len();
-                once(&mut all[at], *i, &path, round == 0)?;
+                let index = (k + position + round) % all.len();
+                run_query(&mut all[index], *i, &path, round == 0)?;
             }
         }
-        say(&format!("round {round}: {}", summary(&all, &panels).join(" | ")));
+        log_progress(&format!("round {round}: {}", summary(&all, &panels).join(" | ")));
     }
     for i in &panels {
-        compare(&all, *i, shape.hours >= 24)?;
+        compare(&all, *i, params.hours >= 24)?;
     }
-    page(bench, shape, &all, &panels, &loads)
+    write_report(bench, params, &all, &panels, &loads)
 }
 
-/// When the data ends: a minute when the first server was filled.
-fn end_of_data(bench: &Bench, shape: Shape) -> io::Result<i64> {
+/// Returns the end of the data in Unix milliseconds. The first run saves the current minute, and
+/// later runs reuse it.
+fn end_of_data(bench: &Bench, params: Params) -> io::Result<i64> {
     std::fs::create_dir_all(&bench.temp)?;
-    let file = bench.temp.join(format!("queries-{}-{}.end", shape.series, shape.hours));
+    let file = bench.temp.join(format!("queries-{}-{}.end", params.series, params.hours));
     if let Ok(text) = std::fs::read_to_string(&file) {
         return text.trim().parse().map_err(io::Error::other);
     }
@@ -111,97 +116,108 @@ fn end_of_data(bench: &Bench, shape: Shape) -> io::Result<i64> {
     Ok(end)
 }
 
-/// Fills a server's folder, once; says what that cost.
-fn load(bench: &Bench, shape: Shape, setup: Setup, end_ms: i64) -> io::Result<String> {
-    let mark = setup.dir.with_extension("loaded");
-    if let Ok(text) = std::fs::read_to_string(&mark) {
+/// Loads the data into a server, unless an earlier run already did. Returns a description of the
+/// loading cost.
+fn load(bench: &Bench, params: Params, setup: Setup, end_ms: i64) -> io::Result<String> {
+    let marker = setup.dir.with_extension("loaded");
+    if let Ok(text) = std::fs::read_to_string(&marker) {
         return Ok(text);
     }
     let kind = setup.kind;
     let server = Server::start(setup)?;
-    let start = end_ms - (shape.scrapes() * INTERVAL * 1000) as i64;
-    let begun = Instant::now();
-    let part = |scrapes: u64, skip: u64| -> io::Result<f64> {
+    let start = end_ms - (params.scrapes() * INTERVAL_SECONDS * 1000) as i64;
+    let started = Instant::now();
+    let send_scrapes = |scrapes: u64, skip: u64| -> io::Result<f64> {
         let flags = [
-            ("--series", u64::from(shape.series)),
+            ("--series", u64::from(params.series)),
             ("--scrapes", scrapes),
             ("--skip", skip),
-            ("--interval", INTERVAL),
+            ("--interval", INTERVAL_SECONDS),
             ("--start", start as u64),
         ];
         let flags: Vec<String> =
             flags.iter().flat_map(|(flag, n)| [(*flag).to_owned(), n.to_string()]).collect();
-        let load = Bench::end_load(bench.start_load(&server.write_url(), &flags)?)?;
+        let load = Bench::wait_for_load(bench.start_load(&server.write_url(), &flags)?)?;
         Ok(load.number("acknowledged"))
     };
-    let older = shape.scrapes() - shape.recent() * 3600 / INTERVAL;
-    let mut samples = part(older, 0)?;
+    let older = params.scrapes() - params.head_hours() * 3600 / INTERVAL_SECONDS;
+    let mut samples = send_scrapes(older, 0)?;
     if kind == Kind::Varve {
-        server.force()?;
+        server.flush()?;
     }
-    samples += part(shape.scrapes(), older)?;
+    samples += send_scrapes(params.scrapes(), older)?;
     if kind == Kind::Victoria {
-        server.force()?;
+        server.flush()?;
     }
-    // Prometheus makes blocks of its head once a minute, a seal takes ten seconds.
-    let quiet = if kind == Kind::Prometheus { 90 } else { 15 };
-    std::thread::sleep(Duration::from_secs(quiet));
-    server.settle(Duration::from_secs(900));
+    // Prometheus checks its head for compaction once a minute. Varve seals within ten seconds.
+    let wait_seconds = if kind == Kind::Prometheus { 90 } else { 15 };
+    std::thread::sleep(Duration::from_secs(wait_seconds));
+    server.wait_idle(Duration::from_secs(900));
     let text = format!(
         "{}: {:.1} M samples in {:.0} s, {:.0} CPU s",
         kind.name(),
         samples / 1e6,
-        begun.elapsed().as_secs_f64(),
+        started.elapsed().as_secs_f64(),
         server.process.cpu().as_secs_f64()
     );
-    say(&text);
-    server.end()?;
-    std::fs::write(mark, &text)?;
+    log_progress(&text);
+    server.stop()?;
+    std::fs::write(marker, &text)?;
     Ok(text)
 }
 
-fn once(asked: &mut Asked, panel: usize, path: &str, cold: bool) -> io::Result<()> {
-    let body = asked.costs[panel].ask(&asked.server, path)?;
-    asked.server.process.must_run()?;
+fn run_query(
+    measured: &mut MeasuredServer,
+    panel: usize,
+    path: &str,
+    cold: bool,
+) -> io::Result<()> {
+    let body = measured.timings[panel].measure(&measured.server, path)?;
+    measured.server.process.check_running()?;
     if cold {
-        asked.answers[panel] = Points::read(&body)?;
+        measured.results[panel] = QueryResult::parse(&body)?;
     }
     Ok(())
 }
 
-/// Checks that nobody is fast by being wrong.
-fn compare(all: &[Asked], panel: usize, whole: bool) -> io::Result<()> {
+/// Checks that Varve's result for a panel matches Prometheus' result. If `full_day` is set, also
+/// checks that no result is empty.
+fn compare(all: &[MeasuredServer], panel: usize, full_day: bool) -> io::Result<()> {
     let expr = PANELS[panel].expr;
-    let fail = |what: String| Err(io::Error::other(format!("panel {}: {expr}: {what}", panel + 1)));
-    for asked in all {
-        if asked.answers[panel].series() == 0 && whole {
-            return fail(format!("{} finds nothing", asked.server.setup.kind.name()));
+    let fail =
+        |problem: String| Err(io::Error::other(format!("panel {}: {expr}: {problem}", panel + 1)));
+    for measured in all {
+        if measured.results[panel].series() == 0 && full_day {
+            return fail(format!("{} returned no series", measured.server.setup.kind.name()));
         }
     }
     match difference(all, Kind::Prometheus, panel) {
-        Some(d) if d.series > 0 || d.middle > 0.01 => fail(format!("Prometheus differs: {d:?}")),
+        Some(d) if d.series > 0 || d.median > 0.01 => {
+            fail(format!("result differs from Prometheus: {d:?}"))
+        }
         _ => Ok(()),
     }
 }
 
-/// How far Varve's answer is from another's.
-fn difference(all: &[Asked], from: Kind, panel: usize) -> Option<Difference> {
-    let of = |kind| all.iter().find(|a| a.server.setup.kind == kind).map(|a| &a.answers[panel]);
-    Some(of(Kind::Varve)?.difference(of(from)?))
+/// Returns the difference between the results of Varve and another server for one panel.
+fn difference(all: &[MeasuredServer], from: Kind, panel: usize) -> Option<Difference> {
+    let result_of =
+        |kind| all.iter().find(|a| a.server.setup.kind == kind).map(|a| &a.results[panel]);
+    Some(result_of(Kind::Varve)?.difference(result_of(from)?))
 }
 
-impl Asked {
+impl MeasuredServer {
     fn cold(&self, panels: &[usize]) -> f64 {
-        geometric(panels.iter().map(|i| self.costs[*i].cold()))
+        geometric_mean(panels.iter().map(|i| self.timings[*i].cold()))
     }
 
     fn warm(&self, panels: &[usize]) -> f64 {
-        geometric(panels.iter().map(|i| self.costs[*i].warm()))
+        geometric_mean(panels.iter().map(|i| self.timings[*i].warm()))
     }
 
-    /// CPU seconds of one repetition of all panels.
+    /// Returns the server's CPU seconds for one warm run of all panels.
     fn cpu(&self, panels: &[usize]) -> f64 {
-        panels.iter().map(|i| self.costs[*i].cpu()).sum()
+        panels.iter().map(|i| self.timings[*i].cpu()).sum()
     }
 
     fn peak(&self) -> f64 {
@@ -209,8 +225,8 @@ impl Asked {
     }
 }
 
-fn summary(all: &[Asked], panels: &[usize]) -> Vec<String> {
-    let one = |a: &Asked| {
+fn summary(all: &[MeasuredServer], panels: &[usize]) -> Vec<String> {
+    let describe = |a: &MeasuredServer| {
         format!(
             "{}: cold {:.1} ms, warm {:.1} ms, CPU {:.2} s, peak {:.0} MB",
             a.server.setup.kind.name(),
@@ -220,105 +236,117 @@ fn summary(all: &[Asked], panels: &[usize]) -> Vec<String> {
             a.peak()
         )
     };
-    all.iter().map(one).collect()
+    all.iter().map(describe).collect()
 }
 
-fn page(
+fn write_report(
     bench: &Bench,
-    shape: Shape,
-    all: &[Asked],
+    params: Params,
+    all: &[MeasuredServer],
     panels: &[usize],
     loads: &[String],
 ) -> io::Result<()> {
-    let mut report = bench.report("cost-queries", "What does a dashboard cost to look at?");
-    report.notes = notes(shape, all, panels, loads);
-    report.head = vec!["panel".to_owned(), "window / step".to_owned()];
-    for asked in all {
-        let name = asked.server.setup.kind.name();
-        report.head.extend(["cold ms", "warm ms", "CPU ms"].map(|what| format!("{name} {what}")));
+    let mut report = bench.report("cost-queries", "Dashboard query cost");
+    report.notes = notes(params, all, panels, loads);
+    report.header = vec!["Panel".to_owned(), "Range / step".to_owned()];
+    for measured in all {
+        let name = measured.server.setup.kind.name();
+        report.header.extend(
+            ["cold (ms)", "warm (ms)", "CPU (ms)"].map(|column| format!("{name} {column}")),
+        );
     }
-    report.head.extend(["series", "points"].map(str::to_owned));
+    report.header.extend(["Series", "Points"].map(str::to_owned));
     let ms = |seconds: f64| format!("{:.1}", 1e3 * seconds);
     for i in panels {
         let panel: &Panel = &PANELS[*i];
         let expr = panel.expr.replace('|', "\\|");
         let mut row = vec![format!("{}. `{expr}`", i + 1), panel.window()];
-        for asked in all {
-            let cost = &asked.costs[*i];
-            row.extend([ms(cost.cold()), ms(cost.warm()), ms(cost.cpu())]);
+        for measured in all {
+            let timing = &measured.timings[*i];
+            row.extend([ms(timing.cold()), ms(timing.warm()), ms(timing.cpu())]);
         }
-        let answer = &all[0].answers[*i];
-        row.extend([answer.series().to_string(), answer.points().to_string()]);
+        let result = &all[0].results[*i];
+        row.extend([result.series().to_string(), result.points().to_string()]);
         report.rows.push(row);
     }
-    let mut row = vec!["**geometric mean; sum of CPU**".to_owned(), String::new()];
-    for asked in all {
-        row.extend([ms(asked.cold(panels)), ms(asked.warm(panels)), ms(asked.cpu(panels))]);
+    let mut row = vec!["**Geometric mean (CPU: total)**".to_owned(), String::new()];
+    for measured in all {
+        row.extend([
+            ms(measured.cold(panels)),
+            ms(measured.warm(panels)),
+            ms(measured.cpu(panels)),
+        ]);
     }
     row.extend([String::new(), String::new()]);
     report.rows.push(row);
     let names: Vec<String> = all.iter().map(|a| a.server.setup.kind.name().to_owned()).collect();
-    let group = |name: &str, value: &dyn Fn(&Asked) -> f64| -> plot::Group {
+    let group = |name: &str, value: &dyn Fn(&MeasuredServer) -> f64| -> plot::Group {
         (name.to_owned(), all.iter().map(|a| Some(value(a))).collect())
     };
     let groups = [
-        group("cold, ms", &|a| 1e3 * a.cold(panels)),
-        group("warm, ms", &|a| 1e3 * a.warm(panels)),
-        group("CPU a panel, ms", &|a| 1e3 * a.cpu(panels) / panels.len() as f64),
-        group("peak RSS, MB / 10", &Asked::peak),
+        group("Cold (ms)", &|a| 1e3 * a.cold(panels)),
+        group("Warm (ms)", &|a| 1e3 * a.warm(panels)),
+        group("CPU per panel (ms)", &|a| 1e3 * a.cpu(panels) / panels.len() as f64),
+        group("Peak RSS (MB / 10)", &MeasuredServer::peak),
     ];
     let [cold, warm, cpu, (name, peaks)] = groups;
     let tenth = peaks.into_iter().map(|p| p.map(|p| p / 10.0)).collect();
     let bars = plot::bars(
-        "Forty panels: geometric means of latency, CPU, memory",
+        "40 panels: latency (geometric mean), CPU time and memory",
         &names,
         &[cold, warm, cpu, (name, tenth)],
     );
     report.plots = vec![("cost-queries.svg".to_owned(), bars)];
-    say(&report.notes.join("\n"));
+    log_progress(&report.notes.join("\n"));
     report.write(&bench.results)
 }
 
-fn notes(shape: Shape, all: &[Asked], panels: &[usize], loads: &[String]) -> Vec<String> {
+fn notes(
+    params: Params,
+    all: &[MeasuredServer],
+    panels: &[usize],
+    loads: &[String],
+) -> Vec<String> {
     let mut notes = vec![format!(
-        "{} series of Kubernetes-like data (11 labels), {} h at {INTERVAL} s. Varve holds the \
-         newest {} h in its head, Prometheus what it does not make blocks of by itself, the rest \
-         lies in blocks (VictoriaMetrics: merged parts). Caches of answers are off. All servers \
-         run at the same time, each query goes to one after the other. Cold: the first time \
-         after a start whose files were taken out of the page cache. Warm: the median of {} \
-         repetitions. CPU is the server's, per warm repetition, to 10 ms of the kernel's \
-         accounting.",
-        shape.series,
-        shape.hours,
-        shape.recent(),
-        shape.repetitions
+        "The data is {} Kubernetes-like series (11 labels), covering {} h at {INTERVAL_SECONDS} s. Varve \
+         keeps the latest {} h in its head, and Prometheus keeps the samples that it has not \
+         compacted yet. The rest is in blocks (merged parts in VictoriaMetrics). Results caches \
+         are disabled. All servers run at the same time and receive each query in turn. Cold is \
+         the first run after a start with the server's files evicted from the page cache. Warm \
+         is the median of {} repetitions. CPU is the server's time per warm repetition, at the \
+         kernel's 10 ms resolution.",
+        params.series,
+        params.hours,
+        params.head_hours(),
+        params.repetitions
     )];
-    notes.push(format!("Loading: {}.", loads.join("; ")));
+    notes.push(format!("Cost of loading the data: {}.", loads.join("; ")));
     let ours = all.iter().find(|a| a.server.setup.kind == Kind::Varve);
-    for asked in all {
-        let name = asked.server.setup.kind.name();
+    for measured in all {
+        let name = measured.server.setup.kind.name();
         let mut text = format!(
             "{name}: RSS {:.0} MB before the first query, peak {:.0} MB",
-            asked.rss as f64 / 1e6,
-            asked.peak()
+            measured.rss as f64 / 1e6,
+            measured.peak()
         );
-        if let Some(ours) = ours.filter(|ours| ours.server.setup.kind != asked.server.setup.kind) {
-            let all = |d: &dyn Fn(Difference) -> f64| -> f64 {
-                let one = |i: &usize| d(ours.answers[*i].difference(&asked.answers[*i]));
-                panels.iter().map(one).fold(0.0, f64::max)
+        if let Some(ours) = ours.filter(|ours| ours.server.setup.kind != measured.server.setup.kind)
+        {
+            let worst = |d: &dyn Fn(Difference) -> f64| -> f64 {
+                let for_panel = |i: &usize| d(ours.results[*i].difference(&measured.results[*i]));
+                panels.iter().map(for_panel).fold(0.0, f64::max)
             };
             text.push_str(&format!(
-                ". Varve takes {:.2} × its latency cold and {:.2} × warm, {:.2} × its CPU, {:.2} × \
-                 its peak. Of the answers at most {:.2} % of a panel's points differ by more than \
-                 1e-9 (Prometheus 2 counts a sample at the left end of a range, Prometheus 3 does \
-                 not; VictoriaMetrics does not extrapolate); the median relative difference of a \
-                 panel is at most {:.1e}",
-                ours.cold(panels) / asked.cold(panels),
-                ours.warm(panels) / asked.warm(panels),
-                ours.cpu(panels) / asked.cpu(panels),
-                ours.peak() / asked.peak(),
-                100.0 * all(&|d| d.points),
-                all(&|d| d.middle),
+                ". Varve has {:.2}× its cold latency, {:.2}× its warm latency, {:.2}× its CPU \
+                 time and {:.2}× its peak memory. Per panel, at most {:.2}% of the points differ \
+                 by more than 1e-9. (Prometheus 2 includes a sample at the left boundary of a \
+                 range and Prometheus 3 does not. VictoriaMetrics does not extrapolate.) The \
+                 median relative difference per panel is at most {:.1e}",
+                ours.cold(panels) / measured.cold(panels),
+                ours.warm(panels) / measured.warm(panels),
+                ours.cpu(panels) / measured.cpu(panels),
+                ours.peak() / measured.peak(),
+                100.0 * worst(&|d| d.points),
+                worst(&|d| d.median),
             ));
         }
         notes.push(format!("{text}."));

@@ -1,4 +1,4 @@
-//! What three replicas cost, beside Thanos' receivers and Cortex.
+//! Measures the cost of three replicas, compared with Thanos Receive and Cortex.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,24 +6,24 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::bench::{Bench, say};
+use super::bench::{Bench, log_progress};
 use super::machine;
 use super::process::{Process, memory};
 use super::server::free_ports;
 
-/// How long nodes that are ready get to find each other.
-const GATHER: Duration = Duration::from_secs(8);
+/// Time for ready nodes to discover each other before the load starts.
+const DISCOVERY_DELAY: Duration = Duration::from_secs(8);
 
-/// What is measured.
+/// Parameters of the replication benchmark.
 #[derive(Clone, Debug)]
-pub struct Shape {
-    /// Series.
+pub struct Params {
+    /// Number of series.
     pub series: u32,
-    /// Samples of each.
+    /// Number of samples per series.
     pub scrapes: u32,
-    /// Thanos' program.
+    /// Path of the Thanos binary.
     pub thanos: PathBuf,
-    /// Cortex' program.
+    /// Path of the Cortex binary.
     pub cortex: PathBuf,
 }
 
@@ -34,87 +34,93 @@ enum Product {
     Cortex,
 }
 
-/// Where a node listens. The third port takes Thanos' writes, and Cortex' gossip.
+/// The listen ports of a node. Thanos uses `extra` for remote write, and Cortex uses it for gossip.
 struct Ports {
     http: u16,
     grpc: u16,
-    third: u16,
+    extra: u16,
 }
 
-/// Measures, and writes the page.
+/// Runs the benchmark and writes the report.
 ///
 /// # Errors
-/// When a server fails, or refuses samples.
-pub fn ask(bench: &Bench, shape: &Shape) -> io::Result<()> {
-    let mut report = bench.report("cost-replicas", "What do three replicas cost?");
-    let versions = [("Thanos", &shape.thanos), ("Cortex", &shape.cortex)];
-    let versions = versions.map(|(name, program)| format!("{name}: {}", machine::version(program)));
-    report.circumstances.extend(versions);
+/// Fails if a server fails or refuses samples.
+pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    let mut report = bench.report("cost-replicas", "Cost of three replicas");
+    let versions = [("Thanos", &params.thanos), ("Cortex", &params.cortex)];
+    let versions =
+        versions.map(|(name, command_for)| format!("{name}: {}", machine::version(command_for)));
+    report.environment.extend(versions);
     report.notes = vec![format!(
-        "{} scrapes of {} Kubernetes-like series, sent to the first node as fast as it takes them. \
-         Every node has a replica of every series. CPU and memory (RSS at the end) are those of all \
-         nodes together, without the client; nobody has built a block yet. Bytes between nodes are \
-         all that loopback has carried, less the bodies of the client's requests. Varve acknowledges \
-         after fdatasync on a majority and seals every {} s; the others acknowledge before anything \
-         is synced.",
-        shape.scrapes, shape.series, bench.seal_seconds
+        "The load is {} scrapes of {} Kubernetes-like series, sent to the first node as fast as \
+         it accepts them. Every node has a replica of every series. CPU time and memory (RSS at \
+         the end) are totals over all nodes and exclude the client. No node has built a block \
+         yet. Traffic between nodes is all loopback traffic minus the client's request bodies. \
+         Varve acknowledges after fdatasync on a majority and seals every {} s. The peers \
+         acknowledge before they sync.",
+        params.scrapes, params.series, bench.seal_seconds
     )];
-    let head = [
-        "product",
-        "nodes",
-        "CPU s / M samples",
-        "B of memory / series",
-        "B between nodes / sample",
+    let header = [
+        "Product",
+        "Nodes",
+        "CPU (s/M samples)",
+        "Memory (B/series)",
+        "Traffic between nodes (B/sample)",
     ];
-    report.head = head.map(str::to_owned).to_vec();
+    report.header = header.map(str::to_owned).to_vec();
     for (product, nodes) in
         [(Product::Varve, 1), (Product::Varve, 3), (Product::Thanos, 3), (Product::Cortex, 3)]
     {
-        let row = run(bench, shape, product, nodes)?;
-        say(&row.join(" | "));
+        let row = measure(bench, params, product, nodes)?;
+        log_progress(&row.join(" | "));
         report.rows.push(row);
     }
     report.write(&bench.results)
 }
 
-fn run(bench: &Bench, shape: &Shape, product: Product, nodes: usize) -> io::Result<Vec<String>> {
+fn measure(
+    bench: &Bench,
+    params: &Params,
+    product: Product,
+    nodes: usize,
+) -> io::Result<Vec<String>> {
     let root = bench.temp.join("replicas");
     let _ = std::fs::remove_dir_all(&root);
     let ports =
-        (0..nodes).map(|_| free_ports().map(|[http, grpc, third]| Ports { http, grpc, third }));
+        (0..nodes).map(|_| free_ports().map(|[http, grpc, extra]| Ports { http, grpc, extra }));
     let all = ports.collect::<io::Result<Vec<Ports>>>()?;
     let mut processes = Vec::new();
-    for own in &all {
-        let dir = root.join(own.http.to_string());
+    for node_ports in &all {
+        let dir = root.join(node_ports.http.to_string());
         std::fs::create_dir_all(&dir)?;
         let (mut command, ready) = match product {
-            Product::Varve => (varve(bench, &dir, own)?, "/-/ready"),
-            Product::Thanos => (thanos(shape, own, &all)?, "/-/ready"),
-            Product::Cortex => (cortex(shape, own, &all)?, "/ready"),
+            Product::Varve => (varve(bench, &dir, node_ports)?, "/-/ready"),
+            Product::Thanos => (thanos(params, node_ports, &all)?, "/-/ready"),
+            Product::Cortex => (cortex(params, node_ports, &all)?, "/ready"),
         };
         let mut process = Process::start(command.current_dir(&dir), &dir.join("log"))?;
-        process.wait_for(own.http, ready)?;
+        process.wait_for(node_ports.http, ready)?;
         processes.push(process);
     }
-    sleep(GATHER);
+    sleep(DISCOVERY_DELAY);
     let url = match product {
-        Product::Thanos => format!("http://127.0.0.1:{}/api/v1/receive", all[0].third),
+        Product::Thanos => format!("http://127.0.0.1:{}/api/v1/receive", all[0].extra),
         _ => format!("http://127.0.0.1:{}/api/v1/push", all[0].http),
     };
     let cpu = || processes.iter().map(Process::cpu).sum::<Duration>().as_secs_f64();
-    let (idle, carried) = (cpu(), loopback_bytes()?);
-    let flags = [format!("--series={}", shape.series), format!("--scrapes={}", shape.scrapes)];
-    let load = Bench::end_load(bench.start_load(&url, &flags)?)?;
-    // The third replica may be behind.
+    let (cpu_before, bytes_before) = (cpu(), loopback_bytes()?);
+    let flags = [format!("--series={}", params.series), format!("--scrapes={}", params.scrapes)];
+    let load = Bench::wait_for_load(bench.start_load(&url, &flags)?)?;
+    // Let the third replica catch up.
     sleep(Duration::from_secs(1));
     let samples = load.number("acknowledged");
-    let resident: u64 = processes.iter().filter_map(|one| memory(one.pid(), "VmRSS")).sum();
+    let resident: u64 = processes.iter().filter_map(|node| memory(node.pid(), "VmRSS")).sum();
     let row = vec![
         format!("{product:?}"),
         nodes.to_string(),
-        format!("{:.2}", (cpu() - idle) / samples * 1e6),
-        (resident / u64::from(shape.series)).to_string(),
-        format!("{:.1}", (loopback_bytes()? - carried - load.number("bytes")) / samples),
+        format!("{:.2}", (cpu() - cpu_before) / samples * 1e6),
+        (resident / u64::from(params.series)).to_string(),
+        format!("{:.1}", (loopback_bytes()? - bytes_before - load.number("bytes")) / samples),
     ];
     drop(processes);
     std::fs::remove_dir_all(&root).map(|()| row)
@@ -125,44 +131,45 @@ fn loopback_bytes() -> io::Result<f64> {
     text.trim().parse().map_err(io::Error::other)
 }
 
-/// A program that is found from any folder.
-fn program(path: &Path) -> io::Result<Command> {
+/// Returns a command for a binary whose path still resolves after the working directory changes.
+fn command_for(path: &Path) -> io::Result<Command> {
     Ok(Command::new(if path.exists() { std::path::absolute(path)? } else { path.to_owned() }))
 }
 
-fn varve(bench: &Bench, dir: &Path, own: &Ports) -> io::Result<Command> {
+fn varve(bench: &Bench, dir: &Path, node_ports: &Ports) -> io::Result<Command> {
     let config = format!("ingester: {{seal_interval: {}s, cut_delay: 720h}}", bench.seal_seconds);
     std::fs::write(dir.join("varve.yaml"), config)?;
-    let mut command = program(&bench.varve)?;
+    let mut command = command_for(&bench.varve)?;
     command
         .args(["run", "--config-file=varve.yaml", "--bucket-url"])
         .arg(dir.with_file_name("bucket"));
-    command.arg(format!("--http-listen=127.0.0.1:{}", own.http));
-    command.arg(format!("--grpc-listen=127.0.0.1:{}", own.grpc));
+    command.arg(format!("--http-listen=127.0.0.1:{}", node_ports.http));
+    command.arg(format!("--grpc-listen=127.0.0.1:{}", node_ports.grpc));
     Ok(command)
 }
 
-fn thanos(shape: &Shape, own: &Ports, all: &[Ports]) -> io::Result<Command> {
-    let endpoints: Vec<String> = all.iter().map(|one| format!("127.0.0.1:{}", one.grpc)).collect();
-    let mut command = program(&shape.thanos)?;
+fn thanos(params: &Params, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
+    let endpoints: Vec<String> =
+        all.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect();
+    let mut command = command_for(&params.thanos)?;
     command.args([
         "receive",
         "--receive.replication-factor=3",
         "--receive.capnproto-address=127.0.0.1:0",
     ]);
     command.args([
-        format!("--label=replica=\"{}\"", own.http),
-        format!("--http-address=127.0.0.1:{}", own.http),
-        format!("--grpc-address=127.0.0.1:{}", own.grpc),
-        format!("--remote-write.address=127.0.0.1:{}", own.third),
-        format!("--receive.local-endpoint=127.0.0.1:{}", own.grpc),
+        format!("--label=replica=\"{}\"", node_ports.http),
+        format!("--http-address=127.0.0.1:{}", node_ports.http),
+        format!("--grpc-address=127.0.0.1:{}", node_ports.grpc),
+        format!("--remote-write.address=127.0.0.1:{}", node_ports.extra),
+        format!("--receive.local-endpoint=127.0.0.1:{}", node_ports.grpc),
         format!("--receive.hashrings={}", serde_json::json!([{"endpoints": endpoints}])),
     ]);
     Ok(command)
 }
 
-fn cortex(shape: &Shape, own: &Ports, all: &[Ports]) -> io::Result<Command> {
-    let mut command = program(&shape.cortex)?;
+fn cortex(params: &Params, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
+    let mut command = command_for(&params.cortex)?;
     command.args([
         "-target=distributor,ingester",
         "-auth.enabled=false",
@@ -181,11 +188,11 @@ fn cortex(shape: &Shape, own: &Ports, all: &[Ports]) -> io::Result<Command> {
         "-blocks-storage.filesystem.dir=../bucket",
     ]);
     command.args([
-        format!("-server.http-listen-port={}", own.http),
-        format!("-server.grpc-listen-port={}", own.grpc),
-        format!("-ingester.lifecycler.ID={}", own.http),
-        format!("-memberlist.bind-port={}", own.third),
-        format!("-memberlist.join=127.0.0.1:{}", all[0].third),
+        format!("-server.http-listen-port={}", node_ports.http),
+        format!("-server.grpc-listen-port={}", node_ports.grpc),
+        format!("-ingester.lifecycler.ID={}", node_ports.http),
+        format!("-memberlist.bind-port={}", node_ports.extra),
+        format!("-memberlist.join=127.0.0.1:{}", all[0].extra),
     ]);
     Ok(command)
 }

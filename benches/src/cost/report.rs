@@ -1,56 +1,55 @@
-//! Results as people read them: a Markdown page with its circumstances and a
-//! table, and a plot beside it.
+//! Writes benchmark results as a Markdown page with SVG plots.
 
 use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-/// A page of results.
+/// The Markdown report of one benchmark.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The file's name without an ending.
+    /// File name, without the extension.
     pub name: String,
-    /// The question.
+    /// Page title.
     pub title: String,
-    /// Sentences on how it was measured.
+    /// Paragraphs that describe the method and summarize the results.
     pub notes: Vec<String>,
-    /// Machine, versions, date, command.
-    pub circumstances: Vec<String>,
-    /// The table's first row.
-    pub head: Vec<String>,
-    /// The rows.
+    /// List items that record the date, machine, versions and command.
+    pub environment: Vec<String>,
+    /// Column headers of the table. If empty, the table is omitted.
+    pub header: Vec<String>,
+    /// Rows of the table.
     pub rows: Vec<Vec<String>>,
-    /// Files of plots with their content.
+    /// Plots, as pairs of file name and SVG content.
     pub plots: Vec<(String, String)>,
-    /// Further parts with headings of their own, as Markdown.
+    /// Additional Markdown sections, each with its own heading.
     pub sections: Vec<String>,
 }
 
 impl Report {
-    /// Writes `<name>.md` and the plots.
+    /// Writes `<name>.md` and the plots to `dir`, creating it if necessary.
     ///
     /// # Errors
-    /// When the folder cannot be written.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(folder)?;
+    /// Fails if the directory or a file cannot be written.
+    pub fn write(&self, dir: &Path) -> io::Result<()> {
+        std::fs::create_dir_all(dir)?;
         for (file, content) in &self.plots {
-            std::fs::write(folder.join(file), content)?;
+            std::fs::write(dir.join(file), content)?;
         }
-        std::fs::write(folder.join(format!("{}.md", self.name)), self.markdown())
+        std::fs::write(dir.join(format!("{}.md", self.name)), self.markdown())
     }
 
-    /// The page.
+    /// Renders the report as Markdown.
     pub fn markdown(&self) -> String {
         let mut out = format!("# {}\n\n", self.title);
         for note in &self.notes {
             let _ = writeln!(out, "{note}\n");
         }
-        for line in &self.circumstances {
+        for line in &self.environment {
             let _ = writeln!(out, "- {line}");
         }
-        if !self.head.is_empty() {
+        if !self.header.is_empty() {
             out.push('\n');
-            out.push_str(&table(&self.head, &self.rows));
+            out.push_str(&table(&self.header, &self.rows));
         }
         for (file, _) in &self.plots {
             let _ = write!(out, "\n![{}]({file})\n", self.title);
@@ -62,11 +61,11 @@ impl Report {
     }
 }
 
-/// A table, as Markdown.
-pub fn table(head: &[String], rows: &[Vec<String>]) -> String {
+/// Renders a Markdown table.
+pub fn table(header: &[String], rows: &[Vec<String>]) -> String {
     let row = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
-    let rule: Vec<String> = head.iter().map(|_| "---".to_owned()).collect();
-    let mut out = format!("{}|{}|\n", row(head), rule.join("|"));
+    let rule: Vec<String> = header.iter().map(|_| "---".to_owned()).collect();
+    let mut out = format!("{}|{}|\n", row(header), rule.join("|"));
     out.extend(rows.iter().map(|cells| row(cells)));
     out
 }

@@ -1,10 +1,9 @@
-//! The servers that are compared: how each is started on free loopback ports
-//! and a fresh folder, told to finish its work, and asked for its size.
+//! Starts, flushes and measures the servers under comparison.
 //!
-//! Defaults are kept, except: limits and timers that accelerated samples
-//! would hit. VictoriaMetrics acknowledges before anything is on disk
-//! (it flushes every few seconds), Prometheus before it has synced its log;
-//! Varve acknowledges after fdatasync.
+//! Each server gets free loopback ports and its own data directory. Servers use their default
+//! settings, except for limits and timers that accelerated time would trigger. Varve acknowledges
+//! writes after `fdatasync`. VictoriaMetrics acknowledges before anything is on disk (it flushes
+//! every few seconds), and Prometheus before it syncs its WAL.
 
 use std::io;
 use std::net::TcpListener;
@@ -12,22 +11,22 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::process::{Process, folder_bytes};
-use crate::load::http::{Answer, Connection};
+use super::process::{Process, dir_size};
+use crate::load::http::{Connection, Response};
 
-/// A product.
+/// A server product that can be benchmarked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Kind {
-    /// Ours.
+    /// Varve.
     Varve,
-    /// Debian's package `victoria-metrics`.
+    /// Single-node VictoriaMetrics, such as Debian's `victoria-metrics` package.
     Victoria,
-    /// Debian's package `prometheus`.
+    /// Prometheus, such as Debian's `prometheus` package.
     Prometheus,
 }
 
 impl Kind {
-    /// The name that readers know.
+    /// Returns the product name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Varve => "Varve",
@@ -37,60 +36,60 @@ impl Kind {
     }
 }
 
-/// What a server is started with.
+/// The settings that a server is started with.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The product.
+    /// The server product.
     pub kind: Kind,
-    /// Its program.
+    /// Path of the server binary.
     pub program: PathBuf,
-    /// Where it keeps everything; emptied before.
+    /// Directory for the server's data, configuration and log. [`Server::start`] empties it.
     pub dir: PathBuf,
-    /// Varve: partitions.
+    /// Number of partitions (Varve only).
     pub partitions: u32,
-    /// Varve: seconds between two seals.
+    /// Interval between seals, in seconds (Varve only).
     pub seal_seconds: u64,
-    /// Varve: seconds for which shipped samples stay in memory.
-    pub hold_seconds: u64,
-    /// Whether answers may come from caches of answers.
+    /// Time that shipped samples stay in memory, in seconds (Varve only).
+    pub shipped_retention_seconds: u64,
+    /// Whether results caches are enabled.
     pub caches: bool,
-    /// Varve: whether days get rollups beside their raw samples; those of 5 minutes from a
-    /// scrape every 30 s on.
+    /// Whether to build rollups for each day (Varve only). Five-minute rollups require a scrape
+    /// interval of 30 s or less.
     pub rollups: bool,
-    /// Where it listens on loopback; 0 = on a free port.
+    /// HTTP port on the loopback interface, or 0 to choose a free port.
     pub port: u16,
-    /// Further lines of its configuration; VictoriaMetrics has none.
+    /// Additional lines for the configuration file. VictoriaMetrics ignores them.
     pub config: String,
-    /// Further flags of the program.
+    /// Additional command-line flags.
     pub flags: Vec<String>,
 }
 
-/// A server that answers.
+/// A running server.
 #[derive(Debug)]
 pub struct Server {
-    /// What it was started with.
+    /// The settings that the server was started with.
     pub setup: Setup,
-    /// The process.
+    /// The server process.
     pub process: Process,
     address: String,
 }
 
-/// Ports on loopback that nobody has.
+/// Returns `N` distinct loopback ports that are currently unused.
 pub(super) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
-    let (mut ports, mut held) = ([0; N], Vec::new());
+    let (mut ports, mut listeners) = ([0; N], Vec::new());
     for port in &mut ports {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         *port = listener.local_addr()?.port();
-        held.push(listener);
+        listeners.push(listener);
     }
     Ok(ports)
 }
 
 impl Server {
-    /// Starts it on an empty folder and waits until it is ready.
+    /// Starts a server with an empty data directory and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started or is not ready within a minute.
+    /// Fails if the server cannot be started or is not ready within a minute.
     pub fn start(setup: Setup) -> io::Result<Self> {
         if setup.dir.exists() {
             std::fs::remove_dir_all(&setup.dir)?;
@@ -101,30 +100,30 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts it on the folder as it is and waits until it is ready.
+    /// Starts a server on its existing data directory and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started or is not ready within ten minutes.
+    /// Fails if the server cannot be started or is not ready within ten minutes.
     pub fn open(setup: Setup) -> io::Result<Self> {
         let mut server = Self::spawn(setup)?;
         server.wait_ready(Duration::from_secs(600))?;
         Ok(server)
     }
 
-    /// Starts it on the folder as it is, and does not wait.
+    /// Starts a server on its existing data directory without waiting for it.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the server cannot be started.
     pub fn spawn(setup: Setup) -> io::Result<Self> {
-        let [free, other] = free_ports()?;
-        let http = if setup.port == 0 { free } else { setup.port };
+        let [free_port, grpc] = free_ports()?;
+        let http = if setup.port == 0 { free_port } else { setup.port };
         let address = format!("127.0.0.1:{http}");
         let mut command = Command::new(&setup.program);
         let dir = &setup.dir;
         match setup.kind {
             Kind::Varve => {
                 let config = dir.join("varve.yaml");
-                std::fs::write(&config, varve_yaml(&setup, http, other))?;
+                std::fs::write(&config, varve_yaml(&setup, http, grpc))?;
                 command.arg("run").arg("--config-file").arg(config);
             }
             Kind::Victoria => {
@@ -152,83 +151,84 @@ impl Server {
         Ok(Self { setup, process, address })
     }
 
-    /// Where samples go.
+    /// Returns the URL of the remote write endpoint.
     pub fn write_url(&self) -> String {
         format!("http://{}/api/v1/write", self.address)
     }
 
-    /// Where it listens, as host:port.
+    /// Returns the HTTP listen address as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Waits until it says that it is ready.
+    /// Waits until the readiness endpoint returns 200, and returns the elapsed time.
     ///
     /// # Errors
-    /// When it ends, or is not ready within the limit.
-    pub fn wait_ready(&mut self, limit: Duration) -> io::Result<Duration> {
-        let begun = Instant::now();
+    /// Fails if the server exits or is not ready within `timeout`.
+    pub fn wait_ready(&mut self, timeout: Duration) -> io::Result<Duration> {
+        let started = Instant::now();
         let path = if self.setup.kind == Kind::Victoria { "/health" } else { "/-/ready" };
         loop {
-            self.process.must_run()?;
+            self.process.check_running()?;
             if self.get(path).is_ok_and(|a| a.status == 200) {
-                return Ok(begun.elapsed());
+                return Ok(started.elapsed());
             }
-            if begun.elapsed() > limit {
+            if started.elapsed() > timeout {
                 let name = self.setup.kind.name();
-                return Err(io::Error::other(format!("{name} is not ready after {limit:?}")));
+                return Err(io::Error::other(format!("{name} is not ready after {timeout:?}")));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Waits until it has nothing to do for two seconds.
-    pub fn settle(&self, limit: Duration) {
-        let (begun, mut quiet) = (Instant::now(), 0);
-        while quiet < 10 && begun.elapsed() < limit {
+    /// Waits until the server has been nearly idle for two seconds, or until `timeout` has passed.
+    pub fn wait_idle(&self, timeout: Duration) {
+        let (started, mut idle_polls) = (Instant::now(), 0);
+        while idle_polls < 10 && started.elapsed() < timeout {
             let before = self.process.cpu();
             std::thread::sleep(Duration::from_millis(200));
             let idle = self.process.cpu() - before < Duration::from_millis(30);
-            quiet = if idle { quiet + 1 } else { 0 };
+            idle_polls = if idle { idle_polls + 1 } else { 0 };
         }
     }
 
-    /// Asks it to end, and waits for that.
+    /// Sends SIGTERM and waits up to two minutes for the server to exit, then kills it.
     ///
     /// # Errors
-    /// When nobody can be asked to end.
-    pub fn end(mut self) -> io::Result<()> {
+    /// Fails if the `kill` command cannot be run.
+    pub fn stop(mut self) -> io::Result<()> {
         let pid = self.process.pid().to_string();
         Command::new("kill").arg(pid).status()?;
-        let begun = Instant::now();
-        while self.process.must_run().is_ok() && begun.elapsed() < Duration::from_secs(120) {
+        let started = Instant::now();
+        while self.process.check_running().is_ok() && started.elapsed() < Duration::from_secs(120) {
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
-    /// Finishes everything that is under way or due later: Varve cuts and
-    /// ships all it holds; VictoriaMetrics flushes and merges to one part;
-    /// Prometheus writes its head as a block into a snapshot.
+    /// Completes all pending and deferred storage work.
+    ///
+    /// Varve cuts and ships all samples. VictoriaMetrics flushes and merges its data into one part.
+    /// Prometheus writes a snapshot that includes its head as a block.
     ///
     /// # Errors
-    /// When the server refuses.
-    pub fn force(&self) -> io::Result<()> {
+    /// Fails if a request fails or returns a status other than 2xx.
+    pub fn flush(&self) -> io::Result<()> {
         match self.setup.kind {
             Kind::Varve => self.post("/api/v1/admin/ship").map(|_| ()),
             Kind::Prometheus => self.post("/api/v1/admin/tsdb/snapshot").map(|_| ()),
             Kind::Victoria => {
-                self.ok(self.get("/internal/force_flush")?)?;
-                self.ok(self.get("/internal/force_merge")?)?;
-                self.merged()
+                self.check_status(self.get("/internal/force_flush")?)?;
+                self.check_status(self.get("/internal/force_merge")?)?;
+                self.wait_for_merges()
             }
         }
     }
 
-    /// Forced merges run on after their request has been answered.
-    fn merged(&self) -> io::Result<()> {
-        let mut quiet = 0;
-        while quiet < 5 {
+    /// Waits for VictoriaMetrics' forced merges, which continue after the request returns.
+    fn wait_for_merges(&self) -> io::Result<()> {
+        let mut idle_polls = 0;
+        while idle_polls < 5 {
             let before = self.process.cpu();
             std::thread::sleep(Duration::from_millis(200));
             let metrics = self.get("/metrics")?.body;
@@ -238,52 +238,52 @@ impl Server {
             };
             let merging = active("vm_active_merges") + active("vm_active_force_merges");
             let idle = self.process.cpu() - before < Duration::from_millis(40);
-            quiet = if merging == 0.0 && idle { quiet + 1 } else { 0 };
+            idle_polls = if merging == 0.0 && idle { idle_polls + 1 } else { 0 };
         }
         Ok(())
     }
 
-    /// Bytes of what is kept for good after [`Server::force`].
-    pub fn bytes(&self) -> u64 {
+    /// Returns the size of long-term storage in bytes. Call [`Server::flush`] first.
+    pub fn stored_bytes(&self) -> u64 {
         let data = self.setup.dir.join("data");
         match self.setup.kind {
-            Kind::Varve => folder_bytes(&data.join("bucket")),
-            Kind::Prometheus => folder_bytes(&data.join("snapshots")),
-            Kind::Victoria => {
-                folder_bytes(&data.join("data")) + folder_bytes(&data.join("indexdb"))
-            }
+            Kind::Varve => dir_size(&data.join("bucket")),
+            Kind::Prometheus => dir_size(&data.join("snapshots")),
+            Kind::Victoria => dir_size(&data.join("data")) + dir_size(&data.join("indexdb")),
         }
     }
 
-    /// Asks for a path.
+    /// Sends a GET request and returns the response, whatever its status.
     ///
     /// # Errors
-    /// When it does not answer.
-    pub fn get(&self, path: &str) -> io::Result<Answer> {
+    /// Fails if there is no valid response within ten minutes.
+    pub fn get(&self, path: &str) -> io::Result<Response> {
         let headers = if self.setup.caches { "" } else { "Cache-Control: no-store\r\n" };
         Connection::new(&self.address, Duration::from_secs(600)).send("GET", path, headers, b"")
     }
 
-    /// Has something done.
+    /// Sends a POST request with an empty body.
     ///
     /// # Errors
-    /// When it refuses, or takes more than an hour.
-    pub fn post(&self, path: &str) -> io::Result<Answer> {
+    /// Fails if the status is not 2xx, or if there is no response within an hour.
+    pub fn post(&self, path: &str) -> io::Result<Response> {
         let mut connection = Connection::new(&self.address, Duration::from_secs(3600));
-        self.ok(connection.send("POST", path, "", b"")?)
+        self.check_status(connection.send("POST", path, "", b"")?)
     }
 
-    fn ok(&self, answer: Answer) -> io::Result<Answer> {
-        if answer.status / 100 == 2 {
-            return Ok(answer);
+    fn check_status(&self, response: Response) -> io::Result<Response> {
+        if response.status / 100 == 2 {
+            return Ok(response);
         }
         let name = self.setup.kind.name();
-        Err(io::Error::other(format!("{name} says {}: {}", answer.status, answer.body)))
+        Err(io::Error::other(format!("{name} returned {}: {}", response.status, response.body)))
     }
 }
 
-/// Windows are cut by the forced ship alone: samples that come faster than
-/// time would otherwise be cut in pieces that real time does not make.
+/// Returns Varve's configuration file.
+///
+/// The long `ingester.cut_delay` ensures that only the forced ship cuts windows. Otherwise,
+/// accelerated samples would be cut into fragments that do not occur in real time.
 fn varve_yaml(setup: &Setup, http: u16, grpc: u16) -> String {
     let data: &Path = &setup.dir.join("data");
     format!(
@@ -291,13 +291,13 @@ fn varve_yaml(setup: &Setup, http: u16, grpc: u16) -> String {
          server: {{http_listen: '127.0.0.1:{http}', grpc_listen: '127.0.0.1:{grpc}'}}\n\
          log: {{filter: warn}}\n\
          cluster: {{partitions: {partitions}}}\n\
-         ingester: {{seal_interval: {seal}s, cut_delay: 720h, hold: {hold}s}}\n\
-         limits: {{inline: {{defaults: {{partitions: 65536{rollups}}}}}}}\n{more}",
+         ingester: {{seal_interval: {seal}s, cut_delay: 720h, shipped_retention: {retention}s}}\n\
+         limits: {{inline: {{defaults: {{partitions: 65536{rollups}}}}}}}\n{extra}",
         data = data.display(),
         partitions = setup.partitions,
         seal = setup.seal_seconds,
-        hold = setup.hold_seconds,
-        more = setup.config,
+        retention = setup.shipped_retention_seconds,
+        extra = setup.config,
         rollups = if setup.rollups { ", rollups_after: 1d, rollups_5m_min_samples: 8" } else { "" },
     )
 }

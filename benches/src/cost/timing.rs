@@ -1,4 +1,4 @@
-//! What a query takes: asked once after a start, and then again and again.
+//! Measures the latency and CPU time of a query, once cold and then repeatedly warm.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -6,30 +6,33 @@ use std::time::{Duration, Instant};
 use super::bench::median;
 use super::server::Server;
 
-/// What one query cost one server.
+/// The measurements of one query on one server.
 #[derive(Clone, Debug, Default)]
 pub struct Timing {
-    /// Seconds of the first time.
+    /// Latency of the first (cold) run, in seconds.
     first: Option<f64>,
-    /// Seconds of each other time.
+    /// Latency of each later (warm) run, in seconds.
     warm: Vec<f64>,
-    /// CPU time of the server in all of these.
+    /// Total CPU time of the server during the warm runs.
     cpu: Duration,
 }
 
 impl Timing {
-    /// Asks once more; returns the answer's body.
+    /// Runs the query once, records its cost, and returns the response body.
     ///
     /// # Errors
-    /// When the server does not answer, or with an error.
-    pub fn ask(&mut self, server: &Server, path: &str) -> io::Result<String> {
-        let (cpu, begun) = (server.process.cpu(), Instant::now());
-        let answer = server.get(path)?;
-        let seconds = begun.elapsed().as_secs_f64();
-        if answer.status != 200 {
-            let text = &answer.body[..answer.body.len().min(500)];
+    /// Fails if the request fails or the status is not 200.
+    pub fn measure(&mut self, server: &Server, path: &str) -> io::Result<String> {
+        let (cpu, started) = (server.process.cpu(), Instant::now());
+        let response = server.get(path)?;
+        let seconds = started.elapsed().as_secs_f64();
+        if response.status != 200 {
+            let text = &response.body[..response.body.len().min(500)];
             let name = server.setup.kind.name();
-            return Err(io::Error::other(format!("{name}: {path}: {}: {text}", answer.status)));
+            return Err(io::Error::other(format!(
+                "{name}: GET {path} returned {}: {text}",
+                response.status
+            )));
         }
         if self.first.is_none() {
             self.first = Some(seconds);
@@ -37,32 +40,32 @@ impl Timing {
             self.warm.push(seconds);
             self.cpu += server.process.cpu() - cpu;
         }
-        Ok(answer.body)
+        Ok(response.body)
     }
 
-    /// Seconds of the first time.
+    /// Returns the latency of the first run in seconds, or NaN if there was none.
     pub fn cold(&self) -> f64 {
         self.first.unwrap_or(f64::NAN)
     }
 
-    /// Seconds of all others, in the middle.
+    /// Returns the median latency of the warm runs, in seconds.
     pub fn warm(&self) -> f64 {
         median(self.warm.clone())
     }
 
-    /// CPU seconds of each of these.
+    /// Returns the server's mean CPU time per warm run, in seconds.
     pub fn cpu(&self) -> f64 {
         self.cpu.as_secs_f64() / self.warm.len().max(1) as f64
     }
 
-    /// Seconds of all times together.
-    pub fn spent(&self) -> f64 {
+    /// Returns the total latency of all runs, in seconds.
+    pub fn total(&self) -> f64 {
         self.first.unwrap_or(0.0) + self.warm.iter().sum::<f64>()
     }
 }
 
-/// The geometric mean.
-pub fn geometric(values: impl Iterator<Item = f64>) -> f64 {
+/// Returns the geometric mean of `values`.
+pub fn geometric_mean(values: impl Iterator<Item = f64>) -> f64 {
     let (mut sum, mut count) = (0.0, 0.0);
     for value in values {
         sum += value.max(1e-9).ln();

@@ -1,58 +1,58 @@
-//! What does a sample cost to write, and how fast can they come?
+//! Measures CPU time per written sample and write throughput.
 //!
-//! CPU of the server from the first sample until the forced ship (flush and
-//! merge, snapshot) has ended, per million samples; samples acknowledged a
-//! second while it shares the machine with the load.
+//! CPU time is measured from the first sample to the end of the final flush, and reported per
+//! million samples. Throughput is the number of samples acknowledged per second, while the server
+//! shares the machine with the load generator.
 
 use std::io;
 
-use super::bench::{Bench, Run, median, say};
+use super::bench::{Bench, WriteRun, log_progress, median};
 use super::plot;
 use super::server::Kind;
 
-/// Measures each server at each number of series and size of requests, and writes the page.
+/// Measures each server at each series count and request size, and writes the report.
 ///
 /// # Errors
-/// When a run fails.
-pub fn ask(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io::Result<()> {
-    let mut report = bench.report("cost-write", "What does a sample cost to write?");
+/// Fails if a run fails.
+pub fn run(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io::Result<()> {
+    let mut report = bench.report("cost-write", "Write cost");
     report.notes = vec![
         format!(
-            "About {} million samples a run of Kubernetes-like data (11 labels, 15 s), sent as \
-             fast as they are taken over {} connections. CPU is the server's, \
-             user and system, until the forced end: Varve has shipped to its bucket (a local \
-             folder), VictoriaMetrics has flushed and merged, Prometheus has written a snapshot. \
-             Varve acknowledges after fdatasync and seals every {} s; VictoriaMetrics and \
-             Prometheus acknowledge before anything is synced. Medians of {} round(s); the \
+            "Each run sends about {} million Kubernetes-like samples (11 labels, 15 s interval) \
+             over {} connections, as fast as the server accepts them. CPU is the server's user \
+             and system time, including a final flush: Varve ships to its bucket (a local \
+             directory), VictoriaMetrics flushes and merges, and Prometheus writes a snapshot. \
+             Varve acknowledges after fdatasync and seals every {} s. VictoriaMetrics and \
+             Prometheus acknowledge before they sync. Values are medians of {} round(s), and the \
              order of the servers rotates.",
             samples / 1_000_000,
             bench.connections,
             bench.seal_seconds,
             bench.rounds
         ),
-        "\"Others\" is the CPU that everything else on the machine took meanwhile, in cores: \
-         with more than a few hundredths, throughput says little, CPU somewhat."
+        "\"Other CPU\" is the CPU use of all other processes during the run. Above a few \
+         hundredths of a core, throughput is unreliable and CPU time is only approximate."
             .to_owned(),
     ];
-    report.head = [
-        "series",
-        "samples a request",
-        "server",
+    report.header = [
+        "Series",
+        "Samples per request",
+        "Server",
         "M samples",
-        "CPU s / M",
-        "of it forced s (wall)",
+        "CPU (s/M samples)",
+        "Flush wall time (s)",
         "M samples/s",
-        "p99 request ms",
-        "peak RSS MB",
-        "B/sample kept",
-        "load CPU s / M",
-        "others",
+        "Request p99 (ms)",
+        "Peak RSS (MB)",
+        "Stored (B/sample)",
+        "Generator CPU (s/M samples)",
+        "Other CPU (cores)",
     ]
     .map(str::to_owned)
     .to_vec();
     let (mut cpu, mut speed) = (Vec::new(), Vec::new());
-    let shapes = series.iter().flat_map(|count| requests.iter().map(move |size| (count, *size)));
-    for (turn, (count, request)) in shapes.enumerate() {
+    let cases = series.iter().flat_map(|count| requests.iter().map(move |size| (count, *size)));
+    for (case_index, (count, request)) in cases.enumerate() {
         let scrapes = (samples / u64::from(*count)).max(2);
         let flags = [
             ("--series", u64::from(*count)),
@@ -61,25 +61,26 @@ pub fn ask(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io:
         ];
         let flags: Vec<String> =
             flags.iter().flat_map(|(flag, n)| [(*flag).to_owned(), n.to_string()]).collect();
-        let mut runs: Vec<Run> = Vec::new();
+        let mut runs: Vec<WriteRun> = Vec::new();
         for round in 0..bench.rounds {
-            for kind in bench.turn(turn + round) {
-                let run = bench.run(bench.setup(kind, "write"), &flags)?;
-                say(&format!(
+            for kind in bench.rotated_servers(case_index + round) {
+                let run = bench.run_write(bench.setup(kind, "write"), &flags)?;
+                log_progress(&format!(
                     "{count} series: {}",
                     row((*count, request), kind, &[&run]).join(" | ")
                 ));
                 runs.push(run);
             }
         }
-        let of = |kind: Kind| runs.iter().filter(move |r| r.kind == kind).collect::<Vec<_>>();
+        let runs_of = |kind: Kind| runs.iter().filter(move |r| r.kind == kind).collect::<Vec<_>>();
         for kind in &bench.servers {
-            report.rows.push(row((*count, request), *kind, &of(*kind)));
+            report.rows.push(row((*count, request), *kind, &runs_of(*kind)));
         }
-        let group = |value: fn(&Run) -> f64| {
-            let one = |kind: &Kind| of(*kind).iter().map(|r| value(r)).collect::<Vec<_>>();
-            let values = bench.servers.iter().map(|kind| Some(median(one(kind)))).collect();
-            (format!("{count} series, by {request}"), values)
+        let group = |value: fn(&WriteRun) -> f64| {
+            let values_of =
+                |kind: &Kind| runs_of(*kind).iter().map(|r| value(r)).collect::<Vec<_>>();
+            let values = bench.servers.iter().map(|kind| Some(median(values_of(kind)))).collect();
+            (format!("{count} series, {request}/request"), values)
         };
         cpu.push(group(cpu_per_million));
         speed.push(group(|r| r.load.number("samples_per_second") / 1e6));
@@ -92,34 +93,34 @@ pub fn ask(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io:
         ),
         (
             "cost-write-speed.svg".to_owned(),
-            plot::bars("Million samples acknowledged a second", &names, &speed),
+            plot::bars("Million samples acknowledged per second", &names, &speed),
         ),
     ];
     report.write(&bench.results)
 }
 
-fn millions(run: &Run) -> f64 {
+fn millions(run: &WriteRun) -> f64 {
     run.load.number("acknowledged") / 1e6
 }
 
-fn cpu_per_million(run: &Run) -> f64 {
+fn cpu_per_million(run: &WriteRun) -> f64 {
     run.cpu.as_secs_f64() / millions(run)
 }
 
-fn row((series, request): (u32, u64), kind: Kind, runs: &[&Run]) -> Vec<String> {
-    let middle = |value: fn(&Run) -> f64| median(runs.iter().map(|r| value(r)).collect());
+fn row((series, request): (u32, u64), kind: Kind, runs: &[&WriteRun]) -> Vec<String> {
+    let median_of = |value: fn(&WriteRun) -> f64| median(runs.iter().map(|r| value(r)).collect());
     vec![
         series.to_string(),
         request.to_string(),
         kind.name().to_owned(),
-        format!("{:.1}", middle(millions)),
-        format!("{:.3}", middle(cpu_per_million)),
-        format!("{:.1}", middle(|r| r.force.as_secs_f64())),
-        format!("{:.3}", middle(|r| r.load.number("samples_per_second") / 1e6)),
-        format!("{:.1}", middle(|r| r.load.number("request_seconds_p99") * 1e3)),
-        format!("{:.0}", middle(|r| r.peak as f64 / 1e6)),
-        format!("{:.3}", middle(|r| r.bytes as f64 / r.load.number("acknowledged"))),
-        format!("{:.3}", middle(|r| r.load.number("cpu_seconds") / millions(r))),
-        format!("{:.2}", middle(|r| r.others.as_secs_f64() / r.wall.as_secs_f64())),
+        format!("{:.1}", median_of(millions)),
+        format!("{:.3}", median_of(cpu_per_million)),
+        format!("{:.1}", median_of(|r| r.flush.as_secs_f64())),
+        format!("{:.3}", median_of(|r| r.load.number("samples_per_second") / 1e6)),
+        format!("{:.1}", median_of(|r| r.load.number("request_seconds_p99") * 1e3)),
+        format!("{:.0}", median_of(|r| r.peak as f64 / 1e6)),
+        format!("{:.3}", median_of(|r| r.bytes as f64 / r.load.number("acknowledged"))),
+        format!("{:.3}", median_of(|r| r.load.number("cpu_seconds") / millions(r))),
+        format!("{:.2}", median_of(|r| r.others.as_secs_f64() / r.wall.as_secs_f64())),
     ]
 }

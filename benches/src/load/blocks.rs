@@ -1,8 +1,7 @@
-//! The made-up cluster as blocks of Prometheus: months of samples within
-//! minutes, the same ones for every product that is filled from them.
+//! Writes the synthetic cluster as Prometheus blocks.
 //!
-//! Time goes on block by block; within one, each processor has its share of the
-//! pods.
+//! This generates months of samples in minutes, and gives every server the same data. Blocks are
+//! generated in time order. The pods of each block are divided among all processors.
 
 use std::io;
 use std::ops::Range;
@@ -14,47 +13,48 @@ use varve_tsdb::block::{BlockMeta, BlockWriter};
 use varve_tsdb::{Chunk, StartTimestamps, chunks};
 
 use super::cluster::STALE;
-use super::kube::{POD_SERIES, Pod, Shape};
+use super::kube::{ClusterSpec, POD_SERIES, Pod};
 
-/// A series with what one block has of it.
+/// A series and its chunks in one block.
 type Series = (Labels, Vec<Chunk>);
 
-/// Writes blocks of `block_ms` into `folder`, each into a folder of its own. The
-/// first one is that in which the cluster begins.
+/// Writes `blocks` consecutive blocks of `block_ms` each into subdirectories of `dir`.
+///
+/// The first block contains the cluster's start time.
 ///
 /// # Errors
-/// When a file cannot be written.
-pub fn write(shape: &Shape, block_ms: i64, blocks: u64, folder: &Path) -> io::Result<()> {
+/// Fails if a file cannot be written.
+pub fn write(spec: &ClusterSpec, block_ms: i64, blocks: u64, dir: &Path) -> io::Result<()> {
     let mut targets: Vec<Target> =
-        (0..shape.pods).map(|number| Target::begin(shape, number, 0)).collect();
+        (0..spec.pods).map(|number| Target::new(spec, number, 0)).collect();
     let processors = std::thread::available_parallelism()?.get();
-    let share = targets.len().div_ceil(processors).max(1);
-    let scrapes = (block_ms / shape.interval_ms) as u64;
-    let first = shape.start_ms.div_euclid(block_ms) * block_ms;
+    let pods_per_thread = targets.len().div_ceil(processors).max(1);
+    let scrapes = (block_ms / spec.interval_ms) as u64;
+    let first = spec.start_ms.div_euclid(block_ms) * block_ms;
     for number in 0..blocks {
         let scrapes = number * scrapes..(number + 1) * scrapes;
         let parts = std::thread::scope(|scope| {
-            let one = |targets| {
+            let spawn_scraper = |targets| {
                 let scrapes = scrapes.clone();
-                scope.spawn(move || scrape(shape, targets, &scrapes))
+                scope.spawn(move || scrape(spec, targets, &scrapes))
             };
-            let begun: Vec<_> = targets.chunks_mut(share).map(one).collect();
-            let panicked = |_| Err(io::Error::other("a thread has panicked"));
-            let joined = begun.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
+            let handles: Vec<_> = targets.chunks_mut(pods_per_thread).map(spawn_scraper).collect();
+            let panicked = |_| Err(io::Error::other("block generator thread panicked"));
+            let joined = handles.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
             joined.collect::<io::Result<Vec<_>>>()
         })?;
         let mut series: Vec<Series> = parts.into_iter().flatten().collect();
         series.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        write_block(&series, first + number as i64 * block_ms, block_ms, folder)?;
+        write_block(&series, first + number as i64 * block_ms, block_ms, dir)?;
     }
     Ok(())
 }
 
-fn write_block(series: &[Series], min_time: i64, length: i64, folder: &Path) -> io::Result<()> {
+fn write_block(series: &[Series], min_time: i64, length: i64, dir: &Path) -> io::Result<()> {
     let ulid = Ulid::from_parts(min_time as u64, 1).to_string();
-    let folder = folder.join(&ulid);
-    std::fs::create_dir_all(&folder)?;
-    let mut writer = BlockWriter::create(&folder).map_err(io::Error::other)?;
+    let dir = dir.join(&ulid);
+    std::fs::create_dir_all(&dir)?;
+    let mut writer = BlockWriter::create(&dir).map_err(io::Error::other)?;
     for (labels, chunks) in series {
         writer.push(labels, chunks).map_err(io::Error::other)?;
     }
@@ -63,60 +63,64 @@ fn write_block(series: &[Series], min_time: i64, length: i64, folder: &Path) -> 
     writer.finish(meta).map(|_| ()).map_err(io::Error::other)
 }
 
-/// A pod that is scraped.
+/// A pod and the label sets of its series.
 struct Target {
     pod: Pod,
     labels: Vec<Labels>,
 }
 
-fn scrape(shape: &Shape, targets: &mut [Target], scrapes: &Range<u64>) -> io::Result<Vec<Series>> {
+fn scrape(
+    spec: &ClusterSpec,
+    targets: &mut [Target],
+    scrapes: &Range<u64>,
+) -> io::Result<Vec<Series>> {
     let mut all = Vec::with_capacity(targets.len() * POD_SERIES);
     for target in targets {
-        target.scrape(shape, scrapes.clone(), &mut all)?;
+        target.scrape(spec, scrapes.clone(), &mut all)?;
     }
     Ok(all)
 }
 
 impl Target {
-    fn begin(shape: &Shape, number: u32, generation: u32) -> Self {
-        let pod = Pod::begin(shape, number, generation, |_| {});
-        let labels = pod.label_sets(shape);
+    fn new(spec: &ClusterSpec, number: u32, generation: u32) -> Self {
+        let pod = Pod::new(spec, number, generation, |_| {});
+        let labels = pod.label_sets(spec);
         Self { pod, labels }
     }
 
-    /// Appends its series, and those of the pods that take its place.
+    /// Appends the series of this pod, and of the pods that replace it during `scrapes`, to `all`.
     fn scrape(
         &mut self,
-        shape: &Shape,
+        spec: &ClusterSpec,
         scrapes: Range<u64>,
         all: &mut Vec<Series>,
     ) -> io::Result<()> {
-        let mut seen = Seen::new(&scrapes);
+        let mut buffer = SampleBuffer::new(&scrapes);
         for scrape in scrapes {
-            let time = self.pod.time(shape, scrape);
-            let generation = shape.generation(self.pod.number(), scrape);
+            let time = self.pod.time(spec, scrape);
+            let generation = spec.generation(self.pod.number(), scrape);
             if generation != self.pod.generation() {
-                seen.push(time, std::iter::repeat(f64::from_bits(STALE)));
-                seen.finish(&self.labels, all)?;
-                *self = Self::begin(shape, self.pod.number(), generation);
+                buffer.push(time, std::iter::repeat(f64::from_bits(STALE)));
+                buffer.finish(&self.labels, all)?;
+                *self = Self::new(spec, self.pod.number(), generation);
             }
-            seen.push(time, self.pod.step());
+            buffer.push(time, self.pod.step());
         }
-        seen.finish(&self.labels, all)
+        buffer.finish(&self.labels, all)
     }
 }
 
-/// What was seen of one pod: a time for each scrape, a column for each series.
-struct Seen {
+/// The buffered samples of one pod: a timestamp per scrape and a value column per series.
+struct SampleBuffer {
     times: Vec<i64>,
     columns: Vec<Vec<f64>>,
 }
 
-impl Seen {
+impl SampleBuffer {
     fn new(scrapes: &Range<u64>) -> Self {
-        let most = scrapes.end.saturating_sub(scrapes.start) as usize + 1;
-        let columns = (0..POD_SERIES).map(|_| Vec::with_capacity(most)).collect();
-        Self { times: Vec::with_capacity(most), columns }
+        let capacity = scrapes.end.saturating_sub(scrapes.start) as usize + 1;
+        let columns = (0..POD_SERIES).map(|_| Vec::with_capacity(capacity)).collect();
+        Self { times: Vec::with_capacity(capacity), columns }
     }
 
     fn push(&mut self, time: i64, values: impl Iterator<Item = f64>) {
@@ -126,15 +130,16 @@ impl Seen {
         }
     }
 
-    /// Codes the series and appends them; it is empty afterwards.
+    /// Encodes the buffered series, appends them to `all`, and clears the buffer.
     fn finish(&mut self, labels: &[Labels], all: &mut Vec<Series>) -> io::Result<()> {
-        let none = HistogramSamples::default();
+        let no_histograms = HistogramSamples::default();
         let mut floats =
             FloatSamples { times: std::mem::take(&mut self.times), ..Default::default() };
         for (labels, column) in labels.iter().zip(&mut self.columns) {
             floats.values = std::mem::take(column);
-            let coded: Result<_, _> = chunks(&floats, &none, StartTimestamps::Dropped).collect();
-            all.push((labels.clone(), coded.map_err(io::Error::other)?));
+            let encoded: Result<_, _> =
+                chunks(&floats, &no_histograms, StartTimestamps::Dropped).collect();
+            all.push((labels.clone(), encoded.map_err(io::Error::other)?));
         }
         Ok(())
     }
@@ -151,12 +156,11 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// Two hours of three pods in blocks of one hour, during which all of them
-    /// are replaced once.
+    /// Writes two one-hour blocks of three pods, each of which is replaced once.
     #[test]
-    fn series_go_on_from_block_to_block_until_their_pod_is_replaced() {
+    fn series_span_blocks_until_pod_is_replaced() {
         let start = 500_000 * HOUR;
-        let shape = Shape {
+        let spec = ClusterSpec {
             pods: 3,
             seed: 1,
             start_ms: start + 6,
@@ -165,22 +169,22 @@ mod tests {
             churn: 0.5,
             rollout: None,
         };
-        let folder = tempfile::tempdir().unwrap();
-        write(&shape, HOUR, 2, folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        write(&spec, HOUR, 2, dir.path()).unwrap();
         let mut all: BTreeMap<Labels, FloatSamples> = BTreeMap::new();
         for hour in [start, start + HOUR] {
             let id = Ulid::from_parts(hour as u64, 1).to_string();
-            let files = LocalFiles::new(folder.path().join(id));
+            let files = LocalFiles::new(dir.path().join(id));
             for series in BlockReader::open(&files).unwrap().series().unwrap() {
                 let series = series.unwrap();
                 let (floats, _) = series.decode(TimeRange::ALL).unwrap();
                 assert!(floats.times.iter().all(|t| (hour..hour + HOUR).contains(t)));
-                let known = all.entry(series.labels).or_default();
-                known.times.extend(floats.times);
-                known.values.extend(floats.values);
+                let merged = all.entry(series.labels).or_default();
+                merged.times.extend(floats.times);
+                merged.values.extend(floats.values);
             }
         }
-        let replaced: u32 = (0..3).map(|pod| shape.generation(pod, 119)).sum();
+        let replaced: u32 = (0..3).map(|pod| spec.generation(pod, 119)).sum();
         let stale = |s: &&FloatSamples| s.values.last().is_some_and(|v| v.to_bits() == STALE);
         assert_eq!(all.len(), (3 + replaced as usize) * POD_SERIES);
         assert_eq!(all.values().filter(stale).count(), replaced as usize * POD_SERIES);

@@ -1,143 +1,149 @@
-//! Feeds of the made-up cluster: each connection has every n-th batch of pods.
+//! Generates the feeds of the synthetic cluster.
 //!
-//! A batch is one request a scrape, from a template; replaced pods make a
-//! further request with their stale markers, and a new template.
+//! Pods are grouped into batches, which are assigned to connections round-robin. Each batch
+//! produces one request per scrape from a template. When pods are replaced, the batch sends an
+//! extra request with their stale markers and rebuilds its template.
 
 use std::collections::VecDeque;
 use std::io;
 
 use super::feed::{Feed, Request};
-use super::kube::{POD_SERIES, Pod, Shape};
-use super::native::Native;
+use super::kube::{ClusterSpec, POD_SERIES, Pod};
+use super::native_histogram::NativeHistogram;
 use super::protobuf::{self, TIME_BYTES};
 use super::template::{Builder, Template};
 
-/// What Prometheus marks ended series with: a NaN of its own.
+/// The bits of Prometheus' stale marker, a special NaN that marks the end of a series.
 pub const STALE: u64 = 0x7FF0_0000_0000_0002;
 
-/// How much is sent and in which pieces.
+/// The amount of synthetic load and its division into requests and connections.
 #[derive(Clone, Debug)]
-pub struct Plan {
-    /// The cluster.
-    pub shape: Shape,
-    /// Scrapes of each pod.
+pub struct LoadPlan {
+    /// The cluster to simulate.
+    pub spec: ClusterSpec,
+    /// Number of scrapes per pod.
     pub scrapes: u64,
-    /// Most samples of one request.
+    /// Maximum number of samples per request.
     pub request_samples: usize,
-    /// Connections.
+    /// Number of connections.
     pub connections: usize,
-    /// Share of the series that are native histograms, beside the others.
+    /// Number of additional native histogram series, as a fraction of the float series.
     pub native: f64,
 }
 
-/// The feeds, one for each connection.
-pub fn feeds(plan: &Plan) -> Vec<Box<dyn Feed>> {
+/// Builds one feed per connection.
+pub fn feeds(plan: &LoadPlan) -> Vec<Box<dyn Feed>> {
     let pods = (plan.request_samples / POD_SERIES).max(1) as u32;
-    let numbers: Vec<u32> = (0..plan.shape.pods).collect();
+    let numbers: Vec<u32> = (0..plan.spec.pods).collect();
     let chunks: Vec<&[u32]> = numbers.chunks(pods as usize).collect();
-    // Templates are built by all connections at once: it takes seconds for a
-    // million series.
+    // Build the feeds in parallel, because the templates of a million series take seconds.
     std::thread::scope(|scope| {
-        let one = |first: usize| {
-            let mine: Vec<&[u32]> =
+        let spawn_builder = |first: usize| {
+            let assigned: Vec<&[u32]> =
                 chunks.iter().copied().skip(first).step_by(plan.connections).collect();
-            scope.spawn(move || ClusterFeed::new(plan, &mine))
+            scope.spawn(move || ClusterFeed::new(plan, &assigned))
         };
-        let begun: Vec<_> = (0..plan.connections).map(one).collect();
-        let joined = begun.into_iter().filter_map(|thread| thread.join().ok());
+        let handles: Vec<_> = (0..plan.connections).map(spawn_builder).collect();
+        let joined = handles.into_iter().filter_map(|thread| thread.join().ok());
         joined.map(|feed| Box::new(feed) as Box<dyn Feed>).collect()
     })
 }
 
 struct Batch {
     pods: Vec<Pod>,
-    native: Vec<Native>,
+    native: Vec<NativeHistogram>,
     template: Template,
 }
 
 struct ClusterFeed {
-    plan: Plan,
+    plan: LoadPlan,
     batches: Vec<Batch>,
     builder: Builder,
     encoder: snap::raw::Encoder,
-    /// The scrape and the batch that come next.
-    at: (u64, usize),
-    /// Further requests that go before the next batch, with their samples.
+    /// The scrape number and batch index of the next request.
+    position: (u64, usize),
+    /// Extra requests to send before the next batch, with their sample counts.
     extra: VecDeque<(Vec<u8>, u64)>,
-    /// The one that was handed out last.
-    sent: Vec<u8>,
+    /// The body of the most recently returned extra request.
+    extra_body: Vec<u8>,
     newest_ms: i64,
     times: Vec<[u8; TIME_BYTES]>,
-    /// Whether the batch that comes next has been made ready.
-    ready: bool,
+    /// Whether the next batch has been prepared.
+    prepared: bool,
 }
 
 impl ClusterFeed {
-    fn new(plan: &Plan, batches: &[&[u32]]) -> Self {
+    fn new(plan: &LoadPlan, batches: &[&[u32]]) -> Self {
         let mut builder = Builder::default();
-        let make = |numbers: &&[u32]| {
-            let begin = |number: &u32| {
+        let build_batch = |numbers: &&[u32]| {
+            let new_pod = |number: &u32| {
                 builder.target();
-                let generation = plan.shape.generation(*number, 0);
-                Pod::begin(&plan.shape, *number, generation, |labels| builder.push(labels))
+                let generation = plan.spec.generation(*number, 0);
+                Pod::new(&plan.spec, *number, generation, |labels| builder.push(labels))
             };
-            let pods: Vec<Pod> = numbers.iter().map(begin).collect();
-            let share = plan.native * POD_SERIES as f64;
-            let native = pods.iter().flat_map(|pod| Native::of(pod, &plan.shape, share)).collect();
+            let pods: Vec<Pod> = numbers.iter().map(new_pod).collect();
+            let histograms_per_pod = plan.native * POD_SERIES as f64;
+            let native = pods
+                .iter()
+                .flat_map(|pod| NativeHistogram::for_pod(pod, &plan.spec, histograms_per_pod))
+                .collect();
             Batch { pods, native, template: builder.finish() }
         };
-        let batches = batches.iter().map(make).collect();
+        let batches = batches.iter().map(build_batch).collect();
         Self {
             plan: plan.clone(),
             batches,
             builder,
             encoder: snap::raw::Encoder::new(),
-            at: (0, 0),
+            position: (0, 0),
             extra: VecDeque::new(),
-            sent: Vec::new(),
+            extra_body: Vec::new(),
             newest_ms: 0,
             times: Vec::new(),
-            ready: false,
+            prepared: false,
         }
     }
 
-    /// Moves the next batch to its scrape.
+    /// Advances the next batch to the current scrape and fills in its template.
     fn prepare(&mut self) -> io::Result<()> {
-        let (scrape, at) = self.at;
-        let shape = &self.plan.shape;
-        let Some(batch) = self.batches.get_mut(at) else { return Ok(()) };
+        let (scrape, index) = self.position;
+        let spec = &self.plan.spec;
+        let Some(batch) = self.batches.get_mut(index) else { return Ok(()) };
         self.times.clear();
         self.newest_ms = 0;
         let mut times = Vec::with_capacity(batch.pods.len());
         for pod in &mut batch.pods {
-            let time = pod.time(shape, scrape);
+            let time = pod.time(spec, scrape);
             self.newest_ms = self.newest_ms.max(time);
             times.push(time);
             self.times.push(protobuf::time(time));
         }
-        let replaced = |pod: &Pod| shape.generation(pod.number(), scrape) != pod.generation();
+        let replaced = |pod: &Pod| spec.generation(pod.number(), scrape) != pod.generation();
         if batch.pods.iter().any(replaced) {
-            let (mut stale, mut ended) = (Vec::new(), 0);
+            let (mut stale, mut stale_samples) = (Vec::new(), 0);
             for (pod, time) in batch.pods.iter_mut().zip(&times) {
-                let generation = shape.generation(pod.number(), scrape);
+                let generation = spec.generation(pod.number(), scrape);
                 self.builder.target();
                 if generation == pod.generation() {
-                    pod.labels(shape, |labels| self.builder.push(labels));
+                    pod.labels(spec, |labels| self.builder.push(labels));
                     continue;
                 }
-                pod.labels(shape, |labels| {
+                pod.labels(spec, |labels| {
                     protobuf::series(labels, f64::from_bits(STALE), *time, &mut stale);
-                    ended += 1;
+                    stale_samples += 1;
                 });
-                *pod = Pod::begin(shape, pod.number(), generation, |labels| {
+                *pod = Pod::new(spec, pod.number(), generation, |labels| {
                     self.builder.push(labels);
                 });
             }
             batch.template = self.builder.finish();
-            let share = self.plan.native * POD_SERIES as f64;
-            let native = batch.pods.iter().flat_map(|pod| Native::of(pod, shape, share));
+            let histograms_per_pod = self.plan.native * POD_SERIES as f64;
+            let native = batch
+                .pods
+                .iter()
+                .flat_map(|pod| NativeHistogram::for_pod(pod, spec, histograms_per_pod));
             batch.native = native.collect();
-            self.extra.push_back((compress(&mut self.encoder, &stale)?, ended));
+            self.extra.push_back((compress(&mut self.encoder, &stale)?, stale_samples));
         }
         if !batch.native.is_empty() {
             let mut plain = Vec::new();
@@ -161,21 +167,21 @@ fn compress(encoder: &mut snap::raw::Encoder, plain: &[u8]) -> io::Result<Vec<u8
 
 impl Feed for ClusterFeed {
     fn next(&mut self) -> io::Result<Option<Request<'_>>> {
-        let (scrape, batch) = self.at;
+        let (scrape, batch) = self.position;
         if scrape >= self.plan.scrapes || self.batches.is_empty() {
             return Ok(None);
         }
-        if !self.ready {
+        if !self.prepared {
             self.prepare()?;
-            self.ready = true;
+            self.prepared = true;
         }
         let newest_ms = self.newest_ms;
         if let Some((body, samples)) = self.extra.pop_front() {
-            self.sent = body;
-            return Ok(Some(Request { body: &self.sent, samples, newest_ms, scrape }));
+            self.extra_body = body;
+            return Ok(Some(Request { body: &self.extra_body, samples, newest_ms, scrape }));
         }
-        self.ready = false;
-        self.at =
+        self.prepared = false;
+        self.position =
             if batch + 1 < self.batches.len() { (scrape, batch + 1) } else { (scrape + 1, 0) };
         let template = &self.batches[batch].template;
         let samples = template.series() as u64;
@@ -188,8 +194,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_as_small_as_those_of_a_usual_compressor() {
-        let shape = Shape {
+    fn request_size_is_close_to_snappy_output() {
+        let spec = ClusterSpec {
             pods: 20,
             seed: 1,
             start_ms: 1_795_000_000_000,
@@ -198,13 +204,17 @@ mod tests {
             churn: 0.0,
             rollout: None,
         };
-        let plan = Plan { shape, scrapes: 5, request_samples: 2000, connections: 1, native: 0.0 };
+        let plan =
+            LoadPlan { spec, scrapes: 5, request_samples: 2000, connections: 1, native: 0.0 };
         let mut feed = feeds(&plan).pop().unwrap();
         while let Some(request) = feed.next().unwrap() {
             let plain = snap::raw::Decoder::new().decompress_vec(request.body).unwrap();
-            let usual = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
-            let (ours, usual) = (request.body.len(), usual.len());
-            assert!(ours.abs_diff(usual) * 4 < usual, "{ours} B against {usual} B");
+            let reference = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
+            let (ours, reference) = (request.body.len(), reference.len());
+            assert!(
+                ours.abs_diff(reference) * 4 < reference,
+                "template has {ours} bytes, snap produces {reference}"
+            );
         }
     }
 }

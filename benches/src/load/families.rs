@@ -1,13 +1,12 @@
-//! What one pod exposes: about a hundred series like those of a Go service
-//! under the Prometheus operator.
+//! The metrics of one pod: 100 series modeled on a Go service under the Prometheus Operator.
 //!
-//! Of 100 series 28 belong to classic histograms, 37 are counters (a third of
-//! them idle or nearly so), 35 are gauges (13 of them constant).
+//! 28 series belong to classic histograms, 37 are counters (a third of them idle or nearly idle),
+//! and 35 are gauges (13 of them constant).
 
 use super::random::Random;
 use super::values::{Kind, Value};
 
-/// Bounds of the classic histograms and the share of observations below them.
+/// The upper bounds of the classic histogram buckets, with the cumulative fraction of observations.
 const BUCKETS: [(&str, f32); 12] = [
     ("0.005", 0.02),
     ("0.01", 0.09),
@@ -23,13 +22,13 @@ const BUCKETS: [(&str, f32); 12] = [
     ("+Inf", 1.0),
 ];
 
-/// Name and kind of what every Go process exposes.
+/// The process and container metrics that every pod exposes.
 const PROCESS: [(&str, Kind); 34] = [
     ("up", Kind::Constant),
     ("scrape_duration_seconds", Kind::Nanoseconds),
     ("scrape_samples_scraped", Kind::Constant),
     ("go_info", Kind::Constant),
-    ("go_goroutines", Kind::Whole),
+    ("go_goroutines", Kind::Integer),
     ("go_threads", Kind::Constant),
     ("go_gc_duration_seconds_count", Kind::RareCounter),
     ("go_gc_cycles_total", Kind::RareCounter),
@@ -39,7 +38,7 @@ const PROCESS: [(&str, Kind); 34] = [
     ("go_memstats_mallocs_total", Kind::Counter),
     ("go_memstats_heap_idle_bytes", Kind::RarePages),
     ("go_memstats_heap_inuse_bytes", Kind::Pages),
-    ("go_memstats_heap_objects", Kind::Whole),
+    ("go_memstats_heap_objects", Kind::Integer),
     ("go_memstats_heap_released_bytes", Kind::RarePages),
     ("go_memstats_heap_sys_bytes", Kind::RarePages),
     ("go_memstats_stack_inuse_bytes", Kind::RarePages),
@@ -47,7 +46,7 @@ const PROCESS: [(&str, Kind); 34] = [
     ("go_memstats_other_sys_bytes", Kind::Constant),
     ("process_cpu_seconds_total", Kind::Hundredths),
     ("process_max_fds", Kind::Constant),
-    ("process_open_fds", Kind::Whole),
+    ("process_open_fds", Kind::Integer),
     ("process_resident_memory_bytes", Kind::RarePages),
     ("process_start_time_seconds", Kind::Constant),
     ("process_virtual_memory_bytes", Kind::Constant),
@@ -79,14 +78,14 @@ const COUNTERS: [&str; 14] = [
 ];
 
 const GAUGES: [(&str, Kind); 12] = [
-    ("queue_depth", Kind::Whole),
+    ("queue_depth", Kind::Integer),
     ("queue_oldest_message_age_seconds", Kind::Thousandths),
-    ("database_connections_open", Kind::Whole),
+    ("database_connections_open", Kind::Integer),
     ("database_connections_max", Kind::Constant),
-    ("cache_entries", Kind::Whole),
+    ("cache_entries", Kind::Integer),
     ("cache_bytes", Kind::RarePages),
     ("cache_hit_ratio", Kind::Thousandths),
-    ("workers_busy", Kind::Whole),
+    ("workers_busy", Kind::Integer),
     ("workers_configured", Kind::Constant),
     ("feature_flag_enabled", Kind::Constant),
     ("last_success_timestamp_seconds", Kind::Constant),
@@ -96,58 +95,62 @@ const GAUGES: [(&str, Kind); 12] = [
 const CODES: [&str; 12] =
     ["200", "201", "204", "301", "304", "400", "401", "403", "404", "429", "500", "503"];
 
-/// One series of a pod: its metric's name without the service's prefix, the
-/// label that only its family has, and how it moves.
-pub struct Exposed {
-    /// The metric's name.
+/// One series that a pod exposes, without its target labels.
+pub struct ExposedSeries {
+    /// The metric name.
     pub name: String,
-    /// A label of its own, such as `le` or `code`.
-    pub own: Option<(&'static str, &'static str)>,
-    /// How it moves.
+    /// An optional label specific to the metric family, such as `le` or `code`.
+    pub extra_label: Option<(&'static str, &'static str)>,
+    /// The generator of the series' values.
     pub value: Value,
 }
 
-/// What a pod of a service exposes. `random` decides how busy each series is.
-pub fn pod(service: &str, random: &mut Random) -> Vec<Exposed> {
+/// Returns the series of one pod of `service`. `random` determines how fast each series changes.
+pub fn pod(service: &str, random: &mut Random) -> Vec<ExposedSeries> {
     let prefix = service.replace('-', "_");
     let mut all = Vec::with_capacity(100);
     for (name, kind) in PROCESS {
         let value = Value::new(kind, mean(random), 0.0, random);
-        all.push(Exposed { name: name.to_owned(), own: None, value });
+        all.push(ExposedSeries { name: name.to_owned(), extra_label: None, value });
     }
     for code in CODES {
         let value = counter(random);
         let name = format!("{prefix}_http_requests_total");
-        all.push(Exposed { name, own: Some(("code", code)), value });
+        all.push(ExposedSeries { name, extra_label: Some(("code", code)), value });
     }
     for histogram in ["http_request_duration_seconds", "database_query_duration_seconds"] {
-        let busy = if random.below(4) == 0 { 0 } else { mean(random) };
-        for (i, (le, share)) in BUCKETS.into_iter().enumerate() {
+        let observations = if random.below(4) == 0 { 0 } else { mean(random) };
+        for (i, (le, fraction)) in BUCKETS.into_iter().enumerate() {
             let kind = if i == 0 { Kind::FirstBucket } else { Kind::Bucket };
-            let value = Value::new(kind, busy, share, random);
+            let value = Value::new(kind, observations, fraction, random);
             let name = format!("{prefix}_{histogram}_bucket");
-            all.push(Exposed { name, own: Some(("le", le)), value });
+            all.push(ExposedSeries { name, extra_label: Some(("le", le)), value });
         }
         for (suffix, kind) in [("sum", Kind::Sum), ("count", Kind::Bucket)] {
-            let value = Value::new(kind, busy, 1.0, random);
-            all.push(Exposed { name: format!("{prefix}_{histogram}_{suffix}"), own: None, value });
+            let value = Value::new(kind, observations, 1.0, random);
+            all.push(ExposedSeries {
+                name: format!("{prefix}_{histogram}_{suffix}"),
+                extra_label: None,
+                value,
+            });
         }
     }
     for name in COUNTERS {
         let value = counter(random);
-        all.push(Exposed { name: format!("{prefix}_{name}"), own: None, value });
+        all.push(ExposedSeries { name: format!("{prefix}_{name}"), extra_label: None, value });
     }
     for (name, kind) in GAUGES {
         let value = Value::new(kind, mean(random), 0.0, random);
-        all.push(Exposed { name: format!("{prefix}_{name}"), own: None, value });
+        all.push(ExposedSeries { name: format!("{prefix}_{name}"), extra_label: None, value });
     }
     all
 }
 
-/// Busy ones over three orders of magnitude, as services differ.
+/// Draws a mean increment from a range of three orders of magnitude, to model services of different
+/// sizes.
 fn mean(random: &mut Random) -> u16 {
-    let widest = [4, 40, 400, 4000][random.below(4) as usize];
-    1 + random.below(widest) as u16
+    let maximum = [4, 40, 400, 4000][random.below(4) as usize];
+    1 + random.below(maximum) as u16
 }
 
 fn counter(random: &mut Random) -> Value {
@@ -165,9 +168,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_exposes_a_hundred_different_series() {
+    fn pod_exposes_100_distinct_series() {
         let all = pod("cart-api", &mut Random::new(1, 1));
-        let names: std::collections::BTreeSet<_> = all.iter().map(|e| (&e.name, e.own)).collect();
+        let names: std::collections::BTreeSet<_> =
+            all.iter().map(|e| (&e.name, e.extra_label)).collect();
         assert_eq!((all.len(), names.len()), (super::super::kube::POD_SERIES, 100));
     }
 }

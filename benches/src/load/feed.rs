@@ -1,24 +1,24 @@
-//! What a connection sends, in order: requests, each with its times.
+//! The interface between request generators and the connections that send the requests.
 
 use std::io;
 
-/// One request, ready to be sent.
+/// A remote write request that is ready to send.
 pub struct Request<'a> {
-    /// The compressed body.
+    /// The snappy-compressed body.
     pub body: &'a [u8],
-    /// Samples in it.
+    /// Number of samples in the request.
     pub samples: u64,
-    /// Its newest sample's time, in ms: when it could have been sent at the earliest.
+    /// Timestamp of the newest sample, in Unix milliseconds. A paced sender waits for this time.
     pub newest_ms: i64,
-    /// The scrape that it belongs to, counted from 0.
+    /// Zero-based number of the scrape that the request belongs to.
     pub scrape: u64,
 }
 
-/// The requests of one connection. A series always comes by the same one.
+/// The ordered requests of one connection. Each series belongs to exactly one feed.
 pub trait Feed: Send {
-    /// The next request; none at the end.
+    /// Returns the next request, or `None` when the feed is exhausted.
     ///
     /// # Errors
-    /// When a request cannot be compressed.
+    /// Fails if the request cannot be compressed.
     fn next(&mut self) -> io::Result<Option<Request<'_>>>;
 }

@@ -1,22 +1,22 @@
-//! A Kubernetes cluster's metrics: pods of services, each a scrape target of
-//! a hundred series with eleven labels.
+//! A synthetic Kubernetes cluster, in which each pod is a scrape target of 100 series with 11
+//! labels.
 //!
-//! Everything follows from the seed, the pod's number and its generation, so
-//! it does not depend on how many connections send it. Pods are replaced one
-//! by one (churn) or all at once (a rollout); a replaced pod's series get
-//! stale markers, and its successor begins at 0 under another name.
+//! All data is derived from the seed, the pod number and the pod's generation, so it does not
+//! depend on the number of connections. Pods are replaced one at a time (churn) or all at once (a
+//! rollout). The series of a replaced pod get stale markers. Its successor has a new name, and its
+//! counters start at 0.
 
 use varve_model::Labels;
 
-use super::families::{self, Exposed};
+use super::families::{self, ExposedSeries};
 use super::protobuf;
 use super::random::Random;
-use super::values::{Observed, Value};
+use super::values::{Observations, Value};
 
-/// Series of one pod.
+/// Number of series per pod.
 pub const POD_SERIES: usize = 100;
 
-/// Namespaces and the services in them.
+/// The cluster's services, as pairs of namespace and service name.
 pub const SERVICES: [(&str, &str); 30] = [
     ("shop", "checkout"),
     ("shop", "cart-api"),
@@ -50,39 +50,41 @@ pub const SERVICES: [(&str, &str); 30] = [
     ("support", "knowledge-base"),
 ];
 
-/// What the cluster is and does.
+/// The size, timing and churn of a synthetic cluster.
 #[derive(Clone, Debug)]
-pub struct Shape {
-    /// Number of pods, each of [`POD_SERIES`] series.
+pub struct ClusterSpec {
+    /// Number of pods, each with [`POD_SERIES`] series.
     pub pods: u32,
-    /// Where all randomness begins.
+    /// Seed of all random values.
     pub seed: u64,
-    /// Time of the first scrape, in ms.
+    /// Time of the first scrape, in Unix milliseconds.
     pub start_ms: i64,
-    /// Time between scrapes, in ms.
+    /// Scrape interval, in milliseconds.
     pub interval_ms: i64,
-    /// How far a scrape may be from its time, in ms, either way.
+    /// Maximum jitter of a scrape timestamp in either direction, in milliseconds.
     pub jitter_ms: u32,
-    /// Share of the pods that is replaced in an hour.
+    /// Fraction of pods replaced per hour.
     pub churn: f64,
-    /// The scrape from which on all pods are new.
+    /// The scrape at which all pods are replaced, if any.
     pub rollout: Option<u64>,
 }
 
-impl Shape {
-    /// How often a pod has been replaced at a scrape.
+impl ClusterSpec {
+    /// Returns the generation of a pod at a scrape.
+    ///
+    /// The low 24 bits count replacements by churn. Bit 24 is set after the rollout.
     pub fn generation(&self, pod: u32, scrape: u64) -> u32 {
-        let rolled = u32::from(self.rollout.is_some_and(|at| scrape >= at)) << 24;
+        let rollout_bit = u32::from(self.rollout.is_some_and(|index| scrape >= index)) << 24;
         let hours = (scrape as i64 * self.interval_ms) as f64 / 3_600_000.0;
         let replaced = (self.churn * hours * f64::from(self.pods)) as u64;
-        // Each pod has its turn, in an order that jumps over the services.
-        let turn = u64::from(pod) * 7919 % u64::from(self.pods.max(1));
-        let due = (replaced + u64::from(self.pods) - 1).saturating_sub(turn);
-        rolled + (due / u64::from(self.pods.max(1))) as u32
+        // Multiply by a prime, so that consecutive replacements affect different services.
+        let position = u64::from(pod) * 7919 % u64::from(self.pods.max(1));
+        let due = (replaced + u64::from(self.pods) - 1).saturating_sub(position);
+        rollout_bit + (due / u64::from(self.pods.max(1))) as u32
     }
 }
 
-/// One pod as it is now.
+/// The current state of one pod.
 #[derive(Debug)]
 pub struct Pod {
     number: u32,
@@ -92,24 +94,24 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// A pod that begins; its series' label fields go to `each`, in order.
-    pub fn begin(shape: &Shape, number: u32, generation: u32, each: impl FnMut(&[u8])) -> Self {
-        let (random, exposed) = exposed(shape, number, generation);
-        encode(shape, number, generation, &exposed, each);
+    /// Creates a pod, and calls `each` with the encoded labels of each series, in order.
+    pub fn new(spec: &ClusterSpec, number: u32, generation: u32, each: impl FnMut(&[u8])) -> Self {
+        let (random, exposed) = exposed(spec, number, generation);
+        encode(spec, number, generation, &exposed, each);
         Self { number, generation, random, values: exposed.iter().map(|e| e.value).collect() }
     }
 
-    /// The label fields of its series, made anew.
-    pub fn labels(&self, shape: &Shape, each: impl FnMut(&[u8])) {
-        let (_, exposed) = exposed(shape, self.number, self.generation);
-        encode(shape, self.number, self.generation, &exposed, each);
+    /// Encodes the labels of each series again and passes them to `each`, in order.
+    pub fn labels(&self, spec: &ClusterSpec, each: impl FnMut(&[u8])) {
+        let (_, exposed) = exposed(spec, self.number, self.generation);
+        encode(spec, self.number, self.generation, &exposed, each);
     }
 
-    /// The labels of its series, in the order of [`Pod::step`].
-    pub fn label_sets(&self, shape: &Shape) -> Vec<Labels> {
-        let (_, exposed) = exposed(shape, self.number, self.generation);
+    /// Returns the label sets of the pod's series, in the order of [`Pod::step`].
+    pub fn label_sets(&self, spec: &ClusterSpec) -> Vec<Labels> {
+        let (_, exposed) = exposed(spec, self.number, self.generation);
         let mut all = Vec::with_capacity(exposed.len());
-        describe(shape, self.number, self.generation, &exposed, |pairs| {
+        for_each_label_set(spec, self.number, self.generation, &exposed, |pairs| {
             let mut labels = Labels::empty().builder();
             for (name, value) in pairs {
                 labels.set(name, value);
@@ -119,104 +121,109 @@ impl Pod {
         all
     }
 
-    /// The label fields of one more series, for a native histogram.
-    pub fn extra(&self, shape: &Shape, name: &str) -> Vec<u8> {
-        let (_, service) = service(shape, self.number);
+    /// Returns the encoded labels of an additional series, for use as a native histogram.
+    pub fn extra_series_labels(&self, spec: &ClusterSpec, name: &str) -> Vec<u8> {
+        let (_, service) = service(spec, self.number);
         let value = Value::new(super::values::Kind::Constant, 0, 0.0, &mut Random::new(0, 0));
         let name = format!("{}_{name}", service.replace('-', "_"));
         let mut out = Vec::new();
-        let exposed = [Exposed { name, own: None, value }];
-        encode(shape, self.number, self.generation, &exposed, |l| out.extend_from_slice(l));
+        let exposed = [ExposedSeries { name, extra_label: None, value }];
+        encode(spec, self.number, self.generation, &exposed, |l| out.extend_from_slice(l));
         out
     }
 
-    /// Its number.
+    /// Returns the pod's number in the cluster.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// How often it has been replaced.
+    /// Returns the pod's generation. See [`ClusterSpec::generation`].
     pub fn generation(&self) -> u32 {
         self.generation
     }
 
-    /// When it is scraped: its place in the interval, and some jitter.
-    pub fn time(&mut self, shape: &Shape, scrape: u64) -> i64 {
-        let place = shape.interval_ms * i64::from(self.number) / i64::from(shape.pods.max(1));
-        let jitter = i64::from(self.random.below(2 * shape.jitter_ms + 1));
-        let begin = shape.start_ms + scrape as i64 * shape.interval_ms;
-        begin + place + jitter - i64::from(shape.jitter_ms)
+    /// Returns the timestamp of a scrape, including the pod's offset in the interval and random
+    /// jitter.
+    pub fn time(&mut self, spec: &ClusterSpec, scrape: u64) -> i64 {
+        let offset = spec.interval_ms * i64::from(self.number) / i64::from(spec.pods.max(1));
+        let jitter = i64::from(self.random.below(2 * spec.jitter_ms + 1));
+        let interval_start = spec.start_ms + scrape as i64 * spec.interval_ms;
+        interval_start + offset + jitter - i64::from(spec.jitter_ms)
     }
 
-    /// The values of the next scrape.
+    /// Advances the pod by one scrape and returns the value of each series.
     pub fn step(&mut self) -> impl Iterator<Item = f64> + '_ {
         let Self { random, values, .. } = self;
-        let mut observed = Observed::default();
+        let mut observed = Observations::default();
         values.iter_mut().map(move |v| v.step(random, &mut observed))
     }
 
-    /// A number of the pod's own stream.
+    /// Returns a random number below `below` from the pod's generator.
     pub fn draw(&mut self, below: u32) -> u32 {
         self.random.below(below)
     }
 }
 
-fn service(shape: &Shape, number: u32) -> (&'static str, &'static str) {
-    let at = u64::from(number) * SERVICES.len() as u64 / u64::from(shape.pods.max(1));
-    SERVICES[(at as usize).min(SERVICES.len() - 1)]
+fn service(spec: &ClusterSpec, number: u32) -> (&'static str, &'static str) {
+    let index = u64::from(number) * SERVICES.len() as u64 / u64::from(spec.pods.max(1));
+    SERVICES[(index as usize).min(SERVICES.len() - 1)]
 }
 
-fn exposed(shape: &Shape, number: u32, generation: u32) -> (Random, Vec<Exposed>) {
-    let thing = u64::from(number) << 32 | u64::from(generation);
-    let mut random = Random::new(shape.seed, thing);
-    let (_, service) = service(shape, number);
+fn exposed(spec: &ClusterSpec, number: u32, generation: u32) -> (Random, Vec<ExposedSeries>) {
+    let stream = u64::from(number) << 32 | u64::from(generation);
+    let mut random = Random::new(spec.seed, stream);
+    let (_, service) = service(spec, number);
     let exposed = families::pod(service, &mut random);
     (random, exposed)
 }
 
-/// The label fields of each series.
+/// Calls `each` with the protobuf-encoded labels of each series.
 fn encode(
-    shape: &Shape,
+    spec: &ClusterSpec,
     number: u32,
     generation: u32,
-    exposed: &[Exposed],
+    exposed: &[ExposedSeries],
     mut each: impl FnMut(&[u8]),
 ) {
     let mut out = Vec::with_capacity(400);
-    describe(shape, number, generation, exposed, |pairs| {
+    for_each_label_set(spec, number, generation, exposed, |pairs| {
         out.clear();
         protobuf::labels(pairs, &mut out);
         each(&out);
     });
 }
 
-/// Names as Kubernetes makes them, and the eleven labels of each series.
-fn describe(
-    shape: &Shape,
+/// Calls `each` with the 11 labels of each series, using Kubernetes-style names.
+fn for_each_label_set(
+    spec: &ClusterSpec,
     number: u32,
     generation: u32,
-    exposed: &[Exposed],
+    exposed: &[ExposedSeries],
     mut each: impl FnMut(Vec<(&str, &str)>),
 ) {
-    let (namespace, service) = service(shape, number);
-    let mut random = Random::new(shape.seed ^ 0x5EED, u64::from(number) << 32);
+    let (namespace, service) = service(spec, number);
+    let mut random = Random::new(spec.seed ^ 0x5EED, u64::from(number) << 32);
     let rollout = generation >> 24;
-    let node = random.below(shape.pods / 30 + 1);
+    let node = random.below(spec.pods / 30 + 1);
     let (a, b) = (node >> 8 & 0xFF, node & 0xFF);
-    let mut newer =
-        Random::new(shape.seed ^ 0xF00D, u64::from(number) << 32 | u64::from(generation));
+    let mut generation_random =
+        Random::new(spec.seed ^ 0xF00D, u64::from(number) << 32 | u64::from(generation));
     let letters = |random: &mut Random, n: usize| -> String {
         let set = b"bcdfghjklmnpqrstvwxz2456789";
         (0..n).map(|_| char::from(set[random.below(set.len() as u32) as usize])).collect()
     };
-    let mut replica_set = Random::new(shape.seed ^ u64::from(rollout), service.len() as u64 * 31);
-    let pod = format!("{service}-{}-{}", letters(&mut replica_set, 10), letters(&mut newer, 5));
-    let instance = format!("10.{}.{}.{}:8080", 64 + a, b, 2 + newer.below(250));
+    let mut replica_set = Random::new(spec.seed ^ u64::from(rollout), service.len() as u64 * 31);
+    let pod = format!(
+        "{service}-{}-{}",
+        letters(&mut replica_set, 10),
+        letters(&mut generation_random, 5)
+    );
+    let instance = format!("10.{}.{}.{}:8080", 64 + a, b, 2 + generation_random.below(250));
     let node = format!("ip-10-64-{a}-{b}.eu-west-1.compute.internal");
     let (job, endpoint) = (format!("{namespace}/{service}"), "http-metrics");
     let version = format!("v1.{}.0", 40 + rollout);
-    for Exposed { name, own, .. } in exposed {
-        let own = own.unwrap_or(("version", &version));
+    for ExposedSeries { name, extra_label, .. } in exposed {
+        let extra_label = extra_label.unwrap_or(("version", &version));
         each(vec![
             ("__name__", name.as_str()),
             ("cluster", "prod-eu-west-1"),
@@ -228,7 +235,7 @@ fn describe(
             ("job", &job),
             ("service", service),
             ("endpoint", endpoint),
-            own,
+            extra_label,
         ]);
     }
 }
@@ -239,8 +246,8 @@ mod tests {
 
     use super::*;
 
-    fn shape() -> Shape {
-        Shape {
+    fn spec() -> ClusterSpec {
+        ClusterSpec {
             pods: 50,
             seed: 1,
             start_ms: 1_795_000_000_000,
@@ -252,29 +259,32 @@ mod tests {
     }
 
     #[test]
-    fn churn_replaces_the_share_that_was_asked_for() {
-        let shape = shape();
-        let at = |scrape| (0..50).map(|pod| shape.generation(pod, scrape)).sum::<u32>();
-        assert_eq!((at(0), at(240), at(480), at(2400)), (0, 5, 10, 50));
-        assert!((0..50).all(|pod| shape.generation(pod, 10_000) >> 24 == 1));
+    fn churn_replaces_configured_fraction_of_pods() {
+        let spec = spec();
+        let replacements = |scrape| (0..50).map(|pod| spec.generation(pod, scrape)).sum::<u32>();
+        assert_eq!(
+            (replacements(0), replacements(240), replacements(480), replacements(2400)),
+            (0, 5, 10, 50)
+        );
+        assert!((0..50).all(|pod| spec.generation(pod, 10_000) >> 24 == 1));
     }
 
     #[test]
-    fn series_differ_between_pods_and_generations_and_repeat_by_seed() {
-        let shape = shape();
+    fn series_are_deterministic_and_unique_per_pod_generation() {
+        let spec = spec();
         let mut all = BTreeSet::new();
         for (pod, generation) in [(0, 0), (1, 0), (49, 0), (0, 1), (0, 1 << 24)] {
-            let mut begun = Vec::new();
-            let mut one = Pod::begin(&shape, pod, generation, |l| begun.push(l.to_vec()));
-            let mut again = Vec::new();
-            one.labels(&shape, |l| again.push(l.to_vec()));
-            assert_eq!(begun, again);
-            let mut twin = Pod::begin(&shape, pod, generation, |_| {});
+            let mut initial = Vec::new();
+            let mut first = Pod::new(&spec, pod, generation, |l| initial.push(l.to_vec()));
+            let mut encoded_again = Vec::new();
+            first.labels(&spec, |l| encoded_again.push(l.to_vec()));
+            assert_eq!(initial, encoded_again);
+            let mut second = Pod::new(&spec, pod, generation, |_| {});
             for scrape in 0..20 {
-                assert_eq!(one.time(&shape, scrape), twin.time(&shape, scrape));
-                assert!(one.step().eq(twin.step()));
+                assert_eq!(first.time(&spec, scrape), second.time(&spec, scrape));
+                assert!(first.step().eq(second.step()));
             }
-            all.extend(begun);
+            all.extend(initial);
         }
         assert_eq!(all.len(), 5 * POD_SERIES);
     }

@@ -1,13 +1,15 @@
-//! The load generator: Kubernetes-like metrics, or recorded scrapes, by
-//! remote write 1.0, so cheaply that the server is what gets measured.
+//! The load generator, which sends synthetic Kubernetes metrics or recorded scrapes with remote
+//! write 1.0.
+//!
+//! It uses little CPU time, so that benchmarks measure the server rather than the client.
 //!
 //! ```text
 //! families, values, random ─▶ kube (pods) ─▶ template ─▶ cluster (feeds) ─┐
-//!                                                native ─┘                ├▶ send ─▶ http
+//!                                      native_histogram ─┘                ├▶ send ─▶ http
 //! scrape (recorded) ──────────────────────────────────── recorded (feeds) ┘
 //! ```
 //!
-//! Months of the same pods are written as files instead: see [`blocks`].
+//! To write months of data for the same pods directly to files, see [`blocks`].
 
 pub mod blocks;
 pub mod cluster;
@@ -15,7 +17,7 @@ pub mod families;
 pub mod feed;
 pub mod http;
 pub mod kube;
-pub mod native;
+pub mod native_histogram;
 pub mod protobuf;
 pub mod random;
 pub mod recorded;

@@ -1,20 +1,23 @@
-//! The few protobuf fields of remote write 1.0 that a sender needs.
+//! A minimal protobuf encoder for remote write 1.0.
 //!
-//! `WriteRequest { repeated TimeSeries timeseries = 1 }`,
-//! `TimeSeries { repeated Label labels = 1; repeated Sample samples = 2;
-//! repeated Histogram histograms = 4 }`, `Label { name = 1; value = 2 }`,
-//! `Sample { double value = 1; int64 timestamp = 2 }`.
+//! It covers these messages:
+//!
+//! - `WriteRequest { repeated TimeSeries timeseries = 1 }`
+//! - `TimeSeries { repeated Label labels = 1; repeated Sample samples = 2; repeated Histogram
+//!   histograms = 4 }`
+//! - `Label { name = 1; value = 2 }`
+//! - `Sample { double value = 1; int64 timestamp = 2 }`
 
-/// Bytes of a timestamp of our times: its varint has 6 from 2004 to 2109.
+/// Length of an encoded timestamp. The varint has 6 bytes for all times from 2004 to 2109.
 pub const TIME_BYTES: usize = 6;
-/// What stands before a sample's value: the field, its length, the value's tag.
+/// The bytes before a sample's value: the sample's tag, its length, and the value's tag.
 pub const SAMPLE_HEAD: [u8; 3] = [0x12, 1 + 8 + 1 + TIME_BYTES as u8, 0x09];
-/// What stands between a sample's value and its time.
+/// The tag of a sample's timestamp, which follows the value.
 pub const TIME_TAG: u8 = 0x10;
-/// Bytes of a sample, its field and length included.
+/// Length of an encoded sample, including its tag and length prefix.
 pub const SAMPLE_BYTES: usize = SAMPLE_HEAD.len() + 8 + 1 + TIME_BYTES;
 
-/// Appends a number, seven bits a byte.
+/// Appends `n` as a varint.
 pub fn varint(mut n: u64, out: &mut Vec<u8>) {
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
@@ -23,19 +26,19 @@ pub fn varint(mut n: u64, out: &mut Vec<u8>) {
     out.push(n as u8);
 }
 
-/// A signed number so that small ones are short.
+/// Returns the zigzag encoding of `n`, which gives small magnitudes a short varint.
 pub fn zigzag(n: i64) -> u64 {
     ((n << 1) ^ (n >> 63)) as u64
 }
 
-/// Appends a field that holds bytes.
+/// Appends a length-delimited field.
 pub fn field(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
     varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-/// The label fields of one series. The labels are sorted here by name.
+/// Appends the label fields of one series, sorted by name.
 pub fn labels(mut pairs: Vec<(&str, &str)>, out: &mut Vec<u8>) {
     pairs.sort_unstable();
     for (name, value) in pairs {
@@ -51,7 +54,7 @@ fn varint_len(n: usize) -> usize {
     (usize::BITS - (n | 1).leading_zeros()).div_ceil(7) as usize
 }
 
-/// A timestamp's varint; only times that have 6 bytes come out right.
+/// Encodes a timestamp as a 6-byte varint. The result is valid only if [`time_fits`] is true.
 #[inline]
 pub fn time(ms: i64) -> [u8; TIME_BYTES] {
     let n = ms as u64;
@@ -63,19 +66,19 @@ pub fn time(ms: i64) -> [u8; TIME_BYTES] {
     bytes
 }
 
-/// Whether [`time`] can hold these milliseconds.
+/// Returns whether [`time`] can encode this timestamp.
 pub fn time_fits(ms: i64) -> bool {
     (1 << 35..1 << 42).contains(&ms)
 }
 
-/// Appends one series with one sample.
+/// Appends a series with one sample. `labels` must already be encoded.
 pub fn series(labels: &[u8], value: f64, ms: i64, out: &mut Vec<u8>) {
     series_head(labels.len() + SAMPLE_BYTES, out);
     out.extend_from_slice(labels);
     sample(value, ms, out);
 }
 
-/// Appends one series with a column of samples.
+/// Appends a series with several samples. `labels` must already be encoded.
 pub fn column(labels: &[u8], times: &[i64], values: &[f64], out: &mut Vec<u8>) {
     series_head(labels.len() + times.len() * SAMPLE_BYTES, out);
     out.extend_from_slice(labels);
@@ -91,7 +94,7 @@ fn sample(value: f64, ms: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&time(ms));
 }
 
-/// Appends what stands before the content of one series.
+/// Appends the tag and length prefix of a series whose content has `content` bytes.
 pub fn series_head(content: usize, out: &mut Vec<u8>) {
     out.push(0x0A);
     varint(content as u64, out);

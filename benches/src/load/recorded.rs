@@ -1,34 +1,40 @@
-//! Feeds of recorded scrapes: as they were, or every n-th of each target.
+//! Generates feeds from recorded scrapes, optionally keeping only every n-th scrape of each target.
 //!
-//! Times are shifted by whole milliseconds, all by the same, so that their
-//! raw jitter stays. Each target comes by one connection.
+//! All timestamps are shifted by the same number of milliseconds, which preserves their jitter.
+//! Each target uses its own connection.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use super::feed::{Feed, Request};
 use super::protobuf;
-use crate::scrape::Recorded;
+use crate::scrape::RecordedSeries;
 
-/// Makes the feeds, one for each target. `thin` of 15 keeps the 1st, 16th, …
-/// scrape. The first sample of all then has the time `start_ms`.
-pub fn feeds(all: &[Recorded], thin: usize, start_ms: i64, samples: usize) -> Vec<Box<dyn Feed>> {
+/// Builds one feed per target, with at most `samples` samples per request.
+///
+/// A `thin` of 15 keeps scrapes 1, 16, 31 and so on. The earliest sample is shifted to `start_ms`.
+pub fn feeds(
+    all: &[RecordedSeries],
+    thin: usize,
+    start_ms: i64,
+    samples: usize,
+) -> Vec<Box<dyn Feed>> {
     let first = all.iter().filter_map(|r| r.samples.times.first()).min();
     let shift = first.map_or(0, |first| start_ms - first);
     let mut targets = BTreeMap::<u8, BTreeMap<i64, Vec<(usize, f64)>>>::new();
-    for (at, series) in all.iter().enumerate() {
+    for (index, series) in all.iter().enumerate() {
         let scrapes = targets.entry(series.target).or_default();
         for (time, value) in series.samples.times.iter().zip(&series.samples.values) {
-            scrapes.entry(*time).or_default().push((at, *value));
+            scrapes.entry(*time).or_default().push((index, *value));
         }
     }
     let labels: Vec<Vec<u8>> = all.iter().map(|r| encode(&r.labels())).collect();
-    let one = |scrapes: BTreeMap<i64, Vec<(usize, f64)>>| {
+    let build_feed = |scrapes: BTreeMap<i64, Vec<(usize, f64)>>| {
         let mut requests = Vec::new();
         for (scrape, (time, row)) in scrapes.into_iter().step_by(thin.max(1)).enumerate() {
-            for part in row.chunks(samples.max(1)) {
-                let (scrape, part) = (scrape as u64, part.to_vec());
-                requests.push(Part { scrape, time: time + shift, part });
+            for values in row.chunks(samples.max(1)) {
+                let (scrape, values) = (scrape as u64, values.to_vec());
+                requests.push(PendingRequest { scrape, time: time + shift, values });
             }
         }
         let feed = RecordedFeed {
@@ -39,44 +45,46 @@ pub fn feeds(all: &[Recorded], thin: usize, start_ms: i64, samples: usize) -> Ve
         };
         Box::new(feed) as Box<dyn Feed>
     };
-    targets.into_values().map(one).collect()
+    targets.into_values().map(build_feed).collect()
 }
 
-/// How long the recording is, in ms.
-pub fn length_ms(all: &[Recorded]) -> i64 {
+/// Returns the duration of the recording, in milliseconds.
+pub fn length_ms(all: &[RecordedSeries]) -> i64 {
     let first = all.iter().filter_map(|r| r.samples.times.first()).min();
     let last = all.iter().filter_map(|r| r.samples.times.last()).max();
     first.zip(last).map_or(0, |(first, last)| last - first)
 }
 
-/// Samples of one scrape: position of the series and value.
-struct Part {
+/// The content of one request: samples of one scrape, as pairs of series index and value.
+struct PendingRequest {
     scrape: u64,
     time: i64,
-    part: Vec<(usize, f64)>,
+    values: Vec<(usize, f64)>,
 }
 
 struct RecordedFeed {
     labels: Vec<Vec<u8>>,
-    requests: std::vec::IntoIter<Part>,
+    requests: std::vec::IntoIter<PendingRequest>,
     encoder: snap::raw::Encoder,
     body: Vec<u8>,
 }
 
 impl Feed for RecordedFeed {
     fn next(&mut self) -> io::Result<Option<Request<'_>>> {
-        let Some(Part { scrape, time, part }) = self.requests.next() else { return Ok(None) };
+        let Some(PendingRequest { scrape, time, values }) = self.requests.next() else {
+            return Ok(None);
+        };
         let mut plain = Vec::new();
-        for (at, value) in &part {
-            protobuf::series(&self.labels[*at], *value, time, &mut plain);
+        for (index, value) in &values {
+            protobuf::series(&self.labels[*index], *value, time, &mut plain);
         }
         self.body = self.encoder.compress_vec(&plain).map_err(io::Error::other)?;
-        let samples = part.len() as u64;
+        let samples = values.len() as u64;
         Ok(Some(Request { body: &self.body, samples, newest_ms: time, scrape }))
     }
 }
 
-/// The fields of labels.
+/// Encodes labels as protobuf fields.
 fn encode(labels: &[(String, String)]) -> Vec<u8> {
     let mut out = Vec::new();
     protobuf::labels(labels.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect(), &mut out);

@@ -1,5 +1,7 @@
-//! Sending feeds to a server, each by its own connection, as Prometheus does:
-//! one request at a time, 5xx and lost connections retried, the rest dropped.
+//! Sends feeds to a server, each over its own connection.
+//!
+//! Like Prometheus, each connection sends one request at a time. It retries 5xx responses and
+//! connection errors, and drops requests that fail with another status.
 
 use std::io;
 use std::sync::{Condvar, Mutex};
@@ -8,52 +10,53 @@ use std::time::{Duration, Instant};
 use super::feed::{Feed, Request};
 use super::http::{Connection, split};
 
-/// Headers of remote write 1.0.
+/// The request headers of remote write 1.0.
 const HEADERS: &str = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
     X-Prometheus-Remote-Write-Version: 0.1.0\r\nUser-Agent: varve-load\r\n";
-/// The first pause before a request is repeated, and the longest.
+/// The minimum and maximum backoff between retries.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(5));
-/// Scrapes that one connection may be ahead of another: they go through time
-/// together, as targets of one server do.
-const LEAD: u64 = 4;
+/// Maximum number of scrapes by which one connection may lead another. This keeps their timestamps
+/// close, like the targets of one Prometheus server.
+const MAX_LEAD_SCRAPES: u64 = 4;
 
-/// How to send.
+/// Options for [`send`].
 #[derive(Clone, Debug)]
-pub struct Manner {
-    /// Where to.
+pub struct SendOptions {
+    /// URL of the remote write endpoint.
     pub url: String,
-    /// More header lines, each with its line's end.
+    /// Additional header lines, each ending with CRLF.
     pub headers: String,
-    /// How many times faster than real time; none: as fast as accepted.
+    /// Send rate as a multiple of real time, or `None` to send as fast as the server accepts.
     pub speed: Option<f64>,
-    /// The time of the first sample, from which `speed` counts.
+    /// The sample timestamp that corresponds to the start of sending when `speed` is set, in Unix
+    /// milliseconds.
     pub first_ms: i64,
-    /// The first scrape that is sent; those before are made, not sent.
+    /// The first scrape to send. Earlier scrapes are generated but not sent.
     pub first_scrape: u64,
-    /// How long one request is repeated before all is given up.
-    pub give_up: Duration,
+    /// Maximum time to retry one request before [`send`] fails.
+    pub retry_timeout: Duration,
 }
 
-/// What became of it.
+/// Statistics of a completed [`send`].
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
-    /// Requests that were answered for good.
+pub struct SendStats {
+    /// Number of requests that received a final response.
     pub requests: u64,
-    /// Samples of requests answered by 2xx.
+    /// Number of samples in requests that received a 2xx response.
     pub acknowledged: u64,
-    /// Samples of requests answered by 4xx.
+    /// Number of samples in requests that received a non-retryable error, such as 4xx.
     pub refused: u64,
-    /// Requests that were repeated.
+    /// Number of retries.
     pub retries: u64,
-    /// Bytes of bodies.
+    /// Total size of the compressed request bodies in bytes, excluding retries.
     pub bytes: u64,
-    /// What the first refusal said.
+    /// Status and body of the first refusal.
     pub refusal: Option<String>,
-    /// How long each request took, repetitions included, in µs.
+    /// Latency of each request including retries, in microseconds.
     pub micros: Vec<u32>,
 }
 
-impl Outcome {
+impl SendStats {
     fn add(&mut self, other: Self) {
         self.requests += other.requests;
         self.acknowledged += other.acknowledged;
@@ -65,30 +68,30 @@ impl Outcome {
     }
 }
 
-/// Sends all feeds, and returns when every request has its answer.
+/// Sends all feeds concurrently, and returns when every request has received a final response.
 ///
 /// # Errors
-/// When a request has been repeated for too long.
-pub fn send(feeds: Vec<Box<dyn Feed>>, manner: &Manner) -> io::Result<Outcome> {
-    let begun = Instant::now();
-    let (address, path) = split(&manner.url)?;
-    let front = Front::new(feeds.len());
-    let mut total = Outcome::default();
+/// Fails if the URL is invalid, or if a request still fails after [`SendOptions::retry_timeout`].
+pub fn send(feeds: Vec<Box<dyn Feed>>, options: &SendOptions) -> io::Result<SendStats> {
+    let started = Instant::now();
+    let (address, path) = split(&options.url)?;
+    let progress = Progress::new(feeds.len());
+    let mut total = SendStats::default();
     std::thread::scope(|scope| {
-        let start = |(turn, feed): (usize, Box<dyn Feed>)| {
-            let (address, path, front) = (&address, &path, &front);
+        let start = |(index, feed): (usize, Box<dyn Feed>)| {
+            let (address, path, progress) = (&address, &path, &progress);
             scope.spawn(move || {
                 let connection = Connection::new(address, Duration::from_secs(30));
                 let mut sender =
-                    Sender { connection, path, manner, begun, outcome: Outcome::default() };
-                let result = sender.run(feed, turn, front);
-                front.reach(turn, u64::MAX);
+                    Sender { connection, path, options, started, outcome: SendStats::default() };
+                let result = sender.run(feed, index, progress);
+                progress.advance(index, u64::MAX);
                 result.map(|()| sender.outcome)
             })
         };
         let threads: Vec<_> = feeds.into_iter().enumerate().map(start).collect();
         for thread in threads {
-            let failed = |_| io::Error::other("a sending thread has failed");
+            let failed = |_| io::Error::other("sender thread panicked");
             total.add(thread.join().map_err(failed)??);
         }
         Ok(total)
@@ -98,46 +101,51 @@ pub fn send(feeds: Vec<Box<dyn Feed>>, manner: &Manner) -> io::Result<Outcome> {
 struct Sender<'a> {
     connection: Connection,
     path: &'a str,
-    manner: &'a Manner,
-    begun: Instant,
-    outcome: Outcome,
+    options: &'a SendOptions,
+    started: Instant,
+    outcome: SendStats,
 }
 
 impl Sender<'_> {
-    fn run(&mut self, mut feed: Box<dyn Feed>, turn: usize, front: &Front) -> io::Result<()> {
+    fn run(
+        &mut self,
+        mut feed: Box<dyn Feed>,
+        index: usize,
+        progress: &Progress,
+    ) -> io::Result<()> {
         let mut scrape = 0;
         while let Some(request) = feed.next()? {
-            if request.scrape < self.manner.first_scrape {
+            if request.scrape < self.options.first_scrape {
                 continue;
             }
             if request.scrape > scrape {
                 scrape = request.scrape;
-                front.reach(turn, scrape);
+                progress.advance(index, scrape);
             }
-            if let Some(speed) = self.manner.speed {
-                let after = (request.newest_ms - self.manner.first_ms).max(0) as f64 / 1000.0;
+            if let Some(speed) = self.options.speed {
+                let after = (request.newest_ms - self.options.first_ms).max(0) as f64 / 1000.0;
                 let due = Duration::from_secs_f64(after / speed);
-                std::thread::sleep(due.saturating_sub(self.begun.elapsed()));
+                std::thread::sleep(due.saturating_sub(self.started.elapsed()));
             }
-            self.one(&request)?;
+            self.send_request(&request)?;
         }
         Ok(())
     }
 
-    fn one(&mut self, request: &Request<'_>) -> io::Result<()> {
-        let begun = Instant::now();
-        let headers = format!("{HEADERS}{}", self.manner.headers);
+    fn send_request(&mut self, request: &Request<'_>) -> io::Result<()> {
+        let started = Instant::now();
+        let headers = format!("{HEADERS}{}", self.options.headers);
         let mut backoff = BACKOFF.0;
         loop {
-            let answer = self.connection.send("POST", self.path, &headers, request.body);
-            let why = match answer {
+            let response = self.connection.send("POST", self.path, &headers, request.body);
+            let error = match response {
                 Ok(a) if a.status / 100 == 2 => {
                     self.outcome.acknowledged += request.samples;
                     break;
                 }
                 Ok(a) if a.status / 100 == 5 => {
-                    let asked = Duration::from_secs(a.retry_after.unwrap_or(0));
-                    backoff = backoff.max(asked);
+                    let retry_after = Duration::from_secs(a.retry_after.unwrap_or(0));
+                    backoff = backoff.max(retry_after);
                     format!("{}: {}", a.status, a.body)
                 }
                 Ok(a) => {
@@ -147,8 +155,10 @@ impl Sender<'_> {
                 }
                 Err(e) => e.to_string(),
             };
-            if begun.elapsed() > self.manner.give_up {
-                return Err(io::Error::other(format!("a request is repeated in vain: {why}")));
+            if started.elapsed() > self.options.retry_timeout {
+                return Err(io::Error::other(format!(
+                    "failed to send request within the retry timeout: {error}"
+                )));
             }
             self.outcome.retries += 1;
             std::thread::sleep(backoff);
@@ -156,32 +166,33 @@ impl Sender<'_> {
         }
         self.outcome.requests += 1;
         self.outcome.bytes += request.body.len() as u64;
-        self.outcome.micros.push(u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX));
+        self.outcome.micros.push(u32::try_from(started.elapsed().as_micros()).unwrap_or(u32::MAX));
         Ok(())
     }
 }
 
-/// How far each connection has come, so that none runs away.
-struct Front {
+/// Tracks the current scrape of each connection, so that no connection gets too far ahead.
+struct Progress {
     reached: Mutex<Vec<u64>>,
-    moved: Condvar,
+    advanced: Condvar,
 }
 
-impl Front {
+impl Progress {
     fn new(connections: usize) -> Self {
-        Self { reached: Mutex::new(vec![0; connections]), moved: Condvar::new() }
+        Self { reached: Mutex::new(vec![0; connections]), advanced: Condvar::new() }
     }
 
-    /// Says that a connection begins a scrape; waits until no other is more
-    /// than [`LEAD`] scrapes behind.
-    fn reach(&self, turn: usize, scrape: u64) {
+    /// Records that a connection is starting `scrape`, and waits until no other connection is more
+    /// than [`MAX_LEAD_SCRAPES`] behind.
+    fn advance(&self, index: usize, scrape: u64) {
         let Ok(mut reached) = self.reached.lock() else { return };
-        reached[turn] = scrape;
-        self.moved.notify_all();
-        while scrape != u64::MAX && reached.iter().any(|other| other.saturating_add(LEAD) < scrape)
+        reached[index] = scrape;
+        self.advanced.notify_all();
+        while scrape != u64::MAX
+            && reached.iter().any(|other| other.saturating_add(MAX_LEAD_SCRAPES) < scrape)
         {
-            match self.moved.wait(reached) {
-                Ok(again) => reached = again,
+            match self.advanced.wait(reached) {
+                Ok(guard) => reached = guard,
                 Err(_) => return,
             }
         }
@@ -194,17 +205,16 @@ mod tests {
     use std::io::{BufRead, BufReader, Read, Write};
     use std::net::TcpListener;
 
-    use super::super::cluster::{self, Plan};
-    use super::super::kube::Shape;
+    use super::super::cluster::{self, LoadPlan};
+    use super::super::kube::ClusterSpec;
     use super::*;
 
-    /// Answers requests by turns with these, over one connection; returns the
-    /// bodies that it got, decompressed.
-    fn serve(listener: &TcpListener, answers: &[&str]) -> Vec<Vec<u8>> {
+    /// Serves one connection, cycling through `responses`. Returns the decompressed request bodies.
+    fn serve(listener: &TcpListener, responses: &[&str]) -> Vec<Vec<u8>> {
         let (stream, _) = listener.accept().unwrap();
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         let (mut writer, mut bodies) = (stream, Vec::new());
-        let mut turn = answers.iter().cycle();
+        let mut next_responses = responses.iter().cycle();
         loop {
             let (mut length, mut line) = (0, String::new());
             loop {
@@ -222,13 +232,13 @@ mod tests {
             let mut body = vec![0; length];
             reader.read_exact(&mut body).unwrap();
             bodies.push(snap::raw::Decoder::new().decompress_vec(&body).unwrap());
-            let answer = turn.next().unwrap();
-            write!(writer, "HTTP/1.1 {answer}").unwrap();
+            let response = next_responses.next().unwrap();
+            write!(writer, "HTTP/1.1 {response}").unwrap();
         }
     }
 
-    fn check(answers: &[&str], churn: f64, requests: u64, expected: (u64, u64, u64)) {
-        let shape = Shape {
+    fn check(responses: &[&str], churn: f64, requests: u64, expected: (u64, u64, u64)) {
+        let spec = ClusterSpec {
             pods: 4,
             seed: 7,
             start_ms: 1_795_000_000_000,
@@ -237,38 +247,38 @@ mod tests {
             churn,
             rollout: None,
         };
-        let plan = Plan { shape, scrapes: 3, request_samples: 200, connections: 1, native: 0.0 };
+        let plan = LoadPlan { spec, scrapes: 3, request_samples: 200, connections: 1, native: 0.0 };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let manner = Manner {
+        let options = SendOptions {
             url: format!("http://{}/api/v1/write", listener.local_addr().unwrap()),
             headers: String::new(),
             speed: None,
             first_ms: 0,
             first_scrape: 0,
-            give_up: Duration::from_secs(10),
+            retry_timeout: Duration::from_secs(10),
         };
         std::thread::scope(|scope| {
-            let server = scope.spawn(|| serve(&listener, answers));
-            let outcome = send(cluster::feeds(&plan), &manner).unwrap();
+            let server = scope.spawn(|| serve(&listener, responses));
+            let outcome = send(cluster::feeds(&plan), &options).unwrap();
             let bodies = server.join().unwrap();
-            let got = (outcome.acknowledged, outcome.refused, outcome.retries);
-            assert_eq!((outcome.requests, got), (requests, expected), "{answers:?}");
+            let actual = (outcome.acknowledged, outcome.refused, outcome.retries);
+            assert_eq!((outcome.requests, actual), (requests, expected), "{responses:?}");
             let distinct: BTreeSet<_> = bodies.iter().collect();
-            assert_eq!(distinct.len() as u64, requests, "repetitions are the same bytes");
+            assert_eq!(distinct.len() as u64, requests, "retries should resend the same body");
         });
     }
 
     #[test]
-    fn requests_are_repeated_or_dropped_as_prometheus_does() {
-        let fine = "204 No Content\r\n\r\n";
+    fn send_retries_5xx_and_drops_4xx() {
+        let no_content = "204 No Content\r\n\r\n";
         let busy = "503 Busy\r\nContent-Length: 4\r\n\r\nbusy";
         let chunked = "200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
         let bad = "400 Bad\r\nContent-Length: 3\r\n\r\nbad";
-        check(&[fine], 0.0, 6, (1200, 0, 0));
-        check(&[busy, fine], 0.0, 6, (1200, 0, 6));
+        check(&[no_content], 0.0, 6, (1200, 0, 0));
+        check(&[busy, no_content], 0.0, 6, (1200, 0, 6));
         check(&[bad, chunked], 0.0, 6, (600, 600, 0));
-        // All four pods are replaced between the first and the second scrape,
-        // and again: their stale markers go before the new ones.
-        check(&[fine], 240.0, 10, (2000, 0, 0));
+        // All four pods are replaced before the second scrape and again before the third. Their
+        // stale markers are sent before the new series.
+        check(&[no_content], 240.0, 10, (2000, 0, 0));
     }
 }

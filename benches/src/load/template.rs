@@ -1,35 +1,39 @@
-//! Requests that are compressed once and then only filled in.
+//! Request templates, which are compressed once and then updated in place for each scrape.
 //!
-//! A scrape differs from the one before in values and times alone, and in our
-//! encoding each has a fixed length. So a template holds the snappy block of
-//! all that stays, with holes for what changes. The compressor here works on
-//! symbols: one for each fixed byte, a new one for each byte of a value (so
-//! that values are always literals), and the same six for all times of one
-//! target (so that only the first is a literal and the others copy it, as a
-//! usual compressor has it). What comes out is what `snap` makes of the same
-//! request, to a few percent; see the tests.
+//! Consecutive scrapes differ only in their values and timestamps, and both have a fixed length in
+//! this encoding. A template is therefore a snappy block with placeholders for these bytes.
+//!
+//! The compressor works on symbols instead of bytes:
+//!
+//! - Each constant byte is its own symbol.
+//! - Each byte of a value gets a unique symbol, so values are always emitted as literals.
+//! - All timestamps of one target share six symbols. Only the first timestamp is a literal and the
+//!   others copy it, as with a regular compressor.
+//!
+//! The size of the output is within a few percent of the output of `snap`. See the tests.
 
 use super::protobuf::{SAMPLE_BYTES, SAMPLE_HEAD, TIME_BYTES, TIME_TAG, series_head};
 
-/// A compressed request with holes.
+/// A compressed request with placeholders for values and timestamps.
 #[derive(Debug, Default)]
 pub struct Template {
     bytes: Vec<u8>,
-    /// Where the value of each series lies, in the order they were pushed.
+    /// The offset of each series' value in `bytes`, in the order that the series were added.
     values: Vec<u32>,
-    /// Where bytes of times lie: position, target, which byte.
+    /// The location of each timestamp byte: offset in `bytes`, target number, and index within the
+    /// timestamp.
     times: Vec<(u32, u32, u8)>,
 }
 
-/// First symbol that is not a byte of itself.
-const TIMES: u32 = 256;
-/// First symbol of values.
-const VALUES: u32 = 1 << 24;
-/// Furthest back that a copy reaches.
-const REACH: usize = 65_535;
+/// The first timestamp symbol. Lower symbols are constant bytes.
+const FIRST_TIME_SYMBOL: u32 = 256;
+/// The first value symbol.
+const FIRST_VALUE_SYMBOL: u32 = 1 << 24;
+/// Maximum distance of a snappy copy.
+const MAX_COPY_OFFSET: usize = 65_535;
 const HASH_BITS: u32 = 15;
 
-/// Builds a template; keeps its buffers from one to the next.
+/// A template builder that reuses its buffers between templates.
 #[derive(Debug, Default)]
 pub struct Builder {
     symbols: Vec<u32>,
@@ -40,27 +44,27 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Begins the series of another scrape target; returns its number.
+    /// Starts a new scrape target and returns its number.
     pub fn target(&mut self) -> u32 {
         self.target += 1;
         self.target - 1
     }
 
-    /// Adds a series of the newest target: its label fields, ready-made.
+    /// Adds a series to the current target. `labels` must already be encoded.
     pub fn push(&mut self, labels: &[u8]) {
         self.head.clear();
         series_head(labels.len() + SAMPLE_BYTES, &mut self.head);
         let fixed = self.head.iter().chain(labels).chain(&SAMPLE_HEAD);
         self.symbols.extend(fixed.map(|b| u32::from(*b)));
-        let value = VALUES + 8 * self.values;
+        let value = FIRST_VALUE_SYMBOL + 8 * self.values;
         self.symbols.extend(value..value + 8);
         self.values += 1;
         self.symbols.push(u32::from(TIME_TAG));
-        let time = TIMES + TIME_BYTES as u32 * self.target.saturating_sub(1);
+        let time = FIRST_TIME_SYMBOL + TIME_BYTES as u32 * self.target.saturating_sub(1);
         self.symbols.extend(time..time + TIME_BYTES as u32);
     }
 
-    /// The template of all that was pushed; the builder is empty afterwards.
+    /// Compresses the added series into a template and resets the builder.
     pub fn finish(&mut self) -> Template {
         let mut out = Template::default();
         super::protobuf::varint(self.symbols.len() as u64, &mut out.bytes);
@@ -73,28 +77,28 @@ impl Builder {
     }
 }
 
-fn hash(four: &[u32]) -> usize {
-    let word = four.iter().fold(0u32, |h, s| h.wrapping_mul(0x0100_0193) ^ s);
+fn hash(window: &[u32]) -> usize {
+    let word = window.iter().fold(0u32, |h, s| h.wrapping_mul(0x0100_0193) ^ s);
     (word.wrapping_mul(0x9E37_79B1) >> (32 - HASH_BITS)) as usize
 }
 
-/// Greedy matching over all positions, as snappy's own does without skipping.
+/// Compresses with greedy matching at every position, like snappy without its skipping heuristic.
 fn compress(symbols: &[u32], table: &mut [u32], out: &mut Template) {
-    let (mut at, mut literal) = (0, 0);
-    while let Some(four) = symbols.get(at..at + 4) {
-        let slot = &mut table[hash(four)];
-        let before = std::mem::replace(slot, at as u32) as usize;
-        let near = before < at && at - before <= REACH;
-        if !near || symbols[before..before + 4] != *four {
-            at += 1;
+    let (mut pos, mut literal) = (0, 0);
+    while let Some(window) = symbols.get(pos..pos + 4) {
+        let slot = &mut table[hash(window)];
+        let candidate = std::mem::replace(slot, pos as u32) as usize;
+        let in_range = candidate < pos && pos - candidate <= MAX_COPY_OFFSET;
+        if !in_range || symbols[candidate..candidate + 4] != *window {
+            pos += 1;
             continue;
         }
-        let same = symbols[at..].iter().zip(&symbols[before..]).take_while(|(a, b)| a == b);
-        let length = same.count();
-        put_literal(&symbols[literal..at], out);
-        put_copy(at - before, length, &mut out.bytes);
-        at += length;
-        literal = at;
+        let matching = symbols[pos..].iter().zip(&symbols[candidate..]).take_while(|(a, b)| a == b);
+        let length = matching.count();
+        put_literal(&symbols[literal..pos], out);
+        put_copy(pos - candidate, length, &mut out.bytes);
+        pos += length;
+        literal = pos;
     }
     put_literal(&symbols[literal..], out);
 }
@@ -111,14 +115,14 @@ fn put_literal(symbols: &[u32], out: &mut Template) {
         }
     }
     for symbol in symbols {
-        let here = out.bytes.len() as u32;
-        if *symbol >= VALUES {
-            if (symbol - VALUES).is_multiple_of(8) {
-                out.values.push(here);
+        let position = out.bytes.len() as u32;
+        if *symbol >= FIRST_VALUE_SYMBOL {
+            if (symbol - FIRST_VALUE_SYMBOL).is_multiple_of(8) {
+                out.values.push(position);
             }
-        } else if let Some(time) = symbol.checked_sub(TIMES) {
+        } else if let Some(time) = symbol.checked_sub(FIRST_TIME_SYMBOL) {
             let width = TIME_BYTES as u32;
-            out.times.push((here, time / width, (time % width) as u8));
+            out.times.push((position, time / width, (time % width) as u8));
         }
         out.bytes.push(*symbol as u8);
     }
@@ -127,43 +131,43 @@ fn put_literal(symbols: &[u32], out: &mut Template) {
 fn put_copy(offset: usize, mut length: usize, out: &mut Vec<u8>) {
     let low = offset as u8;
     while length > 0 {
-        // The last piece must not be shorter than the shortest short copy.
-        let piece = if (65..68).contains(&length) { 60 } else { length.min(64) };
-        if (4..12).contains(&piece) && offset < 2048 {
-            out.extend([1 | ((piece - 4) as u8) << 2 | ((offset >> 8) as u8) << 5, low]);
+        // Avoid a remainder of less than 4 bytes, the minimum length of a short copy.
+        let copy_len = if (65..68).contains(&length) { 60 } else { length.min(64) };
+        if (4..12).contains(&copy_len) && offset < 2048 {
+            out.extend([1 | ((copy_len - 4) as u8) << 2 | ((offset >> 8) as u8) << 5, low]);
         } else {
-            out.extend([2 | ((piece - 1) as u8) << 2, low, (offset >> 8) as u8]);
+            out.extend([2 | ((copy_len - 1) as u8) << 2, low, (offset >> 8) as u8]);
         }
-        length -= piece;
+        length -= copy_len;
     }
 }
 
 impl Template {
-    /// The request as it stands.
+    /// Returns the compressed request body with its current values and timestamps.
     pub fn body(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Number of series.
+    /// Returns the number of series.
     pub fn series(&self) -> usize {
         self.values.len()
     }
 
-    /// Fills in a value for each series, in order.
+    /// Sets the value of each series, in the order that the series were added.
     pub fn fill(&mut self, values: impl Iterator<Item = f64>) {
-        for (at, value) in self.values.iter().zip(values) {
-            let at = *at as usize;
-            if let Some(hole) = self.bytes.get_mut(at..at + 8) {
-                hole.copy_from_slice(&value.to_le_bytes());
+        for (pos, value) in self.values.iter().zip(values) {
+            let pos = *pos as usize;
+            if let Some(slot_bytes) = self.bytes.get_mut(pos..pos + 8) {
+                slot_bytes.copy_from_slice(&value.to_le_bytes());
             }
         }
     }
 
-    /// Fills in the time of each target, in the order they were begun.
+    /// Sets the timestamp of each target, in the order that the targets were started.
     pub fn set_times(&mut self, times: &[[u8; TIME_BYTES]]) {
-        for (at, target, k) in &self.times {
+        for (pos, target, k) in &self.times {
             if let Some(time) = times.get(*target as usize) {
-                self.bytes[*at as usize] = time[usize::from(*k)];
+                self.bytes[*pos as usize] = time[usize::from(*k)];
             }
         }
     }
@@ -174,12 +178,13 @@ mod tests {
     use super::super::protobuf;
     use super::*;
 
-    /// What it decompresses to must be what was meant, and about as small.
+    /// Checks that a template decompresses to the expected request, and that its size is close to
+    /// the output of `snap`.
     fn check(targets: usize, series: usize, label: impl Fn(usize, usize) -> String) {
         let (mut builder, mut plain) = (Builder::default(), Vec::new());
         let mut labels = Vec::new();
         let time = |t: usize| 1_795_000_000_000 + 977 * t as i64;
-        // All digits differ, so that the usual compressor finds nothing in them.
+        // Use irregular values, so that `snap` finds no matches in them.
         let value = |t: usize, s: usize| ((t * 7919 + s * 104_729 + 3) as f64).sqrt();
         for t in 0..targets {
             assert_eq!(builder.target() as usize, t);
@@ -197,17 +202,26 @@ mod tests {
             template.fill((0..targets).flat_map(|t| (0..series).map(move |s| value(t, s))));
             let times: Vec<_> = (0..targets).map(|t| protobuf::time(time(t))).collect();
             template.set_times(&times);
-            let back = snap::raw::Decoder::new().decompress_vec(template.body()).unwrap();
-            assert!(back == plain, "{targets} targets of {series} series differ");
+            let decompressed = snap::raw::Decoder::new().decompress_vec(template.body()).unwrap();
+            assert!(
+                decompressed == plain,
+                "decompressed template differs for {targets} targets of {series} series"
+            );
         }
-        let usual = snap::raw::Encoder::new().compress_vec(&plain).unwrap().len();
+        let reference = snap::raw::Encoder::new().compress_vec(&plain).unwrap().len();
         let ours = template.body().len();
-        assert!(ours <= usual + usual / 8 + 64, "{ours} B against {usual} B");
-        assert!(usual <= ours + ours / 3 + 64, "{ours} B against {usual} B");
+        assert!(
+            ours <= reference + reference / 8 + 64,
+            "template has {ours} bytes, snap produces {reference}"
+        );
+        assert!(
+            reference <= ours + ours / 3 + 64,
+            "template has {ours} bytes, snap produces {reference}"
+        );
     }
 
     #[test]
-    fn templates_are_the_requests_that_were_meant() {
+    fn template_decompresses_to_expected_request() {
         check(0, 0, |_, _| String::new());
         check(1, 1, |_, _| "up".to_owned());
         check(3, 40, |t, s| format!("metric_{s}_of_target_{t}"));

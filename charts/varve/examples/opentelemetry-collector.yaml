@@ -1,6 +1,6 @@
-# A Collector that takes OTLP metrics on ports 4317 (gRPC) and 4318 (HTTP), and sends them to
-# Varve. It needs the OpenTelemetry Operator. Older Collectors call otlp_http otlphttp, and
-# delta_to_cumulative deltatocumulative.
+# An OpenTelemetry Collector that receives OTLP metrics on ports 4317 (gRPC) and 4318 (HTTP) and
+# sends them to Varve. It requires the OpenTelemetry Operator. In older Collector versions,
+# otlp_http is named otlphttp, and delta_to_cumulative is named deltatocumulative.
 #
 #   kubectl apply -f charts/varve/examples/opentelemetry-collector.yaml
 
@@ -10,9 +10,9 @@ metadata:
   name: metrics
   namespace: monitoring
 spec:
-  # One: delta_to_cumulative has to see all points of a series.
+  # Run one replica, because delta_to_cumulative must see all points of a series.
   replicas: 1
-  # The Operator's default image has no delta_to_cumulative.
+  # The Operator's default image does not include delta_to_cumulative.
   image: ghcr.io/open-telemetry/opentelemetry-collector-releases/opentelemetry-collector-k8s:0.165.0
   resources:
     limits: {memory: 512Mi}
@@ -24,13 +24,13 @@ spec:
           http: {endpoint: "0.0.0.0:4318"}
     processors:
       memory_limiter: {check_interval: 1s, limit_percentage: 80, spike_limit_percentage: 20}
-      # Varve refuses sums and histograms that count from report to report.
-      # By default it forgets a counter after five minutes without events.
+      # Varve refuses sums and histograms with delta temporality, so convert them. By default, the
+      # processor drops a counter's state after five minutes without data.
       delta_to_cumulative: {max_stale: 24h}
       resource:
         attributes:
-          # As in the externalLabels of this Kubernetes cluster's Prometheus. Varve makes a label
-          # of it where the tenant's otlp.promote_resource_attributes says so.
+          # Use the same value as in the externalLabels of this cluster's Prometheus. Varve turns
+          # the attribute into a label if the tenant's otlp.promote_resource_attributes lists it.
           - {key: cluster, value: eu-1, action: upsert}
       batch: {}
     exporters:

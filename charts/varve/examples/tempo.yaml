@@ -1,17 +1,17 @@
-# Values of the chart tempo (one binary): metrics that Tempo makes of traces, service graphs and
-# the rate, errors and duration of spans, go to Varve.
+# Values for the single-binary tempo chart. Tempo generates service graphs and span metrics (rate,
+# errors, duration) from traces and writes them to Varve.
 #
 #   helm upgrade --install tempo tempo --repo https://grafana-community.github.io/helm-charts \
 #     -n monitoring -f charts/varve/examples/tempo.yaml
 #
-# For Grafana's service graph set serviceMap.datasourceUid: varve in its data source of Tempo.
+# To enable Grafana's service graph, set serviceMap.datasourceUid: varve in the Tempo data source.
 
 tempo:
   metricsGenerator:
     enabled: true
     registry:
       external_labels:
-        # As in the externalLabels of this Kubernetes cluster's Prometheus.
+        # Use the same value as in the externalLabels of this cluster's Prometheus.
         cluster: eu-1
     storage:
       remote_write:

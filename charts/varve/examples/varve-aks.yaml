@@ -1,6 +1,6 @@
-# Azure Kubernetes Service: the container by a workload identity in place of a key, and an ingress
-# of nginx, which lets in whoever reaches it: see varve-logins.yaml. Put your own image, account
-# and identity in, then:
+# Varve on Azure Kubernetes Service, with a workload identity for the storage container and an nginx
+# ingress. The ingress has no authentication; see varve-logins.yaml. Set your own image, storage
+# account and identity, then run:
 #
 #   helm upgrade --install varve charts/varve -n monitoring -f charts/varve/examples/varve-aks.yaml
 
@@ -16,8 +16,8 @@ config:
       options:
         azure_storage_account_name: example
 
-# For a managed identity of the machines leave these two out. If they have several, choose one:
-# env: [{name: AZURE_CLIENT_ID, value: …}].
+# To use the nodes' managed identity, remove serviceAccount and podLabels. If the nodes have several
+# identities, select one with env: [{name: AZURE_CLIENT_ID, value: …}].
 serviceAccount:
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
@@ -33,5 +33,6 @@ ingress:
   ingressClassName: nginx
   hosts: [varve.example.org]
   annotations:
-    # As config.server.max_write_body. nginx refuses more than 1 MiB, and senders drop that.
+    # Match config.server.max_write_body. By default, nginx rejects bodies over 1 MiB, and senders
+    # then drop the samples.
     nginx.ingress.kubernetes.io/proxy-body-size: 64m

@@ -1,6 +1,7 @@
-# Amazon EKS: the bucket by a role in place of a key, a network load balancer for the senders of
-# other clusters, and an application load balancer for people. Both need the AWS Load Balancer
-# Controller, and let in whoever reaches them: see varve-logins.yaml. On top of varve.yaml:
+# Varve on Amazon EKS, with an IAM role for the bucket, a Network Load Balancer for senders in other
+# clusters, and an Application Load Balancer for users. Both load balancers require the AWS Load
+# Balancer Controller and have no authentication; see varve-logins.yaml. Apply this file after
+# varve.yaml:
 #
 #   helm upgrade --install varve charts/varve -n monitoring \
 #     -f charts/varve/examples/varve.yaml -f charts/varve/examples/varve-eks.yaml
@@ -9,7 +10,7 @@ bucket:
   existingSecret: ""
 
 serviceAccount:
-  # IRSA. With EKS Pod Identity leave it out, and associate the role with monitoring/varve.
+  # For IRSA. With EKS Pod Identity, remove this and associate the role with monitoring/varve.
   annotations:
     eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/varve
 

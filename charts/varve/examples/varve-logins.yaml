@@ -1,10 +1,11 @@
-# Encryption, and a token for each who calls (docs/operations/access.md). On top of varve.yaml,
-# with two Secrets:
+# TLS and token authentication (docs/operations/security.md). Apply this file after varve.yaml. It
+# requires two Secrets:
 #
-#   varve-tls      tls.crt, tls.key and ca.crt, as cert-manager makes them: for servers and clients,
-#                  for the names varve.monitoring.svc and localhost, by an issuer of its own
-#   varve-logins   the tokens operator, scraper, sender and grafana (openssl rand -hex 16),
-#                  and web.yml:
+#   varve-tls      tls.crt, tls.key and ca.crt, as created by cert-manager. Use a dedicated issuer.
+#                  The certificate must allow server and client authentication, and must include
+#                  the names varve.monitoring.svc and localhost.
+#   varve-logins   the tokens operator, scraper, sender and grafana (openssl rand -hex 16), and
+#                  the file web.yml:
 #
 #     tls_server_config:
 #       cert_file: /etc/varve-secrets/varve-tls/tls.crt
@@ -27,7 +28,7 @@ config:
         - {name: scraper, token_file: /etc/varve-secrets/varve-logins/scraper, tenants: ['*'], allow: [read]}
         - {name: sender, token_file: /etc/varve-secrets/varve-logins/sender, tenants: ['*'], allow: [write]}
         - {name: grafana, token_file: /etc/varve-secrets/varve-logins/grafana, tenants: ['*'], allow: [read]}
-  # Between the pods. A cluster that runs without it has to be stopped to turn it on.
+  # Mutual TLS between pods. To enable it in an existing cluster, stop all pods first.
   rpc:
     tls:
       ca_file: /etc/varve-secrets/varve-tls/ca.crt
@@ -35,7 +36,7 @@ config:
       key_file: /etc/varve-secrets/varve-tls/tls.key
       server_name: varve.monitoring.svc
 
-# For `kubectl exec varve-0 -- varve cluster status`.
+# These variables let you run `kubectl exec varve-0 -- varve cluster status`.
 env:
   - {name: VARVE_URL, value: "https://localhost:9009"}
   - {name: VARVE_CA_FILE, value: /etc/varve-secrets/varve-tls/ca.crt}
@@ -46,9 +47,9 @@ serviceMonitor:
     authorization: {credentials: {name: varve-logins, key: scraper}}
     tlsConfig:
       ca: {secret: {name: varve-tls, key: ca.crt}}
-      # Prometheus calls pods by their addresses.
+      # Prometheus connects to pod IP addresses, which are not in the certificate.
       serverName: varve.monitoring.svc
 
 grafana:
-  # The chart's data sources have no token: give Grafana its own, from a Secret.
+  # The chart's data sources have no token. Provision your own, with the token from a Secret.
   datasources: false

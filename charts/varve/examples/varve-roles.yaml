@@ -1,10 +1,11 @@
-# Each role in pods of its own, so that they grow apart. On top of varve.yaml:
+# Runs the roles in separate pods, so that they scale independently. Apply this file after
+# varve.yaml:
 #
 #   helm upgrade --install varve charts/varve -n monitoring \
 #     -f charts/varve/examples/varve.yaml -f charts/varve/examples/varve-roles.yaml
 #
-# Senders keep their address: the Service varve leads to the distributors. Queries and the pages
-# in the browser are at varve-queriers, which Grafana's data sources name.
+# Senders keep using the Service varve, which now selects the distributors. Queries and the web UI
+# are served by varve-queriers, which Grafana's data sources point to.
 
 roles: [ingester]
 

@@ -1,5 +1,5 @@
-# Varve on one pod without a bucket, to try it. Everything is on the pod's volume and goes with
-# it. Put your own image in, then:
+# A single Varve pod without a bucket, for evaluation. All data is on the pod's volume and is lost
+# if the volume is deleted. Set your own image, then run:
 #
 #   helm upgrade --install varve charts/varve -n monitoring -f charts/varve/examples/varve-trial.yaml
 
@@ -17,5 +17,5 @@ volume:
 
 serviceMonitor:
   labels:
-    # The release of kube-prometheus-stack, whose Prometheus is to scrape Varve.
+    # The release name of the kube-prometheus-stack whose Prometheus should scrape Varve.
     release: kube-prometheus-stack

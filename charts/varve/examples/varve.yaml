@@ -1,5 +1,5 @@
-# Varve on three pods and a bucket. Before you install it, put your own image, bucket and region
-# in, and have a Secret with the keys to the bucket:
+# Three Varve pods with an S3 bucket. Set your own image, bucket and region, create a Secret with
+# the bucket's credentials, and install the chart:
 #
 #   kubectl -n monitoring create secret generic varve-bucket \
 #     --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
@@ -10,7 +10,7 @@ image:
 
 bucket:
   url: s3://metrics/varve
-  # Leave it out where pods may use the bucket by their service account (serviceAccount.annotations).
+  # Remove this if the service account grants access to the bucket (serviceAccount.annotations).
   existingSecret: varve-bucket
 
 config:
@@ -22,10 +22,10 @@ config:
 limits:
   defaults:
     retention: 1y
-    # New series beyond that are refused. Without a limit a flood of them ends at the memory of
-    # the pods. How much that has to be: docs/operations/sizing.md.
+    # New series over this limit are refused. Without a limit, a cardinality spike can exhaust the
+    # pods' memory. See docs/operations/sizing.md.
     max_series: 1000000
-    # What opentelemetry-collector.yaml says of its cluster becomes a label of each series.
+    # Turn the cluster attribute from opentelemetry-collector.yaml into a label on every series.
     otlp:
       promote_resource_attributes: [cluster]
 
@@ -38,5 +38,5 @@ volume:
 
 serviceMonitor:
   labels:
-    # The release of kube-prometheus-stack, whose Prometheus is to scrape Varve.
+    # The release name of the kube-prometheus-stack whose Prometheus should scrape Varve.
     release: kube-prometheus-stack

@@ -1,16 +1,16 @@
-{{/* The release, with "varve" in it. A StatefulSet's name may have 52 characters. */}}
+{{/* The release name, with "varve" appended if it is missing. StatefulSet names are limited to 52 characters. */}}
 {{- define "varve.name" -}}
 {{- $release := .Release.Name -}}
 {{- contains "varve" $release | ternary $release (printf "%s-varve" $release) | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* By which its pods are known; these can never change. */}}
+{{/* Selector labels of the stateful pods. Selectors are immutable, so these must never change. */}}
 {{- define "varve.selector" -}}
 app.kubernetes.io/name: varve
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
-{{/* The same of workers: (root, name). The StatefulSet would take pods with its labels for its own. */}}
+{{/* Selector labels of workers, which must not match the StatefulSet's selector. Arguments: root, name. */}}
 {{- define "varve.workerSelector" -}}
 app.kubernetes.io/name: varve-{{ index . 1 }}
 app.kubernetes.io/instance: {{ (index . 0).Release.Name }}
@@ -26,7 +26,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
-{{/* Limits have a file of their own, since Varve reads that again when it changes. */}}
+{{/* The configuration file. Limits are in a separate file, which Varve reloads when it changes. */}}
 {{- define "varve.config" -}}
 {{- $limits := dict "limits" (dict "file" "/etc/varve/limits.yaml") -}}
 {{- toYaml (.Values.limits | empty | ternary .Values.config (merge $limits .Values.config)) -}}
@@ -36,14 +36,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ .Values.access.https | ternary "https" "http" }}
 {{- end -}}
 
-{{/* Whether something is wanted that only the Prometheus Operator knows: (root, setting, kind). */}}
+{{/* Non-empty if a Prometheus Operator resource should be created. Arguments: root, value, kind. */}}
 {{- define "varve.monitored" -}}
-{{- $wanted := index . 1 | toString -}}
-{{- $known := (index . 0).Capabilities.APIVersions.Has (printf "monitoring.coreos.com/v1/%s" (index . 2)) -}}
-{{- if or (eq $wanted "true") (and (eq $wanted "auto") $known) }}yes{{ end -}}
+{{- $value := index . 1 | toString -}}
+{{- $supported := (index . 0).Capabilities.APIVersions.Has (printf "monitoring.coreos.com/v1/%s" (index . 2)) -}}
+{{- if or (eq $value "true") (and (eq $value "auto") $supported) }}yes{{ end -}}
 {{- end -}}
 
-{{/* Where others in the Kubernetes cluster reach its HTTP API. */}}
+{{/* The in-cluster URL of the HTTP API. */}}
 {{- define "varve.url" -}}
 {{ include "varve.scheme" . }}://{{ include "varve.name" . }}.{{ .Release.Namespace }}.svc:9009
 {{- end -}}

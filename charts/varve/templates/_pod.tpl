@@ -1,4 +1,4 @@
-{{/* A pod of Varve: (root, roles, resources, selector). Without roles it has all. */}}
+{{/* The pod spec. Arguments: root, roles (empty means all), resources, selector. */}}
 {{- define "varve.pod" -}}
 {{- $roles := .roles }}
 {{- $resources := .resources }}
@@ -6,7 +6,7 @@
 {{- with .root -}}
 serviceAccountName: {{ include "varve.serviceAccount" . }}
 automountServiceAccountToken: false
-# Variables such as VARVE_PORT, which Kubernetes makes of services, are not for Varve.
+# Keep Kubernetes from injecting service variables such as VARVE_PORT, which are not settings.
 enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 securityContext:
@@ -38,7 +38,7 @@ tolerations:
 affinity:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-# Over zones and machines as evenly as there is room.
+# Spread pods over zones and nodes on a best-effort basis.
 topologySpreadConstraints:
   {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
   - topologyKey: {{ . }}
@@ -63,7 +63,7 @@ containers:
       - --bucket-url={{ . }}
       {{- end }}
       - --http-listen={{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}:9009
-      # Also what it tells others: an address that is one pod's only.
+      # This address is also advertised to other pods, so it must be unique to the pod.
       - --grpc-listen=$(POD_IP):9095
     env:
       - name: POD_IP
@@ -71,8 +71,8 @@ containers:
           fieldRef:
             fieldPath: status.podIP
       {{- if not (dig "cluster" "zone" "" .Values.config) }}
-      # The replicas of a partition are in different zones. Kubernetes copies this label
-      # from the machine since 1.35; before, the zone is empty.
+      # Varve places the replicas of a partition in different zones. Kubernetes 1.35 and later copy
+      # this label from the node; on older versions, the zone is empty.
       - name: VARVE_ZONE
         valueFrom:
           fieldRef:
@@ -105,7 +105,7 @@ containers:
       timeoutSeconds: 10
       failureThreshold: 6
     lifecycle:
-      # Until the service sends nothing here any more.
+      # Wait until the pod has been removed from the Service's endpoints.
       preStop:
         sleep:
           seconds: 5
@@ -132,7 +132,7 @@ volumes:
   - name: config
     configMap:
       name: {{ include "varve.name" . }}
-  {{- /* By number: the name of a Secret may have dots, that of a volume may not. */}}
+  {{- /* Name volumes by index, because Secret names may contain dots but volume names may not. */}}
   {{- range $index, $name := .Values.access.secrets }}
   - name: secret-{{ $index }}
     secret:
@@ -141,7 +141,7 @@ volumes:
 {{- end }}
 {{- end -}}
 
-{{/* What all pods have beside the labels of their kind: (root, labels). */}}
+{{/* Labels and annotations of all pods. Arguments: root, labels (the workload's own labels). */}}
 {{- define "varve.podMetadata" -}}
 labels:
   {{- .labels | nindent 2 }}
@@ -150,7 +150,7 @@ labels:
   {{- toYaml . | nindent 2 }}
   {{- end }}
 annotations:
-  # Varve reads its configuration when it starts, so a change restarts the pods.
+  # Varve reads its configuration only at startup, so a change must restart the pods.
   checksum/config: {{ include "varve.config" .root | sha256sum }}
   {{- with .root.Values.podAnnotations }}
   {{- toYaml . | nindent 2 }}

@@ -1,4 +1,4 @@
-{{/* The name of the first workers that have a role, if any have it: (root, role). */}}
+{{/* The name of the first workers with a role, or an empty string. Arguments: root, role. */}}
 {{- define "varve.workersOf" -}}
 {{- $names := list -}}
 {{- range $name, $worker := (index . 0).Values.workers -}}
@@ -7,17 +7,17 @@
 {{- first $names | default "" -}}
 {{- end -}}
 
-{{/* The pods behind the clients' Service: those of the StatefulSet, unless they take no writes. */}}
+{{/* Selector of the client Service: the stateful pods if they are distributors, otherwise the distributor workers. */}}
 {{- define "varve.frontSelector" -}}
 {{- if or (not .Values.roles) (has "distributor" .Values.roles) -}}
 {{ include "varve.selector" . }}
 {{- else -}}
 {{- $name := include "varve.workersOf" (list . "distributor") -}}
-{{ include "varve.workerSelector" (list . (required "no pod takes writes: give the role distributor to workers, or add it to roles" $name)) }}
+{{ include "varve.workerSelector" (list . (required "no pod accepts writes: add the distributor role to roles or to a workers entry" $name)) }}
 {{- end -}}
 {{- end -}}
 
-{{/* Where Grafana asks: workers that are queriers, or else where all clients do. */}}
+{{/* The URL for queries: the querier workers if there are any, otherwise the client Service. */}}
 {{- define "varve.queryUrl" -}}
 {{- $name := include "varve.workersOf" (list . "querier") -}}
 {{- $roles := .Values.roles -}}
@@ -26,11 +26,11 @@
 {{- else if or (not $roles) (and (has "distributor" $roles) (has "querier" $roles)) -}}
 {{ include "varve.url" . }}
 {{- else -}}
-{{ fail "no Service answers queries: give the role querier to workers, or add it and distributor to roles" }}
+{{ fail "no Service serves queries: add the querier role to a workers entry, or add both querier and distributor to roles" }}
 {{- end -}}
 {{- end -}}
 
-{{/* A Service's port for Thanos' querier, if there is one. Each querier answers for all. */}}
+{{/* The Service port of the Thanos StoreAPI, if it is enabled. Every querier serves all data. */}}
 {{- define "varve.storePort" -}}
 {{- with dig "federation" "store_api" "listen" "" .Values.config -}}
 - name: store-api

@@ -1,5 +1,5 @@
 {{- if .Values.grafana.dashboards }}
-# Grafana's sidecar reads what has this label.
+# Grafana's sidecar loads ConfigMaps with the label grafana_dashboard.
 apiVersion: v1
 kind: ConfigMap
 metadata:

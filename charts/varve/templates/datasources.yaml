@@ -1,5 +1,5 @@
 {{- if .Values.grafana.datasources }}
-# Grafana's sidecar reads what has this label.
+# Grafana's sidecar loads ConfigMaps with the label grafana_datasource.
 apiVersion: v1
 kind: ConfigMap
 metadata:

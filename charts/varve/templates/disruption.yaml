@@ -1,4 +1,4 @@
-# Of three replicas one may be away.
+# A partition with three replicas tolerates one unavailable pod.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

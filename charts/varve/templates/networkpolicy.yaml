@@ -12,7 +12,7 @@ spec:
       app.kubernetes.io/instance: {{ .Release.Name }}
   policyTypes: [Ingress]
   ingress:
-    # Pods of all releases in this namespace may be one cluster, as those of several zones are.
+    # Allow all Varve releases in this namespace, because one cluster may use a release per zone.
     - from:
         - podSelector:
             matchLabels:

@@ -9,12 +9,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # All pods are one job, named as the release: alerts are about the whole cluster.
+  # All pods share one job, named after the release, because the alerts aggregate by job.
   jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels:
       {{- include "varve.selector" . | nindent 6 }}
-    # The pods of that Service are in another, too.
+    # Exclude the client Service, because another Service already selects its pods.
     matchExpressions:
       - {key: app.kubernetes.io/component, operator: NotIn, values: [clients]}
   endpoints:

@@ -1,4 +1,4 @@
-# For clients.
+# The Service for clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -30,8 +30,8 @@ spec:
       {{- end }}
     {{- include "varve.storePort" . | nindent 4 }}
 ---
-# For the pods among themselves, which the StatefulSet wants to have, and for Prometheus to
-# find them. A pod is ready only when others have reached it.
+# The headless Service, which the StatefulSet requires and Prometheus uses for discovery. It
+# includes unready pods, because a pod becomes ready only after other pods have reached it.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 {{- if and (not .Values.bucket.url) (or (gt (int .Values.replicas) 1) .Values.workers) }}
-{{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; or, to try Varve without one, replicas to 1 and no workers" }}
+{{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; to try Varve without a bucket, set replicas to 1 and define no workers" }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -10,8 +10,8 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "varve.name" . }}-nodes
-  # Pods need not wait for each other to start. An update still restarts one after the other,
-  # each when the others have learnt the new address of the one before.
+  # Start pods in parallel. An update still restarts one pod at a time, and minReadySeconds gives
+  # the other pods time to learn its new address.
   podManagementPolicy: Parallel
   minReadySeconds: 30
   selector:

@@ -20,7 +20,7 @@ spec:
       {{- dict "root" . "labels" $selector | include "varve.podMetadata" | nindent 6 }}
     spec:
       {{- dict "root" . "roles" $worker.roles "resources" $worker.resources "selector" $selector | include "varve.pod" | nindent 6 }}
-        # Caches and work under way: a new pod is a new node.
+        # Workers store only caches and temporary files. Each new pod joins as a new node.
         - name: data
           emptyDir: {}
 ---
@@ -42,7 +42,7 @@ spec:
     {{- end }}
 {{- with $worker.autoscaling }}
 {{- if not (or (dig "resources" "requests" "cpu" "" $worker) (dig "resources" "limits" "cpu" "" $worker)) }}
-{{- fail (printf "set workers.%s.resources.requests.cpu: autoscaling goes by the share of it that is used" $name) }}
+{{- fail (printf "set workers.%s.resources.requests.cpu: autoscaling is based on CPU usage relative to the request" $name) }}
 {{- end }}
 ---
 apiVersion: autoscaling/v2

@@ -1,64 +1,32 @@
-//! Every public HTTP route on one page: [`routes`].
+//! Varve's public HTTP API: the Prometheus API, remote write and read, OTLP, administration and
+//! the web UI.
 //!
-//! The roles behind the routes are traits: [`Writer`], [`Querier`],
-//! [`Admin`]. This is the only crate that names axum.
+//! [`router()`] builds the API from the traits in `varve-service`, and [`serve`] runs it on a
+//! listener. This is the only crate that depends on axum. A request passes through these modules:
+//!
+//! 1. `server` accepts connections and applies connection limits and timeouts.
+//! 2. `middleware` normalizes the path, records metrics and checks permissions.
+//! 3. `routes` is the table that maps the method and path to a permission and a handler.
+//! 4. `handlers` parse the request (`request`), call a service and encode the result (`response`).
 
-mod access;
-mod admin;
-mod arrive;
-mod asked;
-mod caller;
-mod cluster;
-mod confined;
-mod connection;
-mod cost;
-mod deletions;
-mod execute;
-mod federate;
-mod heads;
-mod json;
-mod layers;
-mod list;
+mod active_queries;
+mod handlers;
 mod metrics;
-mod openapi;
-mod ops;
-mod otlp;
-mod page;
-mod params;
-mod pieces;
-mod plan;
-mod querier;
-mod query;
-mod read;
-mod refuse;
-mod reply;
-mod roles;
-pub mod routes;
-mod rules;
-mod running;
-mod series;
-mod serve;
-mod silence;
-mod slashes;
-mod status;
-mod tenant;
-mod write;
-mod writer;
+mod middleware;
+mod permission;
+mod request;
+mod response;
+mod restricted;
+mod router;
+mod routes;
+mod server;
+mod services;
+mod state;
 
 #[cfg(test)]
 mod tests;
 
-pub use admin::{Admin, Compacted, DeletionReceipt, Settings};
-pub use caller::Caller;
-pub use params::parse_time;
-pub use querier::{
-    Answer, Batches, BlockSummary, ClusterOptions, InstantQuery, MetadataQuery, PartQuery, Querier,
-    Query, QueryLimits, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
-    SeriesStream, Stats, StorageUsage, UsageQuery, ValueUsage,
-};
-pub use roles::Starting;
-pub use routes::{BuildInfo, ProcessInfo, Services, router};
-pub use rules::{Backfilled, PastAlert, Push, Rules};
-pub use serve::serve;
-pub use varve_wire::v1::Cardinality;
-pub use writer::{Admission, Refused, RequestRoom, WriteFailure, Writer, Written};
+pub use request::time::parse_time;
+pub use router::router;
+pub use server::serve;
+pub use services::{BuildInfo, ProcessInfo, Services};

@@ -1,263 +1,209 @@
-//! The page of all public HTTP routes.
+//! The route table: method, path, permission and handler of every public HTTP route.
 //!
-//! The API stands under `/api/v1`, with `/federate` and the routes of operators
-//! beside it, and all of it again under `/prometheus`, which users of Mimir
-//! expect, and under `/tenant/<id>`.
+//! The router, the permission check, the OpenAPI tests and the HTTP API reference are all derived
+//! from [`routes`]. To add a route, add a row here and an operation to `openapi.yaml`, then run
+//! `make reference`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::routing::{get, post};
-use axum::{Extension, Router, middleware};
-use http::StatusCode;
-use prometheus::Registry;
-use tower_http::catch_panic::CatchPanicLayer;
-use tower_http::compression::CompressionLayer;
-use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
-use varve_auth::Authenticator;
-use varve_promql::parse::Options;
-use varve_runtime::{Clock, RateLimitedLog};
+use axum::handler::Handler;
+use axum::routing::{MethodFilter, MethodRouter};
+use http::Method;
+use varve_auth::Right::{Admin, Read, Write};
 
-use crate::access::admit;
-use crate::layers::{Measure, cross_origin, measure, panicked};
-use crate::metrics::Metrics;
-use crate::reply::ApiError;
-use crate::roles::{QueryRole, Starting, WriteState};
-use crate::rules::{Rules, RulesState};
-use crate::slashes::{Prefix, tidy};
-use crate::tenant::UserIsTenant;
-use crate::{
-    Admin, Querier, Writer, cluster, cost, deletions, execute, federate, openapi, ops, otlp, page,
-    query, read, rules, running, series, status, write,
+use crate::handlers::query::{cost, execute};
+use crate::handlers::rules::{backfill, list, upload};
+use crate::handlers::{
+    active_queries, cluster, deletions, federate, openapi, ops, otlp, pushgateway, query, read,
+    senders, series, status, ui, write,
 };
+use crate::permission::Permission::{
+    self, AllSeries, AllTenants, Authenticated, Public, RuleConfig, Tenant,
+};
+use crate::state::{ProcessState, QueryRole, WriteState};
 
-/// Who answers. Routes of a role that is not here do not exist; those of one
-/// that has not started yet answer 503.
-pub struct Services {
-    /// Takes samples.
-    pub writer: Option<Starting<dyn Writer>>,
-    /// Answers queries.
-    pub querier: Option<Starting<dyn Querier>>,
-    /// Knows the rules.
-    pub rules: Option<Starting<dyn Rules>>,
-    /// The process.
-    pub admin: Arc<dyn Admin>,
-    /// What `/metrics` shows; the HTTP side's own metrics are added to it.
-    pub registry: Registry,
-    /// The time, for queries that name none.
-    pub clock: Arc<dyn Clock>,
-    /// What `/api/v1/status/buildinfo` says.
-    pub build: BuildInfo,
-    /// What `/api/v1/status/runtimeinfo` says.
-    pub process: ProcessInfo,
-    /// The largest body of a write, in bytes, as sent.
-    pub max_write_body: usize,
-    /// Whether the user of basic authentication names the tenant of requests
-    /// that do not name it otherwise.
-    pub tenant_from_basic_auth: bool,
-    /// Knows who calls; `None` = everybody may do everything.
-    pub callers: Option<Arc<Authenticator>>,
-    /// A path below which all is served, too, for proxies that pass it on.
-    pub path_prefix: String,
-}
+type Methods = &'static [Method];
 
-/// The build of this program.
-#[derive(Clone, Debug, Default)]
-pub struct BuildInfo {
-    /// Varve's version.
-    pub version: String,
-    /// The commit that it was built from.
-    pub revision: String,
-}
+const GET: Methods = &[Method::GET];
+const POST: Methods = &[Method::POST];
+const DELETE: Methods = &[Method::DELETE];
+const GET_POST: Methods = &[Method::GET, Method::POST];
+const POST_PUT: Methods = &[Method::POST, Method::PUT];
+const PUT_POST_DELETE: Methods = &[Method::PUT, Method::POST, Method::DELETE];
 
-/// Where and how this process runs.
-#[derive(Clone, Debug, Default)]
-pub struct ProcessInfo {
-    /// Its working folder.
-    pub folder: String,
-    /// The name of its machine.
-    pub host: String,
-    /// How many threads may run at once.
-    pub cores: usize,
-}
-
-pub(crate) struct AdminState {
-    pub(crate) admin: Arc<dyn Admin>,
-    pub(crate) registry: Registry,
-    pub(crate) process: ProcessInfo,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) started_ms: i64,
-    /// Whether this process takes remote write.
-    pub(crate) writes: bool,
-    querier: Option<Starting<dyn Querier>>,
-}
-
-impl AdminState {
-    /// What a selector may be in parameters of routes that read no series.
-    pub(crate) fn language(&self) -> Options {
-        let querier = self.querier.as_ref().and_then(|role| role.get());
-        querier.map(|querier| querier.parse_options()).unwrap_or_default()
-    }
-}
-
-/// Makes the router of everything.
+/// Returns the route table.
 ///
-/// # Errors
-/// When the registry has the HTTP side's metrics already.
-pub fn router(services: Services) -> Result<Router, prometheus::Error> {
-    let metrics = Metrics::new(&services.registry)?;
-    let measuring = Arc::new(Measure { metrics, clock: Arc::clone(&services.clock) });
-    let admin = Arc::new(AdminState {
-        admin: services.admin,
-        registry: services.registry.clone(),
-        process: services.process,
-        started_ms: services.clock.now_ms(),
-        clock: Arc::clone(&services.clock),
-        writes: services.writer.is_some(),
-        querier: services.querier.clone(),
-    });
-    let build = Arc::new(services.build);
+/// Each row starts with the role that serves the route. Rows that start with `process` are served
+/// by every process.
+///
+/// Rows with the same path must have the same permission, because the permission also applies to
+/// methods that the path does not support.
+#[rustfmt::skip]
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        // Queries
+        querier(GET_POST, "/api/v1/query", Tenant(Read), query::instant),
+        querier(GET_POST, "/api/v1/query_range", Tenant(Read), query::range),
+        querier(GET_POST, "/api/v1/query_exemplars", Tenant(Read), query::exemplars),
+        querier(GET_POST, "/api/v1/query_cost", Tenant(Read), cost::instant),
+        querier(GET_POST, "/api/v1/query_range_cost", Tenant(Read), cost::range),
+        querier(GET_POST, "/api/v1/format_query", Authenticated, query::format),
+        querier(GET_POST, "/api/v1/parse_query", Authenticated, query::parse),
+        querier(POST, "/api/v1/execute", Tenant(Read), execute::execute),
+        querier(POST, "/api/v1/read", Tenant(Read), read::read),
+        querier(GET, "/federate", Tenant(Read), federate::federate),
 
-    let rules = Arc::new(RulesState { rules: services.rules, admin: Arc::clone(&admin) });
-    let mut base = operating_routes(&admin, &build).merge(rules::upload_routes(&rules));
-    let mut api = Router::new()
-        .merge(status_routes(&admin, &build))
-        .merge(rules::routes(&rules))
-        .merge(deletion_routes(Arc::clone(&admin)))
-        .route("/admin/ship", post(ops::ship).with_state(Arc::clone(&admin)))
-        .route("/admin/compact", post(ops::compact).with_state(Arc::clone(&admin)))
-        .route("/admin/cluster", get(cluster::status).with_state(Arc::clone(&admin)))
-        .route("/admin/cluster/drain", post(cluster::drain).with_state(Arc::clone(&admin)))
-        .route("/admin/cluster/forget", post(cluster::forget).with_state(Arc::clone(&admin)));
-    if let Some(querier) = services.querier {
-        let role = QueryRole {
-            querier,
-            clock: Arc::clone(&services.clock),
-            admin: Arc::clone(&admin.admin),
-            running: Arc::default(),
-        };
-        base = base.route("/federate", get(federate::federate).with_state(role.clone()));
-        api = api.merge(query_routes(role));
-    }
-    if let Some(writer) = services.writer {
-        let state = WriteState {
-            writer,
-            max_body: services.max_write_body,
-            clock: services.clock,
-            failures: RateLimitedLog::new(Duration::from_secs(10)),
-        };
-        let state = Arc::new(state);
-        api = api.merge(write_routes(Arc::clone(&state)));
-        // Where senders are given a bare address, an address with /otlp, and by gRPC.
-        let otlp = || post(otlp::http).with_state(Arc::clone(&state));
-        base = base.route("/v1/metrics", otlp()).route("/otlp/v1/metrics", otlp());
-        base = base.route(otlp::GRPC_PATH, post(otlp::grpc).with_state(state));
-    }
-    let base = base.nest("/api/v1", api);
+        // Series and metadata
+        querier(GET_POST, "/api/v1/series", Tenant(Read), series::series),
+        querier(GET_POST, "/api/v1/labels", Tenant(Read), series::labels),
+        querier(GET, "/api/v1/label/{name}/values", Tenant(Read), series::label_values),
+        querier(GET, "/api/v1/metadata", Tenant(Read), series::metadata),
 
-    let mut all = Router::new()
-        .merge(base.clone())
-        .nest("/prometheus", base.clone())
-        .nest("/tenant/{tenant}", base.clone())
-        .nest("/tenant/{tenant}/prometheus", base)
-        .fallback(unknown);
-    if let Some(callers) = services.callers {
-        all = all.layer(middleware::from_fn_with_state(callers, admit));
-    }
-    let all = all
-        .layer(Extension(UserIsTenant(services.tenant_from_basic_auth)))
-        .layer(CatchPanicLayer::custom(panicked))
-        .layer(CompressionLayer::new().compress_when(worth_compressing()))
-        .layer(middleware::from_fn(cross_origin))
-        .layer(middleware::from_fn_with_state(measuring, measure));
-    // Layers of a router see a request only once its route is found.
-    let prefix = Prefix::new(&services.path_prefix);
-    let tidy = middleware::map_request_with_state(prefix, tidy);
-    Ok(Router::new().fallback_service(all).layer(tidy))
+        // Ingestion
+        distributor(POST, "/api/v1/write", Tenant(Write), write::write),
+        distributor(POST, "/api/v1/push", Tenant(Write), write::write),
+        distributor(POST, "/api/v1/receive", Tenant(Write), write::write),
+        distributor(POST, "/api/v1/otlp/v1/metrics", Tenant(Write), otlp::http),
+        distributor(POST, "/otlp/v1/metrics", Tenant(Write), otlp::http),
+        distributor(POST, "/v1/metrics", Tenant(Write), otlp::http),
+        distributor(POST, otlp::GRPC_PATH, Tenant(Write), otlp::grpc),
+        process(PUT_POST_DELETE, "/metrics/{*group}", Tenant(Write), pushgateway::push),
+        process(GET, "/api/v1/senders", Tenant(Read), senders::list),
+
+        // Rules and alerts
+        process(GET, "/api/v1/rules", Tenant(Read), list::rules),
+        process(GET, "/api/v1/alerts", Tenant(Read), list::alerts),
+        process(GET, "/api/v1/alertmanagers", Tenant(Read), list::alertmanagers),
+        process(GET, "/config/v1/rules", RuleConfig, upload::list),
+        process(GET, "/config/v1/rules/{namespace}", RuleConfig, upload::list),
+        process(POST, "/config/v1/rules/{namespace}", RuleConfig, upload::upload),
+        process(DELETE, "/config/v1/rules/{namespace}", RuleConfig, upload::remove),
+        process(GET, "/config/v1/rules/{namespace}/{group}", RuleConfig, upload::list),
+        process(DELETE, "/config/v1/rules/{namespace}/{group}", RuleConfig, upload::remove),
+
+        // Status
+        process(GET, "/-/healthy", Public, ops::healthy),
+        process(GET, "/-/ready", Public, ops::ready),
+        process(GET, "/metrics", AllTenants(Read), ops::metrics),
+        process(GET, "/version", Authenticated, status::version),
+        process(GET, "/config", AllTenants(Admin), ops::config),
+        process(GET, "/api/v1/openapi.yaml", Authenticated, openapi::document),
+        process(GET, "/api/v1/status/buildinfo", Authenticated, status::build_info),
+        process(GET, "/api/v1/status/runtimeinfo", Authenticated, status::runtime_info),
+        process(GET, "/api/v1/status/flags", Authenticated, status::flags),
+        process(GET, "/api/v1/status/config", AllTenants(Admin), status::config),
+        process(GET, "/api/v1/status/self_metrics", AllTenants(Read), status::self_metrics),
+        querier(GET, "/api/v1/features", Authenticated, status::features),
+        querier(GET, "/api/v1/status/tsdb", AllSeries(Read), status::tsdb),
+        querier(GET, "/api/v1/status/tsdb/blocks", AllSeries(Read), status::blocks),
+        querier(GET, "/api/v1/status/usage", Tenant(Read), status::usage),
+
+        // Administration
+        process(GET, "/api/v1/admin/cluster", AllTenants(Admin), cluster::status),
+        process(POST, "/api/v1/admin/cluster/drain", AllTenants(Admin), cluster::drain),
+        process(POST, "/api/v1/admin/cluster/forget", AllTenants(Admin), cluster::forget),
+        process(POST, "/api/v1/admin/ship", AllTenants(Admin), ops::ship),
+        process(POST, "/api/v1/admin/compact", AllSeries(Admin), ops::compact),
+        process(POST, "/api/v1/admin/rules/backfill", AllSeries(Admin), backfill::backfill),
+        process(POST, "/api/v1/admin/senders/forget", AllSeries(Admin), senders::forget),
+        querier(GET, "/api/v1/admin/queries", AllSeries(Admin), active_queries::list),
+        querier(POST, "/api/v1/admin/queries/cancel", AllSeries(Admin), active_queries::cancel),
+        process(POST_PUT, "/api/v1/admin/tsdb/delete_series", AllSeries(Admin),
+            deletions::delete_series),
+        process(POST_PUT, "/api/v1/admin/tsdb/clean_tombstones", AllSeries(Admin),
+            deletions::clean_tombstones),
+        process(POST_PUT, "/api/v1/admin/tsdb/snapshot", AllSeries(Admin), deletions::snapshot),
+        process(GET, "/api/v1/admin/tsdb/deletions", AllSeries(Admin), deletions::receipts),
+
+        // Stubs for Prometheus features that Varve does not have
+        process(GET, "/api/v1/targets", Authenticated, status::targets),
+        process(GET, "/api/v1/targets/metadata", Authenticated, status::target_metadata),
+        process(GET, "/api/v1/targets/relabel_steps", Authenticated, status::relabel_steps),
+        process(GET, "/api/v1/scrape_pools", Authenticated, status::scrape_pools),
+        process(GET, "/api/v1/scrape_pools/config", Authenticated, status::scrape_pool_config),
+        process(GET, "/api/v1/notifications", Authenticated, status::notifications),
+        process(GET, "/api/v1/notifications/live", Authenticated, status::live_notifications),
+        process(GET, "/api/v1/status/walreplay", Authenticated, status::wal_replay),
+
+        // Web UI. Links in alerts point to `/graph`, as in Prometheus.
+        page("/"),
+        page("/query"),
+        page("/graph"),
+        page("/alerts"),
+        page("/health"),
+        page("/series"),
+        asset("/ui/app.js", &ui::SCRIPT),
+        asset("/ui/app.css", &ui::STYLE),
+        asset("/ui/licenses.txt", &ui::LICENSES),
+        asset("/ui/icon.svg", &ui::ICON),
+    ]
 }
 
-fn operating_routes(admin: &Arc<AdminState>, build: &Arc<BuildInfo>) -> Router {
-    Router::new()
-        .merge(page::routes())
-        .route("/-/healthy", get(ops::healthy))
-        .route("/-/ready", get(ops::ready).with_state(Arc::clone(admin)))
-        .route("/metrics", get(ops::metrics).with_state(Arc::clone(admin)))
-        .route("/version", get(status::version).with_state(Arc::clone(build)))
-        .route("/config", get(ops::config).with_state(Arc::clone(admin)))
+/// One row of the route table.
+pub(crate) struct Route {
+    /// The methods that `endpoint` handles.
+    #[cfg_attr(not(test), expect(dead_code, reason = "read by the OpenAPI and reference tests"))]
+    pub(crate) methods: Methods,
+    /// Path pattern, without the optional tenant and `/prometheus` prefixes.
+    pub(crate) path: &'static str,
+    pub(crate) permission: Permission,
+    pub(crate) endpoint: Endpoint,
 }
 
-fn query_routes(role: QueryRole) -> Router {
-    Router::new()
-        .route("/query", get(query::instant).post(query::instant))
-        .route("/query_range", get(query::range).post(query::range))
-        .route("/query_cost", get(cost::instant).post(cost::instant))
-        .route("/query_range_cost", get(cost::range).post(cost::range))
-        .route("/execute", post(execute::execute))
-        .route("/query_exemplars", get(query::exemplars).post(query::exemplars))
-        .route("/format_query", get(query::format).post(query::format))
-        .route("/parse_query", get(query::parse).post(query::parse))
-        .route("/series", get(series::series).post(series::series))
-        .route("/labels", get(series::labels).post(series::labels))
-        .route("/label/{name}/values", get(series::label_values))
-        .route("/metadata", get(series::metadata))
-        .route("/read", post(read::read))
-        .route("/features", get(status::features))
-        .route("/status/tsdb", get(status::tsdb))
-        .route("/status/tsdb/blocks", get(status::blocks))
-        .route("/status/usage", get(status::usage))
-        .route("/admin/queries", get(running::list))
-        .route("/admin/queries/end", post(running::end))
-        .with_state(role)
+/// The handler of a route, tagged with the processes that serve it.
+pub(crate) enum Endpoint {
+    /// A page or static file of the web UI, served by every process.
+    Ui(MethodRouter),
+    /// An API route that every process serves.
+    Process(MethodRouter<Arc<ProcessState>>),
+    /// An API route of the querier role.
+    Querier(MethodRouter<QueryRole>),
+    /// An API route of the distributor role.
+    Distributor(MethodRouter<Arc<WriteState>>),
 }
 
-fn write_routes(state: Arc<WriteState>) -> Router {
-    Router::new()
-        .route("/otlp/v1/metrics", post(otlp::http))
-        .route("/write", post(write::write))
-        .route("/push", post(write::write))
-        .route("/receive", post(write::write))
-        .with_state(state)
+fn process<T: 'static>(
+    methods: Methods,
+    path: &'static str,
+    permission: Permission,
+    handler: impl Handler<T, Arc<ProcessState>>,
+) -> Route {
+    Route { methods, path, permission, endpoint: Endpoint::Process(on(methods, handler)) }
 }
 
-fn status_routes(admin: &Arc<AdminState>, build: &Arc<BuildInfo>) -> Router {
-    Router::new()
-        .route("/status/buildinfo", get(status::build_info).with_state(Arc::clone(build)))
-        .route("/status/config", get(status::config).with_state(Arc::clone(admin)))
-        .route("/status/runtimeinfo", get(status::runtime_info).with_state(Arc::clone(admin)))
-        .route("/status/self_metrics", get(status::self_metrics).with_state(Arc::clone(admin)))
-        .route("/status/flags", get(status::flags).with_state(Arc::clone(admin)))
-        .route("/status/walreplay", status::fixed("{\"min\":0,\"max\":0,\"current\":0}"))
-        .route("/targets", get(status::targets))
-        .route("/targets/metadata", get(status::target_metadata).with_state(Arc::clone(admin)))
-        .route("/targets/relabel_steps", get(status::relabel_steps))
-        .route("/scrape_pools", status::fixed("{\"scrapePools\":[]}"))
-        .route("/scrape_pools/config", get(status::scrape_pool_config))
-        .route("/notifications", status::fixed("[]"))
-        .route("/notifications/live", get(status::no_notifications))
-        .route("/openapi.yaml", get(openapi::document))
+fn querier<T: 'static>(
+    methods: Methods,
+    path: &'static str,
+    permission: Permission,
+    handler: impl Handler<T, QueryRole>,
+) -> Route {
+    Route { methods, path, permission, endpoint: Endpoint::Querier(on(methods, handler)) }
 }
 
-fn deletion_routes(admin: Arc<AdminState>) -> Router {
-    let [delete, clean, snapshot] = [
-        post(deletions::delete_series).put(deletions::delete_series),
-        post(deletions::clean_tombstones).put(deletions::clean_tombstones),
-        post(deletions::snapshot).put(deletions::snapshot),
-    ];
-    Router::new()
-        .route("/admin/tsdb/delete_series", delete)
-        .route("/admin/tsdb/clean_tombstones", clean)
-        .route("/admin/tsdb/snapshot", snapshot)
-        .route("/admin/tsdb/deletions", get(deletions::receipts))
-        .with_state(admin)
+fn distributor<T: 'static>(
+    methods: Methods,
+    path: &'static str,
+    permission: Permission,
+    handler: impl Handler<T, Arc<WriteState>>,
+) -> Route {
+    Route { methods, path, permission, endpoint: Endpoint::Distributor(on(methods, handler)) }
 }
 
-/// All that is text and not tiny. Streamed chunks are dense, and not
-/// compressed by Prometheus either.
-fn worth_compressing() -> impl Predicate {
-    DefaultPredicate::new().and(NotForContentType::const_new("application/x-streamed-protobuf"))
+fn page(path: &'static str) -> Route {
+    Route { methods: GET, path, permission: Public, endpoint: Endpoint::Ui(ui::page(path)) }
 }
 
-pub(crate) async fn unknown() -> ApiError {
-    let message = "there is no such route here: those of the API begin with /api/v1/, and a process has those of its roles";
-    ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
+fn asset(path: &'static str, asset: &'static ui::Asset) -> Route {
+    Route { methods: GET, path, permission: Public, endpoint: Endpoint::Ui(asset.handler()) }
+}
+
+/// Routes each of `methods` to `handler`.
+fn on<T: 'static, S>(methods: Methods, handler: impl Handler<T, S>) -> MethodRouter<S>
+where
+    S: Clone + Send + Sync + 'static,
+{
+    methods.iter().fold(MethodRouter::new(), |router, method| {
+        let filter = MethodFilter::try_from(method.clone()).expect("a standard HTTP method");
+        router.on(filter, handler.clone())
+    })
 }

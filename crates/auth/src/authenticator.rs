@@ -1,4 +1,4 @@
-//! Finds out who calls.
+//! Maps the credentials of a request to an [`Identity`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,32 +12,33 @@ use http::header::AUTHORIZATION;
 use ring::digest::{SHA256, digest};
 use tokio::sync::watch;
 use varve_model::{Error, ErrorKind};
-use varve_runtime::config::parse;
-use varve_runtime::{Files, follow_files};
+use varve_runtime::config::parse_settings;
+use varve_runtime::{Files, watch_files};
 
-use crate::jwt::{Claims, Jwt, is_jwt};
-use crate::keys::Keys;
-use crate::passwords::Passwords;
+use crate::jwt::{Claims, JwtValidator, is_jwt};
+use crate::keys::JwksCache;
+use crate::passwords::PasswordVerifier;
 use crate::{Config, Identity, Section, WebConfig};
 
-/// Where Grafana passes on the token of who looks.
+/// Header in which Grafana forwards the ID token of the signed-in user.
 const ID_TOKEN: &str = "x-id-token";
 
-/// Finds out who calls, by what the files say by then.
+/// The authenticator of requests. It reloads its user and token files when they change.
 pub struct Authenticator {
-    known: watch::Receiver<Arc<Known>>,
-    passwords: Passwords,
-    issuers: Keys,
+    database: watch::Receiver<Arc<UserDatabase>>,
+    passwords: PasswordVerifier,
+    jwks: JwksCache,
 }
 
-/// All that files and configuration say.
-struct Known {
-    /// Passwords by user.
+/// A snapshot of the users and credentials from the configuration and its files.
+struct UserDatabase {
+    /// bcrypt password hashes by user name.
     passwords: BTreeMap<String, String>,
     users: Vec<User>,
-    /// Users by the digest of their token, so that time tells nothing of it.
+    /// Indexes into `users` by token digest. Looking up a digest does not leak the token through
+    /// timing.
     tokens: BTreeMap<Vec<u8>, usize>,
-    jwt: Option<Jwt>,
+    jwt: Option<JwtValidator>,
 }
 
 struct User {
@@ -46,26 +47,30 @@ struct User {
     identity: Arc<Identity>,
 }
 
-impl Known {
+impl UserDatabase {
     fn read(files: &mut Files, web: Option<&PathBuf>, section: &Section) -> Result<Self, String> {
         let web = web.map(|path| WebConfig::read(files, path)).transpose()?.unwrap_or_default();
         let config: Config = match &section.file {
             None => section.inline.clone(),
             Some(path) => {
-                parse(&files.read_text(path)?).map_err(|e| format!("{}: {e}", path.display()))?
+                let settings = parse_settings(&files.read_text(path)?, &[]);
+                settings.map_err(|e| format!("invalid auth file {}: {e}", path.display()))?.value
             }
         };
         let (mut users, mut tokens) = (Vec::new(), BTreeMap::new());
         for user in &config.users {
             if user.name.is_empty() == user.group.is_empty() {
-                return Err("each of auth.users has either a name or a group".to_owned());
+                return Err("each entry of `users` must have either a name or a group".to_owned());
             }
             if let Some(path) = &user.token_file {
                 let token = files.read_text(path)?;
                 let token = token.trim();
                 if token.len() < 16 || user.name.is_empty() {
                     let path = path.display();
-                    return Err(format!("{path}: a token has 16 characters, and one user"));
+                    return Err(format!(
+                        "invalid token_file {path}: the token must have at least 16 characters, \
+                         and its user entry must have a name"
+                    ));
                 }
                 tokens.insert(digest(&SHA256, token.as_bytes()).as_ref().to_vec(), users.len());
             }
@@ -75,14 +80,17 @@ impl Known {
         if let Some(path) = &section.file
             && users.is_empty()
         {
-            // A file that is being written is empty for a moment, in which everybody with a
-            // password would have all tenants.
-            return Err(format!("{} names no users", path.display()));
+            // Reject a file without users, because a file is briefly empty while it is rewritten.
+            // An empty user list would give every user with a password access to all tenants.
+            return Err(format!("{} defines no users", path.display()));
         }
-        let jwt = config.jwt.as_ref().map(|jwt| Jwt::new(jwt, files)).transpose()?;
+        let jwt = config.jwt.as_ref().map(|jwt| JwtValidator::new(jwt, files)).transpose()?;
         if jwt.is_some() && users.is_empty() {
-            return Err("auth.jwt needs auth.users: an issuer knows people who are to see nothing"
-                .to_owned());
+            return Err(
+                "`jwt` requires `users`; otherwise every account that the issuer authenticates \
+                 would have access"
+                    .to_owned(),
+            );
         }
         Ok(Self { passwords: web.basic_auth_users, users, tokens, jwt })
     }
@@ -91,85 +99,97 @@ impl Known {
         self.passwords.is_empty() && self.users.is_empty() && self.jwt.is_none()
     }
 
-    /// What the bearer of a JWT may do. An issuer does not speak for those who have a password
-    /// or a token here: its people may choose their names.
-    fn of_jwt(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
+    /// Returns the identity for a valid JWT. Names that have a local password or token are
+    /// rejected, because users of the issuer may be able to choose their own names.
+    fn jwt_identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
         let has_token = self.tokens.values().any(|user| self.users[*user].name == name);
         if has_token || self.passwords.contains_key(name) {
-            let text = format!("{name} is known by a password or a token, not by a JWT");
+            let text = format!("user {name} must authenticate with a password or token, not a JWT");
             return Err(Error::new(ErrorKind::Forbidden, text));
         }
         self.identity(name, groups)
     }
 
-    /// What somebody may do whose name is proven.
+    /// Returns the identity of an authenticated user from the first entry that matches the name or
+    /// one of the groups.
     fn identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
-        let fits = |user: &&User| match user.group.as_str() {
+        let is_match = |user: &&User| match user.group.as_str() {
             "" => user.name == name,
-            group => groups.iter().any(|of| of == group),
+            group => groups.iter().any(|member_of| member_of == group),
         };
-        match self.users.iter().find(fits) {
-            Some(user) if user.name.is_empty() => Ok(Arc::new(user.identity.called(name))),
+        match self.users.iter().find(is_match) {
+            Some(user) if user.name.is_empty() => Ok(Arc::new(user.identity.with_name(name))),
             Some(user) => Ok(Arc::clone(&user.identity)),
-            None if self.users.is_empty() => Ok(Arc::new(Identity::of_password(name))),
+            None if self.users.is_empty() => Ok(Arc::new(Identity::with_default_rights(name))),
             None => {
-                let text = format!("nothing is allowed to {name} (auth.users)");
+                let text = format!(
+                    "user {name} is not authorized: no entry in auth.file or auth.inline.users \
+                     matches"
+                );
                 Err(Error::new(ErrorKind::Forbidden, text))
             }
         }
     }
 }
 
-fn unknown(why: &str) -> Error {
+fn unauthenticated(why: &str) -> Error {
     Error::new(ErrorKind::Unauthenticated, why)
 }
 
 impl Authenticator {
-    /// By the web configuration's users and a section; `None` when there are no files that may
-    /// come to name somebody, and the section does not.
+    /// Creates an authenticator from the web configuration file and the `auth` section.
+    ///
+    /// Returns `None` if no file and no inline configuration is set. In that case, no user can be
+    /// added while the process runs.
     ///
     /// # Errors
-    /// When a file cannot be read; names it.
+    /// Fails if a file cannot be read or the configuration is invalid.
     pub fn new(web: Option<PathBuf>, section: Section) -> Result<Option<Self>, String> {
         if web.is_none() && section.file.is_none() && section.inline == Config::default() {
             return Ok(None);
         }
-        let has_asked = AtomicBool::new(false);
+        let was_enabled = AtomicBool::new(false);
         let read = move |files: &mut Files| {
-            let known = Known::read(files, web.as_ref(), &section)?;
-            // A file that is being written is empty for a moment.
-            if known.is_empty() && has_asked.load(Ordering::Relaxed) {
-                return Err("nobody is named any more: start again to let everybody in".to_owned());
+            let database = UserDatabase::read(files, web.as_ref(), &section)?;
+            // A file is briefly empty while it is rewritten, which must not disable authentication.
+            if database.is_empty() && was_enabled.load(Ordering::Relaxed) {
+                return Err("all users were removed; restart the process to disable \
+                     authentication"
+                    .to_owned());
             }
-            has_asked.fetch_or(!known.is_empty(), Ordering::Relaxed);
-            Ok(known)
+            was_enabled.fetch_or(!database.is_empty(), Ordering::Relaxed);
+            Ok(database)
         };
-        let known = follow_files("users", read)?;
-        Ok(Some(Self { known, passwords: Passwords::default(), issuers: Keys::default() }))
+        let database = watch_files("users", read)?;
+        Ok(Some(Self {
+            database,
+            passwords: PasswordVerifier::default(),
+            jwks: JwksCache::default(),
+        }))
     }
 
-    /// Whether callers have to say who they are: everybody may do everything until somebody
-    /// is named.
-    pub fn asks(&self) -> bool {
-        !self.known.borrow().is_empty()
+    /// Returns whether requests must be authenticated. All requests are allowed until the first
+    /// user is configured.
+    pub fn is_enabled(&self) -> bool {
+        !self.database.borrow().is_empty()
     }
 
-    /// Whether somebody may be known by a password.
-    pub fn takes_passwords(&self) -> bool {
-        !self.known.borrow().passwords.is_empty()
+    /// Returns whether any user has a basic auth password.
+    pub fn has_passwords(&self) -> bool {
+        !self.database.borrow().passwords.is_empty()
     }
 
-    /// Who sends a request with these headers.
+    /// Authenticates a request by its headers.
     ///
     /// # Errors
-    /// `Unauthenticated` when that is not proven, `Forbidden` when nothing is said of them,
-    /// `Unavailable` when the issuer of a token does not answer.
+    /// Returns `Unauthenticated` for missing or invalid credentials, `Forbidden` if no user entry
+    /// matches, and `Unavailable` if the JWT issuer's keys cannot be fetched.
     pub async fn identify(&self, headers: &HeaderMap) -> Result<Arc<Identity>, Error> {
-        let known = Arc::clone(&self.known.borrow());
+        let database = Arc::clone(&self.database.borrow());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        if let (Some(jwt), Some(token)) = (&known.jwt, text(ID_TOKEN)) {
-            let Claims { name, groups } = jwt.check(token.trim(), &self.issuers).await?;
-            return known.of_jwt(&name, &groups);
+        if let (Some(jwt), Some(token)) = (&database.jwt, text(ID_TOKEN)) {
+            let Claims { name, groups } = jwt.validate(token.trim(), &self.jwks).await?;
+            return database.jwt_identity(&name, &groups);
         }
         let header = text(AUTHORIZATION.as_str()).unwrap_or_default();
         let (scheme, credentials) = header.split_once(' ').unwrap_or_default();
@@ -180,27 +200,27 @@ impl Authenticator {
                 let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
                 let pair = text.as_deref().and_then(|text| text.split_once(':'));
                 let (user, password) =
-                    pair.ok_or_else(|| unknown("the Authorization header cannot be read"))?;
-                if !self.passwords.fits(&known.passwords, user, password).await {
-                    return Err(unknown("user and password do not fit"));
+                    pair.ok_or_else(|| unauthenticated("malformed Authorization header"))?;
+                if !self.passwords.verify(&database.passwords, user, password).await {
+                    return Err(unauthenticated("invalid user name or password"));
                 }
-                known.identity(user, &[])
+                database.identity(user, &[])
             }
             "bearer" => {
                 let digest = digest(&SHA256, credentials.as_bytes());
-                if let Some(user) = known.tokens.get(digest.as_ref()) {
-                    return Ok(Arc::clone(&known.users[*user].identity));
+                if let Some(user) = database.tokens.get(digest.as_ref()) {
+                    return Ok(Arc::clone(&database.users[*user].identity));
                 }
-                match &known.jwt {
+                match &database.jwt {
                     Some(jwt) if is_jwt(credentials) => {
-                        let Claims { name, groups } = jwt.check(credentials, &self.issuers).await?;
-                        known.of_jwt(&name, &groups)
+                        let Claims { name, groups } = jwt.validate(credentials, &self.jwks).await?;
+                        database.jwt_identity(&name, &groups)
                     }
-                    _ => Err(unknown("the token is not known")),
+                    _ => Err(unauthenticated("invalid bearer token")),
                 }
             }
-            _ => Err(unknown(
-                "a password or a token is needed: there is no Authorization header that has one",
+            _ => Err(unauthenticated(
+                "authentication required: send a password or token in the Authorization header",
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! The section `auth` of the configuration.
+//! The `auth` section of the configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,66 +7,71 @@ use serde::{Deserialize, Serialize};
 
 use crate::Right;
 
-/// Who may do what. With nobody in it and no users in the web configuration, everybody may do
-/// everything.
+/// Authentication and authorization settings. Authentication is disabled if neither this section
+/// nor the web configuration defines a user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Section {
-    /// A file with the keys `users` and `jwt`, read again whenever it changes. It takes the
-    /// place of the key below.
+    /// Path of a YAML file with the keys `users` and `jwt`. The file is reloaded when it changes
+    /// and takes precedence over `inline`.
     pub file: Option<PathBuf>,
-    /// The same when there is no file.
+    /// Users and JWT settings, used if `file` is not set.
     pub inline: Config,
 }
 
-/// Who may do what.
+/// Users with their permissions, and JWT settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// The first that fits somebody counts. When there is none, all who have a password may
-    /// read and write everything, and nobody may administer.
+    /// Users and groups with their permissions. The first entry that matches a user applies. If the
+    /// list is empty, every user with a password may read and write all tenants, and no user is an
+    /// admin.
     pub users: Vec<UserConfig>,
-    /// Tokens that somebody else signs (JWT).
+    /// Settings for accepting JSON Web Tokens (JWT) from an external issuer.
     pub jwt: Option<JwtConfig>,
 }
 
-/// What somebody may do, or all of a group.
+/// The permissions of one user or group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct UserConfig {
-    /// The user's name: in the web configuration's `basic_auth_users`, in a JWT, or that of a
-    /// token.
+    /// User name. The entry applies to the user with this name in the web configuration's
+    /// `basic_auth_users` or in a JWT. If `token_file` is set, the token authenticates as this
+    /// user.
     pub name: String,
-    /// In place of a name: all who are in this group, as their JWT says.
+    /// Group name. The entry applies to every user whose JWT lists this group. Set either `name` or
+    /// `group`.
     pub group: String,
-    /// A file with a token, by which the user is known (`Authorization: Bearer …`).
+    /// Path of a file with a static token, which the user sends as `Authorization: Bearer TOKEN`.
     pub token_file: Option<PathBuf>,
-    /// `read`, `write`, `admin`. The last one is needed to delete and to see settings, and for
-    /// all tenants (`*`) to change the cluster.
+    /// Granted permissions: `read`, `write` and `admin`. Deleting data and viewing the
+    /// configuration require `admin`. Changing the cluster requires `admin` and access to all
+    /// tenants (`*`).
     pub allow: Vec<Right>,
-    /// Whose data; `*` = everybody's. Who may use one only need not name it.
+    /// Tenants that the user may access; `*` means all. A user with exactly one tenant does not
+    /// need to specify it in requests.
     pub tenants: Vec<String>,
-    /// A selector that all series fit which the user sees, such as `{cluster="eks-01"}`.
+    /// Selector that restricts the series that the user may read, such as `{cluster="eks-01"}`.
     pub matchers: String,
-    /// Labels that all series get which the user writes, whatever they had.
+    /// Labels set on every series that the user writes, overriding existing values.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Tokens that somebody else signs: `Authorization: Bearer …`, or `X-Id-Token`, as Grafana
-/// passes on that of who looks.
+/// Settings for JSON Web Tokens from an external issuer. Clients send the token as `Authorization:
+/// Bearer TOKEN`, or in `X-Id-Token`, where Grafana forwards the signed-in user's ID token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct JwtConfig {
-    /// Who signs, such as `https://login.example.org/realms/main`. Its keys are asked for at
-    /// `/.well-known/openid-configuration` below it, unless there is a file.
+    /// URL of the token issuer, such as `https://login.example.org/realms/main`. Unless `key_file`
+    /// is set, its keys are discovered through `/.well-known/openid-configuration`.
     pub issuer: String,
-    /// The keys (JWKS, RFC 7517).
+    /// Path of a file with the issuer's public keys (JWKS, RFC 7517).
     pub key_file: Option<PathBuf>,
-    /// For whom tokens must be.
+    /// Required audience (`aud` claim) of tokens.
     pub audience: String,
-    /// The claim with the user's name.
+    /// Name of the claim that contains the user name.
     pub user_claim: String,
-    /// The claim with the user's groups.
+    /// Name of the claim that lists the user's groups.
     pub groups_claim: String,
 }
 

@@ -1,4 +1,4 @@
-//! The cryptography of JWTs: signatures are checked by `ring`, as those of certificates are.
+//! JWT signature verification with `ring`, the library that TLS already uses.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -12,13 +12,13 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Has `jsonwebtoken` check signatures by `ring`; only the first call counts.
-pub(crate) fn choose() {
+/// Installs the `ring` provider for `jsonwebtoken`. Later calls have no effect.
+pub(crate) fn install_provider() {
     let _ = PROVIDER.install_default();
 }
 
-/// Checks signatures of one algorithm by one key.
-struct Check {
+/// A signature verifier for one algorithm and key.
+struct SignatureVerifier {
     algorithm: Algorithm,
     key: DecodingKey,
 }
@@ -28,10 +28,10 @@ fn no_signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error
 }
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
-    Ok(Box::new(Check { algorithm: *algorithm, key: key.clone() }))
+    Ok(Box::new(SignatureVerifier { algorithm: *algorithm, key: key.clone() }))
 }
 
-/// The parameters of an algorithm that uses RSA.
+/// Returns the parameters of an RSA algorithm, or `None` for other algorithms.
 fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     Some(match algorithm {
         Algorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -44,29 +44,31 @@ fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     })
 }
 
-impl Verifier<Vec<u8>> for Check {
+impl Verifier<Vec<u8>> for SignatureVerifier {
     fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), NoMatch> {
-        let wrong = |_| NoMatch::new();
+        let mismatch = |_| NoMatch::new();
         match (self.key.kind(), rsa(self.algorithm)) {
             (DecodingKeyKind::RsaModulusExponent { n, e }, Some(parameters)) => {
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signed).map_err(wrong)
+                RsaPublicKeyComponents { n, e }
+                    .verify(parameters, message, signed)
+                    .map_err(mismatch)
             }
             (DecodingKeyKind::SecretOrDer(key), None) => {
                 let algorithm: &dyn signature::VerificationAlgorithm = match self.algorithm {
                     Algorithm::ES256 => &signature::ECDSA_P256_SHA256_FIXED,
                     Algorithm::ES384 => &signature::ECDSA_P384_SHA384_FIXED,
                     Algorithm::EdDSA => &signature::ED25519,
-                    // A secret that both sides know is no key of an issuer.
+                    // Reject HMAC: an issuer's public key must never be used as a shared secret.
                     _ => return Err(NoMatch::new()),
                 };
-                UnparsedPublicKey::new(algorithm, key).verify(message, signed).map_err(wrong)
+                UnparsedPublicKey::new(algorithm, key).verify(message, signed).map_err(mismatch)
             }
             _ => Err(NoMatch::new()),
         }
     }
 }
 
-impl JwtVerifier for Check {
+impl JwtVerifier for SignatureVerifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }

@@ -1,4 +1,4 @@
-//! Who somebody is, and what follows from it.
+//! An authenticated user with permissions, tenants and series restrictions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,35 +9,36 @@ use varve_promql::parse::{Options, parse_metric_selector};
 
 use crate::UserConfig;
 
-/// What somebody may do.
+/// A class of operations that a user may be allowed to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
-    /// Query series, see rules and alerts.
+    /// Query series and view rules and alerts.
     Read,
-    /// Write series, upload rules.
+    /// Write series and upload rules.
     Write,
-    /// Delete, see settings, change the cluster.
+    /// Delete data, view the configuration and change the cluster.
     Admin,
 }
 
-/// Somebody who is known.
+/// An authenticated user and the access that the user has been granted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Identity {
-    /// The name, as the log has it.
+    /// User name, as it appears in logs.
     pub name: String,
     rights: BTreeSet<Right>,
-    /// `None` = all.
+    /// Accessible tenants. `None` means all tenants.
     tenants: Option<BTreeSet<TenantId>>,
-    /// Fit all series that are seen.
+    /// Matchers that restrict the series that the user may read.
     pub matchers: Arc<[Matcher]>,
-    /// Those that all written series get, whatever they had.
+    /// Labels set on every series that the user writes, overriding existing values.
     pub labels: Arc<[(String, String)]>,
 }
 
 impl Identity {
-    /// Somebody of whom nothing is said but a password.
-    pub(crate) fn of_password(name: &str) -> Self {
+    /// Returns the identity of a basic auth user when no user entries are configured: read and
+    /// write access to all tenants.
+    pub(crate) fn with_default_rights(name: &str) -> Self {
         Self {
             name: name.to_owned(),
             rights: [Right::Read, Right::Write].into(),
@@ -47,29 +48,30 @@ impl Identity {
         }
     }
 
-    /// As the configuration says.
+    /// Builds an identity from a user entry.
     ///
     /// # Errors
-    /// Names the user and the key.
+    /// Fails, naming the user and the key, if the entry is invalid.
     pub(crate) fn new(config: &UserConfig) -> Result<Self, String> {
         let UserConfig { name, group, allow, tenants, matchers, labels, .. } = config;
         let name = if name.is_empty() { group } else { name };
-        let wrong = |key: &str, why: &dyn std::fmt::Display| format!("user {name:?}, {key}: {why}");
+        let invalid =
+            |key: &str, why: &dyn std::fmt::Display| format!("user {name:?}: invalid {key}: {why}");
         if tenants.is_empty() {
-            return Err(wrong("tenants", &"name some, or * for all"));
+            return Err(invalid("tenants", &"list at least one tenant, or * for all"));
         }
         let all = tenants.iter().any(|tenant| tenant == "*");
         let tenants = tenants.iter().filter(|tenant| *tenant != "*");
         let tenants = tenants.map(|id| TenantId::new(id)).collect::<Result<BTreeSet<_>, _>>();
-        let tenants = tenants.map_err(|e| wrong("tenants", &e))?;
+        let tenants = tenants.map_err(|e| invalid("tenants", &e))?;
         let matchers = match matchers.as_str() {
             "" => Vec::new(),
             text => parse_metric_selector(text, &Options::default())
-                .map_err(|e| wrong("matchers", &e))?,
+                .map_err(|e| invalid("matchers", &e))?,
         };
-        Labels::from_pairs(labels).map_err(|e| wrong("labels", &e))?;
-        if let Some(own) = labels.keys().find(|label| label.starts_with("__")) {
-            return Err(wrong("labels", &format!("{own} cannot be set")));
+        Labels::from_pairs(labels).map_err(|e| invalid("labels", &e))?;
+        if let Some(reserved) = labels.keys().find(|label| label.starts_with("__")) {
+            return Err(invalid("labels", &format!("{reserved} is reserved and cannot be set")));
         }
         Ok(Self {
             name: name.clone(),
@@ -80,41 +82,47 @@ impl Identity {
         })
     }
 
-    /// Somebody of a group, by their own name.
-    pub(crate) fn called(&self, name: &str) -> Self {
+    /// Returns a copy of a group's identity for its member `name`.
+    pub(crate) fn with_name(&self, name: &str) -> Self {
         Self { name: name.to_owned(), ..self.clone() }
     }
 
-    /// Whether it has a right.
-    pub fn may(&self, right: Right) -> bool {
+    /// Returns whether the user has `right`.
+    pub fn has_right(&self, right: Right) -> bool {
         self.rights.contains(&right)
     }
 
-    /// Whether it is about whole tenants: no matchers, no labels.
-    pub fn is_whole(&self) -> bool {
+    /// Returns whether the user may access all series of a tenant, which requires that `matchers`
+    /// and `labels` are both empty.
+    pub fn is_unrestricted(&self) -> bool {
         self.matchers.is_empty() && self.labels.is_empty()
     }
 
-    /// Whether it is about all tenants.
+    /// Returns whether the user has access to all tenants.
     pub fn has_all_tenants(&self) -> bool {
         self.tenants.is_none()
     }
 
-    /// The tenant of a request that may name one; who has one only need not.
+    /// Resolves and authorizes the tenant of a request. If the request specifies no tenant, a user
+    /// with exactly one tenant gets that tenant.
     ///
     /// # Errors
-    /// `Forbidden` when it is none of theirs.
-    pub fn tenant(&self, named: Option<TenantId>) -> Result<Option<TenantId>, Error> {
-        let Some(own) = &self.tenants else { return Ok(named) };
-        let named = match named {
-            None if own.len() == 1 => return Ok(own.first().cloned()),
+    /// Returns `Forbidden` if the user may not access the tenant.
+    pub fn tenant(&self, requested: Option<TenantId>) -> Result<Option<TenantId>, Error> {
+        let Some(allowed) = &self.tenants else { return Ok(requested) };
+        let requested = match requested {
+            None if allowed.len() == 1 => return Ok(allowed.first().cloned()),
             None => TenantId::anonymous(),
-            Some(named) => named,
+            Some(requested) => requested,
         };
-        if own.contains(&named) {
-            return Ok(Some(named));
+        if allowed.contains(&requested) {
+            return Ok(Some(requested));
         }
-        let text = format!("{} may not use the tenant {named}", self.name);
+        let text = format!(
+            "user {} is not authorized to access tenant {requested}; select a tenant with the \
+             X-Scope-OrgID header",
+            self.name
+        );
         Err(Error::new(ErrorKind::Forbidden, text))
     }
 }

@@ -1,10 +1,10 @@
-//! Who calls, and what they may do.
+//! Authentication and authorization of HTTP requests: basic auth, static tokens and JWT.
 //!
 //! ```text
-//! headers ─▶ Authenticator ─ basic  ─▶ Passwords   of the web configuration
-//!                          ─ bearer ─▶ Tokens      of files
-//!                          ─ JWT    ─▶ Jwt ─ Keys  of an issuer, or of a file
-//!                   name, groups ─▶ Rights ─▶ Identity
+//! headers ─▶ Authenticator ─ basic  ─▶ PasswordVerifier          hashes from the web configuration
+//!                          ─ bearer ─▶ token digests             from token files
+//!                          ─ JWT    ─▶ JwtValidator ─ JwksCache  keys from the issuer or a file
+//!                   name, groups ─▶ matching user entry ─▶ Identity
 //! ```
 
 mod authenticator;

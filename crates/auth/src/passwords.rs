@@ -1,4 +1,4 @@
-//! Passwords, which are slow to check: each that was right is remembered.
+//! Password verification. bcrypt is slow by design, so successful checks are cached.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,48 +7,50 @@ use ring::hmac::{self, Key, Tag};
 use tokio::sync::Semaphore;
 use varve_runtime::{random_bytes, spawn_blocking};
 
-/// Passwords that are checked at once: each takes a processor for a tenth of a second, and
-/// everybody can have them checked.
-const AT_ONCE: usize = 2;
+/// Maximum number of concurrent bcrypt checks. Each uses a core for about 100 ms, and
+/// unauthenticated clients can trigger them.
+const MAX_CONCURRENT_CHECKS: usize = 2;
 
-/// Checks passwords.
-pub(crate) struct Passwords {
+/// A bcrypt verifier with a cache of successful checks.
+pub(crate) struct PasswordVerifier {
     key: Key,
-    /// By user: what was right, together with what it was right for.
-    known: Mutex<HashMap<String, Tag>>,
-    turns: Semaphore,
+    /// For each user, an HMAC of the bcrypt hash and the password that were last verified
+    /// successfully.
+    verified: Mutex<HashMap<String, Tag>>,
+    permits: Semaphore,
 }
 
-impl Default for Passwords {
+impl Default for PasswordVerifier {
     fn default() -> Self {
         let key = Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
-        Self { key, known: Mutex::default(), turns: Semaphore::new(AT_ONCE) }
+        Self { key, verified: Mutex::default(), permits: Semaphore::new(MAX_CONCURRENT_CHECKS) }
     }
 }
 
-impl Passwords {
-    /// Whether a password is the user's. It takes as long for users who do not exist.
-    pub(crate) async fn fits(
+impl PasswordVerifier {
+    /// Returns whether `password` is correct for `user`. The check takes just as long for an
+    /// unknown user, so timing does not reveal which users exist.
+    pub(crate) async fn verify(
         &self,
         users: &BTreeMap<String, String>,
         user: &str,
         password: &str,
     ) -> bool {
-        let Some(some) = users.values().next() else { return false };
-        let (hash, exists) = users.get(user).map_or((some, false), |hash| (hash, true));
+        let Some(any_hash) = users.values().next() else { return false };
+        let (hash, exists) = users.get(user).map_or((any_hash, false), |hash| (hash, true));
         let proof = [hash.as_bytes(), &[0], password.as_bytes()].concat();
-        let known = self.known.lock().get(user).copied();
-        if known.is_some_and(|tag| hmac::verify(&self.key, &proof, tag.as_ref()).is_ok()) {
+        let verified = self.verified.lock().get(user).copied();
+        if verified.is_some_and(|tag| hmac::verify(&self.key, &proof, tag.as_ref()).is_ok()) {
             return exists;
         }
-        // It is never closed.
-        let _turn = self.turns.acquire().await;
+        // The semaphore is never closed.
+        let _permit = self.permits.acquire().await;
         let (hash, password) = (hash.clone(), password.to_owned());
         let check = spawn_blocking(move || bcrypt::verify(password, &hash).unwrap_or(false));
-        let fits = check.await.unwrap_or(false) && exists;
-        if fits {
-            self.known.lock().insert(user.to_owned(), hmac::sign(&self.key, &proof));
+        let is_valid = check.await.unwrap_or(false) && exists;
+        if is_valid {
+            self.verified.lock().insert(user.to_owned(), hmac::sign(&self.key, &proof));
         }
-        fits
+        is_valid
     }
 }

@@ -1,4 +1,4 @@
-//! Passwords, tokens and JWTs of people who are known, and of those who are not.
+//! Tests for authentication with passwords, static tokens and JWTs.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -16,11 +16,15 @@ use varve_runtime::config::parse;
 
 use crate::{Authenticator, Config, Right, Section};
 
-/// Who is known by a header, or what is wrong.
-async fn who(callers: &Authenticator, name: &str, value: &str) -> Result<String, ErrorKind> {
+/// Authenticates a request with one header and returns the user name or the error kind.
+async fn authenticate(
+    authenticator: &Authenticator,
+    name: &str,
+    value: &str,
+) -> Result<String, ErrorKind> {
     let mut headers = HeaderMap::new();
     headers.insert(http::HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap());
-    let identity = callers.identify(&headers).await;
+    let identity = authenticator.identify(&headers).await;
     identity.map(|identity| identity.name.clone()).map_err(|e: Error| e.kind)
 }
 
@@ -33,7 +37,7 @@ fn section(yaml: &str) -> Section {
 }
 
 #[tokio::test]
-async fn passwords_and_tokens_name_people() {
+async fn passwords_and_tokens_authenticate_users() {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         std::fs::write(dir.path().join(name), text).unwrap();
@@ -46,8 +50,8 @@ async fn passwords_and_tokens_name_people() {
         "users: [{{name: ann, tenants: [a], allow: [read]}}, {{name: ci, tenants: ['*'], allow: [write], token_file: {}}}]",
         token.display()
     );
-    let callers = Authenticator::new(Some(web.clone()), section(&users)).unwrap().unwrap();
-    let known = [
+    let authenticator = Authenticator::new(Some(web.clone()), section(&users)).unwrap().unwrap();
+    let cases = [
         (basic("ann", "sesame"), Ok("ann".to_owned())),
         (basic("ann", "sesame"), Ok("ann".to_owned())),
         (basic("ann", "Sesame"), Err(ErrorKind::Unauthenticated)),
@@ -58,48 +62,51 @@ async fn passwords_and_tokens_name_people() {
         ("Basic ???".to_owned(), Err(ErrorKind::Unauthenticated)),
         (String::new(), Err(ErrorKind::Unauthenticated)),
     ];
-    for (header, want) in known {
-        assert_eq!(who(&callers, "authorization", &header).await, want, "{header}");
+    for (header, want) in cases {
+        assert_eq!(authenticate(&authenticator, "authorization", &header).await, want, "{header}");
     }
 
-    // A file without users, as one is while it is written, opens nothing.
+    // An empty user file, as seen during a rewrite, must not grant access.
     let empty = Section { file: Some(write("users.yml", "")), ..Section::default() };
     let error = Authenticator::new(Some(web.clone()), empty).err().unwrap_or_default();
-    assert!(error.contains("names no users"), "{error}");
+    assert!(error.contains("defines no users"), "{error}");
 
-    // With passwords alone all may read and write, and nobody may administer.
-    let callers = Authenticator::new(Some(web), Section::default()).unwrap().unwrap();
+    // Without user entries, every user with a password may read and write, but is not an admin.
+    let authenticator = Authenticator::new(Some(web), Section::default()).unwrap().unwrap();
     let headers = HeaderMap::from_iter([(
         http::header::AUTHORIZATION,
         basic("bob", "sesame").parse().unwrap(),
     )]);
-    let bob = callers.identify(&headers).await.unwrap();
-    let rights = [Right::Read, Right::Write, Right::Admin].map(|right| bob.may(right));
+    let bob = authenticator.identify(&headers).await.unwrap();
+    let rights = [Right::Read, Right::Write, Right::Admin].map(|right| bob.has_right(right));
     assert_eq!((rights, bob.has_all_tenants()), ([true, true, false], true));
     assert!(Authenticator::new(None, Section::default()).unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_are_asked_from_the_first_user_on() {
+async fn authentication_stays_enabled_once_a_user_is_added() {
     let dir = tempfile::tempdir().unwrap();
     let web = dir.path().join("web.yml");
     std::fs::write(&web, "http_server_config: {http2: true}").unwrap();
-    let callers = Authenticator::new(Some(web.clone()), Section::default()).unwrap().unwrap();
-    assert!(!callers.asks());
+    let authenticator = Authenticator::new(Some(web.clone()), Section::default()).unwrap().unwrap();
+    assert!(!authenticator.is_enabled());
     let later = || tokio::time::sleep(std::time::Duration::from_secs(60));
     let hash = bcrypt::hash("sesame", 4).unwrap();
     std::fs::write(&web, format!("basic_auth_users: {{ann: {hash}}}")).unwrap();
     later().await;
-    assert!(callers.asks());
-    // A file that is being written opens nothing.
+    assert!(authenticator.is_enabled());
+    // A file that is briefly empty must not disable authentication.
     std::fs::write(&web, "").unwrap();
     later().await;
-    assert!(callers.asks());
-    assert_eq!(who(&callers, "authorization", &basic("ann", "sesame")).await, Ok("ann".to_owned()));
+    assert!(authenticator.is_enabled());
+    assert_eq!(
+        authenticate(&authenticator, "authorization", &basic("ann", "sesame")).await,
+        Ok("ann".to_owned())
+    );
 }
 
 #[test]
-fn what_is_missing_or_wrong_is_named() {
+fn config_errors_name_the_invalid_key() {
     let cases = [
         ("users: [{name: a}]", "tenants"),
         ("users: [{tenants: [a]}]", "name or a group"),
@@ -108,17 +115,17 @@ fn what_is_missing_or_wrong_is_named() {
         ("users: [{name: a, tenants: [a], matchers: 'up{'}]", "matchers"),
         ("users: [{name: a, tenants: [a], labels: {__name__: x}}]", "__name__"),
         ("users: [{name: a, tenants: [a], token_file: /none}]", "/none"),
-        ("{jwt: {issuer: x, audience: y}}", "auth.users"),
+        ("{jwt: {issuer: x, audience: y}}", "requires `users`"),
         ("{jwt: {issuer: x}, users: [{name: a, tenants: [a]}]}", "audience"),
         ("{jwt: {audience: x}, users: [{name: a, tenants: [a]}]}", "issuer"),
     ];
-    for (yaml, named) in cases {
+    for (yaml, expected) in cases {
         let error = Authenticator::new(None, section(yaml)).err().unwrap_or_default();
-        assert!(error.contains(named), "{yaml}: {error}");
+        assert!(error.contains(expected), "{yaml}: {error}");
     }
 }
 
-/// Signs tokens.
+/// A JWT issuer's signing key.
 struct Signer {
     key: EcdsaKeyPair,
     id: &'static str,
@@ -132,7 +139,7 @@ impl Signer {
         Self { key: EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).unwrap(), id }
     }
 
-    /// Its public key as issuers publish it.
+    /// Returns the public key as a JWK.
     fn public(&self) -> Value {
         let [x, y] = [1..33, 33..65]
             .map(|part| URL_SAFE_NO_PAD.encode(&self.key.public_key().as_ref()[part]));
@@ -148,7 +155,7 @@ impl Signer {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "tokens are valid by the time of day")]
+#[expect(clippy::disallowed_methods, reason = "token validity depends on the wall clock")]
 fn seconds(from_now: i64) -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     now.as_secs() as i64 + from_now
@@ -161,7 +168,7 @@ fn with_jwt(jwt: &str) -> Authenticator {
 }
 
 #[tokio::test]
-async fn an_issuer_does_not_speak_for_who_has_a_token() {
+async fn jwt_cannot_impersonate_a_user_with_a_static_token() {
     let (dir, signer) = (tempfile::tempdir().unwrap(), Signer::new("one"));
     let [keys, token] = ["keys.json", "token"].map(|name| dir.path().join(name));
     std::fs::write(&keys, json!({"keys": [signer.public()]}).to_string()).unwrap();
@@ -170,20 +177,20 @@ async fn an_issuer_does_not_speak_for_who_has_a_token() {
         "jwt": {"key_file": keys, "issuer": "me", "audience": "varve"},
         "users": [{"name": "root", "token_file": token, "tenants": ["*"], "allow": ["admin"]}],
     });
-    let callers = Authenticator::new(None, section(&config.to_string())).unwrap().unwrap();
+    let authenticator = Authenticator::new(None, section(&config.to_string())).unwrap().unwrap();
     let claims = json!({"iss": "me", "aud": "varve", "exp": seconds(600), "sub": "root"});
-    let known = who(&callers, "x-id-token", &signer.token("ES256", &claims)).await;
-    assert_eq!(known, Err(ErrorKind::Forbidden));
+    let result = authenticate(&authenticator, "x-id-token", &signer.token("ES256", &claims)).await;
+    assert_eq!(result, Err(ErrorKind::Forbidden));
 }
 
 #[tokio::test]
-async fn tokens_of_an_issuer_count_while_they_are_valid() {
+async fn jwt_requires_valid_signature_and_claims() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
     let (signer, stranger) = (Signer::new("one"), Signer::new("one"));
     std::fs::write(&file, json!({"keys": [signer.public()]}).to_string()).unwrap();
     let jwt = format!("key_file: {}, issuer: me, audience: varve", file.display());
-    let callers = with_jwt(&jwt);
+    let authenticator = with_jwt(&jwt);
     let valid = json!({
         "iss": "me", "aud": ["other", "varve"], "exp": seconds(600), "sub": "ann",
     });
@@ -205,29 +212,29 @@ async fn tokens_of_an_issuer_count_while_they_are_valid() {
     ];
     for (claims, want) in cases {
         let header = format!("Bearer {}", signer.token("ES256", &claims));
-        assert_eq!(who(&callers, "authorization", &header).await, want, "{claims}");
+        assert_eq!(authenticate(&authenticator, "authorization", &header).await, want, "{claims}");
     }
     let mut member = with("sub", json!("eve"));
     member["groups"] = json!(["dev", "sre"]);
     let token = signer.token("ES256", &member);
-    assert_eq!(who(&callers, "X-Id-Token", &token).await, Ok("eve".to_owned()));
-    // Signed by somebody else, by nobody, and by what is no secret.
+    assert_eq!(authenticate(&authenticator, "X-Id-Token", &token).await, Ok("eve".to_owned()));
+    // Tokens with a wrong key, no signature, an HMAC signature or a truncated body are rejected.
     let forged = stranger.token("ES256", &valid);
     let unsigned = signer.token("none", &valid);
     let shared = signer.token("HS256", &valid);
     let cut = &signer.token("ES256", &valid)[..200];
     for token in [&*forged, &*unsigned, &*shared, cut, "a.b.c"] {
-        let got = who(&callers, "authorization", &format!("Bearer {token}")).await;
+        let got = authenticate(&authenticator, "authorization", &format!("Bearer {token}")).await;
         assert_eq!(got, no, "{token}");
     }
 }
 
-/// Answers like an issuer whose keys a file has, and counts how often it is asked for them.
+/// Starts a fake issuer that serves the key file. Returns its URL and the number of key fetches.
 async fn issuer(keys: &Path) -> (String, tokio::sync::watch::Receiver<u32>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (keys, own) = (keys.to_owned(), url.clone());
-    let (count, asked) = tokio::sync::watch::channel(0);
+    let (count, fetches) = tokio::sync::watch::channel(0);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut head = [0; 4096];
@@ -239,18 +246,17 @@ async fn issuer(keys: &Path) -> (String, tokio::sync::watch::Receiver<u32>) {
             };
             count.send_modify(|count| *count += u32::from(!is_discovery));
             let length = body.len();
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
             );
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
-    (url, asked)
+    (url, fetches)
 }
 
 #[tokio::test]
-async fn an_issuer_is_asked_for_its_keys_now_and_then() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+async fn issuer_keys_are_cached_and_refetched_for_unknown_ids() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
     let (first, second) = (Signer::new("one"), Signer::new("two"));
@@ -258,33 +264,43 @@ async fn an_issuer_is_asked_for_its_keys_now_and_then() {
         std::fs::write(&file, json!({"keys": [signer.public()]}).to_string()).unwrap();
     };
     publish(&first);
-    let (url, asked) = issuer(&file).await;
-    let callers = with_jwt(&format!("issuer: '{url}', audience: varve"));
+    let (url, fetches) = issuer(&file).await;
+    let authenticator = with_jwt(&format!("issuer: '{url}', audience: varve"));
     let token = |signer: &Signer| {
         let claims = json!({"iss": url, "aud": "varve", "exp": seconds(600), "sub": "ann"});
         format!("Bearer {}", signer.token("ES256", &claims))
     };
     for _ in 0..3 {
-        assert_eq!(who(&callers, "authorization", &token(&first)).await, Ok("ann".to_owned()));
+        assert_eq!(
+            authenticate(&authenticator, "authorization", &token(&first)).await,
+            Ok("ann".to_owned())
+        );
     }
-    assert_eq!(*asked.borrow(), 1);
-    // A key that is not known has it asked again, but not by each who makes one up.
+    assert_eq!(*fetches.borrow(), 1);
+    // An unknown key ID triggers a fetch, but such fetches are rate limited.
     publish(&second);
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(31)).await;
     tokio::time::resume();
-    assert_eq!(who(&callers, "authorization", &token(&second)).await, Ok("ann".to_owned()));
+    assert_eq!(
+        authenticate(&authenticator, "authorization", &token(&second)).await,
+        Ok("ann".to_owned())
+    );
     for _ in 0..3 {
-        let got = who(&callers, "authorization", &token(&Signer::new("three"))).await;
+        let got =
+            authenticate(&authenticator, "authorization", &token(&Signer::new("three"))).await;
         assert_eq!(got, Err(ErrorKind::Unauthenticated));
     }
-    assert_eq!(*asked.borrow(), 2);
-    let away = with_jwt("issuer: 'http://127.0.0.1:1', audience: varve");
-    assert_eq!(who(&away, "authorization", &token(&first)).await, Err(ErrorKind::Unavailable));
+    assert_eq!(*fetches.borrow(), 2);
+    let unreachable_issuer = with_jwt("issuer: 'http://127.0.0.1:1', audience: varve");
+    assert_eq!(
+        authenticate(&unreachable_issuer, "authorization", &token(&first)).await,
+        Err(ErrorKind::Unavailable)
+    );
 }
 
 #[test]
-fn who_has_one_tenant_need_not_name_it() {
+fn single_tenant_user_defaults_to_that_tenant() {
     let id = |name: &str| TenantId::new(name).unwrap();
     let user = |tenants: &str| {
         let config = format!("users: [{{name: ann, tenants: [{tenants}], allow: [read]}}]");
@@ -293,7 +309,7 @@ fn who_has_one_tenant_need_not_name_it() {
     };
     assert_eq!(user("a").tenant(None), Ok(Some(id("a"))));
     assert_eq!(user("a, b").tenant(Some(id("b"))), Ok(Some(id("b"))));
-    assert!(user("a, b").tenant(None).is_err(), "neither is anonymous");
+    assert!(user("a, b").tenant(None).is_err(), "the user may not access the default tenant");
     assert_eq!(user("'*'").tenant(None), Ok(None));
     assert!(user("a").tenant(Some(id("b"))).is_err());
 }

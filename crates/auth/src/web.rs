@@ -1,4 +1,4 @@
-//! Prometheus' web configuration: one file for encryption and passwords.
+//! The Prometheus web configuration file, which holds TLS settings and basic auth passwords.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,23 +8,23 @@ use varve_runtime::Files;
 use varve_runtime::config::parse;
 use varve_tls::{Acceptor, ListenerTls};
 
-/// What Prometheus takes by `--web.config.file`.
+/// The contents of a web configuration file, compatible with Prometheus' `--web.config.file`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WebConfig {
-    /// How the listener is encrypted; paths are relative to the file.
+    /// TLS settings for the listener. Paths are relative to the web configuration file.
     pub tls_server_config: ListenerTls,
-    /// How HTTP is spoken.
+    /// HTTP protocol settings.
     pub http_server_config: HttpConfig,
-    /// Passwords, as bcrypt has them, by user.
+    /// bcrypt password hashes by user name.
     pub basic_auth_users: BTreeMap<String, String>,
 }
 
-/// How HTTP is spoken.
+/// HTTP protocol settings of the listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpConfig {
-    /// Whether clients may choose HTTP/2 where the listener is encrypted.
+    /// Whether clients may negotiate HTTP/2 over TLS.
     pub http2: bool,
 }
 
@@ -35,30 +35,31 @@ impl Default for HttpConfig {
 }
 
 impl WebConfig {
-    /// Reads the file.
+    /// Reads and parses the file at `path`.
     ///
     /// # Errors
-    /// Names the file and what is wrong.
+    /// Fails, naming the file, if it is unreadable or invalid.
     pub fn read(files: &mut Files, path: &Path) -> Result<Self, String> {
-        parse(&files.read_text(path)?).map_err(|e| format!("{}: {e}", path.display()))
+        parse(&files.read_text(path)?)
+            .map_err(|e| format!("invalid web configuration file {}: {e}", path.display()))
     }
 
-    /// Accepts encrypted connections as the file says; `None` when they are not encrypted.
-    /// Whether they are stays as it is.
+    /// Returns a TLS acceptor for the file's settings, or `None` if they do not enable TLS.
+    /// Enabling or disabling TLS later requires a restart.
     ///
     /// # Errors
-    /// As [`WebConfig::read`], and when there are no certificates.
+    /// Fails if the file is invalid or the certificates cannot be loaded.
     pub fn acceptor(path: &Path) -> Result<Option<Acceptor>, String> {
         let first = Self::read(&mut Files::default(), path)?;
-        if !first.tls_server_config.is_on() {
+        if !first.tls_server_config.is_enabled() {
             return Ok(None);
         }
         let protocols: &[&str] = match first.http_server_config.http2 {
             true => &["h2", "http/1.1"],
             false => &["http/1.1"],
         };
-        let (folder, path) = (path.parent().unwrap_or(Path::new("")), path.to_owned());
+        let (dir, path) = (path.parent().unwrap_or(Path::new("")), path.to_owned());
         let read = move |files: &mut Files| Ok(Self::read(files, &path)?.tls_server_config);
-        Acceptor::new(folder, protocols, read).map(Some)
+        Acceptor::new(dir, protocols, read).map(Some)
     }
 }

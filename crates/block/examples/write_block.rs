@@ -1,6 +1,6 @@
-//! Writes a small block with something of everything into a directory:
-//! `cargo run -p varve-block --example write_block DIR`. tests/open_formats.py
-//! reads it with other people's Parquet readers.
+//! Writes a small block that uses every kind of data to a directory: `cargo run -p varve-block
+//! --example write_block DIR`. `tests/open_formats.py` reads the block with third-party Parquet
+//! readers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// A day's first two windows of three targets, one series in ten a histogram.
+/// Writes two windows of data from three scrape targets. Every tenth series is a histogram.
 fn write(dir: &std::path::Path) -> Result<(), Box<dyn std::error::Error>> {
     let range = TimeRange::new(0, 2 * WINDOW_MS);
     let spec = BlockSpec::new(Ulid::from_parts(1, 1), TenantId::anonymous(), range);

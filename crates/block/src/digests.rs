@@ -1,38 +1,41 @@
-//! Digests of what series a block has, and of their label names and values.
+//! Digests of a block's series, label names and label values.
 //!
-//! Series come and go, but most windows say what their neighbours say, above
-//! all of labels such as `job`. The catalog holds these digests, so that who
-//! looks into many blocks reads one of those that are alike.
+//! Consecutive blocks often have the same label sets, and even more often the same values for
+//! labels such as `job`. The catalog stores these digests, so a query over many blocks reads only
+//! one block per distinct digest.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Labels whose values have a digest: those that most series have.
+/// The number of labels whose values get a digest. The most common labels are chosen.
 pub(crate) const DIGESTED_LABELS: usize = 16;
 
-/// Each is the sum, modulo 2⁶⁴, of the 64-bit hashes of all members of a set
-/// (XXH3 of strings, XXH64 of label sets): equal digests mean equal sets. Among
-/// ten thousand different sets two have the same in one of 10¹¹ cases.
+/// Order-independent digests of the series, label names and label values in a block.
+///
+/// Each digest is the sum, modulo 2⁶⁴, of the 64-bit hashes of a set's members (XXH3 for strings,
+/// XXH64 for label sets). Equal digests are treated as equal sets. Among 10,000 different sets, the
+/// probability of a collision is about 10⁻¹¹.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digests {
-    /// Of the series.
+    /// The digest of all label sets.
     pub series: u64,
-    /// Of the label names.
+    /// The digest of all label names.
     pub names: u64,
-    /// Of the values of the sixteen labels that most series have.
+    /// The digest of the values of each of the 16 most common labels.
     pub values: BTreeMap<String, u64>,
 }
 
 impl Digests {
-    /// The digest of the values of a label, if it has one, or of all names.
+    /// Returns the digest of the values of `label`, if there is one. If `label` is `None`, returns
+    /// the digest of the label names.
     pub fn strings(&self, label: Option<&str>) -> Option<u64> {
         label.map_or(Some(self.names), |name| self.values.get(name).copied())
     }
 }
 
-/// The digest of a set of strings.
+/// Returns the digest of a set of strings.
 pub(crate) fn digest<'a>(strings: impl Iterator<Item = &'a str>) -> u64 {
     strings.fold(0, |sum, string| sum.wrapping_add(xxh3_64(string.as_bytes())))
 }

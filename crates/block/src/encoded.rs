@@ -1,74 +1,72 @@
-//! A series with its samples still coded: what blocks and heads hand to the
-//! merge, in this process or over the wire.
+//! Series whose samples are still encoded. Blocks and heads return series in this form, locally or
+//! over the network, and the caller merges them.
 //!
-//! One chunk is the samples of one kind of one series in one 2 h window.
+//! A chunk holds either the float or the histogram samples of one series in one two-hour window.
 
 use bytes::Bytes;
 use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
 
 use crate::{BlockError, Result, chunk};
 
-/// What the values of a chunk are.
+/// The value encoding of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ChunkKind {
-    /// 64-bit floats, coded by [`chunk::encode_floats`].
+    /// 64-bit floats, encoded by [`chunk::encode_floats`].
     Float = 0,
-    /// Native histograms, coded by [`chunk::encode_histograms`].
+    /// Native histograms, encoded by [`chunk::encode_histograms`].
     Histogram = 1,
-    /// Floats with their times, as [`chunk::FloatStream`] codes them; `times` and
-    /// `starts` are empty. Within a process only: see [`EncodedChunk::into_stored`].
+    /// Floats and their timestamps in the [`chunk::FloatStream`] encoding, with empty `times` and
+    /// `starts`. This kind must not leave the process; see [`EncodedChunk::into_stored`].
     Stream = 2,
 }
 
-/// Coded samples of one series, sorted by time, each time once.
+/// Encoded samples of one series, with strictly increasing timestamps.
 ///
-/// * `count` is at least 1 and at most [`chunk::MAX_CHUNK_SAMPLES`]
-/// * `values` and `starts` (unless empty) each hold `count` entries
-/// * `times` are strictly increasing; `count` of them lie between `min_time`
-///   and `max_time`, and those are the samples', unless `picked` says which. A
-///   vector that a block shares may have more.
+/// * `count` is between 1 and [`chunk::MAX_CHUNK_SAMPLES`].
+/// * `values` has `count` entries, and so does `starts` unless it is empty.
+/// * `times` may be a longer vector shared with other chunks. The chunk's timestamps are its
+///   entries from `min_time` to `max_time`, filtered by `time_mask` if that is not empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedChunk {
-    /// What the values are.
+    /// The encoding of `values`.
     pub kind: ChunkKind,
-    /// Time of the first sample, in milliseconds since the epoch.
+    /// The timestamp of the first sample, in milliseconds since the epoch.
     pub min_time: i64,
-    /// Time of the last sample, in milliseconds since the epoch.
+    /// The timestamp of the last sample, in milliseconds since the epoch.
     pub max_time: i64,
-    /// How many samples.
+    /// The number of samples.
     pub count: u32,
-    /// [`chunk::encode_times`]; chunks may share these bytes, also such of
-    /// different samples.
+    /// Timestamps encoded by [`chunk::encode_times`]. Chunks may share these bytes, even if they
+    /// use different parts of them.
     pub times: Bytes,
-    /// Where a rollup has left samples out: a bit for each of the times between
-    /// `min_time` and `max_time`, the lowest of a byte first; 1 = it is there. Empty
-    /// when all are.
-    pub picked: Bytes,
-    /// Coded values.
+    /// A bitmap of the timestamps from `min_time` to `max_time` that have a sample, least
+    /// significant bit first. It is empty if all of them do. Only rollups omit samples.
+    pub time_mask: Bytes,
+    /// The encoded values.
     pub values: Bytes,
-    /// [`chunk::encode_starts`]; empty when no sample has a start timestamp.
+    /// Start timestamps encoded by [`chunk::encode_starts`], or empty if no sample has one.
     pub starts: Bytes,
 }
 
-/// A series with chunks in any order; they may overlap.
+/// A series with encoded chunks, which may be unordered and may overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedSeries {
-    /// Who the samples belong to.
+    /// The label set of the series.
     pub labels: Labels,
-    /// The samples.
+    /// The chunks that hold the samples.
     pub chunks: Vec<EncodedChunk>,
 }
 
 impl EncodedChunk {
-    /// Codes a column of floats; `None` when it is empty.
+    /// Encodes a column of floats. Returns `None` if it is empty.
     pub fn from_floats(samples: &FloatSamples) -> Option<Self> {
         let mut values = Vec::new();
         chunk::encode_floats(&samples.values, &mut values);
         Self::from_parts(ChunkKind::Float, &samples.times, values, &samples.starts)
     }
 
-    /// Codes a column of histograms; `None` when it is empty.
+    /// Encodes a column of histograms. Returns `None` if it is empty.
     pub fn from_histograms(samples: &HistogramSamples) -> Option<Self> {
         let mut values = Vec::new();
         chunk::encode_histograms(&samples.values, &mut values);
@@ -78,16 +76,17 @@ impl EncodedChunk {
     fn from_parts(kind: ChunkKind, times: &[i64], values: Vec<u8>, starts: &[i64]) -> Option<Self> {
         let (&min_time, &max_time) = times.first().zip(times.last())?;
         let count = u32::try_from(times.len()).ok()?;
-        let mut coded_times = Vec::new();
-        chunk::encode_times(times, &mut coded_times);
-        let mut coded_starts = Vec::new();
-        chunk::encode_starts(starts, times, &mut coded_starts);
-        let (times, starts) = (coded_times.into(), coded_starts.into());
-        let (values, picked) = (values.into(), Bytes::new());
-        Some(Self { kind, min_time, max_time, count, times, picked, values, starts })
+        let mut encoded_times = Vec::new();
+        chunk::encode_times(times, &mut encoded_times);
+        let mut encoded_starts = Vec::new();
+        chunk::encode_starts(starts, times, &mut encoded_starts);
+        let (times, starts) = (encoded_times.into(), encoded_starts.into());
+        let (values, time_mask) = (values.into(), Bytes::new());
+        Some(Self { kind, min_time, max_time, count, times, time_mask, values, starts })
     }
 
-    /// The same samples, coded as blocks and other processes know them.
+    /// Re-encodes a [`ChunkKind::Stream`] chunk in the format used by blocks and between processes.
+    /// Other chunks are returned unchanged.
     #[must_use]
     pub fn into_stored(self) -> Self {
         if self.kind != ChunkKind::Stream {
@@ -98,7 +97,7 @@ impl EncodedChunk {
         Self::from_floats(&floats).unwrap_or(self)
     }
 
-    /// Appends the samples of a stream.
+    /// Decodes a [`ChunkKind::Stream`] chunk and appends its samples to `out`.
     pub(crate) fn decode_stream(&self, out: &mut FloatSamples) {
         for (time, value, _) in chunk::Samples::new(&self.values, self.min_time, self.count) {
             out.times.push(time);
@@ -106,42 +105,41 @@ impl EncodedChunk {
         }
     }
 
-    /// Whether some sample's time may lie in `range`.
+    /// Returns whether the chunk's time span overlaps `range`.
     pub fn overlaps(&self, range: &TimeRange) -> bool {
         range.start < self.max_time && self.min_time <= range.end
     }
 
-    /// Appends the times of its samples: those between its bounds where its
-    /// vector has more.
+    /// Appends the timestamps of this chunk's samples to `out`.
     pub(crate) fn decode_times(&self, out: &mut Vec<i64>) -> Result<()> {
-        let seam = out.len();
-        if self.picked.is_empty() {
+        let old_len = out.len();
+        if self.time_mask.is_empty() {
             self.decode_all_times(out)?;
         } else {
             let mut all = Vec::new();
             self.decode_all_times(&mut all)?;
-            self.pick(&all, out);
+            self.apply_mask(&all, out);
         }
-        self.check_len("times", out.len() - seam)
+        self.check_len("times", out.len() - old_len)
     }
 
-    /// Appends the times between its bounds: also those of samples that were left
-    /// out, where that is known.
+    /// Appends all entries of the timestamp vector from `min_time` to `max_time` to `out`, ignoring
+    /// `time_mask`. The result includes the timestamps of samples that a rollup omitted.
     pub(crate) fn decode_all_times(&self, out: &mut Vec<i64>) -> Result<()> {
-        let seam = out.len();
+        let old_len = out.len();
         chunk::decode_increasing_times(&self.times, out)?;
-        if out.len() - seam > self.count as usize {
-            let end = out[seam..].partition_point(|t| *t <= self.max_time);
-            out.truncate(seam + end);
-            let start = out[seam..].partition_point(|t| *t < self.min_time);
-            out.drain(seam..seam + start);
+        if out.len() - old_len > self.count as usize {
+            let end = out[old_len..].partition_point(|t| *t <= self.max_time);
+            out.truncate(old_len + end);
+            let start = out[old_len..].partition_point(|t| *t < self.min_time);
+            out.drain(old_len..old_len + start);
         }
         Ok(())
     }
 
-    /// Appends those of the times between its bounds that are its samples'.
-    pub(crate) fn pick(&self, all: &[i64], out: &mut Vec<i64>) {
-        for (times, byte) in all.chunks(8).zip(&self.picked[..]) {
+    /// Appends the entries of `all` whose bit is set in `time_mask`.
+    pub(crate) fn apply_mask(&self, all: &[i64], out: &mut Vec<i64>) {
+        for (times, byte) in all.chunks(8).zip(&self.time_mask[..]) {
             let mut bits = *byte;
             while let Some(time) = times.get(bits.trailing_zeros() as usize) {
                 out.push(*time);
@@ -150,24 +148,24 @@ impl EncodedChunk {
         }
     }
 
-    /// Whether a column that was decoded has an entry for each sample.
-    pub(crate) fn check_len(&self, what: &str, found: usize) -> Result<()> {
+    /// Checks that a decoded column has one entry per sample.
+    pub(crate) fn check_len(&self, column: &str, found: usize) -> Result<()> {
         if found == self.count as usize {
             return Ok(());
         }
-        let detail = format!("{found} {what} for {} samples", self.count);
+        let detail = format!("decoded {found} {column} for {} samples", self.count);
         Err(BlockError::corrupt("chunk", detail))
     }
 
-    /// Bytes of memory behind this chunk, counting shared times in full.
+    /// Returns the memory usage in bytes, counting shared timestamps in full.
     pub fn memory(&self) -> usize {
-        let columns = [&self.times, &self.picked, &self.values, &self.starts];
+        let columns = [&self.times, &self.time_mask, &self.values, &self.starts];
         size_of::<Self>() + columns.iter().map(|column| column.len()).sum::<usize>()
     }
 }
 
 impl EncodedSeries {
-    /// Codes one column each of floats and histograms as at most two chunks.
+    /// Encodes a float column and a histogram column as up to two chunks.
     pub fn encode(labels: Labels, floats: &FloatSamples, histograms: &HistogramSamples) -> Self {
         let chunks = EncodedChunk::from_floats(floats)
             .into_iter()
@@ -176,19 +174,19 @@ impl EncodedSeries {
         Self { labels, chunks }
     }
 
-    /// See [`EncodedChunk::into_stored`].
+    /// Applies [`EncodedChunk::into_stored`] to every chunk.
     #[must_use]
     pub fn into_stored(self) -> Self {
         let Self { labels, chunks } = self;
         Self { labels, chunks: chunks.into_iter().map(EncodedChunk::into_stored).collect() }
     }
 
-    /// The samples in `range`, see [`crate::merge::merge_chunks`].
+    /// Decodes and merges the samples in `range`. See [`crate::merge::merge_chunks`].
     pub fn decode(&self, range: TimeRange) -> Result<(FloatSamples, HistogramSamples)> {
         crate::merge::merge_chunks(&self.chunks, range)
     }
 
-    /// Bytes of memory behind this series.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(EncodedChunk::memory).sum();
         size_of::<Self>() + self.labels.memory() + chunks

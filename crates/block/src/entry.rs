@@ -1,5 +1,5 @@
-//! The catalog's entry of a block: enough to skip the block without a read, or
-//! to go straight to its bytes.
+//! The catalog entry of a block. A query uses the entry to skip an irrelevant block without reading
+//! it, and to locate the file footers of a relevant block.
 
 use std::collections::BTreeMap;
 
@@ -9,90 +9,93 @@ use varve_model::{Deletion, METRIC_NAME, Matcher, TimeRange};
 
 use crate::{BlockMeta, Digests};
 
-/// Where one file of a block ends, and where its footer begins.
+/// The size and footer location of one file of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileEntry {
     /// Size in bytes.
     pub size: u64,
-    /// See [`crate::FileMeta::footer_len`].
+    /// The length of the page indexes and footer in bytes. See [`crate::FileMeta::footer_len`].
     pub footer_len: u64,
-    /// See [`crate::FileMeta::footer_crc32c`].
+    /// The CRC-32C of the last `footer_len` bytes.
     pub footer_crc32c: u32,
 }
 
-/// One block in a catalog manifest. The fields mean what they mean in
-/// [`BlockMeta`].
+/// One block in a catalog manifest. Fields that also exist in [`BlockMeta`] have the same meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockEntry {
-    /// Format version of the block, see [`crate::BLOCK_VERSION`].
+    /// The block format version. See [`crate::BLOCK_VERSION`].
     #[serde(default = "first_version")]
     pub version: u32,
-    /// The block's identity and the name of its folder.
-    #[serde(with = "crate::text::ulid")]
+    /// The block ID, which is also the name of its directory.
+    #[serde(with = "crate::json::ulid")]
     pub id: Ulid,
-    /// Samples lie in this (start, end].
-    #[serde(with = "crate::text::range")]
+    /// The time range (start, end] that contains all samples.
+    #[serde(with = "crate::json::range")]
     pub range: TimeRange,
-    /// Time of the first sample, in milliseconds since the epoch.
+    /// The timestamp of the first sample, in milliseconds since the epoch.
     pub min_time: i64,
-    /// Time of the last sample, in milliseconds since the epoch.
+    /// The timestamp of the last sample, in milliseconds since the epoch.
     pub max_time: i64,
     /// Lowest series hash that the block may hold.
     pub min_hash: u64,
     /// Highest series hash that the block may hold (inclusive).
     pub max_hash: u64,
-    /// 0 for a block of an ingester.
+    /// The compaction level, which is 0 for blocks shipped by an ingester.
     pub level: u32,
-    /// Milliseconds between samples of a rollup; 0 = raw.
+    /// The rollup window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
-    /// The blocks that it was made from, all levels down.
-    #[serde(with = "crate::text::ulids", default)]
+    /// The IDs of all blocks that were compacted into this one, directly or indirectly.
+    #[serde(with = "crate::json::ulids", default)]
     pub sources: Vec<Ulid>,
-    /// With `index`, where its cut stands in the partition's log.
+    /// The Raft term of the cut that produced the block.
     pub term: u64,
-    /// See `term`.
+    /// The Raft log index of the cut that produced the block.
     pub index: u64,
-    /// The ingest partition that cut it.
+    /// The ingest partition that produced the block.
     pub partition: u32,
-    /// Number of the cut within (partition, window).
+    /// The sequence number of the cut within its partition and window.
     pub cut: u64,
-    /// When it was written, in milliseconds since the epoch.
+    /// The creation time in milliseconds since the epoch.
     pub created_ms: i64,
-    /// Series.
+    /// The number of series.
     pub series: u64,
-    /// Samples, floats and histograms together.
+    /// The total number of float and histogram samples.
     pub samples: u64,
-    /// First metric name in byte order; empty when a series has none.
+    /// The smallest metric name in byte order. It is empty if any series has no name.
     pub min_name: String,
-    /// Last metric name in byte order.
+    /// The largest metric name in byte order.
     pub max_name: String,
-    /// By which blocks that are alike are known; blocks of early writers have
-    /// none.
+    /// Digests that identify blocks with the same series or labels. `None` for blocks written by
+    /// early Varve builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// The catalog version that first listed the newest data in it. The catalog
-    /// sets it; 0 = a version before any rollup was made.
-    #[serde(default)]
-    pub born: u64,
-    /// Why it cannot be read: no job takes it then, and queries leave it out
-    /// and say so.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub set_aside: Option<String>,
-    /// The catalog version that it was made from, or the newest one before it was
-    /// written: deletions up to there are no matter to it. A rollup stands for the raw
-    /// blocks of its range and hashes that were `born` by then.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub seen: u64,
-    /// A later catalog version than `seen` up to which deletions are no matter to it
-    /// either: they were applied, or take nothing from it. 0 = none.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub clean: u64,
-    /// Its files but `block.json`.
+    /// The catalog version in which the newest data in this block was first committed. The catalog
+    /// sets this field. 0 means that the data was committed before any rollup was built.
+    #[serde(default, rename = "born")]
+    pub data_version: u64,
+    /// The reason why the block is unreadable, if it is quarantined. Compaction jobs ignore a
+    /// quarantined block, and queries skip it with a warning.
+    #[serde(default, rename = "set_aside", skip_serializing_if = "Option::is_none")]
+    pub quarantine_reason: Option<String>,
+    /// The catalog version that the block was built from, or the latest version when the block was
+    /// written.
+    ///
+    /// Deletions up to this version do not affect the block. A rollup includes every raw block in
+    /// its time and hash ranges whose `data_version` is at most the rollup's `source_version`.
+    #[serde(default, rename = "seen", skip_serializing_if = "is_zero")]
+    pub source_version: u64,
+    /// The catalog version up to which no deletion affects the block, if it is later than
+    /// `source_version`. Otherwise 0.
+    ///
+    /// Each deletion up to this version was either applied to the block or matches nothing in it.
+    #[serde(default, rename = "clean", skip_serializing_if = "is_zero")]
+    pub clean_version: u64,
+    /// The block's files by name, excluding `block.json`.
     pub files: BTreeMap<String, FileEntry>,
 }
 
 impl BlockEntry {
-    /// The entry of the block that `meta` describes.
+    /// Creates the entry for the block that `meta` describes.
     pub fn new(meta: &BlockMeta) -> Self {
         let entry = |f: &crate::FileMeta| FileEntry {
             size: f.size,
@@ -120,40 +123,43 @@ impl BlockEntry {
             min_name: meta.min_name.clone(),
             max_name: meta.max_name.clone(),
             digests: meta.digests.clone(),
-            born: 0,
-            set_aside: None,
-            seen: meta.seen,
-            clean: meta.clean,
+            data_version: 0,
+            quarantine_reason: None,
+            source_version: meta.source_version,
+            clean_version: meta.clean_version,
             files: meta.files.iter().map(|(name, f)| (name.clone(), entry(f))).collect(),
         }
     }
 
-    /// Bytes of all files together, without `block.json`.
+    /// Returns the total size of all files in bytes, excluding `block.json`.
     pub fn size(&self) -> u64 {
         self.files.values().map(|f| f.size).sum()
     }
 
-    /// Whether it was compacted, and has at least a quarter of what these raw blocks have
-    /// at its time of its series. A day that was compacted with late samples does;
-    /// late samples in a block of their own do not.
-    pub fn has_most<'a>(&self, blocks: impl Iterator<Item = &'a Self>) -> bool {
-        let beside = blocks.filter(|other| {
+    /// Returns whether this block is compacted and holds a significant share of the data in its
+    /// time and hash ranges. The threshold is a quarter of the total size of the overlapping raw
+    /// `blocks`.
+    ///
+    /// For example, the result is `true` for a day that was recompacted with late samples, and
+    /// `false` for a separate block of late samples.
+    pub fn has_significant_share<'a>(&self, blocks: impl Iterator<Item = &'a Self>) -> bool {
+        let overlapping = blocks.filter(|other| {
             other.range.overlaps(&self.range) && other.matches_hashes(self.min_hash, self.max_hash)
         });
-        self.level > 0 && beside.map(Self::size).sum::<u64>() <= self.size().saturating_mul(4)
+        self.level > 0 && overlapping.map(Self::size).sum::<u64>() <= self.size().saturating_mul(4)
     }
 
-    /// From the first to the last sample.
+    /// Returns the time range from the first to the last sample.
     pub fn span(&self) -> TimeRange {
         TimeRange::between(self.min_time, self.max_time)
     }
 
-    /// Whether some sample may lie in `range`.
+    /// Returns whether the block may have samples in `range`.
     pub fn overlaps(&self, range: &TimeRange) -> bool {
         range.start < self.max_time && self.min_time <= range.end
     }
 
-    /// Whether some series' metric name may satisfy the matchers.
+    /// Returns whether any metric name in the block may satisfy the matchers on `__name__`.
     pub fn matches_names(&self, matchers: &[Matcher]) -> bool {
         matchers.iter().filter(|m| m.name() == METRIC_NAME).all(|m| {
             if self.min_name == self.max_name {
@@ -165,29 +171,30 @@ impl BlockEntry {
         })
     }
 
-    /// Whether a deletion may take samples from it. `false` is certain.
-    pub fn may_lose(&self, deletion: &Deletion) -> bool {
+    /// Returns whether a deletion may apply to samples in this block. There are no false negatives.
+    pub fn may_be_affected_by(&self, deletion: &Deletion) -> bool {
         let may_match = |matchers: &Vec<Matcher>| self.may_match(matchers, &deletion.range);
-        self.seen.max(self.clean) < deletion.version && deletion.selectors.iter().any(may_match)
+        self.source_version.max(self.clean_version) < deletion.version
+            && deletion.selectors.iter().any(may_match)
     }
 
-    /// Whether some series' hash may lie in `min..=max`.
+    /// Returns whether the block's hash range overlaps `min..=max`.
     pub fn matches_hashes(&self, min: u64, max: u64) -> bool {
         self.min_hash <= max && min <= self.max_hash
     }
 
-    /// Whether a query must open this block.
+    /// Returns whether the block may have series that satisfy `matchers` with samples in `range`.
     pub fn may_match(&self, matchers: &[Matcher], range: &TimeRange) -> bool {
         self.overlaps(range) && self.matches_names(matchers)
     }
 }
 
-/// Whether a number need not be written.
+/// Returns whether a field is 0 and can be omitted from the JSON.
 pub(crate) fn is_zero(n: &u64) -> bool {
     *n == 0
 }
 
-/// The version of an entry that does not name one.
+/// Returns the format version assumed for entries without one.
 fn first_version() -> u32 {
     1
 }
@@ -218,16 +225,16 @@ mod tests {
             min_name: names.0.to_owned(),
             max_name: names.1.to_owned(),
             digests: None,
-            born: 0,
-            set_aside: None,
-            seen: 0,
-            clean: 0,
+            data_version: 0,
+            quarantine_reason: None,
+            source_version: 0,
+            clean_version: 0,
             files: BTreeMap::new(),
         }
     }
 
     #[test]
-    fn names_prune() {
+    fn blocks_are_pruned_by_metric_name_bounds() {
         let check = |names, op, value: &str, expected| {
             let matcher = Matcher::new(op, METRIC_NAME, value).expect("valid pattern");
             assert_eq!(entry(names).matches_names(&[matcher]), expected, "{names:?} {value}");
@@ -247,13 +254,18 @@ mod tests {
     }
 
     #[test]
-    fn deletions_take_from_older_blocks() {
+    fn deletions_affect_only_older_matching_blocks() {
         let name = |name: &str| vec![Matcher::equal(METRIC_NAME, name)];
-        let check = |(seen, clean), selectors: Vec<Vec<Matcher>>, range, expected| {
-            let deletion = Deletion { version: 7, selectors, range };
-            let entry = BlockEntry { seen, clean, ..entry(("b", "d")) };
-            assert_eq!(entry.may_lose(&deletion), expected, "{seen} {clean} {deletion:?}");
-        };
+        let check =
+            |(source_version, clean_version), selectors: Vec<Vec<Matcher>>, range, expected| {
+                let deletion = Deletion { version: 7, selectors, range };
+                let entry = BlockEntry { source_version, clean_version, ..entry(("b", "d")) };
+                assert_eq!(
+                    entry.may_be_affected_by(&deletion),
+                    expected,
+                    "{source_version} {clean_version} {deletion:?}"
+                );
+            };
         let all = TimeRange::ALL;
         check((6, 0), vec![name("c")], all, true);
         check((0, 6), vec![name("e"), name("c")], all, true);
@@ -264,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_hashes_prune() {
+    fn entries_are_pruned_by_time_and_hash_range() {
         let e = entry(("a", "a"));
         let times = [(0, 9, false), (0, 10, true), (89, 200, true), (90, 200, false)];
         for (start, end, expected) in times {

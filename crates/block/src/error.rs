@@ -1,83 +1,82 @@
-//! Errors of reading and writing blocks, and their
-//! [`ErrorKind`](varve_model::ErrorKind)s.
+//! Errors from reading and writing blocks, and their [`ErrorKind`](varve_model::ErrorKind)s.
 //!
-//! Bytes that come back from a bucket are never trusted: whatever is wrong
-//! with them ends as [`BlockError::Corrupt`], not as a panic.
+//! Bytes read from a bucket are untrusted. Invalid data causes [`BlockError::Corrupt`], never a
+//! panic.
 
 use varve_model::{Error, ErrorKind, Labels};
 
 use crate::chunk::ChunkError;
 
-/// An error of writing or reading a block.
+/// An error from reading or writing a block.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockError {
-    /// A local file of the writer, or a block read from a directory.
-    #[error("{action} {path}: {source}")]
+    /// An operation on a local file failed.
+    #[error("failed to {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The failed operation, such as "open" or "write".
         action: &'static str,
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// Why it failed.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A file of the block could not be fetched; `kind` says what to do.
-    #[error("read {file}: {message}")]
+    /// A file of the block could not be fetched from the store.
+    #[error("failed to read {file}: {message}")]
     Read {
-        /// The file's name inside the block.
+        /// The file name within the block.
         file: String,
-        /// What the store said.
+        /// The kind of the store's error.
         kind: ErrorKind,
-        /// The store's message.
+        /// The store's error message.
         message: String,
     },
-    /// The bytes of a file are not what a writer of blocks produces.
+    /// A file has invalid contents.
     #[error("{file} is corrupt: {detail}")]
     Corrupt {
-        /// The file's name inside the block.
+        /// The file name within the block.
         file: String,
-        /// What is wrong.
+        /// A description of the corruption.
         detail: String,
     },
-    /// A chunk does not decode.
+    /// A chunk failed to decode.
     #[error("chunk is corrupt: {0}")]
     Chunk(#[from] ChunkError),
-    /// Series were pushed in the wrong order, or one twice.
+    /// A series was pushed out of order or more than once.
     #[error("series {next} must come after {previous} in block order")]
     Order {
-        /// The series pushed before.
+        /// The previously pushed series.
         previous: Labels,
-        /// The one that was refused.
+        /// The rejected series.
         next: Labels,
     },
-    /// What was pushed breaks a rule of the format.
-    #[error("series {labels} cannot be written: {detail}")]
+    /// The pushed data violates a rule of the block format.
+    #[error("failed to write series {labels}: {detail}")]
     Invalid {
-        /// The series.
+        /// The labels of the series.
         labels: Labels,
-        /// The rule that it breaks.
+        /// A description of the violation.
         detail: String,
     },
-    /// The block was written in a newer format than this program reads.
-    #[error("block format version {found} is newer than {supported}, the newest known")]
+    /// The block's format version is newer than this build supports.
+    #[error("unsupported block format version {found}, this build reads up to version {supported}")]
     Version {
-        /// The block's version.
+        /// The block's format version.
         found: u32,
-        /// The newest version that this program reads.
+        /// The newest supported format version.
         supported: u32,
     },
-    /// A column could not be encoded.
-    #[error("write {file}: {detail}")]
+    /// A file could not be encoded.
+    #[error("failed to write {file}: {detail}")]
     Encode {
-        /// The file's name inside the block.
+        /// The file name within the block.
         file: String,
-        /// What the encoder said.
+        /// The encoder's error message.
         detail: String,
     },
 }
 
 impl BlockError {
-    /// What a caller should do about this error.
+    /// Returns the error kind, which determines how the caller handles the error.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
@@ -91,12 +90,12 @@ impl BlockError {
         }
     }
 
-    /// A failure to fetch `file`, with what the store said about it.
+    /// Creates an error for a failed fetch of `file`, with the store's error kind and message.
     pub fn read(file: &str, kind: ErrorKind, message: impl std::fmt::Display) -> Self {
         Self::Read { file: file.to_owned(), kind, message: message.to_string() }
     }
 
-    /// Bytes of `file` that no writer of blocks produces.
+    /// Creates an error for invalid contents of `file`.
     pub fn corrupt(file: &str, detail: impl std::fmt::Display) -> Self {
         Self::Corrupt { file: file.to_owned(), detail: detail.to_string() }
     }
@@ -109,7 +108,7 @@ impl BlockError {
     }
 }
 
-/// The result of an operation on a block.
+/// The result of a block operation.
 pub type Result<T, E = BlockError> = std::result::Result<T, E>;
 
 impl From<BlockError> for Error {

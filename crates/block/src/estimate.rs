@@ -1,23 +1,23 @@
-//! The estimated cost of a select, told without reading samples.
+//! Cost estimates for selects, computed without reading samples.
 
 use std::ops::AddAssign;
 
 use varve_model::TimeRange;
 
-/// About how much a select would find.
+/// The estimated amount of data that a select would return.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Estimate {
-    /// Series.
+    /// The number of series.
     pub series: u64,
-    /// Samples of theirs that lie in the range.
+    /// The number of samples in the time range.
     pub samples: u64,
-    /// Coded bytes of these.
+    /// The encoded size of those samples in bytes.
     pub bytes: u64,
 }
 
 impl Estimate {
-    /// Adds what lies in `range` of samples that are spread evenly over
-    /// `[min, max]`.
+    /// Adds the share of `samples` and `bytes` that falls in `range`. Assumes that the samples are
+    /// spread evenly over the time span `[min, max]`.
     pub fn add_spread(
         &mut self,
         (min, max): (i64, i64),
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_share_within_the_range_counts() {
+    fn estimate_is_prorated_to_the_queried_time_range() {
         let cases = [
             ((i64::MIN, i64::MAX), 100),
             ((0, 100), 100),

@@ -1,8 +1,7 @@
-//! Range reads of a block's files, by file name: the trait that readers read
-//! through.
+//! The trait through which block readers fetch byte ranges of a block's files.
 //!
-//! The store-gateway implements this over the cached bucket; [`LocalFiles`]
-//! over a directory, for tools and tests.
+//! The store-gateway implements it over the cached bucket. [`LocalFiles`] implements it over a
+//! directory, for tools and tests.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -13,22 +12,22 @@ use bytes::Bytes;
 
 use crate::{BlockError, Result};
 
-/// Range reads of the files of one block.
+/// Range access to the files of one block.
 #[async_trait]
 pub trait BlockFiles: Send + Sync {
-    /// The bytes `range` of `file`: all of them or an error. A range beyond
-    /// the end of the file is an error.
+    /// Reads exactly the bytes in `range` from `file`. A range past the end of the file is an
+    /// error.
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes>;
 }
 
-/// The files of a block in a local directory; reads block the caller's thread.
+/// The files of a block in a local directory. Reads block the calling thread.
 #[derive(Clone, Debug)]
 pub struct LocalFiles {
     dir: PathBuf,
 }
 
 impl LocalFiles {
-    /// The block whose files lie in `dir`.
+    /// Creates an accessor for the block in `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
@@ -41,7 +40,10 @@ impl BlockFiles for LocalFiles {
         let mut handle = std::fs::File::open(&path).map_err(BlockError::io("open", &path))?;
         let size = handle.metadata().map_err(BlockError::io("stat", &path))?.len();
         if range.end > size || range.start > range.end {
-            let detail = format!("range {}..{} of {size} bytes", range.start, range.end);
+            let detail = format!(
+                "range {}..{} is out of bounds for a file of {size} bytes",
+                range.start, range.end
+            );
             return Err(BlockError::corrupt(file, detail));
         }
         handle.seek(SeekFrom::Start(range.start)).map_err(BlockError::io("seek", &path))?;

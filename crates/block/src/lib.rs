@@ -1,11 +1,12 @@
-//! Every byte layout that lives in the bucket: chunk codec, Parquet schemas, block meta.
+//! The block format used in object storage: the chunk codec, Parquet schemas and block metadata.
 //!
-//! A block is one tenant × one time range × one interval of the series hash:
-//! an immutable set of Parquet files and a `block.json`. docs/formats/block.md
-//! draws each of them. [`BlockWriter`] makes one in a local directory,
-//! [`BlockReader`] answers from one through range reads, [`merge`] joins what
-//! several of them say about one series, [`compact()`] makes one of several, or
-//! rollups of raw ones.
+//! A block holds one tenant's data for one time range and one range of series hashes. It is an
+//! immutable set of Parquet files plus a `block.json`, described in `docs/formats/block.md`.
+//!
+//! * [`BlockWriter`] writes a block to a local directory.
+//! * [`BlockReader`] queries a block with range reads.
+//! * [`merge`] combines the chunks of one series from several sources.
+//! * [`compact()`] merges blocks and builds rollups from raw blocks.
 
 pub mod chunk;
 mod compact;
@@ -15,13 +16,13 @@ mod entry;
 mod error;
 mod estimate;
 mod files;
+mod json;
 pub mod merge;
 mod meta;
 mod order;
 mod read;
 mod rollup;
 mod schema;
-mod text;
 mod write;
 
 pub use compact::{CompactError, CompactSpec, CompactTarget, MAX_SOURCES, compact};
@@ -34,5 +35,5 @@ pub use files::{BlockFiles, LocalFiles};
 pub use meta::{BLOCK_JSON, BLOCK_VERSION, BlockCounts, BlockMeta, FileMeta};
 pub use order::{SORT_LABELS, block_order};
 pub use read::{BlockReader, LabelPool, SeriesExemplars, verify};
-pub use rollup::{EncodedRollup, EncodedWindows, Integers};
+pub use rollup::{EncodedRollup, EncodedWindows, IntegerSlice};
 pub use write::{BlockSpec, BlockWriter, FinishedBlock, Layout};

@@ -1,8 +1,8 @@
-//! `block.json`: what a block is, and how to check that its files are whole.
+//! `block.json`, which holds a block's metadata and the checksums of its files.
 //!
-//! It is written last, on one line, and read by tools, by the rebuild of a
-//! catalog and by people; a query never needs it, because the catalog carries
-//! a [`BlockEntry`].
+//! The file is a single line and is written after all other files. Tools, catalog rebuilds and
+//! operators read it. Queries do not read it, because the catalog has a [`BlockEntry`] for each
+//! block.
 //!
 //! [`BlockEntry`]: crate::BlockEntry
 
@@ -14,116 +14,119 @@ use varve_model::TimeRange;
 
 use crate::{BlockError, Digests, Result};
 
-/// Name of the meta file inside a block.
+/// The name of a block's metadata file.
 pub const BLOCK_JSON: &str = "block.json";
-/// The newest block format that this program reads, and the one it writes.
+/// The block format version that this build writes, and the newest version that it reads.
 pub const BLOCK_VERSION: u32 = 3;
-/// The most bytes a `block.json` may have.
+/// The maximum size of `block.json` in bytes.
 const MAX_BLOCK_JSON: usize = 16 << 20;
 
-/// One file of a block.
+/// The size and checksums of one file of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileMeta {
     /// Size in bytes.
     pub size: u64,
     /// CRC-32C of the whole file.
     pub crc32c: u32,
-    /// Bytes at the end of the file that hold its page indexes and footer: one
-    /// read of them is all a reader needs before it can go to the pages.
+    /// The length in bytes of the page indexes and footer at the end of the file. One read of this
+    /// tail lets a reader locate every page.
     pub footer_len: u64,
-    /// CRC-32C of these last `footer_len` bytes.
+    /// CRC-32C of the last `footer_len` bytes.
     pub footer_crc32c: u32,
 }
 
-/// How much a block holds.
+/// The numbers of series, samples, exemplars and chunks in a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockCounts {
-    /// Series.
+    /// The number of series.
     pub series: u64,
-    /// Samples, floats and histograms together.
+    /// The total number of float and histogram samples.
     pub samples: u64,
-    /// Those samples that are histograms.
+    /// The number of histogram samples.
     pub histograms: u64,
-    /// Exemplars.
+    /// The number of exemplars.
     pub exemplars: u64,
-    /// Rows of `samples.parquet`.
+    /// The number of rows in `samples.parquet`.
     pub chunks: u64,
 }
 
 /// The content of `block.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockMeta {
-    /// Format version, see [`BLOCK_VERSION`].
+    /// The block format version. See [`BLOCK_VERSION`].
     pub version: u32,
-    /// The block's identity and the name of its folder.
-    #[serde(with = "crate::text::ulid")]
+    /// The block ID, which is also the name of its directory.
+    #[serde(with = "crate::json::ulid")]
     pub id: Ulid,
-    /// Whose data it is.
+    /// The tenant that owns the block.
     pub tenant: String,
-    /// Samples lie in this (start, end].
-    #[serde(with = "crate::text::range")]
+    /// The time range (start, end] that contains all samples.
+    #[serde(with = "crate::json::range")]
     pub range: TimeRange,
     /// Lowest series hash that the block may hold.
     pub min_hash: u64,
     /// Highest series hash that the block may hold (inclusive).
     pub max_hash: u64,
-    /// 0 for a block of an ingester, one more than its highest source's else.
+    /// The compaction level: 0 for blocks shipped by an ingester, otherwise one more than the
+    /// highest level among the sources.
     pub level: u32,
-    /// Milliseconds between samples of a rollup; 0 = raw.
+    /// The rollup window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
-    /// The blocks that it was made from, all levels down; none for level 0.
-    #[serde(with = "crate::text::ulids", default)]
+    /// The IDs of all blocks that were compacted into this one, directly or indirectly. The list is
+    /// empty for level 0 blocks.
+    #[serde(with = "crate::json::ulids", default)]
     pub sources: Vec<Ulid>,
-    /// With `index`, where its cut stands in the partition's log.
+    /// The Raft term of the cut that produced the block.
     pub term: u64,
-    /// See `term`.
+    /// The Raft log index of the cut that produced the block.
     pub index: u64,
-    /// The ingest partition that cut it.
+    /// The ingest partition that produced the block.
     pub partition: u32,
-    /// Number of the cut within (partition, window), from 0.
+    /// The zero-based sequence number of the cut within its partition and window.
     pub cut: u64,
-    /// When it was written, in milliseconds since the epoch.
+    /// The creation time in milliseconds since the epoch.
     pub created_ms: i64,
-    /// How much it holds.
+    /// The numbers of series, samples, exemplars and chunks.
     pub counts: BlockCounts,
-    /// Time of the first sample, in milliseconds since the epoch.
+    /// The timestamp of the first sample, in milliseconds since the epoch.
     pub min_time: i64,
-    /// Time of the last sample; before `min_time` when there is none.
+    /// The timestamp of the last sample. It is less than `min_time` if the block is empty.
     pub max_time: i64,
-    /// First metric name in byte order; empty when a series has none.
+    /// The smallest metric name in byte order. It is empty if any series has no name.
     pub min_name: String,
-    /// Last metric name in byte order.
+    /// The largest metric name in byte order.
     pub max_name: String,
-    /// By which blocks that are alike are known; blocks of early writers have
-    /// none.
+    /// Digests that identify blocks with the same series or labels. `None` for blocks written by
+    /// early Varve builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// The catalog version that it was made from, or the newest one before it was
-    /// written; 0 = unknown.
-    #[serde(default, skip_serializing_if = "crate::entry::is_zero")]
-    pub seen: u64,
-    /// A later catalog version than `seen` up to which deletions are applied; 0 = none.
-    #[serde(default, skip_serializing_if = "crate::entry::is_zero")]
-    pub clean: u64,
-    /// Its files but `block.json` itself.
+    /// The catalog version that the block was built from, or the latest version when it was
+    /// written. 0 means unknown.
+    #[serde(default, rename = "seen", skip_serializing_if = "crate::entry::is_zero")]
+    pub source_version: u64,
+    /// The catalog version up to which deletions have been applied to the block, if it is later
+    /// than `source_version`. Otherwise 0.
+    #[serde(default, rename = "clean", skip_serializing_if = "crate::entry::is_zero")]
+    pub clean_version: u64,
+    /// The block's files by name, excluding `block.json`.
     pub files: BTreeMap<String, FileMeta>,
 }
 
 impl BlockMeta {
-    /// The bytes of `block.json`.
+    /// Serializes the metadata as the contents of `block.json`.
     pub fn to_json(&self) -> Result<Vec<u8>> {
         serde_json::to_vec(self)
             .map_err(|e| BlockError::Encode { file: BLOCK_JSON.to_owned(), detail: e.to_string() })
     }
 
-    /// Parses `block.json`. A newer format is [`BlockError::Version`].
+    /// Parses `block.json`. Returns [`BlockError::Version`] if the format is too new.
     pub fn from_json(bytes: &[u8]) -> Result<Self> {
         #[derive(Deserialize)]
         struct Version {
             version: u32,
         }
         if bytes.len() > MAX_BLOCK_JSON {
-            let detail = format!("{} bytes, the limit is {MAX_BLOCK_JSON}", bytes.len());
+            let detail = format!("file has {} bytes, the limit is {MAX_BLOCK_JSON}", bytes.len());
             return Err(BlockError::corrupt(BLOCK_JSON, detail));
         }
         let Version { version } =

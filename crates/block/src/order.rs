@@ -1,15 +1,17 @@
-//! The order of series in a block: by metric name first, so that a query for
-//! one metric reads neighbouring pages, then by what people select on.
+//! The sort order of series in a block. Series are sorted by metric name, so a query for one metric
+//! reads adjacent pages, and then by commonly selected labels.
 
 use std::cmp::Ordering;
 
 use varve_model::{Labels, METRIC_NAME};
 
-/// The labels that come before all others in block order.
+/// The labels that take priority in block order, most significant first.
 pub const SORT_LABELS: [&str; 4] = [METRIC_NAME, "cluster", "namespace", "job"];
 
-/// Orders by metric name, cluster, namespace, job (absent = empty, first),
-/// then by all labels. Equal only for equal label sets.
+/// Compares label sets in block order: by metric name, `cluster`, `namespace` and `job`, and then
+/// by all labels.
+///
+/// An absent label sorts first. The result is `Equal` only for equal label sets.
 pub fn block_order(a: &Labels, b: &Labels) -> Ordering {
     if a == b {
         return Ordering::Equal;
@@ -26,18 +28,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_then_sort_labels_then_the_rest() {
-        let of = |pairs: &[(&str, &str)]| {
+    fn block_order_compares_sort_labels_before_other_labels() {
+        let labels = |pairs: &[(&str, &str)]| {
             Labels::from_pairs(pairs.iter().copied()).expect("valid labels")
         };
         let sorted = [
-            of(&[("a", "9")]),
-            of(&[("__name__", "a"), ("zone", "1")]),
-            of(&[("__name__", "a"), ("job", "x")]),
-            of(&[("__name__", "a"), ("job", "x"), ("zone", "0")]),
-            of(&[("__name__", "a"), ("a", "1"), ("job", "y")]),
-            of(&[("__name__", "a"), ("a", "0"), ("cluster", "c"), ("job", "a")]),
-            of(&[("__name__", "b")]),
+            labels(&[("a", "9")]),
+            labels(&[("__name__", "a"), ("zone", "1")]),
+            labels(&[("__name__", "a"), ("job", "x")]),
+            labels(&[("__name__", "a"), ("job", "x"), ("zone", "0")]),
+            labels(&[("__name__", "a"), ("a", "1"), ("job", "y")]),
+            labels(&[("__name__", "a"), ("a", "0"), ("cluster", "c"), ("job", "a")]),
+            labels(&[("__name__", "b")]),
         ];
         for pair in sorted.windows(2) {
             assert_eq!(block_order(&pair[0], &pair[1]), Ordering::Less, "{pair:?}");

@@ -1,5 +1,4 @@
-//! The names of a block's files and columns, and the Arrow types they are
-//! written and read as. docs/formats/block.md draws them.
+//! The file names, column names and Arrow schemas of a block. See `docs/formats/block.md`.
 
 use std::sync::Arc;
 
@@ -15,38 +14,38 @@ pub(crate) const ROLLUP: &str = "rollup.parquet";
 pub(crate) const SUMS: &str = "sums.parquet";
 pub(crate) const VECTORS: &str = "vectors.parquet";
 
-/// Key of the footer's page checksums: the CRC-32C of each [`SUM_BLOCK`] bytes
-/// of the file before the page indexes, 8 hexadecimal digits each.
-pub(crate) const SUMS_KEY: &str = "varve.crc32c";
-/// Bytes under one page checksum; the last block may be short.
-pub(crate) const SUM_BLOCK: u64 = 64 << 10;
+/// The footer metadata key for page checksums. The value holds one CRC-32C for every
+/// [`CHECKSUM_BLOCK`] bytes of page data, each written as 8 hexadecimal digits.
+pub(crate) const CHECKSUMS_KEY: &str = "varve.crc32c";
+/// The number of bytes covered by one page checksum. The last block may be shorter.
+pub(crate) const CHECKSUM_BLOCK: u64 = 64 << 10;
 
-/// Prefix of the columns of `series.parquet` that hold one label each.
+/// The name prefix of the `series.parquet` columns that hold one label each.
 pub(crate) const LABEL_PREFIX: &str = "l_";
-/// The column of `series.parquet` with all labels that have none of their own.
+/// The `series.parquet` column that holds all labels without a dedicated column.
 pub(crate) const REST: &str = "rest";
-/// The most label columns of one `series.parquet`.
+/// The maximum number of label columns in `series.parquet`.
 pub(crate) const MAX_LABEL_COLUMNS: usize = 100;
-/// Most samples of one row; a window with more has several.
+/// The maximum number of samples in a row. Larger windows are split into several rows.
 pub(crate) const MAX_ROW_SAMPLES: usize = 1 << 16;
-/// `ts_id` of a row whose times are inline.
+/// The `ts_id` of a row whose timestamps are stored inline.
 pub(crate) const INLINE: i32 = -1;
 
-/// The schema of `series.parquet` with these label columns.
+/// Returns the schema of `series.parquet` with the given label columns.
 pub(crate) fn series<S: AsRef<str>>(labels: &[S]) -> SchemaRef {
     let mut fields = vec![Field::new("series", DataType::Int64, false)];
     for name in labels {
         let column = format!("{LABEL_PREFIX}{}", name.as_ref());
-        fields.push(Field::new(column, coded(DataType::LargeUtf8), false));
+        fields.push(Field::new(column, dictionary(DataType::LargeUtf8), false));
     }
-    fields.push(Field::new(REST, coded(DataType::LargeBinary), false));
+    fields.push(Field::new(REST, dictionary(DataType::LargeBinary), false));
     fields.push(Field::new("row", DataType::Int64, false));
     fields.push(Field::new("rows", DataType::Int32, false));
     Arc::new(Schema::new(fields))
 }
 
 pub(crate) fn samples() -> SchemaRef {
-    of(&[
+    from_fields(&[
         ("series", DataType::Int64),
         ("window", DataType::Int64),
         ("kind", DataType::Int32),
@@ -62,11 +61,11 @@ pub(crate) fn samples() -> SchemaRef {
 }
 
 pub(crate) fn timestamps() -> SchemaRef {
-    of(&[("id", DataType::Int32), ("count", DataType::Int32), ("times", DataType::Binary)])
+    from_fields(&[("id", DataType::Int32), ("count", DataType::Int32), ("times", DataType::Binary)])
 }
 
-/// Each row stands beside that of `samples.parquet` with the same number. A block has
-/// the last two columns from format version 3 on.
+/// Returns the schema of `rollup.parquet`, whose rows correspond one-to-one to those in
+/// `samples.parquet`. The last two columns were added in format version 3.
 pub(crate) fn rollup(version: u32) -> SchemaRef {
     let columns = [
         ("series", DataType::Int64),
@@ -80,12 +79,13 @@ pub(crate) fn rollup(version: u32) -> SchemaRef {
         ("falls", DataType::Binary),
         ("lost", DataType::Binary),
     ];
-    of(if version < 3 { &columns[..8] } else { &columns })
+    from_fields(if version < 3 { &columns[..8] } else { &columns })
 }
 
-/// As [`rollup`].
+/// Returns the schema of `sums.parquet`, whose rows correspond one-to-one to those in
+/// `samples.parquet`.
 pub(crate) fn sums() -> SchemaRef {
-    of(&[
+    from_fields(&[
         ("series", DataType::Int64),
         ("window", DataType::Int64),
         ("ages", DataType::Binary),
@@ -96,11 +96,11 @@ pub(crate) fn sums() -> SchemaRef {
 }
 
 pub(crate) fn labels() -> SchemaRef {
-    of(&[("name", DataType::Utf8), ("value", DataType::Utf8), ("series", DataType::Int64)])
+    from_fields(&[("name", DataType::Utf8), ("value", DataType::Utf8), ("series", DataType::Int64)])
 }
 
 pub(crate) fn exemplars() -> SchemaRef {
-    of(&[
+    from_fields(&[
         ("series", DataType::Int64),
         ("time", DataType::Int64),
         ("value", DataType::Float64),
@@ -109,7 +109,7 @@ pub(crate) fn exemplars() -> SchemaRef {
 }
 
 pub(crate) fn metadata() -> SchemaRef {
-    of(&[
+    from_fields(&[
         ("metric", DataType::Utf8),
         ("type", DataType::Utf8),
         ("help", DataType::Utf8),
@@ -117,11 +117,11 @@ pub(crate) fn metadata() -> SchemaRef {
     ])
 }
 
-fn coded(value: DataType) -> DataType {
+fn dictionary(value: DataType) -> DataType {
     DataType::Dictionary(Box::new(DataType::Int32), Box::new(value))
 }
 
-fn of(fields: &[(&str, DataType)]) -> SchemaRef {
+fn from_fields(fields: &[(&str, DataType)]) -> SchemaRef {
     let field = |(name, kind): &(&str, DataType)| Field::new(*name, kind.clone(), false);
     Arc::new(Schema::new(fields.iter().map(field).collect::<Vec<_>>()))
 }

@@ -1,9 +1,8 @@
-//! A bucket: whole objects and explicit ranges of them, created once or
-//! overwritten, listed and deleted; metered, timed and tried again.
+//! The [`Bucket`] client: reads, writes, listings and deletes, with metrics, timeouts and retries.
 //!
-//! Only what all of S3, Azure, GCS, a local folder and memory do alike is used:
-//! no conditional update, no suffix range (Azure has none), no order of a
-//! listing. Uploads of files are in `upload.rs`.
+//! Only features that behave the same on S3, Azure, GCS, a local directory and memory are used.
+//! That excludes conditional updates, suffix ranges (Azure has none) and any assumption about
+//! listing order. File uploads are in `upload.rs`.
 
 use std::future::Future;
 use std::ops::Range;
@@ -16,52 +15,51 @@ use object_store::{Error as StoreError, GetOptions, GetRange, ObjectMeta, Object
 use object_store::{ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use prometheus::Registry;
 use varve_disk::Disk;
+use varve_runtime::Backoff;
 
 use crate::health::Health;
 use crate::local::LocalStore;
 use crate::metrics::Metrics;
-use crate::open::{Opened, open};
+use crate::open::{StorePair, open};
 use crate::paths::ObjectPath;
 use crate::{BucketConfig, BucketError, Result};
 
-/// What a create-if-absent found.
+/// The outcome of [`Bucket::put_if_absent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutOutcome {
-    /// The object was not there and now is, with these bytes.
+    /// The object did not exist and was created with the given bytes.
     Created,
-    /// An object with other bytes was there before, and still is.
+    /// The object already existed and was not changed.
     Exists,
 }
 
-/// What a listing says of an object.
+/// Metadata of an object, as returned by a listing or [`Bucket::head`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Where it is.
+    /// The object's path.
     pub path: ObjectPath,
     /// Size in bytes.
     pub size: u64,
-    /// When it was written by the store's clock, in milliseconds since the
-    /// epoch.
+    /// Last modification time according to the store's clock, in milliseconds since the epoch.
     pub modified_ms: i64,
 }
 
-/// One level of a listing.
+/// The result of a non-recursive listing.
 #[derive(Clone, Debug, Default)]
-pub struct Folder {
-    /// Objects that lie directly in it, in no order.
+pub struct DirListing {
+    /// The objects directly in the directory, in no particular order.
     pub objects: Vec<ObjectInfo>,
-    /// Last parts of the paths of its sub-folders, in no order.
-    pub folders: Vec<String>,
+    /// Names (last path segments) of the subdirectories, in no particular order.
+    pub dirs: Vec<String>,
 }
 
-/// A handle on a bucket; clones share one connection pool and one set of
-/// metrics.
+/// A handle to a bucket. Clones share the connection pool and the metrics.
 #[derive(Clone)]
 pub struct Bucket(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) plain: Arc<dyn ObjectStore>,
-    pub(crate) patient: Arc<dyn ObjectStore>,
+    pub(crate) retrying: Arc<dyn ObjectStore>,
     pub(crate) config: BucketConfig,
     pub(crate) metrics: Metrics,
     pub(crate) health: Arc<Health>,
@@ -69,69 +67,73 @@ pub(crate) struct Inner {
 }
 
 impl Bucket {
-    /// Opens the bucket at `url`: `file:///path` or a plain path (created when
-    /// absent, every write synced with its folder), `memory://name` (shared
-    /// within the process by name), `s3://bucket/prefix`,
-    /// `az://container/prefix`, `gs://bucket/prefix`. Makes no request, but for
-    /// a folder, which is looked through for what crashed uploads left.
+    /// Opens the bucket at `url`, which has one of these forms:
+    ///
+    /// - `file:///path` or a plain path. The directory is created if missing, and every write is
+    ///   synced together with its directory.
+    /// - `memory://name`, shared by name within the process.
+    /// - `s3://bucket/prefix`, `az://container/prefix` or `gs://bucket/prefix`.
+    ///
+    /// Makes no request to a remote store. A local directory is scanned for files left by crashed
+    /// uploads.
     pub fn open(url: &str, config: &BucketConfig, registry: &Registry) -> Result<Self> {
         Self::open_with(url, config, Metrics::new(registry))
     }
 
-    /// Like [`Bucket::open`], counting into metrics that exist already.
+    /// Opens a bucket like [`Bucket::open`], but records into existing metrics.
     pub fn open_with(url: &str, config: &BucketConfig, metrics: Metrics) -> Result<Self> {
-        let Opened { plain, patient } = open(url, config)?;
+        let StorePair { plain, retrying } = open(url, config)?;
         let (config, url) = (config.clone(), url.to_owned());
         let health = Arc::default();
-        Ok(Self(Arc::new(Inner { plain, patient, config, metrics, health, url })))
+        Ok(Self(Arc::new(Inner { plain, retrying, config, metrics, health, url })))
     }
 
-    /// A folder of a disk as a bucket, like [`Bucket::open`] of a path.
-    /// Blocks.
-    pub fn in_folder(
+    /// Opens a directory on `disk` as a bucket, like [`Bucket::open`] with a path. Performs
+    /// blocking I/O.
+    pub fn in_dir(
         disk: Arc<dyn Disk>,
-        folder: &std::path::Path,
+        dir: &std::path::Path,
         config: &BucketConfig,
         metrics: Metrics,
     ) -> Result<Self> {
-        let store = LocalStore::open(disk, folder).map_err(|error| BucketError::Config {
-            url: folder.display().to_string(),
-            detail: format!("open folder: {error}"),
+        let store = LocalStore::open(disk, dir).map_err(|error| BucketError::Config {
+            url: dir.display().to_string(),
+            detail: format!("failed to open directory: {error}"),
         })?;
         Ok(Self::from_store(Arc::new(store), config, metrics))
     }
 
-    /// A bucket over any store, for tests and tools.
+    /// Wraps an arbitrary object store, for tests and tools.
     pub fn from_store(
         store: Arc<dyn ObjectStore>,
         config: &BucketConfig,
         metrics: Metrics,
     ) -> Self {
-        let (plain, patient, config) = (store.clone(), store, config.clone());
+        let (plain, retrying, config) = (store.clone(), store, config.clone());
         let url = plain.to_string();
         let health = Arc::default();
-        Self(Arc::new(Inner { plain, patient, config, metrics, health, url }))
+        Self(Arc::new(Inner { plain, retrying, config, metrics, health, url }))
     }
 
-    /// The URL that it was opened with.
+    /// Returns the URL that the bucket was opened with.
     pub fn url(&self) -> &str {
         &self.0.url
     }
 
-    /// The metrics that it counts into.
+    /// Returns the bucket's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
-    /// The bytes of an object of at most `limit` bytes.
+    /// Reads a whole object. Fails with `TooLarge` if it is larger than `limit` bytes.
     pub async fn get(&self, path: &ObjectPath, limit: u64) -> Result<Bytes> {
         let store = &self.0.plain;
-        // How large it is shows only when the answer begins; until then, and
-        // not for as long as the largest object would take, it is waited for.
-        let begin = self.0.config.timeout(0);
+        // The object's size is unknown until the response starts. Wait for the response headers
+        // with the base timeout, not with the longer timeout for an object of `limit` bytes.
+        let response_timeout = self.0.config.timeout(0);
         let result = self.run("get", path, limit, || async {
-            let asked = store.get_opts(path.inner(), GetOptions::new());
-            let got = match tokio::time::timeout(begin, asked).await {
+            let request = store.get_opts(path.inner(), GetOptions::new());
+            let got = match tokio::time::timeout(response_timeout, request).await {
                 Ok(got) => got?,
                 Err(e) => {
                     return Err(StoreError::Generic { store: "bucket", source: Box::new(e) });
@@ -144,14 +146,14 @@ impl Bucket {
         match result.await? {
             Err(size) => Err(BucketError::TooLarge { path, size, limit }),
             Ok(bytes) => {
-                self.moved("get", bytes.len() as u64);
+                self.record_bytes("get", bytes.len() as u64);
                 Ok(bytes)
             }
         }
     }
 
-    /// Exactly the bytes of `range`; one that reaches beyond the object's end
-    /// is an error. An empty range makes no request.
+    /// Reads exactly the bytes in `range`. Fails if the range extends beyond the end of the object.
+    /// An empty range makes no request.
     pub async fn get_range(&self, path: &ObjectPath, range: Range<u64>) -> Result<Bytes> {
         let want = range.end.saturating_sub(range.start);
         if want == 0 {
@@ -164,11 +166,13 @@ impl Bucket {
             got.bytes().await
         });
         let bytes = match bytes.await {
-            // Stores have no error of its own for a range that begins after the end.
-            Err(BucketError::Store { .. }) if self.ends_by(path, range.start).await => Bytes::new(),
+            // Stores have no distinct error for a range that starts beyond the end of the object.
+            Err(BucketError::Store { .. }) if self.ends_at_or_before(path, range.start).await => {
+                Bytes::new()
+            }
             bytes => bytes?,
         };
-        self.moved("get_range", bytes.len() as u64);
+        self.record_bytes("get_range", bytes.len() as u64);
         if bytes.len() as u64 != want {
             return Err(BucketError::Length {
                 path: path.to_string(),
@@ -180,21 +184,21 @@ impl Bucket {
         Ok(bytes)
     }
 
-    /// Whether an object is known to have no bytes from an offset on. It is asked once.
-    async fn ends_by(&self, path: &ObjectPath, offset: u64) -> bool {
+    /// Returns whether the object is known to end at or before `offset`. Does not retry.
+    async fn ends_at_or_before(&self, path: &ObjectPath, offset: u64) -> bool {
         let head = tokio::time::timeout(Duration::from_secs(2), self.0.plain.head(path.inner()));
         matches!(head.await, Ok(Ok(meta)) if meta.size <= offset)
     }
 
-    /// Size and time of an object.
+    /// Returns the size and modification time of an object.
     pub async fn head(&self, path: &ObjectPath) -> Result<ObjectInfo> {
         let store = &self.0.plain;
         let meta = self.run("head", path, 0, || store.head(path.inner())).await?;
         Ok(ObjectInfo { path: path.clone(), ..info(meta) })
     }
 
-    /// Writes an object, over one that may be there. It is durable when this
-    /// returns; after an error it may or may not have been written.
+    /// Writes an object, replacing any existing one. The object is durable on success. After an
+    /// error, it may or may not have been written.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> Result<()> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
@@ -202,15 +206,15 @@ impl Bucket {
             store.put(path.inner(), PutPayload::from_bytes(bytes.clone()))
         })
         .await?;
-        self.moved("put", size);
+        self.record_bytes("put", size);
         Ok(())
     }
 
-    /// Writes an object unless one is there. Of any number of callers exactly
-    /// one gets `Created`, provided that their bytes differ: `bytes` must hold
-    /// something that is the caller's alone, because when an answer got lost
-    /// and the repetition finds an object, this compares it with `bytes` to
-    /// learn who wrote it. After an error the outcome is unknown.
+    /// Creates an object unless it already exists. After an error, the outcome is unknown.
+    ///
+    /// Exactly one of several concurrent callers gets `Created`, provided that `bytes` is unique to
+    /// each caller. If a response is lost and the retry finds an existing object, this method
+    /// compares the object with `bytes` to determine who wrote it.
     pub async fn put_if_absent(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
@@ -220,7 +224,7 @@ impl Bucket {
         });
         let attempts = match result.await {
             Ok(_) => {
-                self.moved("create", size);
+                self.record_bytes("create", size);
                 return Ok(PutOutcome::Created);
             }
             Err(BucketError::Store {
@@ -233,7 +237,7 @@ impl Bucket {
         if attempts == 1 {
             return Ok(PutOutcome::Exists);
         }
-        // An earlier attempt failed without saying whether it wrote.
+        // An earlier attempt failed with an unknown outcome, so the object may be ours.
         match self.get(path, size).await {
             Ok(found) if found == bytes => Ok(PutOutcome::Created),
             Ok(_) | Err(BucketError::TooLarge { .. }) => Ok(PutOutcome::Exists),
@@ -241,7 +245,7 @@ impl Bucket {
         }
     }
 
-    /// Deletes an object; one that is not there is no error.
+    /// Deletes an object. Succeeds if the object does not exist.
     pub async fn delete(&self, path: &ObjectPath) -> Result<()> {
         let store = &self.0.plain;
         match self.run("delete", path, 0, || store.delete(path.inner())).await {
@@ -250,13 +254,13 @@ impl Bucket {
         }
     }
 
-    /// Every object below a folder, in no order. A listing of many pages is a
-    /// stream that can fail in its middle.
-    pub fn list(&self, folder: &ObjectPath) -> BoxStream<'static, Result<ObjectInfo>> {
+    /// Lists all objects under a directory recursively, in no particular order. The listing is
+    /// paginated, so the stream can fail midway.
+    pub fn list(&self, dir: &ObjectPath) -> BoxStream<'static, Result<ObjectInfo>> {
         self.0.metrics.operations.with_label_values(&["list"]).inc();
-        let (metrics, path) = (self.0.metrics.clone(), folder.to_string());
-        let prefix = (!folder.as_str().is_empty()).then(|| folder.inner());
-        let listing = self.0.patient.list(prefix);
+        let (metrics, path) = (self.0.metrics.clone(), dir.to_string());
+        let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
+        let listing = self.0.retrying.list(prefix);
         listing
             .map(move |item| {
                 item.map(info).map_err(|source| {
@@ -268,26 +272,26 @@ impl Bucket {
             .boxed()
     }
 
-    /// What lies directly in a folder. Works through as many pages as needed.
-    pub async fn list_folder(&self, folder: &ObjectPath) -> Result<Folder> {
-        let store = &self.0.patient;
-        let prefix = (!folder.as_str().is_empty()).then(|| folder.inner());
-        // A minute more than one request's: there may be many pages.
-        let result = self.run("list", folder, 60 << 18, || store.list_with_delimiter(prefix));
+    /// Lists the objects and subdirectories directly in a directory, fetching all pages.
+    pub async fn list_dir(&self, dir: &ObjectPath) -> Result<DirListing> {
+        let store = &self.0.retrying;
+        let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
+        // Allow a minute more than for a single request, because there may be many pages.
+        let result = self.run("list", dir, 60 << 18, || store.list_with_delimiter(prefix));
         let result = result.await?;
         let name = |p: object_store::path::Path| ObjectPath::listed(p).file_name().to_owned();
-        Ok(Folder {
+        Ok(DirListing {
             objects: result.objects.into_iter().map(info).collect(),
-            folders: result.common_prefixes.into_iter().map(name).collect(),
+            dirs: result.common_prefixes.into_iter().map(name).collect(),
         })
     }
 
-    pub(crate) fn moved(&self, operation: &'static str, bytes: u64) {
+    pub(crate) fn record_bytes(&self, operation: &'static str, bytes: u64) {
         self.0.metrics.bytes.with_label_values(&[operation]).inc_by(bytes);
     }
 
-    /// Runs one operation: times each attempt, repeats those that failed for
-    /// a passing reason, counts.
+    /// Runs one operation with a timeout per attempt, retries transient failures and records
+    /// metrics.
     pub(crate) async fn run<T, F, Fut>(
         &self,
         operation: &'static str,
@@ -303,12 +307,13 @@ impl Bucket {
         metrics.operations.with_label_values(&[operation]).inc();
         let _timer = metrics.seconds.with_label_values(&[operation]).start_timer();
         let timeout = config.timeout(bytes);
+        let mut backoff = Backoff::new(config.min_backoff.0, config.max_backoff.0);
         let mut attempts = 0;
         loop {
             attempts += 1;
             let error = match tokio::time::timeout(timeout, attempt()).await {
                 Ok(Ok(done)) => {
-                    health.note(operation, None, &metrics.usable);
+                    health.note(operation, None, &metrics.up);
                     return Ok(done);
                 }
                 Ok(Err(source)) => classify(operation, path.to_string(), source, attempts),
@@ -319,20 +324,20 @@ impl Bucket {
                     attempts,
                 },
             };
-            if attempts > config.max_retries || !passing(&error) {
+            if attempts > config.max_retries || !is_transient(&error) {
                 metrics.errors.with_label_values(&[operation, error.kind().as_str()]).inc();
-                health.note(operation, Some(&error), &metrics.usable);
+                health.note(operation, Some(&error), &metrics.up);
                 return Err(error);
             }
-            tracing::debug!(%error, "bucket operation is tried again");
+            tracing::debug!(%error, "bucket operation failed, retrying");
             metrics.retries.with_label_values(&[operation]).inc();
-            tokio::time::sleep(pause(config, attempts)).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }
 
-/// Whether the same request may succeed when made again.
-fn passing(error: &BucketError) -> bool {
+/// Returns whether a retry of the same request may succeed.
+fn is_transient(error: &BucketError) -> bool {
     match error {
         BucketError::Timeout { .. } => true,
         BucketError::Store { source, .. } => {
@@ -342,13 +347,6 @@ fn passing(error: &BucketError) -> bool {
     }
 }
 
-/// Exponential, with between half and all of it.
-fn pause(config: &BucketConfig, attempts: u32) -> Duration {
-    let doubled = config.retry_pause_ms.saturating_mul(1 << (attempts - 1).min(20));
-    let most = doubled.min(config.retry_max_pause_ms);
-    Duration::from_millis(most).mul_f64(0.5 + varve_runtime::random_share() / 2.0)
-}
-
 fn classify(
     operation: &'static str,
     path: String,
@@ -356,7 +354,7 @@ fn classify(
     attempts: u32,
 ) -> BucketError {
     match source {
-        // Who writes or lists misses no object, but the bucket itself.
+        // For a write or a listing, "not found" means that the bucket itself is missing.
         StoreError::NotFound { .. }
             if !matches!(operation, "put" | "create" | "upload" | "list") =>
         {

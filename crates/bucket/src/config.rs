@@ -1,58 +1,56 @@
-//! Settings of a bucket: its URL, how long to wait, how often to try again, and
-//! the options of its provider.
+//! Bucket client settings: timeouts, retries and provider options.
 //!
-//! Credentials come from the environment as each provider's own tools expect
-//! them (`AWS_*`, `AZURE_*`, `GOOGLE_*`); `options` overrides single ones.
+//! Credentials are read from the same environment variables as each provider's own tools (`AWS_*`,
+//! `AZURE_*`, `GOOGLE_*`). Entries in `options` override individual variables.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use varve_runtime::config::{ByteSize, HumanDuration};
 
-/// How to reach a bucket and how patient to be with it.
+/// Settings for the object storage client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BucketConfig {
-    /// Provider options by the names that `object_store` gives them, for
-    /// example `aws_endpoint`, `aws_region`, `aws_access_key_id`,
-    /// `allow_http`, `azure_storage_account_name`,
-    /// `azure_storage_use_emulator`, `google_service_account_key`,
-    /// `google_base_url`. An unknown name is refused when the bucket is opened.
-    /// Values are secrets, which are not shown.
+    /// Provider options, using the key names of the `object_store` crate, for example
+    /// `aws_endpoint`, `aws_region`, `aws_access_key_id`, `allow_http`,
+    /// `azure_storage_account_name`, `azure_storage_use_emulator`, `google_service_account_key` or
+    /// `google_base_url`. An unknown key is an error when the bucket is opened. Values are treated
+    /// as secrets and are never displayed.
     pub options: BTreeMap<String, String>,
-    /// Seconds that one attempt of one request may take before it is given up
-    /// and tried again. An upload gets a second more for every 256 KiB.
-    pub timeout_seconds: u64,
-    /// How often a request that failed for a passing reason is tried again. 0
-    /// hands every passing failure of the store to the caller.
+    /// Timeout for one attempt of a request, after which the request is retried. An upload gets one
+    /// extra second for every 256 KiB.
+    pub timeout: HumanDuration,
+    /// Maximum number of retries after a transient failure. 0 disables retries.
     pub max_retries: u32,
-    /// Milliseconds of pause before the first retry; it doubles with each one,
-    /// up to `retry_max_pause_ms`, and a random part of it is left out.
-    pub retry_pause_ms: u64,
-    /// The longest pause between two attempts, in milliseconds.
-    pub retry_max_pause_ms: u64,
-    /// Files larger than this many bytes are uploaded in parts. More memory
-    /// per upload, fewer requests.
-    pub part_bytes: u64,
+    /// Delay before the first retry. The delay doubles with each retry up to `max_backoff`, and is
+    /// randomly reduced by up to half.
+    pub min_backoff: HumanDuration,
+    /// Maximum delay between two attempts.
+    pub max_backoff: HumanDuration,
+    /// Part size of multipart uploads, which are used for files larger than this. A larger value
+    /// needs fewer requests but more memory per upload.
+    pub part_size: ByteSize,
 }
 
 impl Default for BucketConfig {
     fn default() -> Self {
         Self {
             options: BTreeMap::new(),
-            timeout_seconds: 30,
+            timeout: HumanDuration::from_secs(30),
             max_retries: 6,
-            retry_pause_ms: 100,
-            retry_max_pause_ms: 5_000,
-            part_bytes: 16 << 20,
+            min_backoff: HumanDuration::from_millis(100),
+            max_backoff: HumanDuration::from_secs(5),
+            part_size: ByteSize(16 << 20),
         }
     }
 }
 
 impl BucketConfig {
-    /// How long one attempt that moves `bytes` may take.
+    /// Returns the timeout for one attempt that transfers `bytes` bytes.
     pub(crate) fn timeout(&self, bytes: u64) -> Duration {
-        Duration::from_secs(self.timeout_seconds.max(1) + (bytes >> 18))
+        self.timeout.0.max(Duration::from_secs(1)) + Duration::from_secs(bytes >> 18)
     }
 }
 
@@ -60,11 +58,11 @@ impl std::fmt::Debug for BucketConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BucketConfig")
             .field("options", &self.options.keys().collect::<Vec<_>>())
-            .field("timeout_seconds", &self.timeout_seconds)
+            .field("timeout", &self.timeout)
             .field("max_retries", &self.max_retries)
-            .field("retry_pause_ms", &self.retry_pause_ms)
-            .field("retry_max_pause_ms", &self.retry_max_pause_ms)
-            .field("part_bytes", &self.part_bytes)
+            .field("min_backoff", &self.min_backoff)
+            .field("max_backoff", &self.max_backoff)
+            .field("part_size", &self.part_size)
             .finish()
     }
 }

@@ -1,89 +1,89 @@
-//! Errors of a bucket, and their [`ErrorKind`](varve_model::ErrorKind)s.
+//! Bucket errors and their [`ErrorKind`](varve_model::ErrorKind)s.
 //!
-//! The catalog's own errors are in `catalog/error.rs`.
+//! Catalog errors are in `catalog/error.rs`.
 
 use tokio::task::JoinError;
 use varve_model::{Error, ErrorKind, with_causes};
 
 use crate::paths::ObjectPath;
 
-/// An error of an operation on a bucket.
+/// An error from a bucket operation.
 #[derive(Debug, thiserror::Error)]
 pub enum BucketError {
-    /// The URL or an option is not usable.
-    #[error("open bucket {url:?}: {detail}")]
+    /// The bucket URL or an option is invalid.
+    #[error("failed to open bucket {url:?}: {detail}")]
     Config {
         /// The URL as given.
         url: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         detail: String,
     },
-    /// A path that an object store cannot hold.
-    #[error("path {path:?} is not usable: {detail}")]
+    /// The path is not a valid object path.
+    #[error("invalid object path {path:?}: {detail}")]
     Path {
-        /// The path.
+        /// The invalid path.
         path: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         detail: String,
     },
-    /// There is no such object.
-    #[error("{operation} {path}: not found")]
+    /// The object does not exist.
+    #[error("failed to {operation} {path}: not found")]
     NotFound {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The object.
+        /// The object path.
         path: String,
     },
-    /// The store answered with fewer or more bytes than its range holds.
-    #[error("read {path}: asked for bytes {start}..{end}, got {got} bytes")]
+    /// The store returned fewer or more bytes than the requested range.
+    #[error("failed to read {path}: requested bytes {start}..{end}, got {got} bytes")]
     Length {
-        /// The object.
+        /// The object path.
         path: String,
-        /// First byte asked for.
+        /// Start of the requested range (inclusive).
         start: u64,
-        /// One past the last byte asked for.
+        /// End of the requested range (exclusive).
         end: u64,
-        /// Number of bytes that came.
+        /// Number of bytes received.
         got: u64,
     },
-    /// The object is larger than its reader allows.
-    #[error("read {path}: {size} bytes, the limit is {limit}")]
+    /// The object is larger than the caller's limit.
+    #[error("failed to read {path}: the object is {size} bytes, the limit is {limit}")]
     TooLarge {
-        /// The object.
+        /// The object path.
         path: String,
-        /// Its size in bytes.
+        /// The object's size, in bytes.
         size: u64,
-        /// The most that would have been read.
+        /// The caller's limit, in bytes.
         limit: u64,
     },
-    /// The attempt took too long, and so did those after it.
-    #[error("{operation} {path}: no answer within {seconds} s, {attempts} attempts")]
+    /// The last attempt timed out and no retries are left.
+    #[error("failed to {operation} {path}: no response within {seconds} s, {attempts} attempts")]
     Timeout {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The object.
+        /// The object path.
         path: String,
-        /// Time allowed for the last attempt.
+        /// Timeout of the last attempt, in seconds.
         seconds: u64,
         /// Number of attempts.
         attempts: u32,
     },
-    /// A file on this machine.
-    #[error("read {path}: {source}")]
+    /// A local file could not be read.
+    #[error("failed to read {path}: {source}")]
     Local {
-        /// The file.
+        /// The file path.
         path: String,
-        /// Why it failed.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The store refused or failed.
-    #[error("{operation} {path}: {} ({attempts} attempts)", with_causes(.source))]
+    /// The object store rejected the request or failed.
+    #[error("failed to {operation} {path}: {} ({attempts} attempts)", with_causes(.source))]
     Store {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The object.
+        /// The object path.
         path: String,
-        /// What the store said.
+        /// The error returned by the store.
         source: object_store::Error,
         /// Number of attempts.
         attempts: u32,
@@ -91,13 +91,13 @@ pub enum BucketError {
 }
 
 impl BucketError {
-    /// The task that read `path` was ended.
-    pub(crate) fn ended(path: &ObjectPath, error: JoinError) -> Self {
+    /// Creates the error for a read of `path` whose task panicked or was canceled.
+    pub(crate) fn task_failed(path: &ObjectPath, error: JoinError) -> Self {
         Self::Store { operation: "read", path: path.to_string(), source: error.into(), attempts: 1 }
     }
 
-    /// What a caller should do about this error. After `Unavailable` or
-    /// `Timeout` of a write its outcome is unknown.
+    /// Returns the error's kind, which determines how a caller should handle it. If a write fails
+    /// with `Unavailable` or `Timeout`, its outcome is unknown.
     pub fn kind(&self) -> ErrorKind {
         use object_store::Error as E;
         match self {
@@ -109,8 +109,8 @@ impl BucketError {
             Self::Store { source, .. } => match source {
                 E::AlreadyExists { .. } | E::Precondition { .. } => ErrorKind::Conflict,
                 E::InvalidPath { .. } | E::UnknownConfigurationKey { .. } => ErrorKind::Invalid,
-                // The process' credentials are not the caller's: a wrong key is
-                // an outage of this service to its callers.
+                // The store rejected Varve's own credentials, not the credentials of an API client.
+                // Report the error to clients as an outage.
                 E::PermissionDenied { .. } | E::Unauthenticated { .. } => ErrorKind::Unavailable,
                 E::NotSupported { .. } | E::NotImplemented { .. } => ErrorKind::Internal,
                 _ => ErrorKind::Unavailable,
@@ -118,14 +118,14 @@ impl BucketError {
         }
     }
 
-    /// Whether the store refuses it to the credentials of this process.
+    /// Returns whether the store denied access to this process's credentials.
     pub(crate) fn is_denied(&self) -> bool {
         use object_store::Error as E;
         let Self::Store { source, .. } = self else { return false };
         matches!(source, E::PermissionDenied { .. } | E::Unauthenticated { .. })
     }
 
-    /// Whether the object does not exist.
+    /// Returns whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         self.kind() == ErrorKind::NotFound
     }
@@ -137,5 +137,5 @@ impl From<BucketError> for Error {
     }
 }
 
-/// The result of an operation on a bucket.
+/// The result of a bucket operation.
 pub type Result<T, E = BucketError> = std::result::Result<T, E>;

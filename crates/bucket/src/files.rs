@@ -1,7 +1,7 @@
-//! The files of one block as objects of the bucket.
+//! Access to the files of one block in the bucket.
 //!
-//! [`BucketFiles`] reads them straight from there, for whoever reads a block
-//! once and from end to end; queries read them through [`crate::FileCache`].
+//! [`BucketFiles`] reads directly from the bucket, which suits callers that read a whole block
+//! once. Queries read through [`crate::FileCache`] instead.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use varve_model::{ErrorKind, TenantId};
 use crate::paths::{self, ObjectPath};
 use crate::{Bucket, BucketError};
 
-/// Where the files of a block are, and how large.
+/// The locations and sizes of a block's files.
 #[derive(Clone)]
 pub(crate) struct BlockObjects {
     tenant: TenantId,
@@ -29,7 +29,7 @@ impl BlockObjects {
         Self { tenant: tenant.clone(), id: entry.id, sizes }
     }
 
-    /// The object that has a range of a file, and the object's size.
+    /// Returns the path and size of a block file, after checking that `range` is within the file.
     pub(crate) fn find(
         &self,
         file: &str,
@@ -40,14 +40,17 @@ impl BlockObjects {
             return Err(BlockError::read(file, ErrorKind::NotFound, detail));
         };
         if range.end > size || range.start > range.end {
-            let detail = format!("range {}..{} of {size} bytes", range.start, range.end);
+            let detail = format!(
+                "range {}..{} is out of bounds for a file of {size} bytes",
+                range.start, range.end
+            );
             return Err(BlockError::corrupt(file, detail));
         }
         Ok((paths::block_file(&self.tenant, self.id, file), size))
     }
 }
 
-/// The files of one block, each range of which is a request.
+/// An uncached reader for the files of one block. Each range read is one request.
 #[derive(Clone)]
 pub struct BucketFiles {
     bucket: Bucket,
@@ -55,7 +58,7 @@ pub struct BucketFiles {
 }
 
 impl Bucket {
-    /// The files of one block. Makes no request.
+    /// Returns an uncached reader for the files of one block. Makes no request.
     pub fn files(&self, tenant: &TenantId, entry: &BlockEntry) -> BucketFiles {
         BucketFiles { bucket: self.clone(), objects: BlockObjects::new(tenant, entry) }
     }

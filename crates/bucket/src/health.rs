@@ -1,9 +1,9 @@
-//! The health of a bucket: the outcome of its latest requests, and of a probe
-//! once a minute while there are none.
+//! Tracks bucket health from the outcome of the latest requests and of a probe that runs once a
+//! minute.
 //!
-//! Blocks ship hours after their first sample, so without the look a wrong
-//! endpoint or key would show when it is late. Nothing else depends on this:
-//! what is asked of a bucket in trouble is tried all the same.
+//! Blocks are shipped hours after their first sample, so without the probe a wrong endpoint or key
+//! would be noticed late. The health status is informational only: requests to an unhealthy bucket
+//! are still attempted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,112 +15,110 @@ use varve_model::ErrorKind;
 
 use crate::{Bucket, BucketConfig, BucketError, paths};
 
-/// How often to look.
-const INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between health probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What stands in the way of using a bucket, for people. All processes say the same of one
-/// cause, but for the error.
+/// A human-readable description of why the bucket is unusable. All fields except `error` are
+/// identical in every process that has the same problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
-    /// What is wrong with which bucket.
-    pub what: String,
-    /// Whom it hurts.
-    pub hurts: &'static str,
-    /// What helps.
+pub struct BucketProblem {
+    /// The problem, including the bucket URL.
+    pub summary: String,
+    /// The effect on writes and queries.
+    pub impact: &'static str,
+    /// The suggested fix.
     pub remedy: String,
-    /// The operation that failed last, and what the store said.
+    /// The last failed operation and the store's error.
     pub error: String,
 }
 
-/// What stands in the way of reads and of writes, as far as known.
+/// The failures of the most recent read and the most recent write, in this order.
 #[derive(Debug, Default)]
-pub(crate) struct Health(Mutex<[Option<Failed>; 2]>);
+pub(crate) struct Health(Mutex<[Option<Failure>; 2]>);
 
-/// How an operation failed.
+/// The details of a failed operation.
 #[derive(Clone, Debug)]
-struct Failed {
+struct Failure {
     error: String,
-    /// Whether the store refuses it to the process' credentials.
+    /// Whether the store denied access to this process's credentials.
     is_denied: bool,
 }
 
 impl Health {
-    /// Notes how an operation ended.
-    pub(crate) fn note(
-        &self,
-        operation: &'static str,
-        error: Option<&BucketError>,
-        usable: &IntGauge,
-    ) {
+    /// Records the outcome of an operation.
+    pub(crate) fn note(&self, operation: &'static str, error: Option<&BucketError>, up: &IntGauge) {
         let writes = matches!(operation, "put" | "create" | "upload" | "delete");
         let failed = match error.map(|error| (error.kind(), error)) {
-            // Says nothing: a bucket that is not there has no such object either.
+            // "Not found" does not show whether the bucket is healthy, because a missing bucket
+            // returns the same error as a missing object.
             Some((ErrorKind::NotFound, _)) => return,
             None | Some((ErrorKind::Conflict, _)) => None,
             Some((_, error)) => {
-                Some(Failed { error: error.to_string(), is_denied: error.is_denied() })
+                Some(Failure { error: error.to_string(), is_denied: error.is_denied() })
             }
         };
-        let mut sides = self.0.lock();
-        sides[usize::from(writes)] = failed;
-        usable.set(i64::from(sides.iter().all(Option::is_none)));
+        let mut failures = self.0.lock();
+        failures[usize::from(writes)] = failed;
+        up.set(i64::from(failures.iter().all(Option::is_none)));
     }
 
-    fn trouble(&self, url: &str) -> Option<Trouble> {
-        let sides = self.0.lock().clone();
-        let [reads, writes] = &sides;
+    fn problem(&self, url: &str) -> Option<BucketProblem> {
+        let failures = self.0.lock().clone();
+        let [reads, writes] = &failures;
         let failed = writes.as_ref().or(reads.as_ref())?;
-        let (what, hurts) = match reads {
+        let (summary, impact) = match reads {
             None => (
-                format!("the bucket {url} can be read and not written"),
-                "nothing ships, so disks fill; blocks are neither compacted nor deleted",
+                format!("bucket {url} is readable but not writable"),
+                "blocks cannot be shipped, so local disks fill up; compaction and deletion are \
+                 paused",
             ),
             Some(_) => (
-                format!("the bucket {url} cannot be used"),
-                "queries that need blocks may fail until it is back; writes go on while disks have room",
+                format!("bucket {url} is unavailable"),
+                "queries that read blocks may fail until the bucket recovers; writes continue \
+                 while local disks have space",
             ),
         };
         let remedy = match failed.is_denied {
             true => format!(
-                "renew its key if that has expired, else allow it {}",
-                rights(url, reads.is_some())
+                "renew the bucket credentials if they have expired; otherwise grant them {}",
+                required_permissions(url, reads.is_some())
             ),
-            false => {
-                "see that it is there, and that its key is valid and may read and write".into()
-            }
+            false => "check that the bucket exists and is reachable, and that its credentials are \
+                 valid and allow reads and writes"
+                .into(),
         };
-        Some(Trouble { what, hurts, remedy, error: failed.error.clone() })
+        Some(BucketProblem { summary, impact, remedy, error: failed.error.clone() })
     }
 }
 
-/// What a provider calls the right to write, or to read and write.
-fn rights(url: &str, reads: bool) -> &'static str {
+/// Returns the provider-specific names of the permissions needed for writing. Includes the read
+/// permissions if `reads` is set.
+fn required_permissions(url: &str, reads: bool) -> &'static str {
     match (url.split("://").next().unwrap_or_default(), reads) {
         ("s3" | "s3a", false) => "s3:PutObject and s3:DeleteObject",
         ("s3" | "s3a", true) => "s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject",
         ("gs", false) => "storage.objects.create and storage.objects.delete",
         ("gs", true) => "storage.objects.list, .get, .create and .delete",
         ("az" | "azure" | "abfs" | "abfss", _) => "the role Storage Blob Data Contributor",
-        (_, false) => "to create, replace and delete objects",
-        (_, true) => "to list, read, create, replace and delete objects",
+        (_, false) => "permission to create, replace and delete objects",
+        (_, true) => "permission to list, read, create, replace and delete objects",
     }
 }
 
 impl Bucket {
-    /// What stands in the way of using it; `None` when nothing does, as far as
-    /// known.
-    pub fn trouble(&self) -> Option<Trouble> {
-        self.0.health.trouble(&self.0.url)
+    /// Returns the bucket's current problem, or `None` if no problem is known.
+    pub fn problem(&self) -> Option<BucketProblem> {
+        self.0.health.problem(&self.0.url)
     }
 
-    /// Looks whether it can be read (and written) at once and every minute; warns for as
-    /// long as it cannot. Never ends.
+    /// Probes the bucket immediately and then once a minute, and logs a warning after each failed
+    /// probe. The probe includes a write if `writes` is set. Never returns.
     pub async fn watch(self, writes: bool) {
-        // At once: who waits for retries is told late.
+        // Disable retries, which would delay the detection of a problem.
         let config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
         let (plain, health) = (Arc::clone(&self.0.plain), Arc::clone(&self.0.health));
         let once = Self(Arc::new(crate::bucket::Inner {
-            patient: Arc::clone(&plain),
+            retrying: Arc::clone(&plain),
             plain,
             config,
             metrics: self.0.metrics.clone(),
@@ -129,18 +127,20 @@ impl Bucket {
         }));
         let mut warned = false;
         loop {
-            let _ = once.list_folder(&paths::probe()).await;
+            let _ = once.list_dir(&paths::probe()).await;
             if writes {
                 let path = paths::probe().join("written");
                 let _ = once.put(&path, Bytes::from_static(b"varve")).await;
             }
-            match self.trouble() {
-                Some(Trouble { what, error, .. }) => tracing::warn!(error, "{what}"),
-                None if warned => tracing::info!(bucket = self.url(), "the bucket can be used"),
+            match self.problem() {
+                Some(BucketProblem { summary, error, .. }) => tracing::warn!(error, "{summary}"),
+                None if warned => {
+                    tracing::info!(bucket = self.url(), "the bucket is available again");
+                }
                 None => {}
             }
-            warned = self.trouble().is_some();
-            tokio::time::sleep(INTERVAL).await;
+            warned = self.problem().is_some();
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }
 }

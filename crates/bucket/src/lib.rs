@@ -1,12 +1,13 @@
-//! Object storage as Varve uses it: paths, retries, caches, the catalog, garbage collection.
+//! Object storage access: paths, retries, caching, the catalog and garbage collection.
 //!
-//! The bucket is the truth. [`Bucket`] is one S3, Azure or GCS bucket, a local
-//! folder or memory, all alike. [`catalog::Catalog`] says which blocks a
-//! tenant has: immutable numbered manifests, each created only if absent.
-//! [`FileCache`] reads the files of blocks through memory and local disk,
-//! [`BucketFiles`] straight.
-//! The layout is drawn in `docs/formats/catalog.md`; every path is in
-//! [`paths`].
+//! The bucket is the source of truth.
+//!
+//! - [`Bucket`] is a uniform interface to S3, Azure, GCS, a local directory or memory.
+//! - [`catalog::Catalog`] lists a tenant's blocks in immutable, numbered manifests. Each manifest
+//!   is written with create-if-absent.
+//! - [`FileCache`] reads block files through a memory and disk cache. [`BucketFiles`] reads them
+//!   directly.
+//! - [`paths`] defines every object path. `docs/formats/catalog.md` describes the layout.
 
 pub mod catalog;
 pub mod paths;
@@ -22,13 +23,13 @@ mod metrics;
 mod open;
 mod upload;
 
-pub use bucket::{Bucket, Folder, ObjectInfo, PutOutcome};
+pub use bucket::{Bucket, DirListing, ObjectInfo, PutOutcome};
 pub use cache::{CacheConfig, CachedFiles, FileCache};
-pub use catalog::{Catalog, CatalogConfig, CatalogError, Change, Committed, CutKey, Snapshot};
+pub use catalog::{Catalog, CatalogConfig, CatalogError, Change, CommitOutcome, CutKey, Snapshot};
 pub use config::BucketConfig;
 pub use error::{BucketError, Result};
 pub use files::BucketFiles;
-pub use health::Trouble;
+pub use health::BucketProblem;
 pub use metrics::Metrics;
-pub use open::{choose_tls, endpoint};
+pub use open::endpoint;
 pub use paths::ObjectPath;

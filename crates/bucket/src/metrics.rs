@@ -1,36 +1,36 @@
-//! Metrics of the bucket, the catalog and the cache of block files.
+//! Metrics for the bucket, the catalog and the block file cache.
 
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
     core::Collector,
 };
 
-/// All metrics of this crate. Clones count into the same values.
+/// All metrics of this crate. Clones share the same values.
 #[derive(Clone)]
 pub struct Metrics {
-    /// Requests begun, by operation. A retry counts once more in `retries`.
+    /// Operations started, by operation. Retries are counted separately in `retries`.
     pub(crate) operations: IntCounterVec,
-    /// Requests that failed in the end, by operation and error kind.
+    /// Operations that failed after all attempts, by operation and error kind.
     pub(crate) errors: IntCounterVec,
-    /// Repeated attempts, by operation.
+    /// Retries, by operation.
     pub(crate) retries: IntCounterVec,
-    /// Bytes moved, by operation.
+    /// Bytes transferred, by operation.
     pub(crate) bytes: IntCounterVec,
-    /// Duration with all attempts, by operation.
+    /// Operation duration including retries, by operation.
     pub(crate) seconds: HistogramVec,
-    /// Whether the last read and the last write went well: 1 or 0.
-    pub(crate) usable: IntGauge,
-    /// Commits by outcome: committed, already, refused, failed.
+    /// 1 if the last read and the last write both succeeded, 0 otherwise.
+    pub(crate) up: IntGauge,
+    /// Commits by outcome: committed, duplicate, refused, failed.
     pub(crate) commits: IntCounterVec,
-    /// Manifests that lost the race for their number.
-    pub(crate) lost_races: IntCounter,
-    /// Commits that won a number below the floor and were done again.
+    /// Commit attempts that lost to another committer.
+    pub(crate) commit_conflicts: IntCounter,
+    /// Commits that created an already collected version and were retried.
     pub(crate) void_commits: IntCounter,
-    /// LIST requests that finding the newest version needed.
+    /// LIST requests made to find the newest version.
     pub(crate) catalog_lists: IntCounter,
     /// Objects deleted by garbage collection, by kind.
     pub(crate) collected: IntCounterVec,
-    /// Pages of block files asked of the cache, by result: memory, disk, miss.
+    /// Page lookups in the block file cache, by result: memory, disk, miss.
     pub(crate) cache_pages: IntCounterVec,
     /// Bytes of block files fetched from the bucket into the cache.
     pub(crate) cache_fetched_bytes: IntCounter,
@@ -39,83 +39,99 @@ pub struct Metrics {
 }
 
 fn counter(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-    let made = IntCounterVec::new(Opts::new(name, help), labels);
-    register(registry, made.expect("the names of metrics and labels are constants that are valid"))
+    let metric = IntCounterVec::new(Opts::new(name, help), labels);
+    register(registry, metric.expect("metric and label names are valid constants"))
 }
 
 fn single(registry: &Registry, name: &str, help: &str) -> IntCounter {
-    let made = IntCounter::new(name, help);
-    register(registry, made.expect("the names of metrics are constants that are valid"))
+    let metric = IntCounter::new(name, help);
+    register(registry, metric.expect("metric names are valid constants"))
 }
 
-/// Registers; a registry that already has the metric keeps the earlier one.
+/// Registers a collector. If the registry already has the metric, it keeps the existing one.
 fn register<C: Collector + Clone + 'static>(registry: &Registry, collector: C) -> C {
     if let Err(error) = registry.register(Box::new(collector.clone())) {
-        tracing::debug!(%error, "metric is not registered");
+        tracing::debug!(%error, "failed to register metric");
     }
     collector
 }
 
 impl Metrics {
-    /// Creates and registers them. A process makes one and shares it among its
-    /// buckets; what is registered twice shows only the first.
+    /// Creates the metrics and registers them in `registry`. A process should create one instance
+    /// and share it among its buckets, because only the first registration is exported.
     pub fn new(registry: &Registry) -> Self {
         let seconds = HistogramVec::new(
             HistogramOpts::new(
-                "varve_bucket_operation_seconds",
-                "Time a bucket operation took with all its attempts.",
+                "varve_bucket_operation_duration_seconds",
+                "Duration of bucket operations, including retries.",
             )
             .buckets(vec![0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0]),
             &["operation"],
         )
-        .expect("the names of metrics and labels are constants that are valid");
+        .expect("metric and label names are valid constants");
         let gauge = |name: &str, help: &str| {
-            let made = IntGauge::new(name, help);
-            register(registry, made.expect("the names of metrics are constants that are valid"))
+            let metric = IntGauge::new(name, help);
+            register(registry, metric.expect("metric names are valid constants"))
         };
-        let usable = gauge(
-            "varve_bucket_usable",
-            "Whether the last read of the bucket and the last write went well.",
+        let up = gauge(
+            "varve_bucket_up",
+            "Whether the most recent bucket read and write both succeeded (1) or not (0).",
         );
-        usable.set(1);
+        up.set(1);
         let c = |name: &str, help: &str, labels: &[&str]| counter(registry, name, help, labels);
         let s = |name: &str, help: &str| single(registry, name, help);
         Self {
-            operations: c("varve_bucket_operations_total", "Bucket operations.", &["operation"]),
+            operations: c(
+                "varve_bucket_operations_total",
+                "Number of bucket operations, excluding retries.",
+                &["operation"],
+            ),
             errors: c(
                 "varve_bucket_operation_errors_total",
-                "Bucket operations that failed after all attempts.",
+                "Number of bucket operations that failed after all retries.",
                 &["operation", "kind"],
             ),
             retries: c(
                 "varve_bucket_operation_retries_total",
-                "Attempts of bucket operations after the first.",
+                "Number of retries of bucket operations.",
                 &["operation"],
             ),
-            bytes: c("varve_bucket_bytes_total", "Bytes read and written.", &["operation"]),
+            bytes: c(
+                "varve_bucket_bytes_total",
+                "Bytes read from and written to the bucket.",
+                &["operation"],
+            ),
             seconds: register(registry, seconds),
-            usable,
-            commits: c("varve_catalog_commits_total", "Changes by outcome.", &["outcome"]),
-            lost_races: s(
-                "varve_catalog_lost_races_total",
-                "Manifests written by somebody else first.",
+            up,
+            commits: c(
+                "varve_catalog_commits_total",
+                "Number of catalog changes by outcome: committed, duplicate (already committed), \
+                 refused (permanent error) or failed (retryable error).",
+                &["outcome"],
+            ),
+            commit_conflicts: s(
+                "varve_catalog_commit_conflicts_total",
+                "Number of catalog commit attempts that conflicted with another committer and \
+                 were retried.",
             ),
             void_commits: s(
-                "varve_catalog_void_commits_total",
-                "Commits that won a collected version and were repeated.",
+                "varve_catalog_stale_commits_total",
+                "Number of catalog commits that were retried because their version number had \
+                 already been garbage collected.",
             ),
             catalog_lists: s(
                 "varve_catalog_lists_total",
-                "LIST requests needed to find the newest version.",
+                "Number of LIST requests made to find the newest catalog version.",
             ),
             collected: c(
-                "varve_catalog_collected_total",
-                "Objects deleted by garbage collection.",
+                "varve_catalog_gc_deleted_objects_total",
+                "Number of objects deleted by garbage collection, by kind: manifest, leaf or block.",
                 &["kind"],
             ),
             cache_pages: c(
                 "varve_bucket_cache_pages_total",
-                "Pages of block files asked of the cache.",
+                "Number of page lookups in the block file cache, by result (memory, disk or \
+                 miss).",
                 &["result"],
             ),
             cache_fetched_bytes: s(
@@ -124,14 +140,14 @@ impl Metrics {
             ),
             cache_memory_bytes: gauge(
                 "varve_bucket_cache_memory_bytes",
-                "Bytes of block files held in memory.",
+                "Bytes of block files held in the in-memory cache.",
             ),
         }
     }
 }
 
 impl Default for Metrics {
-    /// Metrics that nobody reads, for tools and tests.
+    /// Creates metrics that are not exported, for tools and tests.
     fn default() -> Self {
         Self::new(&Registry::new())
     }

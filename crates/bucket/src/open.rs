@@ -1,9 +1,9 @@
-//! From a URL to an object store: local folder, memory, S3, Azure, GCS.
+//! Opens the object store for a URL: a local directory, memory, S3, Azure or GCS.
 //!
-//! Every remote store is opened twice: once without retries of its own, so
-//! that [`crate::Bucket`] sees and counts each failed attempt (it must know
-//! whether a conditional put was ambiguous), and once with them for multipart
-//! uploads and long listings, which can only be resumed from inside.
+//! Each remote store gets two clients. The first has no built-in retries, so that [`crate::Bucket`]
+//! sees and counts every failed attempt and knows when a conditional put was ambiguous. The second
+//! retries internally. It is used for multipart uploads and long listings, which only the client
+//! itself can resume.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -23,24 +23,26 @@ use varve_runtime::config::environment;
 use crate::local::LocalStore;
 use crate::{BucketConfig, BucketError, Result};
 
-/// The two faces of one opened store.
-pub(crate) struct Opened {
-    /// Reports every failed attempt.
+/// The two clients of an opened store.
+pub(crate) struct StorePair {
+    /// The client without retries, which reports every failed attempt.
     pub(crate) plain: Arc<dyn ObjectStore>,
-    /// Tries again by itself inside uploads of many parts and listings.
-    pub(crate) patient: Arc<dyn ObjectStore>,
+    /// The client with built-in retries, for multipart uploads and listings.
+    pub(crate) retrying: Arc<dyn ObjectStore>,
 }
 
-/// Buckets in memory, by name: they live as long as the process.
+/// In-memory buckets by name. They live as long as the process.
 static MEMORY: Mutex<Option<HashMap<String, Arc<InMemory>>>> = Mutex::new(None);
 
-/// Opens the store that `url` names.
-pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<Opened> {
+/// Opens the store at `url`.
+pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
     let fail = |detail: String| BucketError::Config { url: url.to_owned(), detail };
     let Some((scheme, rest)) = url.split_once("://") else {
         let remote = ["s3:", "s3a:", "az:", "azure:", "gs:", "gcs:", "file:", "memory:"];
         if remote.iter().any(|scheme| url.starts_with(scheme)) {
-            return Err(fail("two slashes follow the scheme, as in s3://bucket".to_owned()));
+            return Err(fail(
+                "the scheme must be followed by two slashes, as in s3://bucket".to_owned(),
+            ));
         }
         return local(url, fail);
     };
@@ -48,7 +50,7 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<Opened> {
     if scheme == "file" {
         // file:///path has an empty host; file://path would be ambiguous.
         if !name.is_empty() && name != "localhost" {
-            return Err(fail("a file URL has three slashes: file:///path".to_owned()));
+            return Err(fail("a file URL must have three slashes, as in file:///path".to_owned()));
         }
         return local(&format!("/{prefix}"), fail);
     }
@@ -58,50 +60,52 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<Opened> {
         return prefixed(store.clone(), store, prefix, fail);
     }
     if name.is_empty() {
-        return Err(fail("no bucket is named".to_owned()));
+        return Err(fail("the URL has no bucket name".to_owned()));
     }
-    let (plain, patient) = match scheme {
-        "s3" | "s3a" => both(config, |retry| s3(name, config, retry)).map_err(fail)?,
-        "az" | "azure" => both(config, |retry| azure(name, config, retry)).map_err(fail)?,
-        "gs" | "gcs" => both(config, |retry| gcs(name, config, retry)).map_err(fail)?,
+    let (plain, retrying) = match scheme {
+        "s3" | "s3a" => build_clients(config, |retry| s3(name, config, retry)).map_err(fail)?,
+        "az" | "azure" => {
+            build_clients(config, |retry| azure(name, config, retry)).map_err(fail)?
+        }
+        "gs" | "gcs" => build_clients(config, |retry| gcs(name, config, retry)).map_err(fail)?,
         other => {
             let detail =
                 format!("scheme {other:?} is not one of file, memory, s3, az, azure, gs, gcs");
             return Err(fail(detail));
         }
     };
-    prefixed(plain, patient, prefix, fail)
+    prefixed(plain, retrying, prefix, fail)
 }
 
 type Store = Arc<dyn ObjectStore>;
 
 fn prefixed(
     plain: Store,
-    patient: Store,
+    retrying: Store,
     prefix: &str,
     fail: impl Fn(String) -> BucketError,
-) -> Result<Opened> {
+) -> Result<StorePair> {
     let prefix = Path::parse(prefix.trim_end_matches('/')).map_err(|e| fail(e.to_string()))?;
     if prefix.as_ref().is_empty() {
-        return Ok(Opened { plain, patient });
+        return Ok(StorePair { plain, retrying });
     }
-    Ok(Opened {
+    Ok(StorePair {
         plain: Arc::new(PrefixStore::new(plain, prefix.clone())),
-        patient: Arc::new(PrefixStore::new(patient, prefix)),
+        retrying: Arc::new(PrefixStore::new(retrying, prefix)),
     })
 }
 
-fn local(path: &str, fail: impl Fn(String) -> BucketError) -> Result<Opened> {
+fn local(path: &str, fail: impl Fn(String) -> BucketError) -> Result<StorePair> {
     if path.is_empty() {
-        return Err(fail("no path is given".to_owned()));
+        return Err(fail("the URL has no path".to_owned()));
     }
     let store = LocalStore::open(Arc::new(RealDisk), std::path::Path::new(path));
-    let store: Store = Arc::new(store.map_err(|e| fail(format!("open folder: {e}")))?);
-    Ok(Opened { plain: store.clone(), patient: store })
+    let store: Store = Arc::new(store.map_err(|e| fail(format!("failed to open directory: {e}")))?);
+    Ok(StorePair { plain: store.clone(), retrying: store })
 }
 
-/// Where the server of a bucket is that somebody runs by themselves, such as
-/// `http://minio:9000`; `None` when nothing says so, and for a folder.
+/// Returns the custom endpoint configured for a bucket, such as `http://minio:9000`. Returns `None`
+/// for the provider's default endpoint and for a local directory.
 pub fn endpoint(url: &str, config: &BucketConfig) -> Option<String> {
     let prefix = match url.split_once("://")?.0 {
         "s3" | "s3a" => "AWS_",
@@ -115,32 +119,26 @@ pub fn endpoint(url: &str, config: &BucketConfig) -> Option<String> {
     named.next_back().map(|(_, value)| value)
 }
 
-/// Chooses the cryptography of all TLS in this process. Without it no HTTP
-/// client can be made; only the first call counts.
-pub fn choose_tls() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
-
-fn both(
+fn build_clients(
     config: &BucketConfig,
     build: impl Fn(RetryConfig) -> Result<Store, String>,
 ) -> Result<(Store, Store), String> {
-    choose_tls();
+    varve_tls::install_crypto_provider();
     let none = RetryConfig { max_retries: 0, ..RetryConfig::default() };
-    let patient = RetryConfig {
+    let retrying = RetryConfig {
         max_retries: config.max_retries as usize,
         retry_timeout: config.timeout(0) * 4,
         backoff: BackoffConfig {
-            init_backoff: std::time::Duration::from_millis(config.retry_pause_ms.max(1)),
-            max_backoff: std::time::Duration::from_millis(config.retry_max_pause_ms.max(1)),
+            init_backoff: config.min_backoff.0.max(std::time::Duration::from_millis(1)),
+            max_backoff: config.max_backoff.0.max(std::time::Duration::from_millis(1)),
             base: 2.0,
         },
     };
-    Ok((build(none)?, build(patient)?))
+    Ok((build(none)?, build(retrying)?))
 }
 
-/// Applies to a provider's builder what the environment says under names that
-/// begin so, and the configured options over it.
+/// Configures a provider's builder from the environment variables with the given prefixes, and then
+/// from the configured options, which take precedence.
 fn configure<K: FromStr, B>(
     mut builder: B,
     prefixes: &[&str],
@@ -151,22 +149,22 @@ where
     K::Err: std::fmt::Display,
 {
     for (name, value) in prefixes.iter().flat_map(|prefix| environment(prefix)) {
-        // Other programs have settings of their own there.
+        // Ignore unknown variables, which may belong to other programs.
         let name = name.to_ascii_lowercase();
         if let Ok(key) = K::from_str(&name) {
-            builder = set(builder, key, checked(&name, &value)?);
+            builder = set(builder, key, validate_option(&name, &value)?);
         }
     }
     config.options.iter().try_fold(builder, |builder, (key, value)| {
         let key = key.to_ascii_lowercase();
         let parsed = K::from_str(&key).map_err(|e| format!("option {key:?}: {e}"))?;
-        Ok(set(builder, parsed, checked(&key, value)?))
+        Ok(set(builder, parsed, validate_option(&key, value)?))
     })
 }
 
-/// An option's value. Endpoints must be URLs: the clients would take others and
-/// fail at each request.
-fn checked<'a>(key: &str, value: &'a str) -> Result<&'a str, String> {
+/// Trims and validates an option's value. An endpoint must be a URL: the clients would accept any
+/// string and then fail on every request.
+fn validate_option<'a>(key: &str, value: &'a str) -> Result<&'a str, String> {
     let value = value.trim();
     if !is_endpoint(key) {
         return Ok(value);
@@ -175,7 +173,7 @@ fn checked<'a>(key: &str, value: &'a str) -> Result<&'a str, String> {
     if rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/') && !rest.contains(' ')) {
         Ok(value)
     } else {
-        Err(format!("option {key}: {value:?} is no URL such as http://minio:9000"))
+        Err(format!("option {key}: {value:?} is not a URL such as http://minio:9000"))
     }
 }
 
@@ -183,10 +181,10 @@ fn is_endpoint(key: &str) -> bool {
     (key.ends_with("endpoint") || key.contains("endpoint_url")) && !key.contains("use_")
 }
 
-/// What holds of an HTTP client unless somebody says otherwise. Its timeout is
-/// the request's: [`crate::Bucket`] knows how large each one is. A URL without
-/// TLS is one that somebody wrote down: every provider's own have it.
-fn client() -> ClientOptions {
+/// Returns the default HTTP client options. The client's own timeout is disabled, because
+/// [`crate::Bucket`] sets a timeout per request based on its size. Plain HTTP is allowed: all
+/// default endpoints use TLS, so an `http://` endpoint is always configured deliberately.
+fn default_client_options() -> ClientOptions {
     ClientOptions::new()
         .with_timeout_disabled()
         .with_connect_timeout(std::time::Duration::from_secs(10))
@@ -194,7 +192,7 @@ fn client() -> ClientOptions {
 }
 
 fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = AmazonS3Builder::new().with_client_options(client());
+    let builder = AmazonS3Builder::new().with_client_options(default_client_options());
     let set = |b: AmazonS3Builder, key: AmazonS3ConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["AWS_"], config, set)?;
     let built = builder.with_bucket_name(bucket).with_retry(retry).build();
@@ -202,7 +200,7 @@ fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, 
 }
 
 fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = MicrosoftAzureBuilder::new().with_client_options(client());
+    let builder = MicrosoftAzureBuilder::new().with_client_options(default_client_options());
     let set =
         |b: MicrosoftAzureBuilder, key: AzureConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["AZURE_", "MSI_ENDPOINT"], config, set)?;
@@ -211,7 +209,7 @@ fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<S
 }
 
 fn gcs(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = GoogleCloudStorageBuilder::new().with_client_options(client());
+    let builder = GoogleCloudStorageBuilder::new().with_client_options(default_client_options());
     let set =
         |b: GoogleCloudStorageBuilder, key: GoogleConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["SERVICE_ACCOUNT", "GOOGLE_"], config, set)?;
@@ -235,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_checked() {
+    fn open_validates_urls_and_options() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b").display().to_string();
         check(&path, &[], None);
@@ -255,13 +253,13 @@ mod tests {
         check("ftp://host/path", &[], Some("\"ftp\" is not one of"));
         check("s3://", &[], Some("no bucket"));
         check("s3:/bucket", &[], Some("two slashes"));
-        check("s3://bucket", &[("aws_endpoint", "minio:9000")], Some("no URL such as"));
-        check("az://c", &[("azure_storage_endpoint", "azurite:1")], Some("no URL such as"));
+        check("s3://bucket", &[("aws_endpoint", "minio:9000")], Some("not a URL such as"));
+        check("az://c", &[("azure_storage_endpoint", "azurite:1")], Some("not a URL such as"));
         check("", &[], Some("no path"));
     }
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_hides_option_values() {
         let options = [("aws_secret_access_key".to_owned(), "hush".to_owned())].into();
         let config = BucketConfig { options, ..BucketConfig::default() };
         assert!(!format!("{config:?}").contains("hush"));

@@ -1,22 +1,22 @@
-//! Every object path that Varve uses, in one file.
+//! All object paths that Varve uses.
 //!
 //! ```text
 //! <tenant>/catalog/00000000000000000017.json    manifest of version 17
-//! <tenant>/catalog/hint.json                    a version not far from the newest
+//! <tenant>/catalog/hint.json                    a recent version number
 //! <tenant>/catalog/floor/00000000000000000003   third raise of the floor
-//! <tenant>/catalog/leaf/<ulid>-<hash>.json      entries of one window
-//! <tenant>/has-catalog                          there has been a version
-//! <tenant>/blocks/<ulid>/<file>                 the files of a block, its marks and notes
-//! <tenant>/gone/<ulid>.json                     cuts whose blocks a collection deleted
+//! <tenant>/catalog/leaf/<ulid>-<hash>.json      block entries of one window
+//! <tenant>/has-catalog                          marker: the tenant has a catalog
+//! <tenant>/blocks/<ulid>/<file>                 a block's files, marks and quarantine note
+//! <tenant>/gone/<ulid>.json                     cuts whose blocks were garbage collected
 //! <tenant>/deletions/<ulid>.json                a deletion of samples
-//! <tenant>/deletions/<ulid>-erased-<v>-<ms>     no block holds them since version v
-//! <tenant>/deletions/<ulid>-gone-<ms>           no file holds them since then
-//! <tenant>/raw-horizon/<ms>                     raw samples up to then have expired
-//! __varve/written                               written to see whether that is allowed
+//! <tenant>/deletions/<ulid>-erased-<v>-<ms>     no block holds the samples since version v
+//! <tenant>/deletions/<ulid>-gone-<ms>           no file holds the samples since this time
+//! <tenant>/raw-horizon/<ms>                     raw samples up to this time have expired
+//! __varve/written                               written by the health probe
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
-//! __varve/rules/<tenant>/<namespace>/<group>    a group of rules that was uploaded
-//! __varve/rules-state/<hash>.json               alerts of a group of rules
-//! __varve/pushed/<hash>.json                    what a batch job has pushed last
+//! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
+//! __varve/rules-state/<hash>.json               alert state of a rule group
+//! __varve/pushed/<hash>.json                    metrics last pushed by a batch job
 //! ```
 
 use std::fmt;
@@ -25,22 +25,21 @@ use object_store::path::Path;
 use ulid::Ulid;
 use varve_model::TenantId;
 
-/// The note beside a block that was set aside.
-pub const SET_ASIDE: &str = "set-aside.json";
+/// File name of the note that is stored with a quarantined block.
+pub const QUARANTINE_NOTE: &str = "set-aside.json";
 
-/// The path of one object, relative to the bucket's root. It cannot leave the
-/// root: every part is encoded as one segment.
+/// The path of an object, relative to the bucket's root. It cannot escape the root, because every
+/// part is encoded as a single segment.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectPath(Path);
 
 impl ObjectPath {
-    /// The path made of `parts`; characters that an object store does not
-    /// take are percent-encoded.
+    /// Creates a path from `parts`, percent-encoding characters that object stores do not accept.
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = &'a str>) -> Self {
         Self(Path::from_iter(parts))
     }
 
-    /// A path as a listing shows it.
+    /// Wraps a path returned by a listing, which is already encoded.
     pub(crate) fn listed(path: Path) -> Self {
         Self(path)
     }
@@ -49,17 +48,17 @@ impl ObjectPath {
         &self.0
     }
 
-    /// The path with `/` between its parts.
+    /// Returns the path as a string, with `/` between segments.
     pub fn as_str(&self) -> &str {
         self.0.as_ref()
     }
 
-    /// The last part.
+    /// Returns the last segment.
     pub fn file_name(&self) -> &str {
         self.0.as_ref().rsplit('/').next().unwrap_or_default()
     }
 
-    /// This path with one more part.
+    /// Returns this path with `part` appended as one segment.
     pub fn join(&self, part: &str) -> Self {
         Self(self.0.clone().join(part))
     }
@@ -77,100 +76,101 @@ impl fmt::Debug for ObjectPath {
     }
 }
 
-/// The root of the bucket.
+/// Returns the root of the bucket.
 pub fn root() -> ObjectPath {
     ObjectPath(Path::ROOT)
 }
 
-/// What a process writes to see whether it can. No tenant's name begins so.
+/// Returns the directory that the health probe lists and writes to. It cannot collide with a tenant
+/// name.
 pub fn probe() -> ObjectPath {
     ObjectPath::from_parts(["__varve"])
 }
 
-/// The folder of the cluster table.
+/// Returns the directory of the cluster table.
 pub fn cluster() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "cluster"])
 }
 
-/// The folder of uploaded rules.
+/// Returns the directory of uploaded rule groups.
 pub fn rules() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "rules"])
 }
 
-/// The tenant whose rules an object below [`rules`] has.
+/// Returns the tenant that owns an object under [`rules`].
 pub fn rules_tenant(path: &str) -> Option<TenantId> {
     tenant_of(path.split('/').nth(2)?)
 }
 
-/// The folder of what groups of rules remember.
+/// Returns the directory of the persisted state of rule groups.
 pub fn rules_state() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "rules-state"])
 }
 
-/// The folder of what batch jobs have pushed.
+/// Returns the directory of the metrics pushed by batch jobs.
 pub fn pushed() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "pushed"])
 }
 
-/// Everything about one tenant.
+/// Returns the root directory of a tenant.
 pub fn tenant(tenant: &TenantId) -> ObjectPath {
     ObjectPath::from_parts([tenant.as_str()])
 }
 
-/// The tenant that a first path part of the bucket names, if it can be one.
+/// Parses a top-level directory name as a tenant. Returns `None` if it is not a valid tenant name.
 pub fn tenant_of(part: &str) -> Option<TenantId> {
-    // `*` is the only character of a tenant's name that a path encodes.
+    // `*` is the only character allowed in tenant names that is percent-encoded in paths.
     TenantId::new(&part.replace("%2A", "*")).ok()
 }
 
-/// Manifests, hint, floor and leaves of a tenant.
+/// Returns the directory of a tenant's manifests, hint, floor objects and leaves.
 pub fn catalog(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("catalog")
 }
 
-/// What says that there is a catalog, if all of it is lost.
+/// Returns the path of the marker object used to detect that a tenant's catalog was lost.
 pub fn has_catalog(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("has-catalog")
 }
 
-/// The manifest of one version.
+/// Returns the path of the manifest of `version`.
 pub fn manifest(tenant: &TenantId, version: u64) -> ObjectPath {
     catalog(tenant).join(&format!("{version:020}.json"))
 }
 
-/// The version whose manifest has this file name.
+/// Parses the version number from a manifest's file name.
 pub fn manifest_version(file_name: &str) -> Option<u64> {
     let digits = file_name.strip_suffix(".json")?;
     let all_digits = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
     if all_digits { digits.parse().ok() } else { None }
 }
 
-/// Where a search for the newest version begins.
+/// Returns the path of the hint, from which the search for the newest version starts.
 pub fn hint(tenant: &TenantId) -> ObjectPath {
     catalog(tenant).join("hint.json")
 }
 
-/// The `sequence`-th raise of the floor, counted from 1.
+/// Returns the path of the floor object with this sequence number. Numbers start at 1.
 pub fn floor(tenant: &TenantId, sequence: u64) -> ObjectPath {
     catalog(tenant).join("floor").join(&format!("{sequence:020}"))
 }
 
-/// All leaves of a tenant.
+/// Returns the directory of a tenant's leaves.
 pub fn leaves(tenant: &TenantId) -> ObjectPath {
     catalog(tenant).join("leaf")
 }
 
-/// One leaf; its name is that of [`crate::catalog::LeafRef`].
+/// Returns the path of a leaf, given the name from its [`crate::catalog::LeafRef`].
 pub fn leaf(tenant: &TenantId, name: &str) -> ObjectPath {
     leaves(tenant).join(name)
 }
 
-/// The file name of a leaf written by attempt `id`, of content `hash`.
+/// Returns the file name of a leaf with content hash `hash`, written by commit attempt `id`.
 pub fn leaf_name(id: Ulid, hash: u128) -> String {
     format!("{}-{hash:032x}.json", id.to_string())
 }
 
-/// The attempt and the content hash that a leaf's file name holds.
+/// Parses the commit attempt ID and the content hash from a leaf's file name.
 pub fn parse_leaf_name(name: &str) -> Option<(Ulid, u128)> {
     let (id, hash) = name.strip_suffix(".json")?.split_once('-')?;
     if hash.len() != 32 {
@@ -179,37 +179,41 @@ pub fn parse_leaf_name(name: &str) -> Option<(Ulid, u128)> {
     Some((Ulid::from_string(id).ok()?, u128::from_str_radix(hash, 16).ok()?))
 }
 
-/// How far raw samples have expired.
+/// Returns the directory of a tenant's raw horizon records.
 pub(crate) fn raw_horizons(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("raw-horizon")
 }
 
-/// That raw samples up to a time, in milliseconds since the epoch, have expired.
+/// Returns the path of the object that records a raw horizon: raw samples up to `horizon`
+/// (milliseconds since the epoch) have expired.
 pub(crate) fn raw_horizon(tenant: &TenantId, horizon: i64) -> ObjectPath {
     raw_horizons(tenant).join(&horizon.to_string())
 }
 
-/// What is put down of deletions.
+/// Returns the directory of a tenant's deletion records.
 pub(crate) fn deletions(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("deletions")
 }
 
-/// What a deletion deletes.
+/// Returns the path of the object that holds a deletion's selectors and time range.
 pub(crate) fn deletion(tenant: &TenantId, id: Ulid) -> ObjectPath {
     deletions(tenant).join(&format!("{}.json", id.to_string()))
 }
 
-/// That no block holds deleted samples since a version, and when it was written.
+/// Returns the path of the object that records that a deletion has been applied to all blocks.
+/// `version` is the first catalog version without the deleted samples, and `ms` is its creation
+/// time.
 pub(crate) fn deletion_erased(tenant: &TenantId, id: Ulid, version: u64, ms: i64) -> ObjectPath {
     deletions(tenant).join(&format!("{}-erased-{version:020}-{ms}", id.to_string()))
 }
 
-/// That no file holds deleted samples since a time, in milliseconds since the epoch.
-pub(crate) fn deletion_gone(tenant: &TenantId, id: Ulid, ms: i64) -> ObjectPath {
+/// Returns the path of the object that records when the last file with a deletion's samples was
+/// removed. `ms` is that time, in milliseconds since the epoch.
+pub(crate) fn deletion_files_removed(tenant: &TenantId, id: Ulid, ms: i64) -> ObjectPath {
     deletions(tenant).join(&format!("{}-gone-{ms}", id.to_string()))
 }
 
-/// What an object below [`deletions`] tells.
+/// The kind of an object under [`deletions`], with the values encoded in its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeletionObject {
     Content,
@@ -217,9 +221,9 @@ pub(crate) enum DeletionObject {
     Gone(i64),
 }
 
-/// The deletion that a file name is about, and what the object tells of it.
+/// Parses the deletion ID and the object kind from a file name under [`deletions`].
 pub(crate) fn parse_deletion(file_name: &str) -> Option<(Ulid, DeletionObject)> {
-    let (id, told) = match file_name.strip_suffix(".json") {
+    let (id, kind) = match file_name.strip_suffix(".json") {
         Some(id) => (id, DeletionObject::Content),
         None => match file_name.split('-').collect::<Vec<_>>()[..] {
             [id, "erased", version, ms] => {
@@ -229,25 +233,25 @@ pub(crate) fn parse_deletion(file_name: &str) -> Option<(Ulid, DeletionObject)> 
             _ => return None,
         },
     };
-    Some((Ulid::from_string(id).ok()?, told))
+    Some((Ulid::from_string(id).ok()?, kind))
 }
 
-/// All blocks of a tenant.
+/// Returns the directory of a tenant's blocks.
 pub fn blocks(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("blocks")
 }
 
-/// What collections have put down of the blocks that they deleted.
+/// Returns the directory that records the cuts of garbage collected blocks.
 pub fn gone(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("gone")
 }
 
-/// All files of one block.
+/// Returns the directory of one block.
 pub fn block(tenant: &TenantId, id: Ulid) -> ObjectPath {
     blocks(tenant).join(&id.to_string())
 }
 
-/// One file of a block.
+/// Returns the path of one file of a block.
 pub fn block_file(tenant: &TenantId, id: Ulid, file: &str) -> ObjectPath {
     block(tenant, id).join(file)
 }
@@ -257,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
+    fn object_names_round_trip() {
         let id = Ulid::from_parts(1_700_000_000_000, 7);
         let name = leaf_name(id, 0xabc);
         assert_eq!(parse_leaf_name(&name), Some((id, 0xabc)));
@@ -272,12 +276,12 @@ mod tests {
         for bad in ["x.json", "a-b.json", "", "-.json"] {
             assert_eq!(parse_leaf_name(bad), None, "{bad}");
         }
-        for (path, told) in [
+        for (path, kind) in [
             (deletion(&odd, id), DeletionObject::Content),
             (deletion_erased(&odd, id, 7, 1_600), DeletionObject::Erased(7, 1_600)),
-            (deletion_gone(&odd, id, 1_600), DeletionObject::Gone(1_600)),
+            (deletion_files_removed(&odd, id, 1_600), DeletionObject::Gone(1_600)),
         ] {
-            assert_eq!(parse_deletion(path.file_name()), Some((id, told)), "{path}");
+            assert_eq!(parse_deletion(path.file_name()), Some((id, kind)), "{path}");
         }
         for bad in ["x.json", "x-gone-1", "x", "", "-erased-1-2"] {
             assert_eq!(parse_deletion(bad), None, "{bad}");

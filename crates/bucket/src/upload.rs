@@ -1,4 +1,4 @@
-//! Uploading local files: in one request when small, in parts when large.
+//! Uploads local files: small files in one request, and large files as multipart uploads.
 
 use std::path::Path;
 
@@ -9,19 +9,18 @@ use tokio::io::AsyncReadExt;
 use crate::paths::ObjectPath;
 use crate::{Bucket, BucketError, Result};
 
-/// Parts in flight at once; with the part size it bounds an upload's memory.
+/// Maximum number of parts in flight. Together with the part size, it bounds an upload's memory.
 const PARTS_IN_FLIGHT: usize = 4;
-/// The least that S3 takes as a part, but for the last.
+/// Minimum part size that S3 accepts, except for the last part.
 const MIN_PART: u64 = 5 << 20;
 
 impl Bucket {
-    /// Writes a local file to `path`, over an object that may be there, and
-    /// returns its size in bytes. The object appears whole or not at all and
-    /// is durable when this returns.
+    /// Uploads a local file to `path`, replacing any existing object, and returns its size in
+    /// bytes. The object appears atomically and is durable on return.
     pub async fn put_file(&self, path: &ObjectPath, file: &Path) -> Result<u64> {
         let local = |source| BucketError::Local { path: file.display().to_string(), source };
         let name = file.to_owned();
-        let small = self.0.config.part_bytes.max(MIN_PART);
+        let small = self.0.config.part_size.0.max(MIN_PART);
         let begin = varve_runtime::spawn_blocking(move || -> std::io::Result<_> {
             let size = std::fs::metadata(&name)?.len();
             let bytes = if size <= small { Some(std::fs::read(&name)?) } else { None };
@@ -33,15 +32,15 @@ impl Bucket {
             self.put(path, Bytes::from(bytes)).await?;
             return Ok(size);
         }
-        // S3 takes at most 10,000 parts.
+        // S3 accepts at most 10,000 parts.
         let part = small.max(size.div_ceil(9_000));
-        let store = &self.0.patient;
+        let store = &self.0.retrying;
         let upload = || async move {
             let upload = store.put_multipart(path.inner()).await?;
             send_parts(upload, file, part as usize).await
         };
         let sent = self.run("upload", path, size, upload).await?;
-        self.moved("upload", sent);
+        self.record_bytes("upload", sent);
         Ok(sent)
     }
 }
@@ -55,9 +54,9 @@ async fn send_parts(
     let sent = match feed(&mut parts, file, part).await {
         Ok(sent) => sent,
         Err(error) => {
-            // The parts would be stored, and paid for, until somebody aborts.
+            // Uploaded parts are stored and billed until the upload is aborted.
             if let Err(error) = parts.abort().await {
-                tracing::warn!(%error, file = %file.display(), "abort upload");
+                tracing::warn!(%error, file = %file.display(), "failed to abort multipart upload");
             }
             return Err(error);
         }
@@ -75,13 +74,13 @@ async fn feed(parts: &mut WriteMultipart, file: &Path, part: usize) -> object_st
     let mut sent = 0;
     loop {
         parts.wait_for_capacity(PARTS_IN_FLIGHT - 1).await?;
-        let mut piece = Vec::with_capacity(part);
+        let mut buffer = Vec::with_capacity(part);
         let mut limited = (&mut reader).take(part as u64);
-        limited.read_to_end(&mut piece).await.map_err(local)?;
-        if piece.is_empty() {
+        limited.read_to_end(&mut buffer).await.map_err(local)?;
+        if buffer.is_empty() {
             return Ok(sent);
         }
-        sent += piece.len() as u64;
-        parts.put(Bytes::from(piece));
+        sent += buffer.len() as u64;
+        parts.put(Bytes::from(buffer));
     }
 }

@@ -1,20 +1,20 @@
-//! The address of a role.
+//! The gRPC address of a process.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// `local` (within this process), or `host:port`.
+/// The gRPC address of a process: `host:port`, or `local` for this process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Address {
-    /// In this process, over memory.
+    /// This process, reached over an in-memory connection.
     Local,
-    /// A host name or IP address and a port.
+    /// A host name or IP address, and a port.
     Remote(String),
 }
 
-/// Text that is not an address.
+/// The error returned when parsing an invalid [`Address`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an address: use host:port, or local for this process")]
 pub struct AddressError(String);

@@ -1,51 +1,52 @@
-//! What is done with the bucket: founding a cluster, changing its table as the
-//! controller, and finding it again when no node answers.
+//! Cluster table operations on the bucket: bootstrapping a cluster, updating the table as the
+//! controller, and reloading the table when no node is reachable.
 
 use tokio::time::Instant;
 use varve_model::Error;
 
-use crate::member::{Member, Phase, new_id, pause};
+use crate::member::{Member, Phase, bucket_poll_delay, new_id};
+use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
-use crate::rules::{has_all, next};
 use crate::{ClusterError, Table};
 
 impl Member {
-    /// One round. Says whether there may be more to do at once.
+    /// Runs one round of cluster table maintenance in the bucket: loading, polling or updating the
+    /// table. Returns whether another round should run immediately.
     ///
     /// # Errors
-    /// When this process can be no node any more.
+    /// Fails if this process can no longer be a member of the cluster.
     pub(crate) async fn bucket_round(&self) -> Result<bool, ClusterError> {
         let is_node = *self.phase.borrow() == Phase::Joined;
-        if is_node && Instant::now() < self.state.lock().bucket_away_until {
+        if is_node && Instant::now() < self.state.lock().bucket_retry_at {
             return Ok(false);
         }
-        let done = self.try_bucket_round().await;
+        let result = self.try_bucket_round().await;
         self.announce();
-        match done {
+        match result {
             Ok(more) => Ok(more),
-            Err(Trouble::Ended(error)) => Err(error),
-            Err(Trouble::Bucket(error)) => {
+            Err(RoundError::Fatal(error)) => Err(error),
+            Err(RoundError::Bucket(error)) => {
                 {
                     let mut state = self.state.lock();
                     state.behind = true;
-                    state.bucket_away_until = Instant::now() + pause();
+                    state.bucket_retry_at = Instant::now() + bucket_poll_delay();
                 }
                 self.wait_for_bucket(&error);
                 if is_node && let Some(more) = self.log.pass(self.clock.monotonic()) {
-                    tracing::warn!(%error, more, "the cluster table cannot change");
+                    tracing::warn!(%error, more, "failed to update the cluster table, retrying");
                 }
                 Ok(false)
             }
         }
     }
 
-    async fn try_bucket_round(&self) -> Result<bool, Trouble> {
-        let Some(table) = self.table() else { return self.found().await };
+    async fn try_bucket_round(&self) -> Result<bool, RoundError> {
+        let Some(table) = self.table() else { return self.load_or_bootstrap().await };
         self.check_bucket(&table).await?;
         let number = self.number(&table);
-        let lonely = self.is_lonely(&table);
+        let poll = self.should_poll(&table);
         let is_behind = std::mem::take(&mut self.state.lock().behind);
-        if (is_behind || lonely)
+        if (is_behind || poll)
             && let Some(newer) = self.store.newer(table.version).await?
         {
             self.adopt(newer).await?;
@@ -53,55 +54,55 @@ impl Member {
         }
         let Some(number) = number else { return self.enter(&table).await };
         if table.nodes.len() == 1 {
-            self.leave_sign(number).await?;
+            self.renew_lease(number).await?;
         }
-        if lonely {
-            self.tell_address(&table, number).await?;
+        if poll {
+            self.publish_address(&table, number).await?;
         }
         self.control().await
     }
 
-    /// Finds the table in the bucket, or creates its first version.
-    async fn found(&self) -> Result<bool, Trouble> {
+    /// Loads the cluster table from the bucket, or creates its first version.
+    async fn load_or_bootstrap(&self) -> Result<bool, RoundError> {
         let table = match self.store.newest().await? {
             Some(table) => table,
             None => {
                 let (info, now) = (self.info.clone(), self.clock.now_ms());
-                let table = Table::found(new_id(&*self.clock), info, self.partitions, now);
+                let table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
                 if !self.store.publish(&table).await? {
                     return Ok(true);
                 }
-                tracing::info!(cluster = table.cluster, "founded a cluster");
+                tracing::info!(cluster = table.cluster, "bootstrapped a new cluster");
                 table
             }
         };
         if self.number(&table).is_none() {
-            self.apply().await?;
+            self.write_join_request().await?;
         }
         self.state.lock().bucket_checked = true;
         self.adopt(table).await?;
         Ok(true)
     }
 
-    /// Leaves word in the bucket that this process asks to be let in, by which the others
-    /// know that it is their bucket, and no copy.
-    async fn apply(&self) -> Result<(), Error> {
+    /// Writes a join request to the bucket. It proves to the controller that this process uses the
+    /// cluster's bucket and not a copy of it.
+    async fn write_join_request(&self) -> Result<(), Error> {
         let process = self.process.clone().into_bytes();
-        self.store.write_note(&application(&self.info.folder), process.into()).await
+        self.store.write_note(&join_request_name(&self.info.data_dir_id), process.into()).await
     }
 
-    /// Whether a process has done so.
+    /// Returns whether the reporting process has written a join request to this bucket.
     ///
     /// # Errors
-    /// When the bucket does not answer.
-    pub(crate) async fn has_applied(&self, said: &Report) -> Result<bool, Error> {
-        let process = self.store.note(&application(&said.info.folder)).await?;
-        Ok(process.is_some_and(|process| process == said.process))
+    /// Fails if the bucket is unavailable.
+    pub(crate) async fn has_join_request(&self, report: &Report) -> Result<bool, Error> {
+        let process = self.store.note(&join_request_name(&report.info.data_dir_id)).await?;
+        Ok(process.is_some_and(|process| process == report.process))
     }
 
-    /// Once after the start of a node: whether this is the bucket of its cluster. One
-    /// that has data and no table gets the table that the node knows.
-    async fn check_bucket(&self, table: &Table) -> Result<(), Trouble> {
+    /// Verifies, once after startup, that the bucket belongs to this node's cluster. If the bucket
+    /// has data but lacks this node's version of the cluster table, uploads that version.
+    async fn check_bucket(&self, table: &Table) -> Result<(), RoundError> {
         if self.state.lock().bucket_checked {
             return Ok(());
         }
@@ -111,17 +112,20 @@ impl Member {
         };
         match same {
             Some(other) if other.cluster != table.cluster => {
-                return Err(Trouble::Ended(self.of_another_cluster(table, &other)));
+                return Err(RoundError::Fatal(self.cluster_mismatch_error(table, &other)));
             }
             Some(other) if other.version >= table.version => {}
-            // A folder that is not mounted looks so, and a bucket by a wrong name.
+            // An empty bucket usually means an unmounted directory or a wrong bucket name.
             None if self.store.is_blank().await? => {
-                return Err(Trouble::Ended(ClusterError::Refused(format!(
-                    "the bucket is empty, and cluster {} has used it up to version {} of its table: see that its folder is mounted, or its name right. If it is to be empty, put any object into it",
+                return Err(RoundError::Fatal(ClusterError::Refused(format!(
+                    "the bucket is empty, but it should contain the data of cluster {} (cluster \
+                     table version {}): check that the bucket name is correct and, for a local \
+                     bucket, that its directory is mounted. To continue with an empty bucket, \
+                     create any object in it",
                     table.cluster, table.version
                 ))));
             }
-            // One that was brought back from a backup, perhaps without the table.
+            // The bucket was restored from a backup, possibly without the table.
             _ => drop(self.store.publish(table).await?),
         }
         let mut state = self.state.lock();
@@ -129,83 +133,84 @@ impl Member {
         Ok(())
     }
 
-    /// Whether nobody can tell this process of a newer table, and it is time to
-    /// ask the bucket for one.
-    fn is_lonely(&self, table: &Table) -> bool {
+    /// Returns whether to poll the bucket for a newer table. Polling is needed if the table may
+    /// have changed without any peer reporting it, and happens at most once per poll interval.
+    fn should_poll(&self, table: &Table) -> bool {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let has_news = match &state.reports {
-            // Where nobody hosts partitions, an ingester lets itself in.
+            // If no node hosts partitions, an ingester may have added itself to the table.
             Some(_) if table.hosted().is_empty() => false,
-            // One that is missing may have told the bucket that it has another address.
-            Some(reports) => has_all(table, reports, now),
+            // A node that seems to be down may have written a new address to the table.
+            Some(reports) => all_hosts_live(table, reports, now),
             None => !state.alone,
         };
-        let is_lonely = !has_news && now >= state.ask_bucket_at;
-        if is_lonely {
-            state.ask_bucket_at = now + pause();
+        let should_poll = !has_news && now >= state.next_bucket_poll;
+        if should_poll {
+            state.next_bucket_poll = now + bucket_poll_delay();
         }
-        is_lonely
+        should_poll
     }
 
-    /// As the controller: changes the table as the rules say.
-    async fn control(&self) -> Result<bool, Trouble> {
+    /// If this node is the controller, reconciles the table with the latest reports and publishes
+    /// any change.
+    async fn control(&self) -> Result<bool, RoundError> {
         let Some(table) = self.table() else { return Ok(false) };
         let (own, now) = (self.report(&table), Instant::now());
         let next = {
             let mut state = self.state.lock();
             let Some(reports) = &mut state.reports else { return Ok(false) };
             reports.record(own, now);
-            reports.tidy(&table, now);
-            next(&table, reports, now, self.clock.now_ms())
+            reports.prune(&table, now);
+            next_table(&table, reports, now, self.clock.now_ms())
         };
         let Some(next) = next else { return Ok(false) };
         if self.store.publish(&next).await? {
             self.adopt(next).await?;
         } else {
-            // Another was faster.
+            // Another process published this version first.
             self.state.lock().behind = true;
         }
         Ok(true)
     }
 
-    /// Of a node that no controller hears of: has the table name its address, so
-    /// that nodes whose addresses have all changed find each other.
-    async fn tell_address(&self, table: &Table, number: u64) -> Result<(), Trouble> {
+    /// Writes this node's current address to the table when it cannot reach a controller. This lets
+    /// nodes find each other after all their addresses have changed.
+    async fn publish_address(&self, table: &Table, number: u64) -> Result<(), RoundError> {
         let info = &self.info;
         if table.node(number).is_some_and(|node| node.info.address == info.address) {
             return Ok(());
         }
         self.check_for_copy().await?;
-        let tell = |table: &mut Table| {
-            table.vacate(&info.address);
-            let own = table.nodes.iter_mut().find(|node| node.info.folder == info.folder);
+        let set_address = |table: &mut Table| {
+            table.release_address(&info.address);
+            let own = table.nodes.iter_mut().find(|node| node.info.data_dir_id == info.data_dir_id);
             Ok(own.map(|own| own.info = info.clone()).is_some())
         };
-        Ok(self.change(tell).await?)
+        Ok(self.change(set_address).await?)
     }
 }
 
-/// The name of the word of a process with this data folder.
-fn application(folder: &str) -> String {
-    format!("applicant-{folder}")
+/// Returns the object name of the join request for a data directory.
+fn join_request_name(data_dir_id: &str) -> String {
+    format!("applicant-{data_dir_id}")
 }
 
-/// Why a round has come to nothing.
-pub(crate) enum Trouble {
-    /// The bucket does not answer; it is tried again.
+/// The reason why a round of bucket operations failed.
+pub(crate) enum RoundError {
+    /// The bucket is unavailable. The round will be retried.
     Bucket(Error),
-    /// This process can be no node.
-    Ended(ClusterError),
+    /// This process cannot be a member of the cluster.
+    Fatal(ClusterError),
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
         Self::Bucket(error)
     }
 }
 
-impl From<ClusterError> for Trouble {
+impl From<ClusterError> for RoundError {
     fn from(error: ClusterError) -> Self {
-        Self::Ended(error)
+        Self::Fatal(error)
     }
 }

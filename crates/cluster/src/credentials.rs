@@ -1,4 +1,4 @@
-//! The cluster's secret, which every call between nodes carries.
+//! The cluster secret, which authenticates every call between nodes.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -11,10 +11,10 @@ use varve_model::ErrorKind;
 use varve_runtime::random_bytes;
 use varve_wire::status::status;
 
-/// The metadata key that carries it.
-const KEY: &str = "varve-cluster-secret";
+/// The gRPC metadata key that carries the secret.
+const SECRET_METADATA_KEY: &str = "varve-cluster-secret";
 
-/// 64 hexadecimal digits that all nodes of a cluster know, and nobody else.
+/// The secret shared by the nodes of a cluster: 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(String);
 
@@ -30,34 +30,39 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The secret as far as a process knows it: from when it has read a table.
-/// Clones share it.
+/// A process's copy of the cluster secret. The secret is set when the process first reads the
+/// cluster table. Clones share the same value.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials(Arc<OnceLock<MetadataValue<Ascii>>>);
 
 impl Credentials {
-    /// Learns the secret; that of the first table stays.
-    pub(crate) fn learn(&self, secret: &Secret) {
+    /// Sets the secret. Only the first call has an effect.
+    pub(crate) fn set_secret(&self, secret: &Secret) {
         if let Ok(mut value) = MetadataValue::try_from(&secret.0) {
             value.set_sensitive(true);
             let _ = self.0.set(value);
         }
     }
 
-    /// Whether a call may come in.
+    /// Authenticates an incoming call.
     ///
     /// # Errors
-    /// UNAVAILABLE while the secret is not known, UNAUTHENTICATED without it.
+    /// UNAVAILABLE while this process does not know the secret yet, and UNAUTHENTICATED if the call
+    /// does not carry it.
     pub(crate) fn check(&self, headers: &http::HeaderMap) -> Result<(), Status> {
         let Some(secret) = self.0.get() else {
-            return Err(status(ErrorKind::Unavailable, "starting: no cluster table is known yet"));
+            return Err(status(
+                ErrorKind::Unavailable,
+                "the node is starting and has not loaded the cluster table yet",
+            ));
         };
-        let given = headers.get(KEY).map_or(&[][..], |value| value.as_bytes());
+        let given = headers.get(SECRET_METADATA_KEY).map_or(&[][..], |value| value.as_bytes());
         let secret = secret.as_encoded_bytes();
-        // All of it, wherever it differs: time must not tell how much is right.
+        // Compare in constant time, so that timing does not reveal a matching prefix.
         let differs = given.iter().zip(secret).fold(0, |all, (a, b)| all | (a ^ b));
         if given.len() != secret.len() || differs != 0 {
-            let text = "the caller does not know the secret of this cluster: it has another bucket";
+            let text = "the caller does not have this cluster's secret, so it is using a different \
+                 bucket";
             return Err(status(ErrorKind::Unauthenticated, text));
         }
         Ok(())
@@ -67,7 +72,7 @@ impl Credentials {
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(secret) = self.0.get() {
-            request.metadata_mut().insert(KEY, secret.clone());
+            request.metadata_mut().insert(SECRET_METADATA_KEY, secret.clone());
         }
         Ok(request)
     }

@@ -1,7 +1,8 @@
-//! Deltas: what one version of the cluster table changes of an earlier one.
+//! Deltas between versions of the cluster table.
 //!
-//! A table grows with the nodes, and each node follows each version. So a node that is a few
-//! versions behind is sent their deltas, and a version costs what it changes.
+//! The table grows with the number of nodes, and every node needs every version. A node that is
+//! only a few versions behind therefore receives deltas, so that the cost of a version depends on
+//! the size of the change.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,32 +11,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Partition, Table, TableError};
 
-/// What makes a table of the version `base`.
+/// The changes from version `base` to a later version.
 #[derive(Serialize, Deserialize)]
 struct Delta {
     base: u64,
-    /// The table with those of its nodes that are new or have changed, and no partitions.
+    /// The new table, with only its added or changed nodes and without partitions.
     table: Table,
-    /// The numbers of nodes that it has no more.
+    /// IDs of the removed nodes.
     gone: BTreeSet<u64>,
-    /// The partitions that have changed, by number.
+    /// The changed partitions, by partition number.
     partitions: BTreeMap<usize, Partition>,
 }
 
-/// The deltas that lead to the table in force, the oldest first. Together they have no more
-/// nodes and partitions than it has.
+/// The most recent deltas up to the current table, oldest first. Old deltas are evicted so that the
+/// deltas together never hold more nodes and partitions than the table itself.
 #[derive(Default)]
-pub(crate) struct Deltas(VecDeque<Encoded>);
+pub(crate) struct Deltas(VecDeque<EncodedDelta>);
 
-struct Encoded {
+struct EncodedDelta {
     base: u64,
-    /// How many nodes and partitions it names.
+    /// Number of nodes and partitions in the delta, plus one.
     size: usize,
     bytes: Bytes,
 }
 
 impl Deltas {
-    /// Notes that `new` is in force instead of `old`.
+    /// Records the delta from `old` to `new`, which is now the current table.
     pub(crate) fn push(&mut self, old: &Table, new: &Table) {
         let mut table = new.clone();
         table.nodes.retain(|node| old.node(node.number) != Some(node));
@@ -46,16 +47,17 @@ impl Deltas {
         let delta = Delta { base: old.version, table, gone, partitions: partitions.collect() };
 
         let size = 1 + delta.table.nodes.len() + delta.gone.len() + delta.partitions.len();
-        // Nothing that JSON lacks.
+        // A delta is always representable in JSON.
         let bytes = serde_json::to_vec(&delta).unwrap_or_default().into();
-        self.0.push_back(Encoded { base: old.version, size, bytes });
-        let most = new.nodes.len() + new.partitions.len();
-        while self.0.iter().map(|delta| delta.size).sum::<usize>() > most {
+        self.0.push_back(EncodedDelta { base: old.version, size, bytes });
+        let max_size = new.nodes.len() + new.partitions.len();
+        while self.0.iter().map(|delta| delta.size).sum::<usize>() > max_size {
             self.0.pop_front();
         }
     }
 
-    /// Those that lead from a version to the table in force; none when not all are kept.
+    /// Returns the deltas from `version` to the current table, or an empty list if some of them
+    /// were evicted.
     pub(crate) fn since(&self, version: u64) -> Vec<Bytes> {
         let some = self.0.iter().skip_while(|delta| delta.base != version);
         some.map(|delta| delta.bytes.clone()).collect()
@@ -63,19 +65,22 @@ impl Deltas {
 }
 
 impl Table {
-    /// The version that deltas make of this one.
+    /// Returns the table that results from applying `deltas` to this one.
     ///
     /// # Errors
-    /// When they are of another version, or make a table that contradicts itself.
-    pub(crate) fn with(&self, deltas: &[Bytes]) -> Result<Self, TableError> {
+    /// Fails if a delta has a different base version or the result is inconsistent.
+    pub(crate) fn with_deltas(&self, deltas: &[Bytes]) -> Result<Self, TableError> {
         deltas.iter().try_fold(self.clone(), |old, bytes| old.apply(bytes))?.checked()
     }
 
     fn apply(self, bytes: &[u8]) -> Result<Self, TableError> {
         let Delta { base, mut table, gone, mut partitions } = serde_json::from_slice(bytes)?;
         if base != self.version {
-            let detail = format!("a delta of version {base} came for version {}", self.version);
-            return Err(TableError::Damaged(detail));
+            let detail = format!(
+                "received a delta for version {base}, but the table is at version {}",
+                self.version
+            );
+            return Err(TableError::Corrupt(detail));
         }
         let nodes = self.nodes.into_iter().filter(|node| !gone.contains(&node.number));
         let nodes: BTreeMap<u64, _> = nodes.chain(table.nodes).map(|n| (n.number, n)).collect();

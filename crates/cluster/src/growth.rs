@@ -1,8 +1,8 @@
-//! Growing tenants: one that has many series is spread over more partitions.
+//! Spreads a tenant's series over more partitions as the tenant grows.
 //!
-//! A series goes to another partition then, and readers ask all ingesters anyway; so
-//! nothing but the distributors need to know, and it does no harm when they learn it at
-//! different moments.
+//! When the number of partitions increases, some series move to another partition. Readers query
+//! all ingesters anyway, so only distributors need to know about the change. The distributors do
+//! not have to switch at the same time.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,33 @@ use crate::Table;
 use crate::reports::Report;
 use crate::table::Spread;
 
-/// Active series of a tenant for which one more partition pays.
-const SERIES_A_PARTITION: u64 = 200_000;
-/// For so long after a tenant was spread anew some of its series count twice, in
-/// milliseconds: where they were, and where they are.
-const SETTLING_MS: i64 = 60 * 60_000;
+/// Target number of a tenant's active series per partition.
+const SERIES_PER_PARTITION: u64 = 200_000;
+/// Minimum time between two increases of a tenant's partition count, in milliseconds. During this
+/// time, moved series are counted twice: in their old and in their new partition.
+const SPREAD_COOLDOWN_MS: i64 = 60 * 60_000;
 
-/// Spreads tenants as their series demand, by what the nodes have said. What they are
-/// spread over never becomes less.
+/// Raises each tenant's number of partitions to match its reported active series. The number never
+/// decreases.
 pub(crate) fn spread_tenants<'a>(
     next: &mut Table,
-    said: impl Iterator<Item = &'a Report>,
+    reports: impl Iterator<Item = &'a Report>,
     now_ms: i64,
 ) {
     let mut active: BTreeMap<&str, u64> = BTreeMap::new();
-    for (tenant, series) in said.flat_map(|said| &said.held).flat_map(|held| &held.active) {
+    for (tenant, series) in reports
+        .flat_map(|report| &report.replica_report)
+        .flat_map(|replica_report| &replica_report.active)
+    {
         *active.entry(tenant).or_default() += series;
     }
-    let most = next.partitions.len() as u64;
+    let max_partitions = next.partitions.len() as u64;
     for (tenant, series) in active {
-        let partitions = series.div_ceil(SERIES_A_PARTITION).min(most) as u32;
-        let known = next.spread.get(tenant).copied().unwrap_or_default();
-        if partitions > known.partitions && now_ms >= known.since_ms.saturating_add(SETTLING_MS) {
+        let partitions = series.div_ceil(SERIES_PER_PARTITION).min(max_partitions) as u32;
+        let current = next.spread.get(tenant).copied().unwrap_or_default();
+        if partitions > current.partitions
+            && now_ms >= current.since_ms.saturating_add(SPREAD_COOLDOWN_MS)
+        {
             next.spread.insert(tenant.to_owned(), Spread { partitions, since_ms: now_ms });
         }
     }

@@ -1,4 +1,5 @@
-//! What other nodes ask: `proto/varve/v1/cluster.proto`.
+//! The server side of the `Cluster` gRPC service (`proto/varve/v1/cluster.proto`), and the drain
+//! and forget operations.
 
 use std::sync::Arc;
 
@@ -11,12 +12,12 @@ use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster;
 
 use crate::Table;
-use crate::checkpoint::{learn, of_neighbours};
+use crate::checkpoint::{merge_checkpoints, peer_checkpoints};
 use crate::member::{Member, Phase};
-use crate::peers::soon;
+use crate::peers::with_timeout;
 use crate::reports::Report;
 
-/// The gRPC service of a member.
+/// The `Cluster` gRPC service of a member.
 #[derive(Clone)]
 pub(crate) struct Service(pub(crate) Arc<Member>);
 
@@ -26,15 +27,15 @@ impl Cluster for Service {
         &self,
         _: Request<v1::HelloRequest>,
     ) -> Result<Response<v1::HelloResponse>, Status> {
-        let (folder, process) = (self.0.info.folder.clone(), self.0.process.clone());
-        Ok(Response::new(v1::HelloResponse { folder, process }))
+        let (data_dir_id, process) = (self.0.info.data_dir_id.clone(), self.0.process.clone());
+        Ok(Response::new(v1::HelloResponse { data_dir_id, process }))
     }
 
     async fn report(
         &self,
         request: Request<v1::ReportRequest>,
     ) -> Result<Response<v1::ReportResponse>, Status> {
-        self.0.take_report(request.into_inner()).await.map(Response::new)
+        self.0.handle_report(request.into_inner()).await.map(Response::new)
     }
 
     async fn status(
@@ -46,120 +47,131 @@ impl Cluster for Service {
 }
 
 impl Member {
-    /// Takes a report, and answers with what the caller does not know yet.
-    pub(crate) async fn take_report(
+    /// Handles a node's heartbeat report. The response contains the cluster table updates and
+    /// checkpoints that the node is missing.
+    pub(crate) async fn handle_report(
         &self,
         request: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
-        let v1::ReportRequest { to, asks_checkpoints, takes_deltas, .. } = request;
+        let v1::ReportRequest { to, wants_checkpoints, accepts_deltas, .. } = request;
         let failure = request.failure.clone();
-        let said = Report::try_from(request);
-        let said = said.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
+        let report = Report::try_from(request);
+        let report = report.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
         let has_ended = matches!(*self.phase.borrow(), Phase::Ended(_));
         let table = self.table().filter(|table| !has_ended && self.number(table) == Some(to));
-        let other = || status(ErrorKind::Unavailable, format!("node {to} is not here"));
+        let other = || {
+            status(
+                ErrorKind::Unavailable,
+                format!("the request is for node {to}, but this process is not that node"),
+            )
+        };
         let table = table.ok_or_else(other)?;
         let mut response = v1::ReportResponse::default();
-        if takes_deltas {
-            response.deltas = self.state.lock().deltas.since(said.version);
+        if accepts_deltas {
+            response.deltas = self.state.lock().deltas.since(report.version);
         }
-        if said.version < table.version && response.deltas.is_empty() {
+        if report.version < table.version && response.deltas.is_empty() {
             response.table = table.encode();
         }
         let is_controller = {
             let mut state = self.state.lock();
-            state.behind |= said.version > table.version;
+            state.behind |= report.version > table.version;
             response.controller = state.controller;
             if state.reports.is_some() {
                 response.oldest_ms.clone_from(&state.oldest);
             }
-            if let Some(node) = table.node_of(&said.info.folder).map(|node| node.number) {
+            if let Some(node) = table.node_of(&report.info.data_dir_id).map(|node| node.number) {
                 state.failures.retain(|other, _| *other != node && table.node(*other).is_some());
                 if !failure.is_empty() {
                     state.failures.insert(node, failure);
                 }
                 let known = &mut state.checkpoints;
-                learn(known, [(node, said.checkpoint_ms)]);
+                merge_checkpoints(known, [(node, report.checkpoint_ms)]);
                 response.checkpoint_ms = known[&node];
-                if asks_checkpoints {
-                    let neighbours = of_neighbours(known, &table, node);
-                    response.checkpoints_ms = neighbours.into_iter().collect();
+                if wants_checkpoints {
+                    let peers = peer_checkpoints(known, &table, node);
+                    response.checkpoints_ms = peers.into_iter().collect();
                 }
             }
             state.reports.is_some()
         };
-        // A process that was a node and is none any more learns that by the table.
-        let is_former = said.node != 0 && table.node_of(&said.info.folder).is_none();
+        // Ignore the report of a removed node. The table in the response notifies it of its
+        // removal.
+        let is_former = report.node != 0 && table.node_of(&report.info.data_dir_id).is_none();
         if is_controller && !is_former {
-            if let Some(address) = self.find_original(&said).await {
-                response.copied_at = address;
+            if let Some(address) = self.find_original(&report).await {
+                response.duplicate_address = address;
                 return Ok(response);
             }
-            // Its folder was brought back from a backup, and it does not know yet.
-            if response.checkpoint_ms > said.checkpoint_ms {
+            // The caller's data directory was restored from a backup. Ignore its report until it
+            // has detected the restore from this response.
+            if response.checkpoint_ms > report.checkpoint_ms {
                 return Ok(response);
             }
-            if !self.is_known(&table, &said) {
-                self.call_back(&said).await?;
-                let bucket = |e: Error| status(e.kind, format!("its bucket: {e}"));
-                let is_new = table.node_of(&said.info.folder).is_none();
-                if is_new && !self.has_applied(&said).await.map_err(bucket)? {
+            if !self.is_address_verified(&table, &report) {
+                self.verify_address(&report).await?;
+                let bucket = |e: Error| {
+                    status(e.kind, format!("the controller failed to access the bucket: {e}"))
+                };
+                let is_new = table.node_of(&report.info.data_dir_id).is_none();
+                if is_new && !self.has_join_request(&report).await.map_err(bucket)? {
                     response.has_other_bucket = true;
                     return Ok(response);
                 }
             }
             if let Some(reports) = &mut self.state.lock().reports {
-                reports.record(said, Instant::now());
+                reports.record(report, Instant::now());
             }
         }
         Ok(response)
     }
 
-    /// The address of another process that works with a copy of the caller's data
-    /// folder and was here first.
-    async fn find_original(&self, said: &Report) -> Option<String> {
+    /// Detects a copied data directory. Returns the address of another running process that has
+    /// already reported the same data directory ID as the caller.
+    async fn find_original(&self, report: &Report) -> Option<String> {
         let first = {
             let state = self.state.lock();
-            state.reports.as_ref()?.of(&said.info.folder, Instant::now())?.clone()
+            state.reports.as_ref()?.of(&report.info.data_dir_id, Instant::now())?.clone()
         };
-        if first.process == said.process {
+        if first.process == report.process {
             return None;
         }
-        let other = soon(self.peers.hello(&first.info.address)).await.ok()?;
+        let other = with_timeout(self.peers.hello(&first.info.address)).await.ok()?;
         (other.process == first.process).then(|| first.info.address.to_string())
     }
 
-    /// Whether it is known that the caller is where it says.
-    fn is_known(&self, table: &Table, said: &Report) -> bool {
-        let address = &said.info.address;
-        table.node_of(&said.info.folder).is_some_and(|n| n.info.address == *address)
+    /// Returns whether the caller's advertised address has already been verified.
+    fn is_address_verified(&self, table: &Table, report: &Report) -> bool {
+        let address = &report.info.address;
+        table.node_of(&report.info.data_dir_id).is_some_and(|n| n.info.address == *address)
             || self.state.lock().reports.as_ref().is_some_and(|reports| {
-                let last = reports.of(&said.info.folder, Instant::now());
-                last.is_some_and(|l| l.process == said.process && l.info.address == *address)
+                let last = reports.of(&report.info.data_dir_id, Instant::now());
+                last.is_some_and(|l| l.process == report.process && l.info.address == *address)
             })
     }
 
-    /// Makes sure that the caller is where it says.
-    async fn call_back(&self, said: &Report) -> Result<(), Status> {
-        let address = &said.info.address;
-        let refused = |why: String| {
+    /// Verifies that the caller is reachable at its advertised address.
+    async fn verify_address(&self, report: &Report) -> Result<(), Status> {
+        let address = &report.info.address;
+        let refused = |cause: String| {
             let text = format!(
-                "the process that reports as {address} cannot be reached there (setting server.advertise): {why}"
+                "the process cannot be reached at its advertised address {address} (setting \
+                 server.advertise_address): {cause}"
             );
             status(ErrorKind::Execution, text)
         };
-        match soon(self.peers.hello(address)).await {
-            Ok(other) if other.process == said.process => Ok(()),
-            Ok(_) => Err(refused("another process answers".to_owned())),
+        match with_timeout(self.peers.hello(address)).await {
+            Ok(other) if other.process == report.process => Ok(()),
+            Ok(_) => Err(refused("a different process is listening at that address".to_owned())),
             Err(error) => Err(refused(error.message().to_owned())),
         }
     }
 
-    /// Marks a node as leaving, or as staying.
+    /// Marks a node as leaving, or clears the mark if `cancel` is set.
     pub(crate) async fn drain(&self, number: u64, cancel: bool) -> Result<(), Error> {
         let mark = |table: &mut Table| {
             let node = table.nodes.iter_mut().find(|node| node.number == number);
-            let node = node.ok_or_else(|| unknown(number))?;
+            let node = node.ok_or_else(|| node_not_found(number))?;
             let changes = node.leaving == cancel;
             node.leaving = !cancel;
             Ok(changes)
@@ -167,36 +179,37 @@ impl Member {
         self.change(mark).await
     }
 
-    /// Gives a node up that does not answer.
+    /// Removes an unreachable node from the cluster and records any possible data loss.
     pub(crate) async fn forget(&self, number: u64) -> Result<(), Error> {
         let newest = self.store.newest().await?;
         let node = newest.as_ref().and_then(|table| table.node(number));
-        let node = node.ok_or_else(|| unknown(number))?;
+        let node = node.ok_or_else(|| node_not_found(number))?;
         let address = &node.info.address;
-        let answers = soon(self.peers.hello(address)).await;
-        if answers.is_ok_and(|other| other.folder == node.info.folder) {
+        let hello = with_timeout(self.peers.hello(address)).await;
+        if hello.is_ok_and(|other| other.data_dir_id == node.info.data_dir_id) {
             let text = format!(
-                "node {number} answers at {address}: drain it, so that nothing is lost, or stop it first"
+                "node {number} is still running at {address}: drain it to avoid losing data, or \
+                 stop it first"
             );
             return Err(Error::new(ErrorKind::Execution, text));
         }
         let status = self.status().await;
-        let said = status.nodes.iter().find(|node| node.node == number);
-        let oldest = match said.map_or(i64::MIN, |said| said.oldest_ms) {
-            // It may have been the only one.
-            i64::MIN => self.signed_oldest(number).await,
+        let node_status = status.nodes.iter().find(|node| node.node == number);
+        let oldest = match node_status.map_or(i64::MIN, |node| node.oldest_ms) {
+            // The node may have been the only one in the cluster, so check its lease.
+            i64::MIN => self.oldest_from_lease(number).await,
             oldest => oldest,
         };
         let now = self.clock.now_ms();
-        let give_up = |table: &mut Table| {
+        let forget_node = |table: &mut Table| {
             let is_there = table.node(number).is_some();
-            table.give_up(number, Some(oldest), now);
+            table.forget_node(number, Some(oldest), now);
             Ok(is_there)
         };
-        self.change(give_up).await
+        self.change(forget_node).await
     }
 }
 
-fn unknown(node: u64) -> Error {
+fn node_not_found(node: u64) -> Error {
     Error::new(ErrorKind::NotFound, format!("the cluster has no node {node}"))
 }

@@ -1,39 +1,39 @@
-//! Reporting to the controller: every second, each node and each process that
-//! wants to be one.
+//! Heartbeats: every node, and every process that is trying to join, reports to the controller once
+//! a second.
 //!
-//! The controller is the ingester with the lowest number that answers. A node
-//! finds it by trying from below; whoever comes to itself has the duty, and goes
-//! on looking whether one below it is back. So a round costs a node one call, and
-//! a few while the controller is away.
+//! The controller is the reachable ingester with the lowest node ID. A node finds the controller by
+//! contacting the candidates in ascending order of ID. If no candidate with a lower ID responds,
+//! the node becomes the controller itself, and keeps checking whether such a candidate has
+//! returned. Each node therefore makes one call per round, or a few while the controller is down.
 
 use tokio::time::Instant;
 use varve_wire::v1;
 
-use crate::checkpoint::learn;
+use crate::checkpoint::merge_checkpoints;
 use crate::member::Member;
-use crate::peers::soon;
+use crate::peers::with_timeout;
+use crate::reconcile::controllers;
 use crate::reports::Reports;
-use crate::rules::controllers;
 use crate::{ClusterError, Table};
 
-/// The most nodes that are tried in one round.
-const ATTEMPTS: usize = 3;
+/// Maximum number of nodes tried in one round.
+const MAX_CANDIDATES_PER_ROUND: usize = 3;
 
 impl Member {
-    /// Reports once.
+    /// Sends one report to the controller, looking for a new controller if necessary.
     ///
     /// # Errors
-    /// When this process can be no node any more.
+    /// Fails if this process can no longer be a member of the cluster.
     pub(crate) async fn report_round(&self) -> Result<(), ClusterError> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_CANDIDATES_PER_ROUND {
             let Some(table) = self.table() else { return Ok(()) };
             let own = self.number(&table);
             let candidates = controllers(&table);
             let Some(to) = self.choose(&candidates, own) else { break };
             if Some(to) == own {
-                self.note_oldest(&table, to);
-                self.check_folder(&table, &candidates, to).await?;
-                return self.look_below(&table, &candidates, to).await;
+                self.update_oldest_unshipped(&table, to);
+                self.confirm_own_checkpoint(&table, &candidates, to).await?;
+                return self.probe_lower_nodes(&table, &candidates, to).await;
             }
             if self.report_to(&table, to).await? {
                 self.state.lock().alone = false;
@@ -49,45 +49,48 @@ impl Member {
         Ok(())
     }
 
-    /// The node to report to next; notes when this process has the duty itself.
+    /// Chooses the node to report to next. If this node is chosen, it becomes the controller.
     fn choose(&self, candidates: &[u64], own: Option<u64>) -> Option<u64> {
         let mut state = self.state.lock();
         let known = candidates.iter().find(|node| **node == state.controller);
         let to = *known.or(candidates.first())?;
-        // It comes after none but those below it.
+        // Only nodes with a lower ID take precedence over this one.
         let to = own.filter(|own| candidates.contains(own)).map_or(to, |own| own.min(to));
         state.controller = to;
         if Some(to) != own {
             state.reports = None;
         } else if state.reports.is_none() {
-            tracing::info!(node = to, "is the controller");
+            tracing::info!(node = to, "this node is now the controller");
             state.reports = Some(Reports::new(Instant::now()));
-            // The one before it may have changed the table and told nobody.
+            // The previous controller may have published a table that no other node has seen.
             state.behind = true;
         }
         Some(to)
     }
 
-    /// As the controller after its start: has another node say what it knows of this data
-    /// folder. Whoever reports is told by that.
-    async fn check_folder(
+    /// Sends a report from the controller to another node after startup, so that the other node can
+    /// confirm the controller's checkpoint. All other nodes get their confirmation in the responses
+    /// to their regular reports.
+    async fn confirm_own_checkpoint(
         &self,
         table: &Table,
         candidates: &[u64],
         own: u64,
     ) -> Result<(), ClusterError> {
-        for other in candidates.iter().filter(|node| **node != own).take(ATTEMPTS) {
+        for other in candidates.iter().filter(|node| **node != own).take(MAX_CANDIDATES_PER_ROUND) {
             if self.pool.is_confirmed() || self.report_to(table, *other).await? {
                 break;
             }
         }
-        // Whoever reports here must not be sent to the one that was asked.
+        // `report_to` overwrote the controller ID. Restore it, so that reporting nodes are not
+        // redirected to the node that was just contacted.
         self.state.lock().controller = own;
         Ok(())
     }
 
-    /// Looks whether one of those who come before this controller is back.
-    async fn look_below(
+    /// Checks whether a candidate with a lower ID than this controller is reachable again. Tries
+    /// one candidate per round.
+    async fn probe_lower_nodes(
         &self,
         table: &Table,
         candidates: &[u64],
@@ -99,42 +102,52 @@ impl Member {
         }
         let turn = {
             let mut state = self.state.lock();
-            state.looked += 1;
-            state.looked
+            state.controller_probes += 1;
+            state.controller_probes
         };
         self.report_to(table, candidates[turn % below]).await.map(drop)
     }
 
-    /// Reports to a node; says whether it has answered.
+    /// Reports to node `to` and processes the response. Returns whether the node responded.
     async fn report_to(&self, table: &Table, to: u64) -> Result<bool, ClusterError> {
         let Some(node) = table.node(to) else { return Ok(false) };
         let address = &node.info.address;
-        let asks_checkpoints = self.state.lock().asks_checkpoints;
-        let report = v1::ReportRequest { asks_checkpoints, ..self.request(table, to) };
-        let answer = match soon(self.peers.report(address, report)).await {
-            Ok(answer) => answer,
+        let wants_checkpoints = self.state.lock().wants_checkpoints;
+        let report = v1::ReportRequest { wants_checkpoints, ..self.request(table, to) };
+        let response = match with_timeout(self.peers.report(address, report)).await {
+            Ok(response) => response,
             Err(status) => {
-                // Another refusal says itself what is wrong.
+                // Suggest a fix only for an unreachable node. The messages of other errors already
+                // explain the problem.
                 let remedy = match status.code() {
                     tonic::Code::Unavailable => {
-                        format!("start it, or if its disk is gone: varve cluster forget {to}")
+                        format!(
+                            "start the node, or if its disk is lost, run: varve cluster forget \
+                             {to}"
+                        )
                     }
                     _ => String::new(),
                 };
-                self.wait_for(format!("node {to} at {address}: {}", status.message()), remedy);
+                self.wait_for(
+                    format!("failed to report to node {to} at {address}: {}", status.message()),
+                    remedy,
+                );
                 return Ok(false);
             }
         };
-        if answer.has_other_bucket {
+        if response.has_other_bucket {
             return Err(ClusterError::Refused(format!(
-                "node {to} at {address} is in a cluster with another bucket, of which this one is a copy: to begin a cluster of its own, delete __varve/cluster in it, or else start with the bucket of the others"
+                "this process's bucket is a copy of the bucket used by node {to} at {address}: \
+                 to join that cluster, use its bucket; to start a separate cluster, delete \
+                 __varve/cluster in the copy"
             )));
         }
-        let v1::ReportResponse { table: newer, controller, copied_at, oldest_ms, .. } = answer;
-        if !copied_at.is_empty() {
-            return Err(self.copied(&copied_at));
+        let v1::ReportResponse { table: newer, controller, duplicate_address, oldest_ms, .. } =
+            response;
+        if !duplicate_address.is_empty() {
+            return Err(self.duplicate_node_error(&duplicate_address));
         }
-        // Only ever further down, so that nobody is sent in circles.
+        // Follow redirects only to lower IDs, which prevents loops.
         let controller = if controller == 0 { to } else { controller.min(to) };
         {
             let mut state = self.state.lock();
@@ -142,60 +155,70 @@ impl Member {
             if !oldest_ms.is_empty() {
                 state.oldest = oldest_ms;
             }
-            state.asks_checkpoints &= !asks_checkpoints;
-            learn(&mut state.checkpoints, answer.checkpoints_ms);
+            state.wants_checkpoints &= !wants_checkpoints;
+            merge_checkpoints(&mut state.checkpoints, response.checkpoints_ms);
         }
         if let Some(own) = self.number(table) {
-            self.hear_checkpoint(own, answer.checkpoint_ms).await?;
+            self.verify_checkpoint(own, response.checkpoint_ms).await?;
             self.pool.confirm(true);
         }
-        if newer.is_empty() && answer.deltas.is_empty() {
-            let what = format!("node {to} at {address} has not let this process in yet");
-            self.wait_for(what, String::new());
+        if newer.is_empty() && response.deltas.is_empty() {
+            let reason = format!("waiting for node {to} at {address} to admit this process");
+            self.wait_for(reason, String::new());
             return Ok(true);
         }
-        match if newer.is_empty() { table.with(&answer.deltas) } else { Table::decode(&newer) } {
+        match if newer.is_empty() {
+            table.with_deltas(&response.deltas)
+        } else {
+            Table::decode(&newer)
+        } {
             Ok(newer) => self.adopt(newer).await?,
-            Err(error) => self.wait_for(format!("node {to} at {address}: {error}"), String::new()),
+            Err(error) => self.wait_for(
+                format!("failed to read the cluster table from node {to} at {address}: {error}"),
+                String::new(),
+            ),
         }
         self.announce();
         Ok(true)
     }
 
-    /// Tells why this process stops: the controller, and the first of those that may be it
-    /// next. Where the data folder is gone, that is why, whatever has failed first.
-    pub(crate) async fn tell_failure(&self, why: &str) {
-        let why = self.folder.loss().await.unwrap_or_else(|| why.to_owned());
-        let _ = self.failure.set(why);
+    /// Sends the reason why this process is stopping to the controller and to the next controller
+    /// candidates. If the data directory is missing, the missing directory is reported as the
+    /// cause, regardless of which operation failed first.
+    pub(crate) async fn report_failure(&self, cause: &str) {
+        let cause = self.data_dir.missing_error().await.unwrap_or_else(|| cause.to_owned());
+        let _ = self.failure.set(cause);
         let Some(table) = self.table() else { return };
         let others = controllers(&table).into_iter().filter(|to| Some(*to) != self.number(&table));
-        let calls = others.take(ATTEMPTS).filter_map(|to| {
+        let calls = others.take(MAX_CANDIDATES_PER_ROUND).filter_map(|to| {
             let address = &table.node(to)?.info.address;
-            Some(soon(self.peers.report(address, self.request(&table, to))))
+            Some(with_timeout(self.peers.report(address, self.request(&table, to))))
         });
         futures::future::join_all(calls).await;
     }
 
-    /// A report to a node.
+    /// Builds the report request for node `to`.
     fn request(&self, table: &Table, to: u64) -> v1::ReportRequest {
         let failure = self.failure.get().cloned().unwrap_or_default();
-        // Only a node is sure to know the format of later versions.
-        let takes_deltas = self.number(table).is_some();
-        v1::ReportRequest { to, failure, takes_deltas, ..self.report(table).into() }
+        // Only a member is guaranteed to support the format of later table versions.
+        let accepts_deltas = self.number(table).is_some();
+        v1::ReportRequest { to, failure, accepts_deltas, ..self.report(table).into() }
     }
 
-    /// Before anything else of a node that was here before: looks whether another
-    /// process works with a copy of its folder, at the address that others know.
+    /// Checks at startup whether another process runs on a copy of this data directory, at the
+    /// address that the table lists for this node.
     pub(crate) async fn check_for_copy(&self) -> Result<(), ClusterError> {
         let table = self.table();
-        let node = table.as_ref().and_then(|table| table.node_of(&self.info.folder));
+        let node = table.as_ref().and_then(|table| table.node_of(&self.info.data_dir_id));
         let Some(node) = node.filter(|node| node.info.address != self.info.address) else {
             return Ok(());
         };
         let known = &node.info.address;
-        match soon(self.peers.hello(known)).await {
-            Ok(other) if other.folder == self.info.folder && other.process != self.process => {
-                Err(self.copied(&known.to_string()))
+        match with_timeout(self.peers.hello(known)).await {
+            Ok(other)
+                if other.data_dir_id == self.info.data_dir_id && other.process != self.process =>
+            {
+                Err(self.duplicate_node_error(&known.to_string()))
             }
             _ => Ok(()),
         }

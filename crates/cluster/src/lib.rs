@@ -1,54 +1,59 @@
-//! The cluster: who is in it, who hosts what, and channels to them.
+//! Cluster membership, partition placement and gRPC channels between nodes.
 //!
-//! Processes with one bucket are one cluster. What it consists of is its
-//! [`Table`], of which each version is an object of the bucket; [`Cluster`] is
-//! a process' part in it, and [`Topology`] what the roles of a process need to
-//! know. Roles talk to each other only through channels from [`Pool`], also
-//! when they share a process, so that there is one code path.
+//! All processes that share a bucket form one cluster.
+//!
+//! - [`Table`], the cluster table, lists the nodes and the replicas of each partition. Each version
+//!   is an object in the bucket.
+//! - [`Cluster`] manages one process's membership.
+//! - [`Topology`] is the view of the table that the process's roles use.
+//! - [`Pool`] provides the channels between roles. Roles use them even within one process, so that
+//!   there is a single code path.
 
 mod address;
+mod balance;
 mod checkpoint;
+mod connection;
 mod control;
-mod counted;
 mod credentials;
+mod data_dir;
 mod delta;
 mod digests;
-mod folder;
 mod growth;
 mod grpc;
 mod heartbeat;
+mod lease;
 mod local;
 mod member;
 mod node;
-mod oldest;
+mod ownership;
 mod peers;
 mod placement;
 mod pool;
+mod reconcile;
 mod reports;
 mod routes;
-mod rules;
 mod serve;
-mod spread;
 mod status;
 mod store;
-mod succession;
 mod table;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod unshipped;
 mod versions;
 
 pub use address::{Address, AddressError};
 pub use credentials::{Credentials, Secret};
 pub use local::LocalNetwork;
 pub use node::{Cluster, ClusterConfig, ClusterError, Deps, NodeConfig};
+pub use ownership::{RoleMembers, RoleMembersFn};
 pub use placement::rendezvous;
 pub use pool::{Channel, Pool, RpcConfig};
-pub use reports::Held;
+pub use reports::ReplicaReport;
 pub use routes::LateRoutes;
 pub use serve::{MAX_MESSAGE, serve_local, serve_tcp};
 pub use store::TableStore;
 pub use table::{
-    FIRST_REPLICA, Former, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError,
+    FIRST_REPLICA, FormerGroup, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError,
 };
-pub use topology::{Group, GroupMember, Standing, Topology};
+pub use topology::{Group, GroupMember, ReplicaState, Topology};

@@ -1,6 +1,5 @@
-//! A network of one process: connections are pairs of in-memory pipes, so
-//! that gRPC between roles of one process takes the path of real gRPC
-//! without a socket.
+//! An in-process network of in-memory pipes. Roles in the same process use it to call each other
+//! over real gRPC without a socket.
 
 use std::io;
 
@@ -8,12 +7,12 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
-/// Bytes that a pipe holds before its writer waits.
+/// Buffer size of a pipe. A writer waits when the buffer is full.
 const PIPE_BYTES: usize = 1 << 20;
-/// Connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: usize = 64;
 
-/// The process' own network, with one listener.
+/// The in-process network, which has a single listener.
 #[derive(Debug)]
 pub struct LocalNetwork {
     connect: mpsc::Sender<DuplexStream>,
@@ -21,13 +20,13 @@ pub struct LocalNetwork {
 }
 
 impl LocalNetwork {
-    /// A network on which nobody listens yet.
+    /// Creates a network that has no listener yet.
     pub fn new() -> Self {
         let (connect, accept) = mpsc::channel(BACKLOG);
         Self { connect, accept: Mutex::new(Some(accept)) }
     }
 
-    /// The listener's side; `None` when it was taken before.
+    /// Takes the receiver of incoming connections. Returns `None` if it was already taken.
     pub(crate) fn listen(&self) -> Option<mpsc::Receiver<DuplexStream>> {
         self.accept.lock().take()
     }
@@ -39,7 +38,7 @@ impl LocalNetwork {
         Ok(client)
     }
 
-    /// What a connector needs to open connections.
+    /// Returns the handle to pass to [`Self::connect`].
     pub(crate) fn connector(&self) -> mpsc::Sender<DuplexStream> {
         self.connect.clone()
     }

@@ -1,4 +1,4 @@
-//! What a process knows of its cluster, and how it follows the table.
+//! A process's membership state, and the loop that keeps its cluster table up to date.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -9,102 +9,105 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use ulid::Ulid;
 use varve_model::{Error, ErrorKind};
-use varve_runtime::{Clock, RateLimitedLog, random_bytes, random_share};
+use varve_runtime::{Clock, RateLimitedLog, random_bytes, random_fraction};
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
+use crate::data_dir::DataDir;
 use crate::delta::Deltas;
-use crate::folder::Folder;
+use crate::lease::LeaseWatch;
 use crate::peers::Peers;
-use crate::reports::{Held, Report, Reports};
-use crate::succession::Silence;
+use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
 use crate::{Address, ClusterError, Pool, Table, TableStore, Topology};
 
-/// How often nodes report.
-pub(crate) const ROUND: Duration = Duration::from_secs(1);
-/// The least time between two reports of a node that hears of newer tables.
-const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
-/// The most changes that a process makes at once.
-const STEPS: usize = 8;
-/// How long the only node of a cluster waits at its start for the bucket to say
-/// whether another has taken its place.
-const BUCKET_PATIENCE: Duration = Duration::from_secs(5);
-/// The most problems that a process tells of.
+/// Interval between a node's reports.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two reports, which applies when a newer table triggers an early report.
+const MIN_REPORT_GAP: Duration = Duration::from_millis(20);
+/// Maximum number of consecutive `bucket_round` calls per report interval.
+const MAX_ROUNDS_PER_TICK: usize = 8;
+/// How long the node of a single-node cluster waits for the bucket at startup, to check whether it
+/// has been replaced.
+const STARTUP_BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of problems that a process reports.
 const MAX_PROBLEMS: usize = 100;
-/// How often a change of the table is tried when others change it, too.
-const ATTEMPTS: usize = 10;
+/// Maximum number of attempts to update the table when concurrent updates conflict.
+const MAX_UPDATE_ATTEMPTS: usize = 10;
 
-/// Says what an ingester's replicas hold.
-type SaysHeld = Box<dyn Fn() -> Held + Send + Sync>;
-/// Says what is wrong with a process.
-type SaysProblems = Box<dyn Fn() -> Vec<ClusterProblem> + Send + Sync>;
+/// A callback that returns the state of an ingester's replicas.
+type ReplicaReportFn = Box<dyn Fn() -> ReplicaReport + Send + Sync>;
+/// A callback that returns the current problems of a process.
+type ProblemsFn = Box<dyn Fn() -> Vec<ClusterProblem> + Send + Sync>;
 
-/// A process of a cluster. All that it does is in modules of their own.
+/// A process's membership in a cluster. Its methods are spread over the modules of this crate.
 pub(crate) struct Member {
-    /// What it says of itself.
+    /// The address, zone and roles that this node advertises.
     pub(crate) info: NodeInfo,
-    /// Drawn when it started, a ULID.
+    /// The process ID, a ULID generated at startup.
     pub(crate) process: String,
     pub(crate) started_ms: i64,
-    /// How many partitions a cluster gets that it founds, and replicas of each.
+    /// The partition count and replication factor to use if this process bootstraps the cluster.
     pub(crate) partitions: (u32, u32),
-    pub(crate) folder: Folder,
+    pub(crate) data_dir: DataDir,
     pub(crate) store: Arc<dyn TableStore>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) held: OnceLock<SaysHeld>,
-    pub(crate) problems: OnceLock<SaysProblems>,
-    /// Why the process cannot go on, once that is so.
+    pub(crate) replica_report: OnceLock<ReplicaReportFn>,
+    pub(crate) problems: OnceLock<ProblemsFn>,
+    /// The reason why the process is stopping, once it has failed.
     pub(crate) failure: OnceLock<String>,
     pub(crate) state: Mutex<State>,
-    /// One table is taken over at a time.
+    /// Serializes the adoption of new tables.
     pub(crate) adopting: tokio::sync::Mutex<()>,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) topology: watch::Sender<Arc<Topology>>,
     pub(crate) log: RateLimitedLog,
 }
 
-/// What changes while it runs.
+/// The mutable state of a [`Member`].
 pub(crate) struct State {
-    /// The newest table that it knows.
+    /// The newest known table.
     pub(crate) table: Option<Arc<Table>>,
-    /// Those that lead to it.
+    /// The recent deltas leading up to `table`.
     pub(crate) deltas: Deltas,
-    /// The node that it reports to; its own number when it is the controller, 0
-    /// when it has not looked for one.
+    /// The ID of the node that this process reports to. It is this node's own ID if this node is
+    /// the controller, and 0 before the first search for a controller.
     pub(crate) controller: u64,
-    /// What others have reported while it was the controller.
+    /// The reports received from other nodes; `Some` only while this node is the controller.
     pub(crate) reports: Option<Reports>,
-    /// Of the controller and of nodes that are silent: what they have in no block is not
-    /// older, in milliseconds since the epoch.
+    /// Lower bounds on the timestamps of unshipped samples by node ID, in milliseconds since the
+    /// epoch. Has entries only for the controller and for nodes that are down.
     pub(crate) oldest: HashMap<u64, i64>,
-    /// Those that it knows of, its own among them.
+    /// The known checkpoints, including this node's own.
     pub(crate) checkpoints: Checkpoints,
-    /// Whether it wants to know newer ones of others.
-    pub(crate) asks_checkpoints: bool,
-    /// Why nodes have stopped that could not go on, as far as they have told.
+    /// Whether the next report requests the checkpoints of other nodes.
+    pub(crate) wants_checkpoints: bool,
+    /// The failure reasons that stopped nodes have reported, by node ID.
     pub(crate) failures: BTreeMap<u64, String>,
-    /// Whether nobody has answered it in the last round.
+    /// Whether no other node responded in the last heartbeat round.
     pub(crate) alone: bool,
-    /// Whether there is a newer table in the bucket.
+    /// Whether the bucket may have a newer table.
     pub(crate) behind: bool,
-    /// Whether it is known to which cluster the bucket belongs.
+    /// Whether the bucket has been verified to belong to this cluster.
     pub(crate) bucket_checked: bool,
-    /// When the bucket is asked again although nobody said that there is news.
-    pub(crate) ask_bucket_at: Instant,
-    /// Until when a node leaves a bucket alone that has failed.
-    pub(crate) bucket_away_until: Instant,
-    /// In a cluster of one: its last sign, and the silence of the one before it.
-    pub(crate) signed: Option<Instant>,
-    pub(crate) silence: Option<Silence>,
-    /// Turns of looking for another controller.
-    pub(crate) looked: usize,
+    /// The earliest time for the next periodic poll of the bucket.
+    pub(crate) next_bucket_poll: Instant,
+    /// The time until which a node backs off after a bucket failure.
+    pub(crate) bucket_retry_at: Instant,
+    /// The time when this node last renewed its lease. Used only in a single-node cluster.
+    pub(crate) lease_renewed_at: Option<Instant>,
+    /// The last observed state of the lease, while this process waits to replace the node of a
+    /// single-node cluster.
+    pub(crate) lease_watch: Option<LeaseWatch>,
+    /// Number of probes sent to controller candidates with a lower ID. Used to rotate through the
+    /// candidates.
+    pub(crate) controller_probes: usize,
 }
 
 impl State {
-    /// Of a process that knows nothing yet but checkpoints.
+    /// Creates the initial state from the saved checkpoints.
     pub(crate) fn new(now: Instant, checkpoints: Checkpoints) -> Self {
         Self {
             table: None,
@@ -113,35 +116,35 @@ impl State {
             reports: None,
             oldest: HashMap::new(),
             checkpoints,
-            asks_checkpoints: false,
+            wants_checkpoints: false,
             failures: BTreeMap::new(),
             alone: false,
             behind: false,
             bucket_checked: false,
-            ask_bucket_at: now,
-            bucket_away_until: now,
-            signed: None,
-            silence: None,
-            looked: 0,
+            next_bucket_poll: now,
+            bucket_retry_at: now,
+            lease_renewed_at: None,
+            lease_watch: None,
+            controller_probes: 0,
         }
     }
 }
 
-/// How far a process has come.
+/// The membership phase of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Not a node yet; what it waits for, and what helps.
+    /// The process has not joined yet. The fields are the reason and the suggested fix.
     Waiting(String, String),
-    /// A node.
+    /// The process is a member of the cluster.
     Joined,
-    /// No node any more.
+    /// The process is no longer a member.
     Ended(ClusterError),
 }
 
 impl Member {
-    /// Joins the cluster and takes part in it, until it cannot any more.
-    pub(crate) async fn take_part(&self) -> ClusterError {
-        if let Err(ended) = self.begin().await {
+    /// Joins the cluster and runs the membership protocol. Returns the reason when membership ends.
+    pub(crate) async fn run_membership(&self) -> ClusterError {
+        if let Err(ended) = self.rejoin().await {
             return ended;
         }
         let report = async {
@@ -155,16 +158,17 @@ impl Member {
                 if let Err(ended) = self.report_round().await {
                     return ended;
                 }
-                sleep(BETWEEN_REPORTS).await;
+                sleep(MIN_REPORT_GAP).await;
             }
         };
-        // For itself, because the bucket may take its time.
+        // Run bucket operations concurrently with the reports, so that a slow bucket does not delay
+        // heartbeats.
         let change = async {
             let mut round = rounds();
             loop {
                 round.tick().await;
-                // One change may be the condition of the next.
-                for _ in 0..STEPS {
+                // One table change may enable the next.
+                for _ in 0..MAX_ROUNDS_PER_TICK {
                     match self.bucket_round().await {
                         Ok(true) => {}
                         Ok(false) => break,
@@ -177,32 +181,33 @@ impl Member {
             ended = report => ended,
             ended = change => ended,
             ended = self.write_checkpoints() => ended,
-            ended = self.watch_folder() => ended,
+            ended = self.watch_data_dir() => ended,
         }
     }
 
-    /// Returns when the data folder is gone: what comes into it from then on is lost with
-    /// the process.
-    async fn watch_folder(&self) -> ClusterError {
+    /// Waits until the data directory disappears, then returns an error. The process must stop,
+    /// because any data written afterward would be lost when it exits.
+    async fn watch_data_dir(&self) -> ClusterError {
         let mut round = rounds();
         loop {
             round.tick().await;
-            // Who leaves the cluster removes the file.
-            let _one = self.adopting.lock().await;
-            if let Some(why) = self.folder.loss().await {
-                return ClusterError::Refused(why);
+            // Leaving the cluster also removes `cluster.json`. Hold the lock so that this is not
+            // mistaken for a missing directory.
+            let _guard = self.adopting.lock().await;
+            if let Some(cause) = self.data_dir.missing_error().await {
+                return ClusterError::Refused(cause);
             }
         }
     }
 
-    /// Makes a process that was a node before one again. Others are asked first
-    /// whether it still is, but not waited for.
-    async fn begin(&self) -> Result<(), ClusterError> {
+    /// Rejoins the cluster after a restart. Checks with other nodes whether this node is still a
+    /// member, but does not wait for unreachable ones.
+    async fn rejoin(&self) -> Result<(), ClusterError> {
         let Some(table) = self.table() else { return Ok(()) };
         self.check_for_copy().await?;
         self.report_round().await?;
         if table.nodes.len() == 1
-            && let Ok(done) = timeout(BUCKET_PATIENCE, self.bucket_round()).await
+            && let Ok(done) = timeout(STARTUP_BUCKET_TIMEOUT, self.bucket_round()).await
         {
             done?;
         }
@@ -210,110 +215,122 @@ impl Member {
         Ok(())
     }
 
-    /// The newest table that this process knows.
+    /// Returns the newest table that this process knows.
     pub(crate) fn table(&self) -> Option<Arc<Table>> {
         self.state.lock().table.clone()
     }
 
-    /// The number that a table gives this process.
+    /// Returns this process's node ID in `table`.
     pub(crate) fn number(&self, table: &Table) -> Option<u64> {
-        table.node_of(&self.info.folder).map(|node| node.number)
+        table.node_of(&self.info.data_dir_id).map(|node| node.number)
     }
 
     pub(crate) fn is_ingester(&self) -> bool {
         self.info.roles.contains(INGESTER)
     }
 
-    /// What it reports.
+    /// Builds this process's current report.
     pub(crate) fn report(&self, table: &Table) -> Report {
-        let held = match self.held.get() {
-            Some(held) => Some(held()),
+        let replica_report = match self.replica_report.get() {
+            Some(replica_report) => Some(replica_report()),
             None if self.is_ingester() => None,
-            None => Some(Held::default()),
+            None => Some(ReplicaReport::default()),
         };
         let node = self.number(table).unwrap_or(0);
         let checkpoint_ms = self.state.lock().checkpoints.get(&node).copied().unwrap_or(0);
         let (info, process) = (self.info.clone(), self.process.clone());
         let problems = self.problems();
-        Report { info, process, node, version: table.version, held, checkpoint_ms, problems }
+        Report {
+            info,
+            process,
+            node,
+            version: table.version,
+            replica_report,
+            checkpoint_ms,
+            problems,
+        }
     }
 
-    /// What is wrong here beside the cluster itself.
+    /// Returns this process's current problems, excluding problems with cluster membership.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
         all.truncate(MAX_PROBLEMS);
         all
     }
 
-    /// Follows a table from here on, if it is newer than the one in force. The data
-    /// folder knows it first.
+    /// Adopts `new` if it is newer than the current table. The table is saved to the data directory
+    /// before it takes effect.
     ///
     /// # Errors
-    /// When this process is no node by it, and was one.
+    /// Fails if the table belongs to another cluster or no longer lists this ingester.
     pub(crate) async fn adopt(&self, new: Table) -> Result<(), ClusterError> {
-        let _one = self.adopting.lock().await;
+        let _guard = self.adopting.lock().await;
         let old = self.table();
-        let own = |table: &Table| table.node_of(&self.info.folder).cloned();
+        let own = |table: &Table| table.node_of(&self.info.data_dir_id).cloned();
         if let Some(old) = &old {
             if old.cluster != new.cluster {
-                return Err(self.of_another_cluster(old, &new));
+                return Err(self.cluster_mismatch_error(old, &new));
             }
             if old.version >= new.version {
                 return Ok(());
             }
-            let was = own(old).filter(|_| self.is_ingester() && own(&new).is_none());
-            if let Some(was) = was {
-                return Err(self.gone(old, &new, was.number).await);
+            let previous = own(old).filter(|_| self.is_ingester() && own(&new).is_none());
+            if let Some(previous) = previous {
+                return Err(self.removal_error(old, &new, previous.number).await);
             }
         }
         if own(&new).is_some()
-            && let Err(error) = self.folder.keep(Some(&new)).await
+            && let Err(error) = self.data_dir.save(Some(&new)).await
         {
-            // It learns the same again after a restart.
-            tracing::warn!(%error, "the cluster table cannot be written to the data folder");
+            // The failure is not fatal: the node fetches the table again after a restart.
+            tracing::warn!(%error, "failed to save the cluster table to the data directory");
         }
         self.follow(new);
         Ok(())
     }
 
-    /// Why this process is no node any more.
-    async fn gone(&self, old: &Table, new: &Table, number: u64) -> ClusterError {
+    /// Returns the reason why this process is no longer in the table: it was drained or forgotten.
+    async fn removal_error(&self, old: &Table, new: &Table, number: u64) -> ClusterError {
         let left = old.node(number).is_some_and(|node| node.leaving);
         if left && !old.hosted().contains_key(&number) {
-            if let Err(error) = self.folder.leave().await {
-                tracing::warn!(%error, "the data folder still names the cluster that it has left");
+            if let Err(error) = self.data_dir.leave().await {
+                tracing::warn!(%error, "failed to remove cluster.json from the data directory after leaving the \
+                     cluster");
             }
             return ClusterError::Left(number);
         }
         ClusterError::Refused(format!(
-            "node {number} was given up in a version of the cluster table up to {}: others host its partitions, and what its data folder has not shipped is read no more. To join as a new node, start with another data folder",
+            "node {number} was removed from the cluster (table version {} or earlier). Other \
+             nodes now host its partitions, and queries no longer read its unshipped samples. \
+             To join as a new node, start with an empty data directory",
             new.version
         ))
     }
 
-    pub(crate) fn of_another_cluster(&self, own: &Table, other: &Table) -> ClusterError {
+    pub(crate) fn cluster_mismatch_error(&self, own: &Table, other: &Table) -> ClusterError {
         ClusterError::Refused(format!(
-            "the data folder belongs to cluster {}, and the bucket to cluster {}: start with the bucket of the one or the data folder of the other",
+            "the data directory belongs to cluster {}, but the bucket belongs to cluster {}: use \
+             a bucket and a data directory of the same cluster",
             own.cluster, other.cluster
         ))
     }
 
-    /// Makes a table the one in force.
+    /// Makes `table` the current table and publishes its topology.
     pub(crate) fn follow(&self, table: Table) {
-        self.pool.credentials().learn(&table.secret);
+        self.pool.credentials().set_secret(&table.secret);
         let own = self.number(&table).map(|number| (number, &self.info.address));
         self.topology.send_replace(Arc::new(Topology::of(&table, own)));
         let known =
             |address: &Address| table.nodes.iter().any(|node| node.info.address == *address);
-        self.pool.keep_only(|address| self.pool.is_own(address) || known(address));
-        tracing::info!(version = table.version, nodes = table.nodes.len(), "cluster table");
+        self.pool.retain_channels(|address| self.pool.is_own(address) || known(address));
+        tracing::info!(version = table.version, nodes = table.nodes.len(), "applied cluster table");
         let (table, mut state) = (Arc::new(table), self.state.lock());
         if let Some(old) = state.table.replace(Arc::clone(&table)) {
             state.deltas.push(&old, &table);
         }
     }
 
-    /// Says that the process is a node, if it is.
+    /// Moves to the `Joined` phase if the current table lists this process.
     pub(crate) fn announce(&self) {
         let Some(number) = self.table().and_then(|table| self.number(&table)) else { return };
         let joined = self.phase.send_if_modified(|phase| {
@@ -324,41 +341,41 @@ impl Member {
             waited
         });
         if joined {
-            tracing::info!(node = number, address = %self.info.address, "in the cluster");
+            tracing::info!(node = number, address = %self.info.address, "joined the cluster");
         }
     }
 
-    /// Notes that the bucket keeps the process from joining.
+    /// Records that a bucket error prevents the process from joining.
     pub(crate) fn wait_for_bucket(&self, error: &Error) {
-        let remedy = "see that the bucket is there, and that its key may read and write";
-        self.wait_for(format!("the bucket: {error}"), remedy.to_owned());
+        let remedy = "check that the bucket exists and that its credentials allow reads and writes";
+        self.wait_for(format!("failed to access the bucket: {error}"), remedy.to_owned());
     }
 
-    /// Notes what keeps the process from joining, and logs it now and then.
-    pub(crate) fn wait_for(&self, what: String, remedy: String) {
+    /// Records why the process cannot join yet, and logs the reason at a limited rate.
+    pub(crate) fn wait_for(&self, reason: String, remedy: String) {
         let waits = self.phase.send_if_modified(|phase| match phase {
-            Phase::Waiting(known, helps) => {
-                known.clone_from(&what);
-                *helps = remedy;
+            Phase::Waiting(known, last_remedy) => {
+                known.clone_from(&reason);
+                *last_remedy = remedy;
                 true
             }
             _ => false,
         });
         if waits && self.log.pass(self.clock.monotonic()).is_some() {
-            tracing::warn!("not in the cluster yet: {what}");
+            tracing::warn!("not in the cluster yet: {reason}");
         }
     }
 
-    /// Changes the newest table in the bucket, whoever else does so. `change` says
-    /// whether there is something to change.
+    /// Updates the newest table in the bucket, retrying on concurrent updates. `change` returns
+    /// whether it modified the table.
     ///
     /// # Errors
-    /// Those of `change` and of the bucket.
+    /// Returns errors from `change` and from the bucket, and `Conflict` after too many retries.
     pub(crate) async fn change(
         &self,
         change: impl Fn(&mut Table) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_UPDATE_ATTEMPTS {
             let newest = self.store.newest().await?;
             let missing = || Error::new(ErrorKind::Unavailable, "the bucket has no cluster table");
             let mut table = newest.ok_or_else(missing)?;
@@ -371,25 +388,28 @@ impl Member {
                 return Ok(());
             }
         }
-        let text = format!("others have changed the cluster table {ATTEMPTS} times meanwhile");
+        let text = format!(
+            "failed to update the cluster table: {MAX_UPDATE_ATTEMPTS} attempts conflicted with other \
+             updates"
+        );
         Err(Error::new(ErrorKind::Conflict, text))
     }
 }
 
-/// A new identity, a ULID.
+/// Generates a new ULID.
 pub(crate) fn new_id(clock: &dyn Clock) -> String {
     let now = u64::try_from(clock.now_ms()).unwrap_or(0);
     Ulid::from_parts(now, u128::from_le_bytes(random_bytes())).to_string()
 }
 
 fn rounds() -> Interval {
-    let mut rounds = interval(ROUND);
+    let mut rounds = interval(REPORT_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     rounds
 }
 
-/// For how long nobody asks the bucket without a reason.
-pub(crate) fn pause() -> Duration {
-    // Not all at the same moment.
-    Duration::from_secs(5) + Duration::from_secs(10).mul_f64(random_share())
+/// Returns the delay before the next periodic poll of the bucket.
+pub(crate) fn bucket_poll_delay() -> Duration {
+    // Add jitter, so that nodes do not poll at the same time.
+    Duration::from_secs(5) + Duration::from_secs(10).mul_f64(random_fraction())
 }

@@ -1,4 +1,4 @@
-//! A process as a node of its cluster.
+//! The public interface to a process's cluster membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,44 +15,46 @@ use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
 use varve_wire::v1::cluster_server::ClusterServer;
 use varve_wire::v1::{ClusterProblem, ClusterStatus};
 
-use crate::folder::Folder;
+use crate::data_dir::DataDir;
 use crate::grpc::Service;
 use crate::member::{Member, Phase, State, new_id};
 use crate::peers::Peers;
 use crate::table::{FORMAT, INGESTER, MAX_PARTITIONS, NodeInfo};
-use crate::{Address, Held, LateRoutes, Pool, TableStore, Topology};
+use crate::{Address, LateRoutes, Pool, ReplicaReport, TableStore, Topology};
 
-/// What a cluster is that begins with this process, and where the process stands.
+/// Cluster settings: the initial layout of a new cluster, and this process's zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
-    /// Number of ingest partitions of a cluster that begins with this process;
-    /// it never changes. Partitions are written and read independently, and no
-    /// cluster can have more ingesters than partitions.
+    /// Number of ingest partitions. It applies only when this process bootstraps a new cluster, and
+    /// cannot be changed later. Partitions are written and read independently, and a cluster cannot
+    /// have more ingesters than partitions.
     pub partitions: u32,
-    /// Number of replicas of each partition, in a cluster that begins with this process;
-    /// until there are as many ingesters each has one. 0 = 3.
-    pub replication: u32,
-    /// Where this process stands, such as its availability zone. The replicas of a
-    /// partition are in different ones where there are some.
+    /// Number of replicas of each partition. It applies only when this process bootstraps a new
+    /// cluster. Each partition has one replica until the cluster has this many ingesters. 0 selects
+    /// the default of 3.
+    pub replication_factor: u32,
+    /// Failure domain of this process, such as its availability zone. The replicas of a partition
+    /// are placed in different zones where possible.
     pub zone: String,
 }
 
-/// The most replicas that a partition can have.
+/// Maximum number of replicas per partition.
 const MAX_REPLICATION: u32 = 7;
 
 impl ClusterConfig {
-    /// Checks what types cannot.
+    /// Checks that the settings are within their valid ranges.
     ///
     /// # Errors
-    /// Names the setting.
+    /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
         if self.partitions == 0 || self.partitions > MAX_PARTITIONS {
             return Err(format!("cluster.partitions must be 1 to {MAX_PARTITIONS}"));
         }
-        if self.replication > MAX_REPLICATION || self.replication == 2 {
+        if self.replication_factor > MAX_REPLICATION || self.replication_factor == 2 {
             return Err(format!(
-                "cluster.replication must be 0, 1, or 3 to {MAX_REPLICATION}: of two replicas none can do without the other"
+                "cluster.replication_factor must be 0, 1, or 3 to {MAX_REPLICATION}: two \
+                 replicas cannot tolerate the failure of either one"
             ));
         }
         Ok(())
@@ -61,65 +63,66 @@ impl ClusterConfig {
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self { partitions: 256, replication: 0, zone: String::new() }
+        Self { partitions: 256, replication_factor: 0, zone: String::new() }
     }
 }
 
-/// What a process is as a node.
+/// The configuration of a process as a cluster node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The folder that makes it the same node after a restart. It must be there.
+    /// The data directory, which preserves the node's identity across restarts. It must exist.
     pub data_dir: PathBuf,
-    /// Where others reach its gRPC.
+    /// The address at which other nodes reach this process's gRPC server.
     pub address: Address,
-    /// The names of its roles, such as `ingester`.
+    /// The names of the process's roles, such as `ingester`.
     pub roles: BTreeSet<String>,
-    /// What the user has set.
+    /// The user's cluster settings.
     pub cluster: ClusterConfig,
 }
 
-/// What a node stands on.
+/// The dependencies of a [`Cluster`].
 pub struct Deps {
-    /// The cluster's folder in the bucket.
+    /// The bucket directory that stores the cluster table.
     pub store: Arc<dyn TableStore>,
-    /// The way to other nodes. It learns the cluster's secret and the own address.
+    /// The gRPC channels to other nodes. The `Cluster` configures the pool with the cluster secret
+    /// and this process's address.
     pub pool: Arc<Pool>,
-    /// The disk of the data folder.
+    /// The disk that holds the data directory.
     pub disk: Arc<dyn Disk>,
-    /// Tells the time.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Why a process is no node of its cluster, or no longer is one.
+/// The reason why a process cannot join its cluster, or is no longer a member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterError {
-    /// The node was drained: nothing is left for its process to do.
-    #[error("node {0} has left the cluster, and everything that it held has shipped")]
+    /// The node was drained, so its process can exit.
+    #[error("node {0} has left the cluster after shipping all its data")]
     Left(u64),
-    /// The process was told to stop.
-    #[error("the process stops")]
+    /// The process is shutting down.
+    #[error("the process is shutting down")]
     Stopped,
-    /// Something that needs a person; says what.
+    /// A problem that requires operator action, described by the message.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A process as a node of its cluster. Clones are the same one.
+/// A handle to a process's cluster membership. Clones share the same state.
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Member>);
 
 impl Cluster {
-    /// Reads what the data folder knows of the cluster, or prepares it for
-    /// joining one. Neither the bucket nor another node is asked.
+    /// Loads the cluster state from the data directory, or initializes the directory for joining a
+    /// cluster. Contacts neither the bucket nor other nodes.
     ///
     /// # Errors
-    /// When a setting is wrong, or the folder cannot be read or written.
+    /// Fails if a setting is invalid or the data directory cannot be read or written.
     pub async fn open(config: NodeConfig, deps: Deps) -> Result<Self, ClusterError> {
         let peers = Arc::clone(&deps.pool) as Arc<dyn Peers>;
         Self::open_with(config, deps, peers).await
     }
 
-    /// The same with another way to other nodes.
+    /// Like [`Cluster::open`], but with a custom transport to other nodes.
     pub(crate) async fn open_with(
         config: NodeConfig,
         deps: Deps,
@@ -128,16 +131,17 @@ impl Cluster {
         let NodeConfig { data_dir, address, roles, cluster } = config;
         cluster.validate().map_err(ClusterError::Refused)?;
         let Deps { store, pool, disk, clock } = deps;
-        let folder = Folder::open(disk, data_dir, new_id(&*clock)).await;
-        let (folder, table) = folder.map_err(ClusterError::Refused)?;
-        let checkpoints = folder.checkpoints().await.map_err(ClusterError::Refused)?;
-        let node = table.as_ref().and_then(|table| table.node_of(&folder.id));
+        let data_dir = DataDir::open(disk, data_dir, new_id(&*clock)).await;
+        let (data_dir, table) = data_dir.map_err(ClusterError::Refused)?;
+        let checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
+        let node = table.as_ref().and_then(|table| table.node_of(&data_dir.id));
         if let Some((table, node)) = table.as_ref().zip(node)
             && let Some(hosted) = table.hosted().get(&node.number)
             && !roles.contains(INGESTER)
         {
             return Err(ClusterError::Refused(format!(
-                "node {} hosts {} partitions: start it with the role ingester, or with another data folder",
+                "node {} hosts {} partitions: start it with the ingester role, or with a \
+                 different data directory",
                 node.number,
                 hosted.len()
             )));
@@ -146,19 +150,20 @@ impl Cluster {
         pool.tables.get_or_init(|| Arc::clone(&store));
         pool.confirm(node.is_none() || table.as_ref().is_none_or(|table| table.nodes.len() == 1));
         let (zone, now) = (cluster.zone, Instant::now());
-        let info = NodeInfo { folder: folder.id.clone(), address, zone, roles, format: FORMAT };
+        let info =
+            NodeInfo { data_dir_id: data_dir.id.clone(), address, zone, roles, format: FORMAT };
         let starting = Phase::Waiting("starting".to_owned(), String::new());
         let member = Member {
             info,
             process: new_id(&*clock),
             started_ms: clock.now_ms(),
-            partitions: (cluster.partitions, cluster.replication),
-            folder,
+            partitions: (cluster.partitions, cluster.replication_factor),
+            data_dir,
             store,
             peers,
             pool,
             clock,
-            held: OnceLock::new(),
+            replica_report: OnceLock::new(),
             problems: OnceLock::new(),
             failure: OnceLock::new(),
             state: Mutex::new(State::new(now, checkpoints)),
@@ -173,133 +178,144 @@ impl Cluster {
         Ok(Self(Arc::new(member)))
     }
 
-    /// What the process serves by gRPC. Other nodes get answers about the cluster
-    /// at once, and about all else after [`LateRoutes::complete`]. Serve it before
-    /// [`Cluster::joined`] is awaited: a node is let in only where it is reached.
+    /// Returns the process's gRPC routes. The `Cluster` service is available immediately, and all
+    /// other services after [`LateRoutes::complete`].
+    ///
+    /// Start serving the routes before awaiting [`Cluster::joined`]: a node is admitted only once
+    /// it is reachable.
     pub fn routes(&self) -> LateRoutes {
         let service = ClusterServer::new(Service(Arc::clone(&self.0)));
         LateRoutes::new(service, self.0.pool.credentials().clone())
     }
 
-    /// Joins the cluster, or founds it, and takes part in it until shutdown. To be
-    /// run once, and to be stopped after the roles: until then others must know
-    /// that the node is there.
+    /// Joins or bootstraps the cluster and maintains the membership until shutdown.
+    ///
+    /// Call this method once. Cancel `token` only after the process's roles have stopped, because
+    /// other nodes must see this node as up for as long as its roles run.
     ///
     /// # Errors
-    /// When the process can be no node of the cluster, or is none any more. It
-    /// must then stop.
+    /// Fails if the process cannot join the cluster or is no longer a member. The process must then
+    /// stop.
     pub async fn run(&self, token: ShutdownToken) -> Result<(), ClusterError> {
-        let ended = token.token().run_until_cancelled(self.0.take_part()).await;
+        let ended = token.token().run_until_cancelled(self.0.run_membership()).await;
         let ended = ended.unwrap_or(ClusterError::Stopped);
         self.0.phase.send_replace(Phase::Ended(ended.clone()));
         if ended == ClusterError::Stopped { Ok(()) } else { Err(ended) }
     }
 
-    /// Waits until the process is a node; returns the topology, as it changes. A
-    /// process that was a node before is one after a few seconds at most, whoever
-    /// answers; another waits, and tells in its log whom it needs.
+    /// Waits until the process has joined, and returns a receiver of topology updates.
+    ///
+    /// A restarted node joins within a few seconds even if no other node is reachable. A new
+    /// process waits until it is admitted, and logs the node that it is waiting for.
     ///
     /// # Errors
-    /// That of [`Cluster::run`], or [`ClusterError::Stopped`] after it.
+    /// Returns the error of [`Cluster::run`], or [`ClusterError::Stopped`] after shutdown.
     pub async fn joined(&self) -> Result<watch::Receiver<Arc<Topology>>, ClusterError> {
         let mut phase = self.0.phase.subscribe();
         let phase = phase.wait_for(|phase| !matches!(phase, Phase::Waiting(..))).await;
         match phase.as_deref() {
             Ok(Phase::Ended(error)) => Err(error.clone()),
-            // The sender lives as long as this does.
+            // `wait_for` cannot fail, because `self` owns the sender.
             _ => Ok(self.0.topology.subscribe()),
         }
     }
 
-    /// Where others reach this process. The topology names it so.
+    /// Returns this process's advertised address, which is also its address in the topology.
     pub fn address(&self) -> &Address {
         &self.0.info.address
     }
 
-    /// Where other nodes look for this one, if that is not where it is: they learn its address
-    /// by the next version of the table, for which the bucket has to answer.
+    /// Returns the address that the cluster table still lists for this node, if it differs from the
+    /// current one. Other nodes learn the new address from the next table version, which requires
+    /// the bucket to be available.
     pub fn former_address(&self) -> Option<Address> {
         let table = self.0.table().filter(|table| table.nodes.len() > 1)?;
-        let known = &table.node_of(&self.0.info.folder)?.info.address;
+        let known = &table.node_of(&self.0.info.data_dir_id)?.info.address;
         (known != self.address()).then(|| known.clone())
     }
 
-    /// The number of this node; `None` before it has joined.
+    /// Returns this node's ID, or `None` before it has joined.
     pub fn node(&self) -> Option<u64> {
         self.0.number(&*self.0.table()?)
     }
 
-    /// The nodes with a role that answer, by number, as far as the controller tells: one that
-    /// has died is among them for some seconds.
-    pub fn answering(&self, role: &str) -> BTreeMap<u64, Address> {
+    /// Returns the nodes with `role` that the controller considers up, by node ID. A crashed node
+    /// is still included for a few seconds.
+    pub fn live_nodes(&self, role: &str) -> BTreeMap<u64, Address> {
         let state = self.0.state.lock();
-        let silent = |node: u64| node != state.controller && state.oldest.contains_key(&node);
+        let is_down = |node: u64| node != state.controller && state.oldest.contains_key(&node);
         let nodes = state.table.iter().flat_map(|table| &table.nodes);
-        let nodes = nodes.filter(|node| node.info.roles.contains(role) && !silent(node.number));
+        let nodes = nodes.filter(|node| node.info.roles.contains(role) && !is_down(node.number));
         nodes.map(|node| (node.number, node.info.address.clone())).collect()
     }
 
-    /// Says how to learn what the replicas of this ingester hold. It is called once a
-    /// second. Until it is known a node that leaves is not taken for empty, and gets no
-    /// partitions. The first one stays.
-    pub fn set_held(&self, held: impl Fn() -> Held + Send + Sync + 'static) {
-        let _ = self.0.held.set(Box::new(held));
+    /// Sets the callback that returns the state of this ingester's replicas. It is called once a
+    /// second. Only the first callback is kept.
+    ///
+    /// Until it is set, the ingester gets no partitions and cannot finish draining.
+    pub fn set_replica_report_fn(
+        &self,
+        replica_report: impl Fn() -> ReplicaReport + Send + Sync + 'static,
+    ) {
+        let _ = self.0.replica_report.set(Box::new(replica_report));
     }
 
-    /// Says how to learn what is wrong with this process beside the cluster itself. It is
-    /// called once a second, and all nodes tell of it. The first one stays.
+    /// Sets the callback that returns this process's problems, excluding problems with cluster
+    /// membership. The callback is called once a second, and the problems appear in the cluster
+    /// status of every node. Only the first callback is kept.
     pub fn set_problems(&self, problems: impl Fn() -> Vec<ClusterProblem> + Send + Sync + 'static) {
         let _ = self.0.problems.set(Box::new(problems));
     }
 
-    /// What keeps this process from joining; `None` when it has joined.
-    pub fn waits_for(&self) -> Option<String> {
+    /// Returns the reason why this process is not a member, or `None` if it has joined.
+    pub fn not_joined_reason(&self) -> Option<String> {
         match &*self.0.phase.borrow() {
-            Phase::Waiting(what, _) => Some(what.clone()),
+            Phase::Waiting(reason, _) => Some(reason.clone()),
             Phase::Ended(error) => Some(error.to_string()),
             Phase::Joined => None,
         }
     }
 
-    /// The cluster as its controller sees it, or as this process does when none
-    /// answers.
+    /// Returns the controller's view of the cluster, or this process's own view if the controller
+    /// is unreachable.
     pub async fn status(&self) -> ClusterStatus {
         self.0.status().await
     }
 
-    /// How many problems of the cluster this process knows of. The controller knows all; no
-    /// other node is asked.
+    /// Returns the number of cluster problems known to this process, without contacting other
+    /// nodes. Only the controller knows all problems.
     pub fn known_problems(&self) -> usize {
         self.0.known_problems()
     }
 
-    /// Has a node's partitions move away, and then the node leave the table; or,
-    /// with `cancel`, has it stay after all. Returns when the table says so.
+    /// Starts draining a node: its partitions move away and it then leaves the table. With
+    /// `cancel`, cancels the drain. Returns once the request is recorded in the table.
     ///
     /// # Errors
-    /// `NotFound` without such a node, `Unavailable` when the bucket cannot be used.
+    /// `NotFound` if there is no such node, and `Unavailable` if the bucket is unavailable.
     pub async fn drain(&self, node: u64, cancel: bool) -> Result<(), Error> {
         self.0.drain(node, cancel).await
     }
 
-    /// Gives up a node whose disk is gone, with what it had not shipped. Others
-    /// host its partitions from then on.
+    /// Removes a node whose disk is lost, abandoning its unshipped samples. Other nodes take over
+    /// its partitions.
     ///
     /// # Errors
-    /// As of [`Cluster::drain`], and `Execution` when the node answers.
+    /// Returns the same errors as [`Cluster::drain`], and `Execution` if the node is still running.
     pub async fn forget(&self, node: u64) -> Result<(), Error> {
         self.0.forget(node).await
     }
 
-    /// Tells other nodes why this one stops, so that people learn it from them.
-    pub async fn fail(&self, why: &str) {
-        self.0.tell_failure(why).await;
+    /// Notifies other nodes that this node is stopping because of `cause`. They show the cause in
+    /// the cluster status.
+    pub async fn fail(&self, cause: &str) {
+        self.0.report_failure(cause).await;
     }
 
-    /// Leaves word in the bucket that this process has stopped and its disk holds
-    /// nothing that has not shipped. In a cluster of one, a process with another
-    /// data folder can then take its place at once. To be called last.
+    /// Records in the bucket that this process has stopped with no unshipped data. In a single-node
+    /// cluster, a process with a different data directory can then take over immediately. Call this
+    /// last during shutdown.
     pub async fn stopped_empty(&self) {
-        self.0.sign_off().await;
+        self.0.release_lease().await;
     }
 }

@@ -1,4 +1,4 @@
-//! Calls to other nodes about the cluster.
+//! The client side of the `Cluster` gRPC service.
 
 use std::time::Duration;
 
@@ -12,36 +12,39 @@ use varve_wire::v1::cluster_client::ClusterClient;
 
 use crate::{Address, Channel, Pool};
 
-/// How long another node may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for one call to another node.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The way to other nodes.
+/// The transport for membership calls to other nodes.
 #[async_trait]
 pub(crate) trait Peers: Send + Sync {
-    /// Asks who answers there.
+    /// Identifies the process at an address.
     async fn hello(&self, to: &Address) -> Result<v1::HelloResponse, Status>;
 
-    /// Reports.
+    /// Sends a report.
     async fn report(
         &self,
         to: &Address,
         report: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status>;
 
-    /// Asks for the cluster as that node sees it.
+    /// Requests another node's view of the cluster.
     async fn status(&self, to: &Address) -> Result<v1::ClusterStatus, Status>;
 }
 
-/// An answer, or UNAVAILABLE when it takes too long.
-pub(crate) async fn soon<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let late = |_| status(ErrorKind::Unavailable, format!("no answer within {PATIENCE:?}"));
-    timeout(PATIENCE, answer).await.map_err(late)?
+/// Awaits a call. Fails with UNAVAILABLE if it times out.
+pub(crate) async fn with_timeout<T>(
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| status(ErrorKind::Unavailable, format!("no response within {PEER_TIMEOUT:?}"));
+    timeout(PEER_TIMEOUT, call).await.map_err(late)?
 }
 
 impl Pool {
     fn cluster(&self, to: &Address) -> Result<ClusterClient<Channel>, Status> {
         let channel = self.channel(to);
-        let channel = channel.map_err(|e| status(ErrorKind::Invalid, format!("{to}: {e}")))?;
+        let channel = channel
+            .map_err(|e| status(ErrorKind::Invalid, format!("failed to connect to {to}: {e}")))?;
         Ok(ClusterClient::new(channel).max_decoding_message_size(crate::MAX_MESSAGE))
     }
 }

@@ -1,4 +1,5 @@
-//! One gRPC channel an address, made on first use, shared by all callers.
+//! A pool of gRPC channels, one per address. Each is created on first use and shared by all
+//! callers.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,23 +23,25 @@ use varve_tls::{Connector, PeerTls};
 
 use crate::{Address, Credentials, LocalNetwork, TableStore, Topology};
 
-/// Bytes of one answer that may come before they are read.
+/// HTTP/2 flow control window of one call, in bytes.
 const CALL_WINDOW: u32 = 4 << 20;
-/// The same of all answers on a connection: as many as HTTP/2 can say, because
-/// calls whose readers take their time would hold up all others.
+/// HTTP/2 flow control window of a connection. It is the maximum that HTTP/2 allows, so that calls
+/// with slow readers cannot block the others.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
-/// How long a call waits for a version of the topology that another process follows.
-const CATCH_UP: Duration = Duration::from_millis(250);
+/// How long a call waits for this process to receive a newer topology version that another process
+/// already has.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How to talk to other processes.
+/// Settings for gRPC connections between processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RpcConfig {
-    /// How long to wait for a connection. Shorter finds a dead node sooner.
+    /// Timeout for establishing a connection. A shorter timeout detects a dead node sooner.
     pub connect_timeout: HumanDuration,
-    /// How often to probe a silent connection; a probe unanswered for as long breaks it.
+    /// Interval between keepalive pings on an idle connection. The connection is closed if a ping
+    /// gets no response within the same time.
     pub keepalive: HumanDuration,
-    /// How calls between processes are encrypted. It is the same in all of them.
+    /// TLS settings for calls between processes. They must be the same in all processes.
     pub tls: PeerTls,
 }
 
@@ -52,7 +55,7 @@ impl Default for RpcConfig {
     }
 }
 
-/// A gRPC channel. What goes to another process carries the cluster's secret.
+/// A gRPC channel. Calls to other processes carry the cluster secret.
 pub type Channel = InterceptedService<Bare, Credentials>;
 
 /// A connection to another process.
@@ -63,24 +66,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
 /// Opens a connection to a host and port.
 type Dialer = dyn Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync;
 
-/// All channels of a process.
+/// The gRPC channels of a process.
 pub struct Pool {
     config: RpcConfig,
-    /// `None` = plain TCP.
+    /// The custom connector, or `None` to use plain TCP.
     dialer: Option<Arc<Dialer>>,
     local: Arc<LocalNetwork>,
     credentials: Credentials,
     own: OnceLock<Address>,
     confirmed: AtomicBool,
-    /// Notified when another process follows a newer topology.
+    /// Notified when another process is seen to have a newer topology.
     pub(crate) behind: Notify,
-    /// Where the versions of the topology are; unset when it is fixed.
+    /// The store of cluster table versions; unset if the topology is fixed.
     pub(crate) tables: OnceLock<Arc<dyn TableStore>>,
     channels: Mutex<HashMap<Address, Channel>>,
 }
 
 impl Pool {
-    /// A pool without channels; `local` is where [`Address::Local`] leads.
+    /// Creates an empty pool. [`Address::Local`] connects to `local`.
     pub fn new(config: RpcConfig, local: Arc<LocalNetwork>) -> Self {
         let (credentials, own) = (Credentials::default(), OnceLock::new());
         let (confirmed, channels) = (AtomicBool::new(true), Mutex::default());
@@ -97,7 +100,7 @@ impl Pool {
         }
     }
 
-    /// Encrypts what goes to other processes.
+    /// Enables TLS for connections to other processes if `tls` is `Some`.
     pub fn encrypted(self, tls: Option<Connector>) -> Self {
         let Some(tls) = tls else { return self };
         let limit = self.config.connect_timeout.0;
@@ -107,7 +110,7 @@ impl Pool {
         })
     }
 
-    /// Connects to other processes by `dial`, which is given a host and port.
+    /// Uses `dial` to connect to other processes. Its argument is `host:port`.
     pub fn with_dialer<F, C>(self, dial: impl Fn(String) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = io::Result<C>> + Send + 'static,
@@ -117,31 +120,33 @@ impl Pool {
         Self { dialer: Some(Arc::new(dialer)), ..self }
     }
 
-    /// Says at which address others reach this process: from here on it leads to
-    /// the process' own network. The first one stays.
+    /// Sets this process's advertised address. Calls to that address then use the in-process
+    /// network. Only the first address is kept.
     pub fn set_own_address(&self, address: Address) {
         self.channels.lock().remove(&address);
         let _ = self.own.set(address);
     }
 
-    /// Whether an address is this process'.
+    /// Returns whether an address refers to this process.
     pub fn is_own(&self, address: &Address) -> bool {
         *address == Address::Local || self.own.get() == Some(address)
     }
 
-    /// Whether replicas here may talk to others of their groups. After the start of a node
-    /// they may not until another one has said that its data folder is no older than known.
+    /// Returns whether this node's replicas may communicate with their groups. After a restart,
+    /// returns `false` until another node has confirmed that the data directory was not restored
+    /// from a backup.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::SeqCst)
     }
 
-    /// Says whether they may.
+    /// Sets the value that [`Self::is_confirmed`] returns.
     pub(crate) fn confirm(&self, confirmed: bool) {
         self.confirmed.store(confirmed, Ordering::SeqCst);
     }
 
-    /// The topology in force, after another process has named `version`. A process that
-    /// is behind reports to the controller at once, and waits up to 250 ms for that version.
+    /// Tries to catch up to topology `version`, which another process already has, and returns the
+    /// current topology. If this process is behind, it contacts the controller immediately and
+    /// waits up to 250 ms for that version.
     pub async fn catch_up(
         &self,
         topology: &watch::Receiver<Arc<Topology>>,
@@ -150,35 +155,36 @@ impl Pool {
         if topology.borrow().version() < version {
             self.behind.notify_one();
             let mut topology = topology.clone();
-            let _ = timeout(CATCH_UP, topology.wait_for(|t| t.version() >= version)).await;
+            let _ = timeout(CATCH_UP_TIMEOUT, topology.wait_for(|t| t.version() >= version)).await;
         }
         Arc::clone(&topology.borrow())
     }
 
-    /// Whether the bucket has a newer version of the topology: one request.
+    /// Returns whether the bucket has a newer version than `topology`. Takes one request.
     ///
     /// # Errors
-    /// When the bucket does not answer.
+    /// Fails if the bucket is unavailable.
     pub async fn is_outdated(&self, topology: &Topology) -> Result<bool, Error> {
         let Some(tables) = self.tables.get() else { return Ok(false) };
         tables.has_newer(topology.version()).await
     }
 
-    /// What calls between nodes carry.
+    /// Returns the credentials for calls between nodes.
     pub(crate) fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// Forgets the channels to all other addresses. Calls under way go on.
-    pub(crate) fn keep_only(&self, keep: impl Fn(&Address) -> bool) {
+    /// Drops the channels to all addresses for which `keep` returns false. In-flight calls
+    /// continue.
+    pub(crate) fn retain_channels(&self, keep: impl Fn(&Address) -> bool) {
         self.channels.lock().retain(|address, _| keep(address));
     }
 
-    /// The channel to an address. It connects when it is used and reconnects
-    /// by itself; calls fail as UNAVAILABLE while it cannot.
+    /// Returns the channel to an address. It connects lazily and reconnects automatically. Calls
+    /// fail with UNAVAILABLE while it cannot connect.
     ///
     /// # Errors
-    /// When the address is not one that a URI can hold.
+    /// Fails if the address is not valid in a URI.
     pub fn channel(&self, address: &Address) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {

@@ -1,4 +1,4 @@
-//! What the controller has been told, and when.
+//! The reports that the controller has received from nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,71 +10,77 @@ use varve_wire::v1;
 use crate::table::{Node, NodeInfo};
 use crate::{AddressError, Table};
 
-/// Nodes report every second; one that has not for so long is silent.
-pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// How long a node may go without reporting before it is considered down. Nodes report every
+/// second.
+pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 
-/// What a process has told of itself.
+/// A process's report to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(crate) info: NodeInfo,
     pub(crate) process: String,
-    /// The number that it has; 0 = it asks to be let in.
+    /// The node ID, or 0 if the process is requesting to join.
     pub(crate) node: u64,
-    /// The version of the table that it follows.
+    /// The process's version of the cluster table.
     pub(crate) version: u64,
-    /// What its replicas hold; `None` = it does not know yet.
-    pub(crate) held: Option<Held>,
-    /// The last checkpoint in its data folder, in milliseconds since the epoch; 0 = none.
+    /// The state of the process's replicas, or `None` if it is not known yet.
+    pub(crate) replica_report: Option<ReplicaReport>,
+    /// The last checkpoint in the process's data directory, in milliseconds since the epoch, or 0
+    /// if there is no checkpoint.
     pub(crate) checkpoint_ms: i64,
-    /// What is wrong there beside the cluster itself.
+    /// The process's current problems, excluding problems with cluster membership.
     pub(crate) problems: Vec<v1::ClusterProblem>,
 }
 
-/// What the replicas of an ingester hold.
+/// The state of an ingester's replicas, as reported to the controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
-    /// Numbers of the replicas that have something which readers may need, or may
-    /// still get it.
+pub struct ReplicaReport {
+    /// IDs of the replicas that readers may still need, because they hold data or may still receive
+    /// data.
     pub replicas: BTreeSet<u64>,
-    /// Of these, replicas that nothing can come into any more, and whose samples are all
-    /// in blocks.
+    /// The subset of `replicas` that no longer accept writes and have shipped all their samples.
     pub shipped: BTreeSet<u64>,
-    /// Replicas, of any node, that can never follow their leader here again.
+    /// IDs of the follower replicas that can never catch up with a leader on this node. The
+    /// followers may be on any node.
     pub lost: BTreeSet<u64>,
-    /// Active series of tenants that have many, in the partitions that it leads.
+    /// Number of active series of each large tenant in the partitions that this ingester leads.
     pub active: BTreeMap<String, u64>,
-    /// Begin of the first window of which there are samples in no block, in milliseconds
-    /// since the epoch; `None` when there are none.
+    /// Start of the oldest window with unshipped samples, in milliseconds since the epoch; `None`
+    /// if everything has shipped.
     pub oldest_ms: Option<i64>,
-    /// Of replicas that have sealed in the last seconds: the index of that entry, and the
-    /// digest of what the replica was then.
+    /// The digests of the replicas that sealed in the last few seconds, by replica ID. Each value
+    /// holds the log index of the seal and the digest of the replica's state at that index.
     pub digests: BTreeMap<u64, (u64, u64)>,
 }
 
-impl From<v1::Held> for Held {
-    fn from(held: v1::Held) -> Self {
+impl From<v1::ReplicaReport> for ReplicaReport {
+    fn from(replica_report: v1::ReplicaReport) -> Self {
         Self {
-            replicas: held.replicas.into_iter().collect(),
-            shipped: held.shipped.into_iter().collect(),
-            lost: held.lost.into_iter().collect(),
-            active: held.active.into_iter().collect(),
-            oldest_ms: held.oldest_ms,
-            digests: held.digests.iter().map(|d| (d.replica, (d.index, d.value))).collect(),
+            replicas: replica_report.replicas.into_iter().collect(),
+            shipped: replica_report.shipped.into_iter().collect(),
+            lost: replica_report.lost.into_iter().collect(),
+            active: replica_report.active.into_iter().collect(),
+            oldest_ms: replica_report.oldest_ms,
+            digests: replica_report
+                .digests
+                .iter()
+                .map(|d| (d.replica, (d.index, d.value)))
+                .collect(),
         }
     }
 }
 
-impl From<Held> for v1::Held {
-    fn from(held: Held) -> Self {
-        let digests = held.digests.into_iter();
+impl From<ReplicaReport> for v1::ReplicaReport {
+    fn from(replica_report: ReplicaReport) -> Self {
+        let digests = replica_report.digests.into_iter();
         let digests =
             digests.map(|(replica, (index, value))| v1::ReplicaDigest { replica, index, value });
         Self {
-            replicas: held.replicas.into_iter().collect(),
-            shipped: held.shipped.into_iter().collect(),
-            lost: held.lost.into_iter().collect(),
-            active: held.active.into_iter().collect(),
-            oldest_ms: held.oldest_ms,
+            replicas: replica_report.replicas.into_iter().collect(),
+            shipped: replica_report.shipped.into_iter().collect(),
+            lost: replica_report.lost.into_iter().collect(),
+            active: replica_report.active.into_iter().collect(),
+            oldest_ms: replica_report.oldest_ms,
             digests: digests.collect(),
         }
     }
@@ -84,21 +90,22 @@ impl TryFrom<v1::ReportRequest> for Report {
     type Error = AddressError;
 
     fn try_from(request: v1::ReportRequest) -> Result<Self, AddressError> {
-        let v1::ReportRequest { folder, process, node, address, zone, .. } = request;
+        let v1::ReportRequest { data_dir_id, process, node, address, zone, .. } = request;
         let (roles, address) = (request.roles.into_iter().collect(), address.parse()?);
-        let info = NodeInfo { folder, address, zone, roles, format: request.format };
+        let info = NodeInfo { data_dir_id, address, zone, roles, format: request.format };
         let (version, checkpoint_ms) = (request.version, request.checkpoint_ms);
-        let held = request.held.map(Held::from);
+        let replica_report = request.replica_report.map(ReplicaReport::from);
         let problems = request.problems;
-        Ok(Self { info, process, node, version, held, checkpoint_ms, problems })
+        Ok(Self { info, process, node, version, replica_report, checkpoint_ms, problems })
     }
 }
 
 impl From<Report> for v1::ReportRequest {
     fn from(report: Report) -> Self {
-        let Report { info, process, node, version, held, checkpoint_ms, problems } = report;
+        let Report { info, process, node, version, replica_report, checkpoint_ms, problems } =
+            report;
         Self {
-            folder: info.folder,
+            data_dir_id: info.data_dir_id,
             process,
             node,
             address: info.address.to_string(),
@@ -106,7 +113,7 @@ impl From<Report> for v1::ReportRequest {
             roles: info.roles.into_iter().collect(),
             format: info.format,
             version,
-            held: held.map(v1::Held::from),
+            replica_report: replica_report.map(v1::ReplicaReport::from),
             checkpoint_ms,
             problems,
             ..Self::default()
@@ -114,81 +121,89 @@ impl From<Report> for v1::ReportRequest {
     }
 }
 
-/// No sample that a node has in no block is older than this, when it said at `said_ms` that
-/// none is older than `oldest_ms`: others have come since, of about that time.
-pub(crate) fn oldest_since(oldest_ms: Option<i64>, said_ms: i64) -> i64 {
-    oldest_ms.unwrap_or(i64::MAX).min(said_ms.saturating_sub(WINDOW_MS))
+/// Returns a lower bound on the timestamps of a node's unshipped samples, given that it reported
+/// `oldest_ms` at `reported_ms`. The bound also covers samples with current timestamps that arrived
+/// after the report.
+pub(crate) fn oldest_since(oldest_ms: Option<i64>, reported_ms: i64) -> i64 {
+    oldest_ms.unwrap_or(i64::MAX).min(reported_ms.saturating_sub(WINDOW_MS))
 }
 
-/// The last report of each process, by its data folder.
+/// The last report of each process, by data directory ID.
 #[derive(Debug)]
 pub(crate) struct Reports {
-    /// Since when nodes are expected to report here.
+    /// The time since which this controller expects reports.
     since: Instant,
     last: BTreeMap<String, (Report, Instant)>,
 }
 
 impl Reports {
-    /// Nobody has reported, and nobody was expected to.
+    /// Creates an empty set for a node that became the controller at `since`.
     pub(crate) fn new(since: Instant) -> Self {
         Self { since, last: BTreeMap::new() }
     }
 
-    /// Takes a report of a process that is known to be where it says.
+    /// Records the report of a process whose address has been verified.
     pub(crate) fn record(&mut self, report: Report, now: Instant) {
         let address = &report.info.address;
-        if self.last.get(&report.info.folder).is_none_or(|(last, _)| last.info.address != *address)
+        if self
+            .last
+            .get(&report.info.data_dir_id)
+            .is_none_or(|(last, _)| last.info.address != *address)
         {
-            // Whoever was there before is not any more.
+            // Drop the report of any process that had this address before.
             self.last.retain(|_, (other, _)| other.info.address != *address);
         }
-        self.last.insert(report.info.folder.clone(), (report, now));
+        self.last.insert(report.info.data_dir_id.clone(), (report, now));
     }
 
-    /// The last report of a process that still reports.
-    pub(crate) fn of(&self, folder: &str, now: Instant) -> Option<&Report> {
-        let (report, at) = self.last.get(folder)?;
-        (now.duration_since(*at) < SILENT_AFTER).then_some(report)
+    /// Returns the last report of a process, unless the process is down.
+    pub(crate) fn of(&self, data_dir_id: &str, now: Instant) -> Option<&Report> {
+        let (report, at) = self.last.get(data_dir_id)?;
+        (now.duration_since(*at) < DOWN_AFTER).then_some(report)
     }
 
-    /// No sample that a node has in no block is older than this, by its last report;
-    /// `i64::MIN` when nobody knows.
-    pub(crate) fn oldest(&self, folder: &str, now: Instant, now_ms: i64) -> i64 {
-        let Some((report, at)) = self.last.get(folder) else { return i64::MIN };
+    /// Returns a lower bound on the timestamps of a node's unshipped samples, based on its last
+    /// report. Returns `i64::MIN` if it is unknown.
+    pub(crate) fn oldest(&self, data_dir_id: &str, now: Instant, now_ms: i64) -> i64 {
+        let Some((report, at)) = self.last.get(data_dir_id) else { return i64::MIN };
         let age = i64::try_from(now.duration_since(*at).as_millis()).unwrap_or(i64::MAX);
-        let said = report.held.as_ref().map(|held| held.oldest_ms);
-        said.map_or(i64::MIN, |oldest| oldest_since(oldest, now_ms.saturating_sub(age)))
+        let reported =
+            report.replica_report.as_ref().map(|replica_report| replica_report.oldest_ms);
+        reported.map_or(i64::MIN, |oldest| oldest_since(oldest, now_ms.saturating_sub(age)))
     }
 
-    /// For how long a node has not reported, as far as is known here.
-    pub(crate) fn silence(&self, folder: &str, now: Instant) -> Duration {
-        let at = self.last.get(folder).map_or(self.since, |(_, at)| (*at).max(self.since));
+    /// Returns how long this controller has had no report from a node.
+    pub(crate) fn time_since_report(&self, data_dir_id: &str, now: Instant) -> Duration {
+        let at = self.last.get(data_dir_id).map_or(self.since, |(_, at)| (*at).max(self.since));
         now.duration_since(at)
     }
 
-    /// The nodes that report, with what they have said.
-    pub(crate) fn answering<'a>(
+    /// Returns the nodes that are up, with their last reports.
+    pub(crate) fn live<'a>(
         &'a self,
         table: &'a Table,
         now: Instant,
     ) -> impl Iterator<Item = (&'a Node, &'a Report)> {
-        table.nodes.iter().filter_map(move |node| Some((node, self.of(&node.info.folder, now)?)))
+        table
+            .nodes
+            .iter()
+            .filter_map(move |node| Some((node, self.of(&node.info.data_dir_id, now)?)))
     }
 
-    /// The processes that ask to be let in.
-    pub(crate) fn applicants<'a>(
+    /// Returns the reports of the processes that are requesting to join.
+    pub(crate) fn join_requests<'a>(
         &'a self,
         table: &'a Table,
         now: Instant,
     ) -> impl Iterator<Item = &'a Report> {
-        let all = self.last.keys().filter_map(move |folder| self.of(folder, now));
-        all.filter(|report| report.node == 0 && table.node_of(&report.info.folder).is_none())
+        let all = self.last.keys().filter_map(move |data_dir_id| self.of(data_dir_id, now));
+        all.filter(|report| report.node == 0 && table.node_of(&report.info.data_dir_id).is_none())
     }
 
-    /// Forgets processes that are in no table and have gone.
-    pub(crate) fn tidy(&mut self, table: &Table, now: Instant) {
-        self.last.retain(|folder, (_, at)| {
-            table.node_of(folder).is_some() || now.duration_since(*at) < SILENT_AFTER
+    /// Drops the reports of processes that are down and not in the table.
+    pub(crate) fn prune(&mut self, table: &Table, now: Instant) {
+        self.last.retain(|data_dir_id, (_, at)| {
+            table.node_of(data_dir_id).is_some() || now.duration_since(*at) < DOWN_AFTER
         });
     }
 }

@@ -1,4 +1,4 @@
-//! gRPC routes of which most come later: nodes find each other before their
+//! gRPC routes that are registered in two steps, because nodes must find each other before their
 //! roles can start.
 
 use std::convert::Infallible;
@@ -16,18 +16,18 @@ use varve_wire::status::status;
 
 use crate::Credentials;
 
-/// The routes of a process. Clones share them.
+/// A set of gRPC routes that can be extended after the server has started. Clones share the routes.
 #[derive(Clone, Debug)]
 pub struct LateRoutes {
-    /// Answers from the start, and under which path.
+    /// The service that is available from the start, and its name.
     first: Option<(&'static str, Routes)>,
     rest: Arc<OnceLock<Routes>>,
-    /// What calls must carry; `None` = nothing.
+    /// The credentials that calls must carry, or `None` if calls are not authenticated.
     credentials: Option<Credentials>,
 }
 
 impl LateRoutes {
-    /// Routes for the nodes of a cluster, of which one service is there.
+    /// Creates authenticated routes on which only `service` is available at first.
     pub(crate) fn new<S>(service: S, credentials: Credentials) -> Self
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
@@ -42,12 +42,13 @@ impl LateRoutes {
         Self { first, rest: Arc::default(), credentials: Some(credentials) }
     }
 
-    /// Adds what was missing, once. Until then it is answered UNAVAILABLE.
+    /// Adds the remaining routes. Until then, calls to them fail with UNAVAILABLE. Only the first
+    /// call has an effect.
     pub fn complete(&self, routes: Routes) {
         let _ = self.rest.set(routes.prepare());
     }
 
-    /// The same for callers that need no secret, because they are in this process.
+    /// Returns the same routes without authentication, for in-process callers.
     pub(crate) fn without_credentials(mut self) -> Self {
         self.credentials = None;
         self
@@ -61,12 +62,14 @@ impl LateRoutes {
         if let Some((_, routes)) = self.first.as_ref().filter(|(name, _)| service == Some(name)) {
             return Ok(routes.clone());
         }
-        let starting = || status(ErrorKind::Unavailable, "starting: the roles are not ready yet");
+        let starting = || {
+            status(ErrorKind::Unavailable, "the node is starting and its roles are not ready yet")
+        };
         self.rest.get().cloned().ok_or_else(starting)
     }
 }
 
-/// Routes that are all there, for everybody.
+/// Creates routes that are complete from the start and require no authentication.
 impl From<Routes> for LateRoutes {
     fn from(routes: Routes) -> Self {
         Self { first: None, rest: Arc::new(routes.prepare().into()), credentials: None }
@@ -82,7 +85,7 @@ impl Service<Request<Body>> for LateRoutes {
     >;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // Routes always are.
+        // `Routes` is always ready.
         Poll::Ready(Ok(()))
     }
 

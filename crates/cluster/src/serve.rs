@@ -1,4 +1,4 @@
-//! Serving gRPC routes on a TCP listener or on the process' own network.
+//! Serves gRPC routes on a TCP listener or on the in-process network.
 
 use std::sync::Arc;
 
@@ -11,15 +11,15 @@ use tonic::transport::server::TcpIncoming;
 use varve_runtime::{Connections, ShutdownToken};
 use varve_tls::{Acceptor, Stream};
 
-use crate::counted::Counted;
+use crate::connection::CountedStream;
 use crate::{LateRoutes, LocalNetwork};
 
-/// The largest gRPC message in bytes, either way. Streams are cut into far
-/// smaller frames; only a single huge series can come near it.
+/// Maximum size of a gRPC message in bytes, in both directions. Streams use far smaller frames, so
+/// only a single huge series can approach this limit.
 pub const MAX_MESSAGE: usize = 256 << 20;
 
-/// Calls under way on one connection. Peers share one connection for all
-/// tenants, so it is no place to queue: who takes a call bounds its memory.
+/// Maximum number of concurrent calls on one connection. It is high because all tenants share the
+/// connection, so calls must not queue here. Each handler bounds its own memory instead.
 const MAX_STREAMS: u32 = 1 << 16;
 
 fn server() -> Server {
@@ -30,11 +30,11 @@ fn server() -> Server {
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))
 }
 
-/// Serves until the token is cancelled, then lets calls in flight finish. A
-/// connection without a place is closed. Without `tls` nothing is encrypted.
+/// Serves `routes` until `token` is canceled, then waits for in-flight calls to finish. Connections
+/// beyond the connection limit are closed. Without `tls`, traffic is not encrypted.
 ///
 /// # Errors
-/// When the listener breaks.
+/// Fails if the listener fails.
 pub fn serve_tcp(
     listener: TcpListener,
     routes: impl Into<LateRoutes>,
@@ -43,16 +43,16 @@ pub fn serve_tcp(
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     let routes = routes.into();
     Box::pin(async move {
-        // The server's own setting counts only for sockets that it opens itself.
-        // Without it an answer of two segments waits 40 ms for the reader's ACK.
+        // The server's `tcp_nodelay` setting applies only to sockets that it opens itself. Without
+        // TCP_NODELAY, a response of two segments waits 40 ms for the peer's delayed ACK.
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let incoming = incoming.filter_map(move |accepted| match accepted {
-            Ok(stream) => connections.acquire().ok().map(|place| {
+            Ok(stream) => connections.acquire().ok().map(|permit| {
                 let stream = match &tls {
                     Some(tls) => tls.accept(stream),
                     None => Stream::from(stream),
                 };
-                Ok(Counted::new(stream, place))
+                Ok(CountedStream::new(stream, permit))
             }),
             Err(error) => Some(Err(error)),
         });
@@ -62,11 +62,11 @@ pub fn serve_tcp(
     })
 }
 
-/// Serves the process' own network until the token is cancelled. Its calls need
-/// no credentials.
+/// Serves `routes` on the in-process network until `token` is canceled. Calls need no credentials.
+/// Returns immediately if the network already has a listener.
 ///
 /// # Errors
-/// When the network already has a listener's failure to report.
+/// Fails if the gRPC server fails.
 pub fn serve_local(
     network: Arc<LocalNetwork>,
     routes: impl Into<LateRoutes>,

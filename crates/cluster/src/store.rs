@@ -1,28 +1,27 @@
-//! The cluster's objects in the bucket.
+//! The storage interface for the cluster table.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use varve_model::Error;
 
-/// The folder of the bucket that has the cluster table. Names are plain file names.
+/// The bucket directory that stores the cluster table. Object names are plain file names.
 #[async_trait]
 pub trait TableStore: Send + Sync {
-    /// The names of all objects in it, in any order.
+    /// Returns the names of all objects in the directory, in any order.
     ///
     /// # Errors
-    /// When the bucket does not answer, as with all of these.
+    /// Fails if the bucket is unavailable, like all methods of this trait.
     async fn names(&self) -> Result<Vec<String>, Error>;
 
-    /// The content of an object; `None` when there is none.
+    /// Returns the content of an object, or `None` if it does not exist.
     async fn get(&self, name: &str) -> Result<Option<Bytes>, Error>;
 
-    /// Creates an object unless there is one; says whether it did. Of any number
-    /// of callers one succeeds. `false` may also mean that it did and the answer
-    /// got lost.
+    /// Creates an object unless it exists, and returns whether it was created. Only one of several
+    /// concurrent callers succeeds. `false` can also mean that this call created the object but the
+    /// response was lost.
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error>;
 
-    /// Whether the bucket has nothing of any tenant, and nothing else that somebody has put
-    /// there.
+    /// Returns whether the bucket has no tenant data and no other objects that a user has created.
     async fn is_blank(&self) -> Result<bool, Error>;
 
     /// Creates or replaces an object.

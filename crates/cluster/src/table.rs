@@ -1,8 +1,8 @@
-//! The cluster table: who is in the cluster, and who hosts what.
+//! The cluster table: the nodes of the cluster and the replicas of each partition.
 //!
-//! One value is one version. Each is an object of the bucket, created once and
-//! never changed, so that all processes with one bucket have one table.
-//! `docs/formats/cluster.md` draws it.
+//! Each version of the table is an immutable object in the bucket, created only if absent, so all
+//! processes that share a bucket agree on the table. `docs/formats/cluster.md` describes the
+//! format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::Address;
 use crate::credentials::Secret;
 
-/// The newest format of data shared by the nodes of a cluster, this table
-/// included, that this build knows.
+/// The newest cluster format version that this build supports. The version applies to all data that
+/// nodes share, including the cluster table.
 pub(crate) const FORMAT: u32 = 1;
 
 /// The role that hosts partitions.
@@ -21,156 +21,160 @@ pub(crate) const INGESTER: &str = "ingester";
 /// The role that serves blocks.
 pub(crate) const STORE_GATEWAY: &str = "store-gateway";
 
-/// The most partitions that a cluster can have.
+/// Maximum number of partitions in a cluster.
 pub(crate) const MAX_PARTITIONS: u32 = 1 << 16;
-/// The lowest number of a replica, which is also that of its log. Lower ones are
-/// those of logs that partitions had before there were replicas.
+/// The lowest replica ID. A replica's ID is also the ID of its log. Lower IDs are reserved for the
+/// per-partition logs that existed before replication was introduced.
 pub const FIRST_REPLICA: u64 = MAX_PARTITIONS as u64;
 
 /// One version of the cluster table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
-    /// The newest format that all nodes know: nobody writes a newer one.
+    /// The newest format that all nodes support. No node writes data in a newer format.
     pub format: u32,
-    /// Counted from 1.
+    /// The version number, starting at 1.
     pub version: u64,
-    /// The cluster's identity, a ULID.
+    /// The cluster ID, a ULID.
     pub cluster: String,
-    /// What calls between nodes carry.
+    /// The secret that authenticates calls between nodes.
     pub secret: Secret,
-    /// How many replicas a partition has; 0 = three from three ingesters on, before
-    /// that one.
+    /// Number of replicas per partition. 0 selects the default: one replica until the cluster has
+    /// three ingesters, and three replicas from then on.
     pub replication: u32,
-    /// The number of the next node.
+    /// The ID to assign to the next node.
     pub next_node: u64,
-    /// The number of the next replica.
+    /// The ID to assign to the next replica.
     pub next_replica: u64,
-    /// In order of their numbers.
+    /// The nodes, sorted by ID.
     pub nodes: Vec<Node>,
-    /// By number, from 0. How many there are never changes.
+    /// The partitions, indexed by partition number. Their count never changes.
     pub partitions: Vec<Partition>,
-    /// The tenants that have grown beyond one partition, by name.
+    /// The number of partitions that each tenant's series are spread over, by tenant name. Tenants
+    /// that use a single partition are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub spread: BTreeMap<String, Spread>,
-    /// What was given up.
+    /// The time ranges in which samples may have been lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
 }
 
-/// Samples that may be lost for good, as they were on the disk of a node that was given up,
-/// or brought back from a backup, and on too few others.
+/// A time range in which samples may be permanently lost. A loss is recorded when a node is
+/// forgotten or restored from a backup, and too few other replicas held its samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Loss {
-    /// The node's number.
+    /// The ID of the node that held the samples.
     pub node: u64,
-    /// None is older, in milliseconds since the epoch; the lowest number when that is not
-    /// known.
+    /// Start of the range, in milliseconds since the epoch; `i64::MIN` if unknown.
     pub from_ms: i64,
-    /// None is newer: when the node was given up.
+    /// End of the range: the time when the loss was recorded.
     pub to_ms: i64,
 }
 
-/// Over how many partitions a tenant's series are spread.
+/// The number of partitions over which a tenant's series are spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spread {
-    /// At least one.
+    /// Number of partitions, at least one.
     pub partitions: u32,
-    /// Since when, in milliseconds since the epoch.
+    /// The time of the last change, in milliseconds since the epoch.
     pub since_ms: i64,
 }
 
 impl Default for Spread {
-    /// That of a tenant which has never been large.
+    /// Returns the initial spread of a tenant, which is one partition.
     fn default() -> Self {
         Self { partitions: 1, since_ms: i64::MIN }
     }
 }
 
-/// A node of the cluster: a data folder, and whichever process works on it.
+/// A node of the cluster. A node is identified by its data directory, regardless of which process
+/// runs on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Given to no other node, ever.
+    /// The node ID, which is never reused.
     pub number: u64,
-    /// What it says of itself.
+    /// The address, zone and roles that the node advertises.
     #[serde(flatten)]
     pub info: NodeInfo,
-    /// When it was let in, in milliseconds since the epoch.
+    /// The time when the node joined, in milliseconds since the epoch.
     pub since_ms: i64,
-    /// Whether its partitions are to move away, and then it.
+    /// Whether the node is draining: its partitions move away, and then it leaves the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
 }
 
-/// What a node says of itself.
+/// The properties that a node advertises to the cluster, such as its address and roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// The identity of its data folder, a ULID.
-    pub folder: String,
-    /// Where others reach it.
+    /// The ID of the node's data directory, a ULID.
+    #[serde(rename = "folder")]
+    pub data_dir_id: String,
+    /// The address at which other nodes reach this node.
     pub address: Address,
-    /// Where it stands, such as an availability zone; may be empty.
+    /// The node's failure domain, such as an availability zone; may be empty.
     pub zone: String,
-    /// The names of its roles. Those of newer builds may be among them.
+    /// The names of the node's roles, which may include roles of newer builds.
     pub roles: BTreeSet<String>,
-    /// The newest format that it knows.
+    /// The newest cluster format that the node supports.
     pub format: u32,
 }
 
 /// One ingest partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// The group that takes its appends, the replica first that is to lead it; none
-    /// while no ingester can.
+    /// The replica group that accepts the partition's appends, with the preferred leader first.
+    /// Empty while no ingester is available.
     pub replicas: Vec<Replica>,
-    /// Groups that have taken them before, and may hold what has not shipped.
+    /// Former replica groups, which may still hold unshipped samples.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former: Vec<Former>,
+    pub former: Vec<FormerGroup>,
 }
 
-/// One replica of a partition. Which others are in its group never changes.
+/// One replica of a partition. The membership of its group never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// Given to no other replica of any partition, ever.
+    /// The replica ID, which is unique across all partitions and never reused.
     pub id: u64,
-    /// The number of its node; 0 = that was given up.
+    /// The ID of the replica's node, or 0 if the replica was removed, for example because its node
+    /// was forgotten.
     pub node: u64,
 }
 
-/// A group that takes no appends any more.
+/// A replica group that no longer accepts appends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Former {
-    /// The version of the table that has said so first.
+pub struct FormerGroup {
+    /// The first table version in which the group no longer accepts appends.
     pub since: u64,
-    /// Whether all that it had is in blocks: whoever has read this version before the
-    /// catalog need not ask it.
+    /// Whether all of the group's samples are in blocks. If so, a reader can skip the group,
+    /// provided that it read this table version before reading the catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shipped: bool,
-    /// All of the group.
+    /// All replicas of the group.
     pub replicas: Vec<Replica>,
 }
 
-/// Why bytes are no table that this process can follow.
+/// An error from decoding a cluster table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
-    /// Not the JSON of one.
-    #[error("the cluster table is damaged: {0}")]
-    Damaged(String),
-    /// Written for newer builds.
+    /// The table is not valid JSON or is inconsistent.
+    #[error("the cluster table is corrupt: {0}")]
+    Corrupt(String),
+    /// The table has a newer format than this build supports.
     #[error(
-        "the cluster table has format {0}, and this build of varve knows formats up to {FORMAT}: run a newer build"
+        "the cluster table has format {0}, but this build of varve supports formats up to \
+         {FORMAT}: run a newer build"
     )]
     TooNew(u32),
 }
 
 impl From<serde_json::Error> for TableError {
     fn from(error: serde_json::Error) -> Self {
-        Self::Damaged(error.to_string())
+        Self::Corrupt(error.to_string())
     }
 }
 
 impl Table {
-    /// The first version, of a process that is alone.
-    pub(crate) fn found(
+    /// Creates the first version of the table, with a single node.
+    pub(crate) fn bootstrap(
         cluster: String,
         info: NodeInfo,
         (partitions, replication): (u32, u32),
@@ -197,84 +201,91 @@ impl Table {
         table
     }
 
-    /// Reads a version.
+    /// Decodes and validates a table version.
     ///
     /// # Errors
-    /// When it contradicts itself or needs a newer build.
+    /// Fails if the table is corrupt or requires a newer build.
     pub fn decode(bytes: &[u8]) -> Result<Self, TableError> {
-        /// What every format has.
+        /// The field that all formats have in common.
         #[derive(Deserialize)]
-        struct Any {
+        struct FormatOnly {
             format: u32,
         }
-        let Any { format } = serde_json::from_slice(bytes)?;
+        let FormatOnly { format } = serde_json::from_slice(bytes)?;
         if format > FORMAT {
             return Err(TableError::TooNew(format));
         }
         serde_json::from_slice::<Self>(bytes)?.checked()
     }
 
-    /// The same, unless it contradicts itself.
+    /// Returns the table if it is consistent.
     pub(crate) fn checked(self) -> Result<Self, TableError> {
-        self.check().map_err(TableError::Damaged).map(|()| self)
+        self.check().map_err(TableError::Corrupt).map(|()| self)
     }
 
-    /// Its bytes in the bucket.
+    /// Encodes the table as the JSON that is stored in the bucket.
     pub fn encode(&self) -> Bytes {
-        // Neither maps with other keys than text nor anything else that JSON lacks.
+        // Encoding cannot fail: all map keys are strings and all values are representable in JSON.
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
     fn check(&self) -> Result<(), String> {
         let count = self.partitions.len();
         if self.version == 0 || count == 0 || count > MAX_PARTITIONS as usize {
-            return Err(format!("version {} with {count} partitions", self.version));
+            return Err(format!("invalid version ({}) or partition count ({count})", self.version));
         }
         let (mut last, mut names) = (0, BTreeSet::new());
         for Node { number, info, .. } in &self.nodes {
             if *number <= last || *number >= self.next_node {
-                return Err(format!("node {number} after {last}, below {}", self.next_node));
+                return Err(format!(
+                    "node ID {number} is out of order: it must be above {last} and below {}",
+                    self.next_node
+                ));
             }
             last = *number;
-            if !names.insert(info.folder.clone()) || !names.insert(info.address.to_string()) {
-                return Err(format!("node {number} has the folder or address of another"));
+            if !names.insert(info.data_dir_id.clone()) || !names.insert(info.address.to_string()) {
+                return Err(format!(
+                    "node {number} has the same data directory or address as another node"
+                ));
             }
         }
         let mut ids = BTreeSet::new();
         let given = FIRST_REPLICA..self.next_replica;
-        // A log has a number of 32 bits.
+        // Log IDs have 32 bits.
         if given.end > 1 << 32 {
-            return Err(format!("replicas up to {}", given.end));
+            return Err(format!("the next replica ID {} exceeds 32 bits", given.end));
         }
         for (partition, group) in self.groups() {
             for Replica { id, node } in group {
                 let is_known = *node == 0 || self.node(*node).is_some();
                 if !given.contains(id) || !ids.insert(*id) || !is_known {
-                    return Err(format!("partition {partition} has replica {id} at node {node}"));
+                    return Err(format!(
+                        "partition {partition} has an invalid replica {id} on node {node}"
+                    ));
                 }
             }
         }
         Ok(())
     }
 
-    /// The node of this number.
+    /// Returns the node with this ID.
     pub fn node(&self, number: u64) -> Option<&Node> {
         let at = self.nodes.binary_search_by_key(&number, |node| node.number);
         at.ok().map(|at| &self.nodes[at])
     }
 
-    /// The node with this data folder.
-    pub(crate) fn node_of(&self, folder: &str) -> Option<&Node> {
-        self.nodes.iter().find(|node| node.info.folder == folder)
+    /// Returns the node with this data directory ID.
+    pub(crate) fn node_of(&self, data_dir_id: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.info.data_dir_id == data_dir_id)
     }
 
-    /// All groups, with their partitions: of each the one that takes appends, then
-    /// the former ones.
+    /// Returns all replica groups with their partition numbers. Each partition's current group
+    /// comes before its former groups.
     pub fn groups(&self) -> impl Iterator<Item = (u32, &[Replica])> {
         self.all_groups().map(|(partition, group, _)| (partition, group))
     }
 
-    /// The groups of which something may be in no block.
+    /// Returns the groups that may hold unshipped samples.
     pub(crate) fn unshipped(&self) -> impl Iterator<Item = (u32, &[Replica])> {
         let groups = self.all_groups().filter(|(.., shipped)| !shipped);
         groups.map(|(partition, group, _)| (partition, group))
@@ -288,7 +299,7 @@ impl Table {
         })
     }
 
-    /// The partitions that each node hosts; nodes without any are not in it.
+    /// Returns the partitions that each node hosts. Nodes without partitions are omitted.
     pub fn hosted(&self) -> BTreeMap<u64, Vec<u32>> {
         let mut hosted: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
         for (number, partition) in (0..).zip(&self.partitions) {
@@ -299,40 +310,44 @@ impl Table {
         hosted
     }
 
-    /// Lets a node in; returns its number. It hosts nothing.
+    /// Adds a node without any partitions and returns its ID.
     pub(crate) fn admit(&mut self, info: NodeInfo, now_ms: i64) -> u64 {
         let number = self.next_node;
         self.next_node += 1;
-        self.vacate(&info.address);
+        self.release_address(&info.address);
         self.nodes.push(Node { number, info, since_ms: now_ms, leaving: false });
         number
     }
 
-    /// Takes an address from the node that has it: another process answers there.
-    /// What is sent to that node fails until it tells its new one.
-    pub(crate) fn vacate(&mut self, address: &Address) {
+    /// Replaces `address` with a placeholder on any node that has it, because another process now
+    /// listens there. Calls to that node fail until it reports a new address.
+    pub(crate) fn release_address(&mut self, address: &Address) {
         for node in self.nodes.iter_mut().filter(|node| node.info.address == *address) {
-            node.info.address = nowhere(node.number);
+            node.info.address = placeholder_address(node.number);
         }
     }
 
-    /// Takes a node out whose disk is gone. Groups that have lost the majority of their
-    /// replicas by that end: each replica that is left ships what it has for itself. Then
-    /// samples may be lost of those that the node had in no block, of which none is older
-    /// than `oldest_ms`; `None` = it had none.
-    pub(crate) fn give_up(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
+    /// Removes a node whose disk is lost.
+    ///
+    /// A group that loses its majority as a result is dissolved: it is split into single-replica
+    /// groups that each ship their own data. In that case the node's unshipped samples are recorded
+    /// as possibly lost. `oldest_ms` is a lower bound on their timestamps, or `None` if the node
+    /// had no unshipped samples.
+    pub(crate) fn forget_node(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
         self.nodes.retain(|other| other.number != node);
-        let ends = self.take_out(node, |_| true);
+        let ends = self.remove_from_groups(node, |_| true);
         let lost = oldest_ms.filter(|_| ends);
         self.losses.extend(lost.map(|from_ms| Loss { node, from_ms, to_ms: now_ms }));
     }
 
-    /// Takes a node out of its groups whose disk was brought back from a backup, and has
-    /// forgotten what it told the others. It stays in the cluster, and keeps what nobody else
-    /// has. Samples may be lost: where it was alone, those that came after the backup, of
-    /// which none is older than `since_ms`; and where a group ends, of those that are not
-    /// older than `oldest_ms`. Says whether it was in any group.
-    pub(crate) fn set_back(
+    /// Removes the replicas of a node that was restored from a backup, because they have lost their
+    /// record of acknowledged entries and Raft votes. Returns whether the node was in any group.
+    ///
+    /// The node stays in the cluster and keeps the partitions for which it has the only replica.
+    /// For those partitions, samples written after the backup are gone, so a possible loss is
+    /// recorded starting at `since_ms`. If a group is dissolved, a possible loss is recorded
+    /// starting at `oldest_ms`.
+    pub(crate) fn remove_restored_replicas(
         &mut self,
         node: u64,
         (oldest_ms, since_ms): (i64, i64),
@@ -343,39 +358,41 @@ impl Table {
             return false;
         }
         let was_alone = self.unshipped().any(|(_, group)| group.len() == 1 && is_there(group));
-        let ends = self.take_out(node, |group| group.len() > 1);
+        let ends = self.remove_from_groups(node, |group| group.len() > 1);
         let lost = [was_alone.then_some(since_ms), ends.then_some(oldest_ms)];
         let lost = lost.into_iter().flatten().min();
         self.losses.extend(lost.map(|from_ms| Loss { node, from_ms, to_ms: now_ms }));
         true
     }
 
-    /// Takes one replica out of its group, of which the majority is left.
-    pub(crate) fn expel(&mut self, replica: Replica) {
-        self.take_out(replica.node, |group| group.contains(&replica));
+    /// Removes one replica from its group, which must keep a majority.
+    pub(crate) fn remove_replica(&mut self, replica: Replica) {
+        self.remove_from_groups(replica.node, |group| group.contains(&replica));
     }
 
-    /// Dissolves the former groups that can commit nothing any more, as no majority is left
-    /// beside replicas that were given up and those that are `lost` and cannot follow. Each
-    /// replica ships what it has for itself, so nothing is lost by it (rule T-8).
+    /// Splits each former group that can no longer commit log entries into single-replica groups. A
+    /// group cannot commit if it has no majority without its removed replicas and the replicas in
+    /// `lost`, which cannot catch up. Each replica then ships its own data, so no samples are lost
+    /// (rule T-8).
     pub(crate) fn dissolve(&mut self, lost: &BTreeSet<u64>) {
         let follows = |replica: &&Replica| replica.node != 0 && !lost.contains(&replica.id);
         for partition in &mut self.partitions {
             let former = std::mem::take(&mut partition.former).into_iter();
-            partition.former = former.flat_map(|group| group.or_apart(follows)).collect();
+            partition.former =
+                former.flat_map(|group| group.dissolve_unless_majority(follows)).collect();
         }
     }
 
-    /// Takes a node out of some of its groups. Says whether one ends by that of which
-    /// something may be in no block.
-    fn take_out(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) -> bool {
+    /// Removes a node from each group for which `of` returns true. Returns whether the removal
+    /// dissolved a group that may hold unshipped samples.
+    fn remove_from_groups(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) -> bool {
         let (since, mut ends) = (self.version + 1, false);
         for partition in &mut self.partitions {
             let former = std::mem::take(&mut partition.former);
             for group in former {
                 let (count, has_shipped) = (group.replicas.len(), group.shipped);
                 let left = if of(&group.replicas) { group.without(node) } else { vec![group] };
-                ends |= !has_shipped && !is_whole(&left, count);
+                ends |= !has_shipped && !is_intact(&left, count);
                 partition.former.extend(left);
             }
             if !of(&partition.replicas) {
@@ -383,7 +400,7 @@ impl Table {
             }
             let replicas = std::mem::take(&mut partition.replicas);
             let count = replicas.len();
-            let mut left = Former { since, shipped: false, replicas }.without(node);
+            let mut left = FormerGroup { since, shipped: false, replicas }.without(node);
             match &mut left[..] {
                 [group] if group.replicas.len() == count => {
                     partition.replicas = std::mem::take(&mut group.replicas);
@@ -397,7 +414,7 @@ impl Table {
         ends
     }
 
-    /// Gives a partition to a new group at these nodes, the first of which is to lead.
+    /// Assigns a partition to a new group on `nodes`. The first node is the preferred leader.
     pub(crate) fn host(&mut self, partition: u32, nodes: &[u64]) {
         let first = self.next_replica;
         self.next_replica += nodes.len() as u64;
@@ -406,29 +423,30 @@ impl Table {
         let partition = &mut self.partitions[partition as usize];
         let replicas = std::mem::replace(&mut partition.replicas, replicas.collect());
         if !replicas.is_empty() {
-            partition.former.push(Former { since, shipped: false, replicas });
+            partition.former.push(FormerGroup { since, shipped: false, replicas });
         }
     }
 }
 
-/// Whether a group is still one, with as many replicas as before.
-fn is_whole(left: &[Former], count: usize) -> bool {
+/// Returns whether a group is still intact, with its original number of replicas.
+fn is_intact(left: &[FormerGroup], count: usize) -> bool {
     matches!(left, [group] if group.replicas.len() == count)
 }
 
-impl Former {
-    /// What a group is without a node: the same while a majority of its replicas is
-    /// left, else each of the others alone.
+impl FormerGroup {
+    /// Removes a node from the group. Returns the same group if a majority of its replicas remains,
+    /// and otherwise one group for each remaining replica.
     fn without(mut self, node: u64) -> Vec<Self> {
         let Some(lost) = self.replicas.iter_mut().find(|replica| replica.node == node) else {
             return vec![self];
         };
         lost.node = 0;
-        self.or_apart(|replica| replica.node != 0)
+        self.dissolve_unless_majority(|replica| replica.node != 0)
     }
 
-    /// The same group while a majority of its replicas `counts`, else each that has a node alone.
-    fn or_apart(self, counts: impl Fn(&&Replica) -> bool) -> Vec<Self> {
+    /// Returns the same group if `counts` is true for a majority of its replicas. Otherwise returns
+    /// one group for each replica that has a node.
+    fn dissolve_unless_majority(self, counts: impl Fn(&&Replica) -> bool) -> Vec<Self> {
         if self.replicas.iter().filter(counts).count() * 2 > self.replicas.len() {
             return vec![self];
         }
@@ -438,8 +456,8 @@ impl Former {
     }
 }
 
-/// The address of a node of which only is known where it is not: a name that
-/// nothing can have (RFC 2606).
-pub(crate) fn nowhere(node: u64) -> Address {
+/// Returns a placeholder for a node whose address is unknown. The `.invalid` domain never resolves
+/// (RFC 2606).
+pub(crate) fn placeholder_address(node: u64) -> Address {
     Address::Remote(format!("node-{node}.invalid:1"))
 }

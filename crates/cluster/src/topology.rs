@@ -1,75 +1,80 @@
-//! The topology: the ingesters, the groups of each partition, and the store-gateways.
+//! The topology: the ingesters, the replica groups of each partition, and the store-gateways.
 //!
-//! It is what a version of the cluster table says to the roles of a process, and
-//! is replaced as a whole: who needs it keeps a `watch::Receiver<Arc<Topology>>`
-//! and takes the version in force once a request.
+//! A topology is the view of one cluster table version that a process's roles use. It is replaced
+//! as a whole. A role keeps a `watch::Receiver<Arc<Topology>>` and reads the current version once
+//! per request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::table::{FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, nowhere};
+use crate::table::{
+    FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, placeholder_address,
+};
 use crate::{Address, Table};
 
 /// One version of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     version: u64,
-    /// Of each partition the group that takes its appends.
+    /// For each partition, the group that accepts its appends.
     current: Vec<Option<Arc<Group>>>,
-    /// Groups that have moved on and may hold something.
+    /// Former groups that may still hold data.
     former: Vec<Arc<Group>>,
     /// The group of each replica.
     replicas: BTreeMap<u64, Arc<Group>>,
-    /// Numbers of replicas from here on are of later versions.
+    /// The next replica ID to assign. Replicas with this ID or a higher one belong to later
+    /// versions.
     next_replica: u64,
     ingesters: BTreeSet<Address>,
     gateways: Vec<Address>,
-    /// Of tenants that have grown.
+    /// The number of partitions of each tenant that uses more than one partition.
     spread: BTreeMap<String, Spread>,
     losses: Vec<Loss>,
 }
 
-/// The replicas of a partition that keep the same log.
+/// A replica group: the replicas of a partition that share one Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The partition's number.
+    /// The partition number.
     pub partition: u32,
-    /// At least one. The first is to lead.
+    /// The replicas, with the preferred leader first. Never empty.
     pub members: Vec<GroupMember>,
-    /// Whether all that it had is in blocks, and nothing can come in.
+    /// Whether the group no longer accepts writes and all its samples are in blocks.
     pub has_shipped: bool,
 }
 
-/// A replica and where it is.
+/// A replica and the address of its ingester.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// The replica's number.
+    /// The replica ID.
     pub replica: u64,
-    /// That of its ingester.
+    /// The address of the replica's ingester.
     pub address: Address,
 }
 
-/// What a replica is by a topology.
+/// The state of a replica in a topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// Its group takes the appends of its partition.
+pub enum ReplicaState {
+    /// The replica's group accepts the partition's appends.
     Current,
-    /// Its group has taken them before.
+    /// The replica's group no longer accepts appends, but may still hold data.
     Former,
-    /// Nobody needs it any more.
+    /// The replica is no longer needed.
     Gone,
-    /// It is of a later version, or from before there were replicas.
+    /// The replica belongs to a later topology version, or predates replication.
     Unknown,
 }
 
 impl Topology {
-    /// The topology that a version of the cluster table says. `own` is the number
-    /// of this process' node, if it has one, and the address that it has now.
+    /// Builds the topology of a cluster table version. `own` is this process's node ID and current
+    /// address, if it is a member.
     pub fn of(table: &Table, own: Option<(u64, &Address)>) -> Self {
         let address = |number: u64| match (table.node(number), own) {
-            (None, _) => nowhere(number),
+            (None, _) => placeholder_address(number),
             (_, Some((node, address))) if node == number => address.clone(),
-            (Some(node), Some((_, address))) if *address == node.info.address => nowhere(number),
+            (Some(node), Some((_, address))) if *address == node.info.address => {
+                placeholder_address(number)
+            }
             (Some(node), _) => node.info.address.clone(),
         };
         let with = |role: &'static str| {
@@ -91,7 +96,8 @@ impl Topology {
             ..Self::default()
         };
         if topology.gateways.is_empty() {
-            // A name that nothing can have (RFC 2606): reads of blocks fail and say it.
+            // The `.invalid` domain never resolves (RFC 2606), so block reads fail with an error
+            // that contains this name.
             topology.gateways.push(Address::Remote("no-store-gateway.invalid:1".to_owned()));
         }
         for (number, partition) in (0..).zip(&table.partitions) {
@@ -104,14 +110,14 @@ impl Topology {
         topology.index()
     }
 
-    /// The topology of a process that is all of its cluster, and reached only from
-    /// within.
+    /// Builds the topology of a single-process cluster, in which all calls use the in-process
+    /// network.
     pub fn local(partitions: u32) -> Self {
         Self::fixed([(Address::Local, (0..partitions).collect())], [Address::Local])
     }
 
-    /// A topology that no table says: of these ingesters, with the partitions that
-    /// each hosts, and store-gateways. Its version is 1.
+    /// Builds a static topology from a list of ingesters with their partitions and a list of
+    /// store-gateways. No cluster table is needed. The topology's version is 1.
     pub fn fixed(
         ingesters: impl IntoIterator<Item = (Address, Vec<u32>)>,
         gateways: impl IntoIterator<Item = Address>,
@@ -130,7 +136,7 @@ impl Topology {
         })
     }
 
-    /// The next version, in which a partition has a new group at these ingesters.
+    /// Returns the next version, in which `partition` has a new group on the ingesters `to`.
     #[must_use]
     pub fn moved(mut self, partition: u32, to: impl IntoIterator<Item = Address>) -> Self {
         let member = |(replica, address)| GroupMember { replica, address };
@@ -144,7 +150,7 @@ impl Topology {
         self.index()
     }
 
-    /// The next version, in which nobody needs the former groups.
+    /// Returns the next version, with all former groups removed.
     #[must_use]
     pub fn without_former(mut self) -> Self {
         self.former.clear();
@@ -152,7 +158,7 @@ impl Topology {
         self.index()
     }
 
-    /// The same with another version.
+    /// Returns the same topology with a different version number.
     #[must_use]
     pub fn with_version(self, version: u64) -> Self {
         Self { version, ..self }
@@ -166,87 +172,89 @@ impl Topology {
         self
     }
 
-    /// That of the cluster table.
+    /// Returns the version of the cluster table that this topology represents.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Number of partitions.
+    /// Returns the number of partitions.
     pub fn partitions(&self) -> u32 {
         u32::try_from(self.current.len()).unwrap_or(u32::MAX)
     }
 
-    /// Over how many partitions a tenant's series are spread, unless a limit says it.
+    /// Returns the number of partitions over which a tenant's series are spread. A per-tenant limit
+    /// can override this.
     pub fn spread(&self, tenant: &str) -> Spread {
         self.spread.get(tenant).copied().unwrap_or_default()
     }
 
-    /// What was given up with disks.
+    /// Returns the time ranges in which samples may have been lost with a node's disk.
     pub fn losses(&self) -> &[Loss] {
         &self.losses
     }
 
-    /// The group that takes a partition's appends; `None` when there is no such
-    /// partition, or no ingester for it.
+    /// Returns the group that accepts a partition's appends, or `None` if the partition does not
+    /// exist or has no ingester.
     pub fn group(&self, partition: u32) -> Option<&Arc<Group>> {
         self.current.get(partition as usize)?.as_ref()
     }
 
-    /// Whether some partition has no group that takes its appends: there is no ingester, or
-    /// its group was given up and the next one is not placed yet.
-    pub fn has_vacancy(&self) -> bool {
+    /// Returns whether some partition has no group that accepts appends. Either there is no
+    /// ingester, or the group was dissolved and its successor is not placed yet.
+    pub fn has_unassigned_partition(&self) -> bool {
         self.current.contains(&None)
     }
 
-    /// All groups that may hold something.
+    /// Returns all groups that may hold data.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
         self.current.iter().flatten().chain(&self.former)
     }
 
-    /// The former groups that may have samples which are in no block.
+    /// Returns the former groups that may still hold unshipped samples.
     pub fn moving(&self) -> impl Iterator<Item = &Arc<Group>> {
         self.former.iter().filter(|group| !group.has_shipped)
     }
 
-    /// A number that stays as long as the same groups hold all that is in no block; `None`
-    /// while partitions move.
+    /// Returns the placement epoch, a number that changes whenever a partition gets a new replica
+    /// group. While the epoch stays the same, the same groups hold all unshipped samples. Returns
+    /// `None` while partitions are moving.
     pub fn epoch(&self) -> Option<u64> {
         self.moving().next().is_none().then_some(self.next_replica)
     }
 
-    /// The group that a replica is in, if it may hold something.
+    /// Returns the group of a replica, if that group may hold data.
     pub fn group_of(&self, replica: u64) -> Option<&Arc<Group>> {
         self.replicas.get(&replica)
     }
 
-    /// What a replica is.
-    pub fn standing(&self, replica: u64) -> Standing {
+    /// Returns the state of a replica in this topology.
+    pub fn replica_state(&self, replica: u64) -> ReplicaState {
         match self.group_of(replica) {
-            Some(group) if self.group(group.partition) == Some(group) => Standing::Current,
-            Some(_) => Standing::Former,
-            None if (FIRST_REPLICA..self.next_replica).contains(&replica) => Standing::Gone,
-            None => Standing::Unknown,
+            Some(group) if self.group(group.partition) == Some(group) => ReplicaState::Current,
+            Some(_) => ReplicaState::Former,
+            None if (FIRST_REPLICA..self.next_replica).contains(&replica) => ReplicaState::Gone,
+            None => ReplicaState::Unknown,
         }
     }
 
-    /// All ingesters, also those that host nothing.
+    /// Returns all ingesters, including ingesters that host no partition.
     pub fn ingesters(&self) -> &BTreeSet<Address> {
         &self.ingesters
     }
 
-    /// The store-gateways, at least one.
+    /// Returns the store-gateways. The list is never empty.
     pub fn store_gateways(&self) -> &[Address] {
         &self.gateways
     }
 }
 
 impl Group {
-    /// The lowest number of its replicas, which no other group has.
+    /// Returns the group's ID, which is its lowest replica ID.
     pub fn number(&self) -> u64 {
         self.members.iter().map(|member| member.replica).min().unwrap_or(0)
     }
 
-    /// Its replica at an ingester.
+    /// Returns the ID of the group's replica on the ingester at `address`.
     pub fn member_at(&self, address: &Address) -> Option<u64> {
         let member = self.members.iter().find(|member| member.address == *address);
         member.map(|member| member.replica)
@@ -254,8 +262,8 @@ impl Group {
 }
 
 impl GroupMember {
-    /// Whether its node was given up, or it was taken out of its group.
-    pub fn is_given_up(&self) -> bool {
-        self.address == nowhere(0)
+    /// Returns whether the replica was removed from its group, or its node was forgotten.
+    pub fn is_removed(&self) -> bool {
+        self.address == placeholder_address(0)
     }
 }

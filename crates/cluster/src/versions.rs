@@ -1,4 +1,4 @@
-//! The versions of the cluster table in the bucket.
+//! Reads and writes versions of the cluster table in the bucket.
 
 use std::time::Duration;
 
@@ -8,51 +8,52 @@ use varve_model::{Error, ErrorKind};
 
 use crate::{Table, TableStore};
 
-/// How long the bucket may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for one bucket request.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl dyn TableStore {
-    /// The newest version; `None` when there is none.
+    /// Returns the newest version, or `None` if there is no table.
     pub(crate) async fn newest(&self) -> Result<Option<Table>, Error> {
-        let names = soon(self.names()).await?;
+        let names = with_timeout(self.names()).await?;
         match names.iter().filter_map(|name| version(name)).max() {
             Some(newest) => self.version(newest).await,
             None => Ok(None),
         }
     }
 
-    /// The newest version after one that is known; `None` when that is the newest.
+    /// Returns the newest version if it is later than `known`.
     pub(crate) async fn newer(&self, known: u64) -> Result<Option<Table>, Error> {
         if self.has_newer(known).await? { self.newest().await } else { Ok(None) }
     }
 
-    /// Whether there is a version after one that is known.
+    /// Returns whether a version later than `known` exists.
     pub(crate) async fn has_newer(&self, known: u64) -> Result<bool, Error> {
-        Ok(soon(self.get(&name(known + 1))).await?.is_some())
+        Ok(with_timeout(self.get(&name(known + 1))).await?.is_some())
     }
 
-    /// One version.
+    /// Reads one version. Returns `None` if it does not exist.
     pub(crate) async fn version(&self, version: u64) -> Result<Option<Table>, Error> {
-        let Some(bytes) = soon(self.get(&name(version))).await? else { return Ok(None) };
-        let of_version = |e| format!("version {version} in the bucket: {e}");
+        let Some(bytes) = with_timeout(self.get(&name(version))).await? else { return Ok(None) };
+        let of_version =
+            |e| format!("failed to read cluster table version {version} from the bucket: {e}");
         let table =
             Table::decode(&bytes).map_err(|e| Error::new(ErrorKind::Corrupt, of_version(e)));
         table.map(Some)
     }
 
-    /// Creates the version that a table has; says whether nobody else has done so.
+    /// Writes `table` under its version number. Returns `false` if that version already exists.
     pub(crate) async fn publish(&self, table: &Table) -> Result<bool, Error> {
-        soon(self.create(&name(table.version), table.encode())).await
+        with_timeout(self.create(&name(table.version), table.encode())).await
     }
 
-    /// Reads an object that is no version.
+    /// Reads an auxiliary object, such as the lease or a join request.
     pub(crate) async fn note(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        soon(self.get(name)).await
+        with_timeout(self.get(name)).await
     }
 
-    /// Writes one.
+    /// Writes an auxiliary object.
     pub(crate) async fn write_note(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        soon(self.put(name, bytes)).await
+        with_timeout(self.put(name, bytes)).await
     }
 }
 
@@ -65,7 +66,7 @@ fn version(name: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-async fn soon<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let late = |_| Error::new(ErrorKind::Timeout, format!("no answer within {PATIENCE:?}"));
-    timeout(PATIENCE, answer).await.map_err(late)?
+async fn with_timeout<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let late = |_| Error::new(ErrorKind::Timeout, format!("no response within {BUCKET_TIMEOUT:?}"));
+    timeout(BUCKET_TIMEOUT, request).await.map_err(late)?
 }

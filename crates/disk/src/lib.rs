@@ -1,75 +1,76 @@
-//! The only door to files: what the log, seals and a local bucket stand on.
+//! File system abstraction used by the WAL, seals and the local bucket.
 //!
-//! [`RealDisk`] is the operating system; [`SimDisk`] is a seeded model of it
-//! that loses, on a crash, whatever was not synced. All calls block.
+//! [`RealDisk`] calls the operating system. [`SimDisk`] is a seeded simulation that can lose
+//! unsynced data on a crash. All calls are blocking.
 
+mod atomic_file;
 mod real;
 mod sim;
-mod whole;
 
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
+pub use atomic_file::{PreparedFile, prepare_file, read_file, write_file_atomic};
 pub use real::RealDisk;
-pub use sim::{Crash, SimDisk, Unsynced};
-pub use whole::{PreparedFile, prepare_file, read_file, write_file_atomic};
+pub use sim::{Crash, SimDisk, SyncCall};
 
-/// Room on the file system that holds a folder, in bytes.
+/// Capacity and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Size of the file system.
+    /// Total size of the file system.
     pub total: u64,
-    /// What this process may still use.
+    /// Space available to this process.
     pub free: u64,
 }
 
-/// What a name stands for.
+/// Metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
-    /// Whether it is a folder.
+    /// Whether the path is a directory.
     pub is_dir: bool,
-    /// Bytes in the file; of a folder, nothing that means anything.
+    /// File size in bytes. Unspecified for directories.
     pub len: u64,
-    /// When it was last written, in milliseconds since the epoch.
+    /// Last modification time, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
 }
 
-/// Folders and names. A change of a name (create, link, rename, remove)
-/// survives a crash only after [`Disk::sync_dir`] of its folder.
+/// Operations on directories and file names.
+///
+/// A change to a directory entry (create, link, rename, remove) is durable only after
+/// [`Disk::sync_dir`] is called on its directory.
 pub trait Disk: Send + Sync + 'static {
-    /// Creates a folder in one that is there; `AlreadyExists` if the name is
-    /// taken.
+    /// Creates a directory inside an existing one. Fails with `AlreadyExists` if the path exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Creates a folder and those above it; durable when it returns.
+    /// Creates a directory and any missing parents. All of them are durable on return.
     ///
-    /// Each is durable before the next is made in it, so of what a process
-    /// left that crashed in here only the deepest may not be; it is made so.
+    /// Each directory is made durable before its child is created. If an earlier call crashed, only
+    /// the deepest existing directory can be non-durable, so its entry is synced first.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let mut missing = Vec::new();
-        let mut there = dir;
+        let mut existing = dir;
         loop {
-            match self.stat(there) {
+            match self.stat(existing) {
                 Ok(stat) if stat.is_dir => break,
                 Ok(_) => return Err(io::ErrorKind::NotADirectory.into()),
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                Err(_) => missing.push(there),
+                Err(_) => missing.push(existing),
             }
-            match there.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                Some(parent) => there = parent,
+            match existing.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+                Some(parent) => existing = parent,
                 None => break,
             }
         }
-        match self.sync_parent(there) {
-            // In a folder that this process may not even read, it is not this
-            // process that has made something.
+        match self.sync_parent(existing) {
+            // If this process cannot read the parent, it did not create the directory, so there is
+            // nothing to sync.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             other => other?,
         }
         for dir in missing.into_iter().rev() {
             match self.create_dir(dir) {
-                // Another process was faster, and may not have synced yet.
+                // Another process created the directory first and may not have synced it yet.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 other => other?,
             }
@@ -78,7 +79,7 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Creates a new empty file; `AlreadyExists` if the name is taken.
+    /// Creates an empty file. Fails with `AlreadyExists` if the path exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Opens an existing file for reading and writing.
@@ -89,32 +90,32 @@ pub trait Disk: Send + Sync + 'static {
         self.open(path)
     }
 
-    /// Gives a file another name, replacing what has that name, atomically.
+    /// Renames a file atomically, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file one more name; `AlreadyExists` if that is taken. Of any
-    /// number of callers, in any number of processes, one succeeds.
+    /// Creates a hard link. Fails with `AlreadyExists` if `to` exists. Of any number of concurrent
+    /// callers, in any process, exactly one succeeds.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a folder; `DirectoryNotEmpty` if there is anything in it.
+    /// Removes an empty directory. Fails with `DirectoryNotEmpty` if it has entries.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Removes a folder with all that is in it; no error if there is none.
+    /// Removes a directory recursively. Succeeds if the directory does not exist.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Names of the files and folders in a folder, sorted.
+    /// Returns the sorted names of the files and subdirectories in `dir`.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
-    /// What a name stands for; `NotFound` if for nothing.
+    /// Returns the metadata of `path`. Fails with `NotFound` if it does not exist.
     fn stat(&self, path: &Path) -> io::Result<Stat>;
 
-    /// Makes the names in a folder durable.
+    /// Makes the entries of a directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Makes the name of a folder or file durable. That of a root is.
+    /// Makes the directory entry of `path` durable by syncing its parent. Does nothing for a root.
     fn sync_parent(&self, path: &Path) -> io::Result<()> {
         match path.parent() {
             Some(parent) if parent.as_os_str().is_empty() => self.sync_dir(Path::new(".")),
@@ -123,56 +124,54 @@ pub trait Disk: Send + Sync + 'static {
         }
     }
 
-    /// Room on the file system that holds `dir`.
+    /// Returns the capacity and free space of the file system that contains `dir`.
     fn space(&self, dir: &Path) -> io::Result<Space>;
 }
 
-/// One open file. Bytes written survive a crash only after
-/// [`DiskFile::sync_data`].
+/// An open file. Writes are durable only after [`DiskFile::sync_data`].
 #[allow(clippy::len_without_is_empty)]
 pub trait DiskFile: Send + Sync {
-    /// Bytes in the file.
+    /// Returns the file size in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Reads from `offset` into `buf`, as many bytes as there are; returns how
-    /// many. Fewer than asked for only at the end of the file.
+    /// Reads from `offset` into `buf` and returns the number of bytes read. A short read occurs
+    /// only at the end of the file.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes all of `parts`, one after the other, at `offset`, growing the
-    /// file where needed. After an error any part of it may be written.
+    /// Writes all of `parts` consecutively at `offset`, extending the file if necessary. After an
+    /// error, any subset of the bytes may have been written.
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
 
-    /// Returns when bytes and length are on the disk, in a file that has a name; when it
-    /// was deleted that is an error. After an error nobody
-    /// knows what is, and a second call may succeed without having written
-    /// what the first one did not.
+    /// Makes the file's contents and length durable. Fails if the file has been deleted.
+    ///
+    /// After an error the contents on disk are unknown. A second call may succeed without writing
+    /// the data that the first call failed to write.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Reserves room up to `len` and grows the file to it, so that writes
-    /// below it do not run out of space.
+    /// Allocates disk space and extends the file to `len`, so that writes below `len` cannot run
+    /// out of space.
     fn preallocate(&self, len: u64) -> io::Result<()>;
 
-    /// Cuts or grows (with zeros) the file to `len`.
+    /// Truncates the file to `len`, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Takes the file for this opening of it, until that is dropped or the
-    /// process ends in whatever way; `false` when another has it.
+    /// Tries to lock the file exclusively. Returns `false` if another handle holds the lock. The
+    /// lock is released when this handle is dropped or the process exits for any reason.
     fn try_lock(&self) -> io::Result<bool>;
 }
 
-/// Whether an error passes when others let go of what there is no more of: room
-/// or open files.
+/// Returns whether `error` is caused by a lack of disk space or file descriptors. Such errors clear
+/// once the resource is freed.
 pub fn is_exhausted(error: &io::Error) -> bool {
     is_full(error) || is_out_of_files(error)
 }
 
-/// Whether an error says that this process, or the system, has as many files
-/// open as it may.
+/// Returns whether `error` reports that the process or system limit on open files is reached.
 pub fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// Whether an error says that the disk (or the quota) is full.
+/// Returns whether `error` reports a full disk or an exceeded quota.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

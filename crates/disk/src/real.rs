@@ -1,8 +1,7 @@
-//! The operating system's files, called directly.
+//! [`Disk`] implementation that calls the operating system directly.
 //!
-//! Where this knows more than `std::fs`: folders are synced by opening them,
-//! and room is reserved with `posix_fallocate`, so that a full disk shows
-//! before anything is written.
+//! In addition to `std::fs`, it syncs directories by opening them and preallocates space with
+//! `posix_fallocate`, so that a full disk is detected before any data is written.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
@@ -15,10 +14,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::{Disk, DiskFile, Space, Stat};
 
-/// Most parts that one `pwritev` takes on Linux (`IOV_MAX`).
+/// Maximum number of buffers in one `pwritev` call on Linux (`IOV_MAX`).
 const MAX_PARTS: usize = 1024;
 
-/// The machine's file systems.
+/// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
@@ -94,18 +93,18 @@ impl Disk for RealDisk {
     fn space(&self, dir: &Path) -> io::Result<Space> {
         let path = std::ffi::CString::new(dir.as_os_str().as_bytes())?;
         let mut stat = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-        // SAFETY: `path` is a C string that lives through the call, and `stat`
-        // is zeroed memory of the type that the call fills in.
+        // SAFETY: `path` is a C string that outlives the call, and `stat` is zeroed memory of the
+        // type that the call fills in.
         let stat = unsafe {
             if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
                 return Err(io::Error::last_os_error());
             }
             stat.assume_init()
         };
-        // Blocks that are kept for the super-user are not in either, as in `df`.
-        let kept = stat.f_bfree.saturating_sub(stat.f_bavail);
+        // Like `df`, exclude blocks reserved for the superuser from both figures.
+        let reserved = stat.f_bfree.saturating_sub(stat.f_bavail);
         Ok(Space {
-            total: stat.f_blocks.saturating_sub(kept).saturating_mul(stat.f_frsize),
+            total: stat.f_blocks.saturating_sub(reserved).saturating_mul(stat.f_frsize),
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
     }
@@ -141,8 +140,8 @@ impl DiskFile for RealFile {
         while !rest.is_empty() {
             let count = rest.len().min(MAX_PARTS);
             let at = libc::off_t::try_from(offset).map_err(io::Error::other)?;
-            // SAFETY: `IoSlice` has the layout of `iovec` on Unix; the first
-            // `count` of them and the bytes they name live through the call.
+            // SAFETY: `IoSlice` has the layout of `iovec` on Unix. The first `count` slices and the
+            // bytes they point to outlive the call.
             let written = unsafe {
                 libc::pwritev(
                     self.file.as_raw_fd(),
@@ -170,9 +169,9 @@ impl DiskFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()?;
-        // A file without a name is on the disk, and is gone with this process.
+        // Syncing an unlinked file succeeds, but its data is lost when this process exits.
         if self.file.metadata()?.nlink() == 0 {
-            let text = "the file was deleted while this process wrote to it";
+            let text = "the file was deleted while this process was writing to it";
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What can be asked of another cluster, in whichever protocol.
+//! The protocol-independent client interface for remote clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, OverBudget, Part, Reads, Reservation};
+use varve_promql::source::{MemoryBudget, OverBudget, ReadStats, Reservation, Subexpr};
 use varve_wire::v1::ExecuteResponse;
 
-use crate::batches::CodedSeries;
+use crate::batches::EncodedSeries;
 use crate::http::HttpClient;
-use crate::lists::{ListQuery, Listed};
+use crate::lists::{ListQuery, ListResult};
 use crate::thanos::StoreClient;
 use crate::{Config, ConfigError, Execution, Kind};
 
-/// How long a connection may take.
-pub(crate) const CONNECT: Duration = Duration::from_secs(5);
+/// Timeout for connecting to a cluster.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why an answer has not come.
+/// The reason a call to a cluster failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The cluster cannot be reached, or has broken off; says why.
-    Away(String),
-    /// It answers, but not to this; says what.
-    Unable(String),
-    /// The request cannot be answered, whoever is asked.
+    /// The cluster is unreachable, or its response was incomplete or invalid.
+    Unavailable(String),
+    /// The cluster is reachable but does not support this call.
+    Unsupported(String),
+    /// The request was rejected for a reason that would apply on any cluster.
     Refused(Error),
 }
 
@@ -35,59 +35,59 @@ impl From<OverBudget> for Failure {
     }
 }
 
-/// Says that nothing whole has come.
-pub(crate) fn away(error: impl std::error::Error) -> Failure {
-    // The innermost says most, such as that a connection was refused.
+/// Converts a transport or decoding error to a [`Failure::Unavailable`].
+pub(crate) fn unavailable(error: impl std::error::Error) -> Failure {
+    // Use the root cause, such as "connection refused", because it is the most informative.
     let (mut text, mut source) = (error.to_string(), error.source());
     while let Some(inner) = source {
         text = inner.to_string();
         source = inner.source();
     }
-    Failure::Away(text)
+    Failure::Unavailable(text)
 }
 
-/// What a read brings.
-pub(crate) struct Read {
-    /// In any order; servers of an HA pair have series of their own.
-    pub(crate) series: Vec<CodedSeries>,
+/// The result of reading series from a cluster.
+pub(crate) struct ReadResult {
+    /// The series, in any order. Each server of an HA pair contributes its own series.
+    pub(crate) series: Vec<EncodedSeries>,
     pub(crate) reserved: Reservation,
-    /// What the cluster says to be missing from them.
+    /// The cluster's warnings about missing data.
     pub(crate) notes: Vec<String>,
 }
 
-/// A client of one cluster. Its calls end by themselves only when the cluster ends them.
+/// A client for one cluster. Calls have no timeout of their own.
 #[async_trait]
 pub(crate) trait ClusterClient: Send + Sync {
-    /// Whether anybody answers there.
-    async fn answers(&self) -> bool;
+    /// Returns whether the cluster is reachable.
+    async fn is_reachable(&self) -> bool;
 
-    /// The series that match, with the chunks that overlap the range.
+    /// Reads the matching series, with the chunks that overlap `range`.
     async fn read(
         &self,
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
-        pays: (&Arc<dyn MemoryBudget>, &Reads),
-    ) -> Result<Read, Failure>;
+        accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
+    ) -> Result<ReadResult, Failure>;
 
-    /// The label sets of series.
+    /// Lists the label sets of matching series.
     async fn series(
         &self,
         tenant: &TenantId,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Failure>;
+    ) -> Result<ListResult<Labels>, Failure>;
 
-    /// The values of a label, or all names.
+    /// Lists the values of label `of`, or all label names if `of` is `None`.
     async fn strings(
         &self,
         tenant: &TenantId,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Failure>;
+    ) -> Result<ListResult<String>, Failure>;
 
-    /// Exemplars by series.
+    /// Returns the exemplars of matching series.
     async fn exemplars(
         &self,
         tenant: &TenantId,
@@ -95,27 +95,27 @@ pub(crate) trait ClusterClient: Send + Sync {
         range: TimeRange,
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure>;
 
-    /// What metric families say of themselves, or one of them.
+    /// Returns the metadata of `metric`, or of all metric families.
     async fn metadata(
         &self,
         tenant: &TenantId,
         metric: Option<&str>,
     ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure>;
 
-    /// Has it evaluate a part of a query, of which all series have a label.
+    /// Evaluates a part of a query on the cluster, with `label` added to all of its series.
     async fn execute(
         &self,
         _tenant: &TenantId,
         _execution: &Execution,
-        _part: Part,
+        _part: Subexpr,
         _label: (&str, &str),
         _deadline: Duration,
     ) -> Result<ExecuteResponse, Failure> {
-        Err(Failure::Unable("it evaluates no parts of queries".to_owned()))
+        Err(Failure::Unsupported("the cluster does not support remote evaluation".to_owned()))
     }
 }
 
-/// The client of a configured cluster, which has not connected yet.
+/// Creates the client for the cluster at index `at` in the configuration. Does not connect yet.
 pub(crate) fn client(config: &Config, at: usize) -> Result<Arc<dyn ClusterClient>, ConfigError> {
     Ok(match config.clusters[at].kind {
         Kind::Varve | Kind::Prometheus => Arc::new(HttpClient::new(&config.clusters[at])?),

@@ -1,4 +1,4 @@
-//! The clusters that answers are made of.
+//! The set of federated clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,31 +8,32 @@ use tokio::time::timeout;
 use varve_model::TenantId;
 use varve_promql::source::SeriesSource;
 
-use crate::away::Away;
+use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
-use crate::overlapping::Overlapping;
+use crate::overlapping::OverlappingSources;
 use crate::remote_source::RemoteSource;
 use crate::{ClusterConfig, Config, ConfigError, Execution, Request, SourceLabel, Strategy, Union};
 
-/// This cluster and the others that it answers for.
+/// The local cluster and the remote clusters that it queries.
 pub struct Federation {
     pub(crate) config: Config,
     pub(crate) clusters: Vec<Cluster>,
     calls: IntCounterVec,
 }
 
-/// Another cluster.
+/// A remote cluster.
 pub(crate) struct Cluster {
     pub(crate) config: ClusterConfig,
     pub(crate) client: Arc<dyn ClusterClient>,
-    away: Arc<Away>,
+    breaker: Arc<CircuitBreaker>,
 }
 
 impl Federation {
-    /// The clusters of a configuration; `None` when it names none. Asks nobody yet.
+    /// Creates the federation from its configuration, without connecting to any cluster. Returns
+    /// `None` if no clusters are configured.
     ///
     /// # Errors
-    /// When a setting is wrong, or a file that it names cannot be read.
+    /// Fails if a setting is invalid or a file that it refers to cannot be read.
     pub fn new(config: Config, registry: &Registry) -> Result<Option<Arc<Self>>, ConfigError> {
         config.validate()?;
         if config.clusters.is_empty() {
@@ -40,11 +41,15 @@ impl Federation {
         }
         let cluster = |(at, cluster): (usize, &ClusterConfig)| {
             let client = client(&config, at)?;
-            Ok(Cluster { config: cluster.clone(), client, away: Arc::default() })
+            Ok(Cluster { config: cluster.clone(), client, breaker: Arc::default() })
         };
         let clusters = config.clusters.iter().enumerate().map(cluster);
         let clusters = clusters.collect::<Result<_, ConfigError>>()?;
-        let options = Opts::new("varve_federation_calls_total", "Calls of other clusters.");
+        let options = Opts::new(
+            "varve_federation_calls_total",
+            "Total number of calls to federated clusters, by cluster and outcome: ok, refused \
+             (the request is invalid or exceeds a limit) or missing (the cluster is unavailable).",
+        );
         let calls = IntCounterVec::new(options, &["cluster", "outcome"]);
         let calls = calls.and_then(|calls| {
             registry.register(Box::new(calls.clone()))?;
@@ -54,26 +59,27 @@ impl Federation {
         Ok(Some(Arc::new(Self { config, clusters, calls })))
     }
 
-    /// Begins a request of a tenant. In place of what is configured it may say whether its
-    /// answer may lack clusters that cannot be reached, and which labels tell the servers
-    /// of an HA pair apart.
+    /// Starts a request for a tenant.
+    ///
+    /// `allow_partial` overrides whether the result may omit unreachable clusters. `replica_labels`
+    /// overrides the labels that distinguish the servers of an HA pair.
     pub fn request(
         self: &Arc<Self>,
         tenant: TenantId,
-        may_lack: Option<bool>,
+        allow_partial: Option<bool>,
         replica_labels: Option<Vec<String>>,
     ) -> Arc<Request> {
-        let may_lack = may_lack.unwrap_or(self.config.strategy == Strategy::BestEffort);
+        let allow_partial = allow_partial.unwrap_or(self.config.strategy == Strategy::BestEffort);
         let replica_labels = replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
-        Arc::new(Request::new(Arc::clone(self), tenant, may_lack, replica_labels))
+        Arc::new(Request::new(Arc::clone(self), tenant, allow_partial, replica_labels))
     }
 
-    /// The label of a cluster's series.
+    /// Returns the label that is added to the series of the cluster whose `label_value` is `value`.
     pub(crate) fn label(&self, value: &str) -> SourceLabel {
         SourceLabel::new(&self.config.label, value)
     }
 
-    /// The series of all clusters; `own` are this one's.
+    /// Returns a source for the series of all clusters. `own` provides the local cluster's series.
     pub(crate) fn source(
         request: &Arc<Request>,
         own: Arc<dyn SeriesSource>,
@@ -82,51 +88,55 @@ impl Federation {
         let federation = &request.federation;
         let execution = query.cloned().map(Arc::new);
         let mut by_value: BTreeMap<&str, Vec<Arc<dyn SeriesSource>>> = BTreeMap::new();
-        by_value.entry(&federation.config.value).or_default().push(own);
+        by_value.entry(&federation.config.label_value).or_default().push(own);
         for (at, cluster) in federation.clusters.iter().enumerate() {
-            let source = RemoteSource::new(Arc::clone(request), at).of(execution.clone());
-            by_value.entry(&cluster.config.value).or_default().push(Arc::new(source));
+            let source =
+                RemoteSource::new(Arc::clone(request), at).with_execution(execution.clone());
+            by_value.entry(&cluster.config.label_value).or_default().push(Arc::new(source));
         }
         let sources = by_value.into_iter().map(|(value, mut sources)| {
             let one: Arc<dyn SeriesSource> = match sources.len() {
                 1 => sources.remove(0),
-                _ => Arc::new(Overlapping::new(sources)),
+                _ => Arc::new(OverlappingSources::new(sources)),
             };
             (federation.label(value), one)
         });
         Arc::new(Union::new(sources.collect()))
     }
 
-    /// Counts a call.
+    /// Counts a call to a cluster by outcome.
     pub(crate) fn count(&self, cluster: &Cluster, outcome: &str) {
-        self.calls.with_label_values(&[cluster.config.value.as_str(), outcome]).inc();
+        self.calls.with_label_values(&[cluster.config.label_value.as_str(), outcome]).inc();
     }
 }
 
 impl Cluster {
-    /// Has it do something within its deadline, unless it is away.
-    pub(crate) async fn ask<T>(
+    /// Runs a call with the cluster's timeout. Fails immediately if the circuit breaker is open.
+    pub(crate) async fn call<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        if let Some(because) = self.away.because() {
-            return Err(Failure::Away(because));
+        if let Some(reason) = self.breaker.open_reason() {
+            return Err(Failure::Unavailable(reason));
         }
-        let deadline = self.config.deadline.0;
-        let late = |_| {
-            let text = format!("no whole answer within {deadline:?} (its setting `deadline`)");
-            Err(Failure::Away(text))
+        let deadline = self.config.timeout.0;
+        let timed_out = |_| {
+            let text = format!(
+                "no complete response within {deadline:?} (the cluster's `timeout` in \
+                 federation.clusters)"
+            );
+            Err(Failure::Unavailable(text))
         };
-        let answer = timeout(deadline, work).await.unwrap_or_else(late);
-        if let Err(Failure::Away(why) | Failure::Unable(why)) = &answer {
+        let result = timeout(deadline, work).await.unwrap_or_else(timed_out);
+        if let Err(Failure::Unavailable(cause) | Failure::Unsupported(cause)) = &result {
             let client = Arc::clone(&self.client);
-            self.away.failed(why, move || {
+            self.breaker.record_failure(cause, move || {
                 let client = Arc::clone(&client);
-                async move { client.answers().await }
+                async move { client.is_reachable().await }
             });
         } else {
-            self.away.answered();
+            self.breaker.record_success();
         }
-        answer
+        result
     }
 }

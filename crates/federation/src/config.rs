@@ -1,55 +1,56 @@
-//! The section `federation` of the configuration: which clusters there are, and the
-//! label that tells them apart.
+//! The `federation` section of the configuration: the remote clusters and the label that
+//! distinguishes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use varve_model::TenantId;
-use varve_runtime::config::HumanDuration;
+use varve_runtime::config::{HumanDuration, ListenAddress};
 use varve_tls::ListenerTls;
 
-/// Other clusters whose series are read here, and the label that tells them apart.
+/// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// The label that says of which cluster a series is, such as `region`: one that no
-    /// series has yet. (What has it is shown as `original_region`.)
+    /// Name of the label that identifies each series' cluster, such as `region`. Choose a label
+    /// that no series has. If a series already has this label, the existing label is renamed, for
+    /// example to `original_region`.
     pub label: String,
-    /// Its value for the series of this cluster.
-    pub value: String,
-    /// What becomes of an answer when a cluster cannot be reached, unless the request says
-    /// it (`partial_response`): `strict` = it is an error, `best-effort` = it lacks that
-    /// cluster's series.
+    /// Value of `federation.label` for the series of this cluster.
+    pub label_value: String,
+    /// Behavior when a cluster is unreachable: `strict` fails the query, and `best-effort` returns
+    /// a result without that cluster's series. A request can override this with `partial_response`.
     pub strategy: Strategy,
-    /// Labels by which the servers of an HA pair differ: other clusters' series come
-    /// without them.
+    /// Labels that distinguish the servers of an HA pair. These labels are removed from series read
+    /// from Prometheus and Thanos clusters, and the resulting duplicate series are merged.
     pub replica_labels: Vec<String>,
-    /// The other clusters. Those with one value may have the same series.
+    /// The remote clusters to query. Clusters with the same `label_value` may contain the same
+    /// series, which are deduplicated.
     pub clusters: Vec<ClusterConfig>,
-    /// How Thanos' querier reads this cluster.
+    /// Settings for the Thanos StoreAPI, through which a Thanos querier can read this cluster.
     pub store_api: StoreApiConfig,
 }
 
-/// How Thanos' querier reads this cluster.
+/// Settings for the Thanos StoreAPI server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StoreApiConfig {
-    /// Where it is answered, such as `0.0.0.0:10901`; empty = nowhere.
-    pub listen: Option<SocketAddr>,
-    /// How it is encrypted, and by which certificates queriers are known.
+    /// Listen address of the StoreAPI, such as `0.0.0.0:10901`. If empty, the StoreAPI is disabled.
+    pub listen: Option<ListenAddress>,
+    /// TLS settings for the StoreAPI listener, including the certificates used to authenticate
+    /// Thanos queriers.
     pub tls_server_config: ListenerTls,
-    /// Which tenant is read for which value of the header `THANOS-TENANT`.
+    /// Mapping from values of the `THANOS-TENANT` request header to Varve tenants.
     pub tenants: BTreeMap<String, String>,
 }
 
 impl Default for StoreApiConfig {
     fn default() -> Self {
-        // What Thanos sends unless it is told otherwise.
+        // Thanos sends this tenant by default.
         let tenants = [("default-tenant".to_owned(), TenantId::anonymous().to_string())];
         Self { listen: None, tls_server_config: ListenerTls::default(), tenants: tenants.into() }
     }
@@ -59,7 +60,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             label: String::new(),
-            value: String::new(),
+            label_value: String::new(),
             strategy: Strategy::default(),
             replica_labels: vec!["prometheus_replica".into(), "__replica__".into()],
             clusters: Vec::new(),
@@ -68,108 +69,121 @@ impl Default for Config {
     }
 }
 
-/// What becomes of an answer when a cluster cannot be reached.
+/// The behavior of a query when a cluster is unreachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
-    /// It is an error.
+    /// The query fails.
     #[default]
     Strict,
-    /// It lacks that cluster's series, and says so.
+    /// The query succeeds without that cluster's series, and returns a warning.
     BestEffort,
 }
 
-/// Another cluster.
+/// Settings for one remote cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// Its value of the label.
-    pub value: String,
-    /// What answers there: `varve`, `prometheus` (by remote read), or `thanos`, a component
-    /// of it (by the StoreAPI).
+    /// Value of `federation.label` for the series of the remote cluster.
+    pub label_value: String,
+    /// Type of the remote cluster: `varve`, `prometheus` (read with remote read) or `thanos` (any
+    /// component that serves the StoreAPI).
     #[serde(default)]
     pub kind: Kind,
-    /// Where it answers: the HTTP API, such as `https://metrics.us.example.org`, or the
-    /// gRPC port of a component of Thanos, such as `http://thanos-store:10901`.
+    /// URL of the cluster's HTTP API, such as `https://metrics.us.example.org`, or of a Thanos
+    /// component's gRPC port, such as `http://thanos-store:10901`.
     pub url: String,
-    /// The tenant to read there; none = that of the request. Thanos is told of this one
-    /// only.
+    /// Tenant to read in the remote cluster. Defaults to the tenant of the request. For a Thanos
+    /// cluster, a tenant is only sent if this setting is present.
     #[serde(default)]
     pub tenant: Option<String>,
-    /// How long it may take to answer.
-    #[serde(default = "deadline")]
-    pub deadline: HumanDuration,
-    /// Headers of each request, such as `Authorization`.
+    /// Timeout for each call to the cluster.
+    #[serde(default = "default_timeout")]
+    pub timeout: HumanDuration,
+    /// Headers added to each request, such as `Authorization`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// Certificates by which it is known (PEM), beside those that the system trusts.
+    /// PEM file with CA certificates used to verify the cluster, in addition to the system's
+    /// trusted certificates.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
-    /// Certificate and key (PEM) by which this cluster is known there.
+    /// PEM file with the client certificate and key that this cluster presents to the remote one.
     #[serde(default)]
     pub identity_file: Option<PathBuf>,
 }
 
-/// What answers at an address.
+/// The type of a remote cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Another cluster of Varve.
+    /// Another Varve cluster.
     #[default]
     Varve,
-    /// A Prometheus, by remote read.
+    /// A Prometheus server, read with remote read.
     Prometheus,
-    /// A component of Thanos, by the StoreAPI.
+    /// A Thanos component, read with the StoreAPI.
     Thanos,
 }
 
-fn deadline() -> HumanDuration {
+fn default_timeout() -> HumanDuration {
     HumanDuration::from_secs(30)
 }
 
-/// Why clusters cannot be asked as they are configured.
+/// An error in the federation configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("federation: {0}")]
 pub struct ConfigError(pub(crate) String);
 
 impl Config {
-    /// Checks what types cannot.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// Names the setting.
+    /// Returns an error that names the invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.clusters.is_empty() && self.store_api.listen.is_none() {
             return Ok(());
         }
         let error = |text: String| Err(ConfigError(text));
         if self.label.is_empty() || self.label.starts_with("__") {
-            return error(format!("label {:?} must be a label's name, such as region", self.label));
-        }
-        if self.value.is_empty() || self.clusters.iter().any(|cluster| cluster.value.is_empty()) {
-            return error(format!("each cluster needs a value of {}, this one too", self.label));
-        }
-        // Errors and warnings of queries show URLs.
-        let has_login = |url: Url| !url.username().is_empty() || url.password().is_some();
-        if let Some(one) = self.clusters.iter().find(|c| Url::parse(&c.url).is_ok_and(has_login)) {
-            let value = &one.value;
             return error(format!(
-                "the URL of {value} has a login: give it by headers.Authorization"
+                "federation.label must be a label name such as region, got {:?}",
+                self.label
+            ));
+        }
+        if self.label_value.is_empty()
+            || self.clusters.iter().any(|cluster| cluster.label_value.is_empty())
+        {
+            return error(format!(
+                "federation.label_value and the label_value of every entry in \
+                 federation.clusters must be set to a value of the label {}",
+                self.label
+            ));
+        }
+        // URLs appear in query errors and warnings, so they must not contain credentials.
+        let has_credentials = |url: Url| !url.username().is_empty() || url.password().is_some();
+        if let Some(one) =
+            self.clusters.iter().find(|c| Url::parse(&c.url).is_ok_and(has_credentials))
+        {
+            let value = &one.label_value;
+            return error(format!(
+                "the URL of cluster {value} contains credentials; use an Authorization entry in \
+                 its headers instead"
             ));
         }
         self.store_api.tenant_table()?;
         let mut seen = BTreeSet::new();
         match self.clusters.iter().find(|cluster| !seen.insert(&cluster.url)) {
-            Some(twice) => error(format!("{} is there twice", twice.url)),
+            Some(twice) => error(format!("duplicate URL {} in federation.clusters", twice.url)),
             None => Ok(()),
         }
     }
 }
 
 impl StoreApiConfig {
-    /// Tenants by Thanos' names.
+    /// Returns the tenants, keyed by `THANOS-TENANT` header value.
     ///
     /// # Errors
-    /// When one is no tenant's name.
+    /// Fails if a configured tenant ID is invalid.
     pub fn tenant_table(&self) -> Result<BTreeMap<String, TenantId>, ConfigError> {
         let tenant = |(theirs, ours): (&String, &String)| {
             let tenant = TenantId::new(ours);
@@ -181,43 +195,44 @@ impl StoreApiConfig {
 }
 
 impl ClusterConfig {
-    /// What is wrong with something of it.
-    pub(crate) fn error(&self, what: &str, why: &dyn Display) -> ConfigError {
-        ConfigError(format!("{what} of {}: {why}", self.url))
+    /// Builds an error for one of this cluster's settings.
+    pub(crate) fn error(&self, setting: &str, cause: &dyn Display) -> ConfigError {
+        ConfigError(format!("invalid {setting} for cluster {}: {cause}", self.url))
     }
 
-    /// Its address, checked.
+    /// Parses and validates the cluster's URL.
     pub(crate) fn address(&self) -> Result<Url, ConfigError> {
-        let url = Url::parse(&self.url).map_err(|e| self.error("the URL", &e))?;
+        let url = Url::parse(&self.url).map_err(|e| self.error("URL", &e))?;
         match url.scheme() {
             "http" | "https" => Ok(url),
-            _ => Err(self.error("the URL", &"it must begin with http:// or https://")),
+            _ => Err(self.error("URL", &"the scheme must be http or https")),
         }
     }
 
-    /// The tenant to read there, if it is always the same.
+    /// Returns the configured tenant, if any.
     pub(crate) fn tenant(&self) -> Result<Option<TenantId>, ConfigError> {
         let tenant = self.tenant.as_deref().map(TenantId::new).transpose();
-        tenant.map_err(|e| self.error("the tenant", &e))
+        tenant.map_err(|e| self.error("tenant", &e))
     }
 
-    /// What each request has.
+    /// Returns the headers to add to each request.
     pub(crate) fn header_map(&self) -> Result<HeaderMap, ConfigError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let header = name.parse::<HeaderName>().ok().zip(HeaderValue::from_str(value).ok());
-            let none = || self.error("a header", &format!("{name:?} is none"));
-            let (name, mut value) = header.ok_or_else(none)?;
+            let invalid =
+                || self.error("header", &format!("the name or value of {name:?} is malformed"));
+            let (name, mut value) = header.ok_or_else(invalid)?;
             value.set_sensitive(true);
             headers.insert(name, value);
         }
         Ok(headers)
     }
 
-    /// The bytes of a file that it names.
+    /// Reads the file at `path`, if one is configured.
     pub(crate) fn read(&self, path: &Option<PathBuf>) -> Result<Option<Vec<u8>>, ConfigError> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|e| self.error(&path.display().to_string(), &e))
+            std::fs::read(path).map_err(|e| self.error(&format!("file {}", path.display()), &e))
         };
         path.as_ref().map(read).transpose()
     }

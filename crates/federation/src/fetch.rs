@@ -1,25 +1,26 @@
-//! Samples of another server, for good: what an import takes.
+//! Fetches samples from another server for an import.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, Reads};
+use varve_promql::source::{MemoryBudget, ReadStats};
 use varve_tsdb::Chunk;
 
 use crate::ClusterConfig;
-use crate::batches::{CodedSeries, decoded};
+use crate::batches::{EncodedSeries, decoded};
 use crate::client::{ClusterClient, Failure};
 use crate::http::HttpClient;
-use crate::unlimited::Unlimited;
+use crate::unlimited::UnlimitedBudget;
 
-/// Reads the series of a Prometheus that match, with their samples in a range: in order of
-/// their labels, which are those of the server's remote read without `dropped`. All are held
-/// in memory, coded; the iterator decodes one after another.
+/// Reads the matching series and their samples in `range` from a Prometheus server.
+///
+/// The `dropped` labels are removed, and the series are returned sorted by labels. All series are
+/// held in memory in encoded form, and the iterator decodes them one at a time.
 ///
 /// # Errors
-/// When the server cannot be reached or refuses, naming it and why; a series is an error when
-/// its samples are damaged.
+/// Fails if the server is unreachable or rejects the request. The iterator yields an error for a
+/// series with corrupt samples.
 pub async fn fetch(
     from: &ClusterConfig,
     matchers: &[Matcher],
@@ -27,23 +28,23 @@ pub async fn fetch(
     dropped: &[String],
 ) -> Result<impl Iterator<Item = Result<Series, Error>>, Error> {
     let client = HttpClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
-    let budget: Arc<dyn MemoryBudget> = Arc::new(Unlimited);
-    let reads = Reads::default();
+    let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
+    let reads = ReadStats::default();
     let read = client.read(&TenantId::anonymous(), matchers, range, (&budget, &reads)).await;
     let read = read.map_err(|failure| match failure {
-        Failure::Away(why) | Failure::Unable(why) => {
-            Error::new(ErrorKind::Unavailable, format!("{}: {why}", from.url))
+        Failure::Unavailable(cause) | Failure::Unsupported(cause) => {
+            Error::new(ErrorKind::Unavailable, format!("failed to read from {}: {cause}", from.url))
         }
         Failure::Refused(error) => error,
     })?;
     let mut series: BTreeMap<Labels, Vec<Chunk>> = BTreeMap::new();
-    for CodedSeries { labels, chunks } in read.series {
+    for EncodedSeries { labels, chunks } in read.series {
         let mut builder = labels.builder();
         for name in dropped {
             builder.remove(name);
         }
         series.entry(builder.build()).or_default().extend(chunks);
     }
-    let decode = move |(labels, chunks)| decoded(&CodedSeries { labels, chunks }, range);
+    let decode = move |(labels, chunks)| decoded(&EncodedSeries { labels, chunks }, range);
     Ok(series.into_iter().map(decode))
 }

@@ -1,11 +1,11 @@
-//! The label that says of which source a series is.
+//! The label that identifies the source of a series.
 
 use std::sync::Arc;
 
 use varve_model::{Labels, Matcher};
 
-/// A label that all series of a source get, before anything else sees them. A value
-/// that they have already moves to `original_<name>`, or gives way.
+/// A label that is added to all series of a source before any other processing. An existing value
+/// is either moved to `original_<name>` or overwritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceLabel {
     name: Arc<str>,
@@ -13,61 +13,61 @@ pub struct SourceLabel {
     moved: Option<Arc<str>>,
 }
 
-/// What is asked of a source instead of a selector.
+/// A selector rewritten for one source, whose stored series do not have the source label.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Asked {
-    /// The matchers that it can check.
+pub struct SourceSelector {
+    /// Matchers that the source can evaluate.
     pub matchers: Vec<Matcher>,
-    /// Those that only hold or fail when the series have the label.
-    pub later: Vec<Matcher>,
+    /// Matchers that can be evaluated only after the source label is added.
+    pub deferred: Vec<Matcher>,
 }
 
 impl SourceLabel {
-    /// The label with this name and value.
+    /// Creates a label that moves an existing value to `original_<name>`.
     pub fn new(name: &str, value: &str) -> Self {
         let moved = Some(format!("original_{name}").into());
         Self { moved, ..Self::replacing(name, value) }
     }
 
-    /// One that takes the place of a value that is there, as external labels do in Thanos.
+    /// Creates a label that overwrites an existing value, like external labels in Thanos.
     pub fn replacing(name: &str, value: &str) -> Self {
         Self { name: name.into(), value: value.into(), moved: None }
     }
 
-    /// Its name.
+    /// Returns the label name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its value.
+    /// Returns the label value.
     pub fn value(&self) -> &str {
         &self.value
     }
 
-    /// The name under which others see a value that its series had already, if they do.
+    /// Returns the label name that an existing value is moved to, or `None` if it is overwritten.
     pub fn moved(&self) -> Option<&str> {
         self.moved.as_deref()
     }
 
-    /// What to ask the source for; `None` when none of its series can match.
-    pub fn ask(&self, matchers: &[Matcher]) -> Option<Asked> {
-        let mut asked = Asked::default();
+    /// Rewrites a selector for the source. Returns `None` if none of its series can match.
+    pub fn rewrite(&self, matchers: &[Matcher]) -> Option<SourceSelector> {
+        let mut rewritten = SourceSelector::default();
         for matcher in matchers {
             if self.moved() == Some(matcher.name()) {
-                asked.later.push(matcher.clone());
+                rewritten.deferred.push(matcher.clone());
             } else if matcher.name() != &*self.name {
-                asked.matchers.push(matcher.clone());
+                rewritten.matchers.push(matcher.clone());
             } else if !matcher.matches(&self.value) {
                 return None;
             }
         }
-        Some(asked)
+        Some(rewritten)
     }
 
-    /// The labels of one of its series as others see them.
+    /// Returns `labels` with the source label added.
     pub fn add(&self, labels: &Labels) -> Labels {
-        let there = Some(labels.get(&self.name)).filter(|value| !value.is_empty());
-        let moved = self.moved().zip(there);
+        let existing = Some(labels.get(&self.name)).filter(|value| !value.is_empty());
+        let moved = self.moved().zip(existing);
         let stays = |(name, _): &(&str, &str)| {
             *name != &*self.name && moved.is_none_or(|(moved, _)| *name != moved)
         };
@@ -78,14 +78,16 @@ impl SourceLabel {
     }
 }
 
-impl Asked {
-    /// Whether it is not sure that what the source sends is what was asked for.
-    pub fn is_open(&self) -> bool {
-        !self.later.is_empty()
+impl SourceSelector {
+    /// Returns whether there are deferred matchers. If so, the source may return series that do not
+    /// match the original selector.
+    pub fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
-    /// Whether a series with its label is asked for, of those that the source has sent.
-    pub fn takes(&self, labels: &Labels) -> bool {
-        self.later.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+    /// Returns whether a returned series, with the source label added, passes the deferred
+    /// matchers.
+    pub fn matches_deferred(&self, labels: &Labels) -> bool {
+        self.deferred.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
     }
 }

@@ -1,34 +1,34 @@
-//! Other clusters: their series beside the own ones, at one endpoint.
+//! Query federation: combines series from remote clusters with local ones behind one endpoint.
 //!
 //! ```text
-//! engine ── select ──▶ Union ─┬─▶ own series
-//!                             ├─▶ cluster us ── remote read ──▶ another Varve, a Prometheus
-//!                             ├─▶ cluster old ── StoreAPI ──▶ a component of Thanos
+//! engine ── select ──▶ Union ─┬─▶ local series
+//!                             ├─▶ cluster us ── remote read ──▶ another Varve or Prometheus
+//!                             ├─▶ cluster old ── StoreAPI ──▶ a Thanos component
 //!                             └─▶ …
 //! ```
 //!
-//! Each cluster has a value of one label, which all its series get before a matcher,
-//! a function or a group sees them ([`SourceLabel`]). Matchers on that label decide
-//! who is asked. A [`Request`] is one query or list over all of them, and knows which
-//! are missing from its answer.
+//! Each cluster has its own value of one label ([`SourceLabel`]). The label is added to all of the
+//! cluster's series before matchers, functions or aggregations see them. Matchers on that label
+//! select which clusters are queried. A [`Request`] is one query or list request across all
+//! clusters, and tracks which clusters are missing from its result.
 
-mod away;
 mod batches;
+mod circuit_breaker;
 mod client;
 mod cluster;
 mod config;
 mod execution;
 mod fetch;
+mod ha_dedup;
 mod http;
-mod joined;
 mod label;
 mod lists;
+mod merge;
 mod overlapping;
 mod remote_lists;
 mod remote_source;
 mod request;
 mod selector;
-mod servers;
 #[cfg(test)]
 mod tests;
 mod thanos;
@@ -39,7 +39,9 @@ pub use cluster::Federation;
 pub use config::{ClusterConfig, Config, ConfigError, Kind, StoreApiConfig, Strategy};
 pub use execution::Execution;
 pub use fetch::fetch;
-pub use label::{Asked, SourceLabel};
-pub use lists::{Exemplars, FamilyMetadata, ListQuery, ListSource, ListUnion, Listed, Listing};
+pub use label::{SourceLabel, SourceSelector};
+pub use lists::{
+    Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource, ListUnion,
+};
 pub use request::Request;
 pub use union::Union;

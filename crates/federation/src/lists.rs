@@ -1,5 +1,4 @@
-//! Lists of several sources, told apart by a label: series, label names and values,
-//! exemplars, metadata.
+//! Combines the series, label names and values, exemplars and metadata of several labeled sources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,86 +7,88 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use varve_model::{Error, Exemplar, LabelSet, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 
-use crate::{Asked, SourceLabel};
+use crate::{SourceLabel, SourceSelector};
 
-/// What a list is about.
+/// The parameters of a series or label list request.
 #[derive(Clone, Debug, Default)]
 pub struct ListQuery {
-    /// Series that fit any of these; none = all series.
+    /// The series selectors. A series is included if it matches any of them. If there are none, all
+    /// series are included.
     pub selectors: Vec<Vec<Matcher>>,
-    /// Series with samples in this range; `None` = ever.
+    /// Only series with samples in this range are included. `None` means all time.
     pub range: Option<TimeRange>,
-    /// So many are enough; 0 = all are wanted.
+    /// Number of results after which a source may stop. 0 means no limit.
     pub limit: usize,
 }
 
 impl ListQuery {
-    /// The time that it is about.
+    /// Returns the time range, defaulting to all time.
     pub(crate) fn time(&self) -> TimeRange {
         self.range.unwrap_or(TimeRange::ALL)
     }
 }
 
-/// A list, and what it is charged with.
+/// The result of a list request, with its memory reservations.
 #[derive(Debug)]
-pub struct Listed<T> {
-    /// Its entries.
+pub struct ListResult<T> {
+    /// The entries of the list.
     pub items: Vec<T>,
-    /// Kept until they are gone.
+    /// The memory reservations for `items`. Keep them until the items are dropped.
     pub charges: Vec<Reservation>,
 }
 
-impl<T> Default for Listed<T> {
+impl<T> Default for ListResult<T> {
     fn default() -> Self {
         Self { items: Vec::new(), charges: Vec::new() }
     }
 }
 
-/// A list that is on its way.
-pub type Listing<T> = BoxFuture<'static, Result<Listed<T>, Error>>;
-/// Exemplars by series, on their way.
+/// A future that resolves to a list.
+pub type ListFuture<T> = BoxFuture<'static, Result<ListResult<T>, Error>>;
+/// A future that resolves to exemplars grouped by series.
 pub type Exemplars = BoxFuture<'static, Result<Vec<(Labels, Vec<Exemplar>)>, Error>>;
-/// What metric families say of themselves, on its way.
+/// A future that resolves to metadata grouped by metric family.
 pub type FamilyMetadata = BoxFuture<'static, Result<BTreeMap<String, BTreeSet<Metadata>>, Error>>;
 
-/// Who can be asked for lists.
+/// A source of series, label, exemplar and metadata lists.
 pub trait ListSource: Send + Sync {
-    /// The label sets of matching series.
-    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> Listing<Labels>;
+    /// Lists the label sets of matching series.
+    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> ListFuture<Labels>;
 
-    /// The values of one label over matching series; without a name all names.
+    /// Lists the values of label `of` in matching series, or all label names if `of` is `None`.
     fn strings(
         &self,
         of: Option<String>,
         query: ListQuery,
         budget: Arc<dyn MemoryBudget>,
-    ) -> Listing<String>;
+    ) -> ListFuture<String>;
 
-    /// The exemplars within `range` of series that fit any of `selectors`.
+    /// Returns the exemplars in `range` of series that match any of `selectors`.
     fn exemplars(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Exemplars;
 
-    /// What metric families say of themselves, or one of them.
+    /// Returns the metadata of `metric`, or of all metric families.
     fn metadata(&self, metric: Option<String>) -> FamilyMetadata;
 }
 
-/// The lists of sources whose labels differ, each entry once.
+/// The deduplicated union of the lists of several labeled sources.
 #[derive(Clone)]
 pub struct ListUnion(Arc<[(SourceLabel, Arc<dyn ListSource>)]>);
 
 impl ListUnion {
-    /// The lists of these sources, each with its label.
+    /// Creates the union of `sources`, each paired with its label.
     pub fn new(sources: Vec<(SourceLabel, Arc<dyn ListSource>)>) -> Self {
         Self(sources.into())
     }
 
-    /// Those that may have what is asked for, with what each is asked.
-    fn ask(
+    /// Returns the sources that can match, each with its rewritten selectors.
+    fn matching_sources(
         &self,
         selectors: &[Vec<Matcher>],
-    ) -> impl Iterator<Item = (&SourceLabel, &Arc<dyn ListSource>, Vec<Asked>)> {
+    ) -> impl Iterator<Item = (&SourceLabel, &Arc<dyn ListSource>, Vec<SourceSelector>)> {
         self.0.iter().filter_map(|(label, source)| {
-            let asked: Vec<Asked> = selectors.iter().filter_map(|one| label.ask(one)).collect();
-            (selectors.is_empty() || !asked.is_empty()).then_some((label, source, asked))
+            let rewritten: Vec<SourceSelector> =
+                selectors.iter().filter_map(|one| label.rewrite(one)).collect();
+            (selectors.is_empty() || !rewritten.is_empty()).then_some((label, source, rewritten))
         })
     }
 
@@ -95,14 +96,17 @@ impl ListUnion {
         self,
         query: ListQuery,
         budget: Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Error> {
-        let lists = self.ask(&query.selectors).map(|(label, source, asked)| {
-            let list = source.series(asked_for(&query, &asked), Arc::clone(&budget));
+    ) -> Result<ListResult<Labels>, Error> {
+        let lists = self.matching_sources(&query.selectors).map(|(label, source, rewritten)| {
+            let list = source.series(source_query(&query, &rewritten), Arc::clone(&budget));
             async move {
-                let Listed { items, charges } = list.await?;
-                let labelled = items.iter().map(|own| (label.add(own), own));
-                let fits = labelled.filter(|(all, own)| fits(&asked, all, own));
-                Ok::<_, Error>(Listed { items: fits.map(|(all, _)| all).collect(), charges })
+                let ListResult { items, charges } = list.await?;
+                let labeled = items.iter().map(|own| (label.add(own), own));
+                let matching = labeled.filter(|(all, own)| is_match(&rewritten, all, own));
+                Ok::<_, Error>(ListResult {
+                    items: matching.map(|(all, _)| all).collect(),
+                    charges,
+                })
             }
         });
         let (mut all, mut charges) = (LabelSet::default(), Vec::new());
@@ -110,7 +114,7 @@ impl ListUnion {
             all.extend(list.items);
             charges.extend(list.charges);
         }
-        Ok(Listed { items: all.into_iter().collect(), charges })
+        Ok(ListResult { items: all.into_iter().collect(), charges })
     }
 
     async fn all_strings(
@@ -118,13 +122,17 @@ impl ListUnion {
         of: Option<String>,
         query: ListQuery,
         budget: Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Error> {
+    ) -> Result<ListResult<String>, Error> {
         let of = of.as_deref();
         let is_moved = |label: &SourceLabel| of.is_some() && label.moved() == of;
-        if self.ask(&query.selectors).any(|(label, _, asked)| is_moved(label) || is_open(&asked)) {
-            // Only the series tell.
+        if self
+            .matching_sources(&query.selectors)
+            .any(|(label, _, rewritten)| is_moved(label) || has_deferred(&rewritten))
+        {
+            // The sources cannot apply deferred matchers or list a renamed label, so fetch all
+            // matching series and extract the strings from their labels.
             let query = ListQuery { limit: 0, ..query };
-            let Listed { items, charges } = self.clone().all_series(query, budget).await?;
+            let ListResult { items, charges } = self.clone().all_series(query, budget).await?;
             let mut all: BTreeSet<&str> = BTreeSet::new();
             for labels in &items {
                 match of {
@@ -133,13 +141,13 @@ impl ListUnion {
                 }
             }
             all.remove("");
-            return Ok(Listed { items: all.into_iter().map(str::to_owned).collect(), charges });
+            return Ok(ListResult { items: all.into_iter().map(str::to_owned).collect(), charges });
         }
-        let lists = self.ask(&query.selectors).map(|(label, source, asked)| {
+        let lists = self.matching_sources(&query.selectors).map(|(label, source, rewritten)| {
             let is_label = of == Some(label.name());
-            let mut query = asked_for(&query, &asked);
+            let mut query = source_query(&query, &rewritten);
             if is_label {
-                // It is enough to know whether there is a series.
+                // One result is enough to show that the source has a matching series.
                 query.limit = 1;
             }
             let name = of.filter(|_| !is_label).map(str::to_owned);
@@ -165,12 +173,12 @@ impl ListUnion {
             all.extend(list.items);
             charges.extend(list.charges);
         }
-        Ok(Listed { items: all.into_iter().collect(), charges })
+        Ok(ListResult { items: all.into_iter().collect(), charges })
     }
 }
 
 impl ListSource for ListUnion {
-    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> Listing<Labels> {
+    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> ListFuture<Labels> {
         self.clone().all_series(query, budget).boxed()
     }
 
@@ -179,22 +187,22 @@ impl ListSource for ListUnion {
         of: Option<String>,
         query: ListQuery,
         budget: Arc<dyn MemoryBudget>,
-    ) -> Listing<String> {
+    ) -> ListFuture<String> {
         self.clone().all_strings(of, query, budget).boxed()
     }
 
     fn exemplars(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Exemplars {
         let all: Vec<_> = self
-            .ask(&selectors)
-            .map(|(label, source, asked)| {
-                let found = source.exemplars(matchers(&asked), range);
+            .matching_sources(&selectors)
+            .map(|(label, source, rewritten)| {
+                let exemplars = source.exemplars(matchers(&rewritten), range);
                 let label = label.clone();
                 async move {
-                    let all = found.await?.into_iter();
-                    let all = all.map(|(own, found)| (label.add(&own), own, found));
-                    let all = all.filter(|(labels, own, _)| fits(&asked, labels, own));
+                    let all = exemplars.await?.into_iter();
+                    let all = all.map(|(own, exemplars)| (label.add(&own), own, exemplars));
+                    let all = all.filter(|(labels, own, _)| is_match(&rewritten, labels, own));
                     Ok::<_, Error>(
-                        all.map(|(labels, _, found)| (labels, found)).collect::<Vec<_>>(),
+                        all.map(|(labels, _, exemplars)| (labels, exemplars)).collect::<Vec<_>>(),
                     )
                 }
             })
@@ -207,8 +215,8 @@ impl ListSource for ListUnion {
             self.0.iter().map(|(_, source)| source.metadata(metric.clone())).collect();
         async move {
             let mut families: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-            for (family, said) in try_join_all(all).await?.into_iter().flatten() {
-                families.entry(family).or_default().extend(said);
+            for (family, metadata) in try_join_all(all).await?.into_iter().flatten() {
+                families.entry(family).or_default().extend(metadata);
             }
             Ok(families)
         }
@@ -216,25 +224,25 @@ impl ListSource for ListUnion {
     }
 }
 
-/// Whether a series is asked for: one that a source has sent may only seem to be.
-fn fits(asked: &[Asked], labels: &Labels, own: &Labels) -> bool {
-    let matches = |one: &Asked| {
-        one.takes(labels) && one.matchers.iter().all(|m| m.matches(own.get(m.name())))
+/// Returns whether a series returned by a source also passes the deferred matchers.
+fn is_match(rewritten: &[SourceSelector], labels: &Labels, own: &Labels) -> bool {
+    let matches = |one: &SourceSelector| {
+        one.matches_deferred(labels) && one.matchers.iter().all(|m| m.matches(own.get(m.name())))
     };
-    !is_open(asked) || asked.iter().any(matches)
+    !has_deferred(rewritten) || rewritten.iter().any(matches)
 }
 
-fn is_open(asked: &[Asked]) -> bool {
-    asked.iter().any(Asked::is_open)
+fn has_deferred(rewritten: &[SourceSelector]) -> bool {
+    rewritten.iter().any(SourceSelector::has_deferred)
 }
 
-fn matchers(asked: &[Asked]) -> Vec<Vec<Matcher>> {
-    asked.iter().map(|one| one.matchers.clone()).collect()
+fn matchers(rewritten: &[SourceSelector]) -> Vec<Vec<Matcher>> {
+    rewritten.iter().map(|one| one.matchers.clone()).collect()
 }
 
-/// A query as a source is asked.
-fn asked_for(query: &ListQuery, asked: &[Asked]) -> ListQuery {
-    // Of series that only seem to match there may be any number.
-    let limit = if is_open(asked) { 0 } else { query.limit };
-    ListQuery { selectors: matchers(asked), limit, range: query.range }
+/// Builds the query to send to a source.
+fn source_query(query: &ListQuery, rewritten: &[SourceSelector]) -> ListQuery {
+    // Drop the limit if results are filtered later, since any number of them may be discarded.
+    let limit = if has_deferred(rewritten) { 0 } else { query.limit };
+    ListQuery { selectors: matchers(rewritten), limit, range: query.range }
 }

@@ -1,4 +1,4 @@
-//! The lists of another cluster.
+//! Requests for the series, labels, exemplars and metadata of a remote cluster.
 
 use std::sync::Arc;
 
@@ -6,25 +6,30 @@ use futures::future::FutureExt;
 use varve_model::{Labels, Matcher, TimeRange};
 use varve_promql::source::MemoryBudget;
 
-use crate::lists::{Exemplars, FamilyMetadata, ListQuery, ListSource, Listed, Listing};
+use crate::lists::{Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource};
 use crate::remote_source::RemoteSource;
 
 impl ListSource for RemoteSource {
-    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> Listing<Labels> {
+    fn series(&self, query: ListQuery, budget: Arc<dyn MemoryBudget>) -> ListFuture<Labels> {
         let source = self.clone();
         async move {
             let (request, at) = (&source.request, source.cluster);
-            let Some(mut query) = source.list_query(query) else { return Ok(Listed::default()) };
+            let Some(mut query) = source.list_query(query) else {
+                return Ok(ListResult::default());
+            };
             if query.selectors.is_empty() {
-                // One is needed here.
+                // The series endpoint requires at least one selector.
                 query.selectors.extend(source.without_replicas(&[]));
             }
-            let answer = request.ask(at, query.time(), |cluster| {
+            let response = request.call(at, query.time(), |cluster| {
                 cluster.client.series(&request.tenant, &query, &budget)
             });
-            let mut list = answer.await?.unwrap_or_default();
+            let mut list = response.await?.unwrap_or_default();
             for labels in &mut list.items {
-                source.common(labels).into_iter().for_each(|common| *labels = common);
+                source
+                    .strip_replica_labels(labels)
+                    .into_iter()
+                    .for_each(|stripped| *labels = stripped);
             }
             Ok(list)
         }
@@ -36,18 +41,18 @@ impl ListSource for RemoteSource {
         of: Option<String>,
         query: ListQuery,
         budget: Arc<dyn MemoryBudget>,
-    ) -> Listing<String> {
+    ) -> ListFuture<String> {
         let source = self.clone();
         async move {
             let (request, at) = (&source.request, source.cluster);
             let of = of.as_deref();
             let query =
                 source.list_query(query).filter(|_| !of.is_some_and(|of| source.is_replica(of)));
-            let Some(query) = query else { return Ok(Listed::default()) };
-            let answer = request.ask(at, query.time(), |cluster| {
+            let Some(query) = query else { return Ok(ListResult::default()) };
+            let response = request.call(at, query.time(), |cluster| {
                 cluster.client.strings(&request.tenant, of, &query, &budget)
             });
-            let mut list = answer.await?.unwrap_or_default();
+            let mut list = response.await?.unwrap_or_default();
             if of.is_none() {
                 list.items.retain(|name| !source.is_replica(name));
             }
@@ -65,14 +70,17 @@ impl ListSource for RemoteSource {
             if selectors.is_empty() {
                 return Ok(Vec::new());
             }
-            let answer = request.ask(at, range, |cluster| {
+            let response = request.call(at, range, |cluster| {
                 cluster.client.exemplars(&request.tenant, &selectors, range)
             });
-            let mut found = answer.await?.unwrap_or_default();
-            for (labels, _) in &mut found {
-                source.common(labels).into_iter().for_each(|common| *labels = common);
+            let mut exemplars = response.await?.unwrap_or_default();
+            for (labels, _) in &mut exemplars {
+                source
+                    .strip_replica_labels(labels)
+                    .into_iter()
+                    .for_each(|stripped| *labels = stripped);
             }
-            Ok(found)
+            Ok(exemplars)
         }
         .boxed()
     }
@@ -81,17 +89,17 @@ impl ListSource for RemoteSource {
         let source = self.clone();
         async move {
             let (request, at) = (&source.request, source.cluster);
-            let answer = request.ask(at, TimeRange::ALL, |cluster| {
+            let response = request.call(at, TimeRange::ALL, |cluster| {
                 cluster.client.metadata(&request.tenant, metric.as_deref())
             });
-            Ok(answer.await?.unwrap_or_default())
+            Ok(response.await?.unwrap_or_default())
         }
         .boxed()
     }
 }
 
 impl RemoteSource {
-    /// What to ask a cluster for; `None` when nothing can match.
+    /// Rewrites a query for the remote cluster. Returns `None` if nothing can match.
     fn list_query(&self, query: ListQuery) -> Option<ListQuery> {
         let selectors = query.selectors.iter().filter_map(|one| self.without_replicas(one));
         let selectors: Vec<_> = selectors.collect();

@@ -1,4 +1,4 @@
-//! Another cluster as the engine's source.
+//! A remote cluster as a series source for the query engine.
 
 use std::sync::Arc;
 
@@ -10,20 +10,21 @@ use varve_promql::source::{
 };
 
 use crate::batches::batches;
-use crate::client::Read;
+use crate::client::ReadResult;
 use crate::execution::{Execution, RemoteDelegate};
+use crate::ha_dedup::range_to_read;
 use crate::lists::{ListQuery, ListSource};
-use crate::servers::range_to_read;
-use crate::unlimited::Unlimited;
+use crate::unlimited::UnlimitedBudget;
 use crate::{Kind, Request};
 
-/// A cluster, as one request sees it.
+/// A remote cluster that serves as a series source for one request.
 #[derive(Clone)]
 pub(crate) struct RemoteSource {
     pub(crate) request: Arc<Request>,
-    /// Its place in the configuration.
+    /// Index of the cluster in the configuration.
     pub(crate) cluster: usize,
-    /// The query, if it may evaluate parts of it.
+    /// The state for delegating parts of the query to the cluster, or `None` if delegation is not
+    /// allowed.
     execution: Option<Arc<Execution>>,
 }
 
@@ -32,41 +33,40 @@ impl RemoteSource {
         Self { request, cluster, execution: None }
     }
 
-    /// The same for a query.
-    pub(crate) fn of(self, execution: Option<Arc<Execution>>) -> Self {
+    /// Sets the query whose parts may be delegated.
+    pub(crate) fn with_execution(self, execution: Option<Arc<Execution>>) -> Self {
         Self { execution, ..self }
     }
 
-    /// What to ask a cluster for: labels that tell the servers of an HA pair apart are no
-    /// labels of its series. `None` when nothing can match.
+    /// Removes matchers on replica labels, which deduplicated series do not have. Returns `None` if
+    /// nothing can match.
     pub(crate) fn without_replicas(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
         let is_replica = |matcher: &&Matcher| self.is_replica(matcher.name());
         let (of_replicas, mut others): (Vec<&Matcher>, Vec<&Matcher>) =
             matchers.iter().partition(is_replica);
         let all = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "").ok();
         if others.iter().all(|matcher| matcher.matches_empty()) {
-            // Prometheus finds nothing for a selector without any that is about something.
+            // Prometheus requires at least one matcher that does not match the empty string.
             others.extend(&all);
         }
         let can_match = of_replicas.iter().all(|matcher| matcher.matches_empty());
         can_match.then(|| others.into_iter().cloned().collect())
     }
 
-    /// Whether several of a cluster's series may be one that the servers of an HA pair have
-    /// scraped.
+    /// Returns whether the cluster may return duplicate series from the servers of an HA pair.
     fn may_have_replicas(&self) -> bool {
-        // A Varve has made one series of theirs already.
+        // Varve deduplicates at ingestion.
         let is_varve = self.request.federation.clusters[self.cluster].config.kind == Kind::Varve;
         !is_varve && !self.request.replica_labels.is_empty()
     }
 
-    /// Whether a label tells servers of an HA pair apart.
+    /// Returns whether `name` is a replica label for this cluster.
     pub(crate) fn is_replica(&self, name: &str) -> bool {
         self.may_have_replicas() && self.request.replica_labels.iter().any(|label| label == name)
     }
 
-    /// A series' labels without those.
-    pub(crate) fn common(&self, labels: &Labels) -> Option<Labels> {
+    /// Returns `labels` without the replica labels, or `None` if it has none.
+    pub(crate) fn strip_replica_labels(&self, labels: &Labels) -> Option<Labels> {
         let is_replica = |name: &str| self.is_replica(name);
         labels.iter().any(|(name, _)| is_replica(name)).then(|| labels.filter(|n| !is_replica(n)))
     }
@@ -79,21 +79,21 @@ impl SeriesSource for RemoteSource {
             let SelectRequest { selection, budget, reads, .. } = request;
             let range = selection.range;
             let (own, cluster) = (&source.request, source.cluster);
-            let answer = match source.without_replicas(&selection.matchers) {
+            let response = match source.without_replicas(&selection.matchers) {
                 None => None,
                 Some(matchers) => {
                     let has_pairs = source.may_have_replicas();
-                    let wide = if has_pairs { range_to_read(range) } else { range };
-                    let (tenant, pays) = (&own.tenant, (&budget, &*reads));
-                    let read = own.ask(cluster, range, |cluster| async {
+                    let read_range = if has_pairs { range_to_read(range) } else { range };
+                    let (tenant, accounting) = (&own.tenant, (&budget, &*reads));
+                    let read = own.call(cluster, range, |cluster| async {
                         let matchers = matchers;
-                        cluster.client.read(tenant, &matchers, wide, pays).await
+                        cluster.client.read(tenant, &matchers, read_range, accounting).await
                     });
                     read.await?
                 }
             };
-            let (mut series, charge) = match answer {
-                Some(Read { series, reserved, notes }) => {
+            let (mut series, charge) = match response {
+                Some(ReadResult { series, reserved, notes }) => {
                     notes.iter().for_each(|note| own.note(cluster, note));
                     (series, reserved)
                 }
@@ -101,12 +101,12 @@ impl SeriesSource for RemoteSource {
             };
             let mut has_replicas = false;
             for one in &mut series {
-                if let Some(common) = source.common(&one.labels) {
-                    (one.labels, has_replicas) = (common, true);
+                if let Some(stripped) = source.strip_replica_labels(&one.labels) {
+                    (one.labels, has_replicas) = (stripped, true);
                 }
             }
             if has_replicas {
-                // What the servers of a pair have of a series comes one after the other.
+                // Sort so that the copies of a series from an HA pair are adjacent.
                 series.sort_by(|a, b| a.labels.cmp(&b.labels));
             }
             let batches = batches(series, charge, range, budget);
@@ -128,12 +128,13 @@ impl SeriesSource for RemoteSource {
             let Selection { matchers, range, .. } = selection;
             let query =
                 ListQuery { selectors: vec![matchers.to_vec()], range: Some(range), limit: 0 };
-            Ok(source.series(query, Arc::new(Unlimited)).await?.items.len() as u64)
+            Ok(source.series(query, Arc::new(UnlimitedBudget)).await?.items.len() as u64)
         }
         .boxed()
     }
 
-    /// Nobody there can be asked what a read would take.
+    /// Returns an estimate that counts only the request, because remote clusters provide no
+    /// estimates.
     fn estimate(&self, _: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
         async { Ok(Estimate { requests: 1, ..Estimate::default() }) }.boxed()
     }

@@ -1,10 +1,10 @@
-//! A request over several clusters: which of them are missing from its answer, and why.
+//! A request across several clusters, which tracks the clusters missing from its result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use varve_model::date::Civil;
+use varve_model::date::CivilTime;
 use varve_model::{Error, ErrorKind, TenantId, TimeRange};
 use varve_promql::source::SeriesSource;
 
@@ -13,25 +13,25 @@ use crate::cluster::Cluster;
 use crate::remote_source::RemoteSource;
 use crate::{Execution, Federation, ListSource, ListUnion};
 
-/// One query, or one list, over all clusters.
+/// One query or list request across all clusters.
 ///
-/// Only a cluster that cannot be reached, breaks off or is late may be missing, and then
-/// nothing that it has sent is used: see [`Request::begins_anew`].
+/// A cluster is *missing* from the result if it is unreachable, interrupts its response or times
+/// out. The result contains no data from a missing cluster; see [`Request::needs_restart`].
 pub struct Request {
     pub(crate) federation: Arc<Federation>,
     pub(crate) tenant: TenantId,
-    may_lack: bool,
+    allow_partial: bool,
     pub(crate) replica_labels: Vec<String>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// By place in the configuration: for which time, and why.
+    /// Time range and cause for each missing cluster, by index in the configuration.
     missing: BTreeMap<usize, (TimeRange, String)>,
-    /// The clusters of which something was used.
+    /// Clusters whose data has been used.
     used: BTreeSet<usize>,
-    /// What clusters say of how complete their own answers are.
+    /// Warnings from clusters whose own responses were incomplete.
     notes: BTreeSet<String>,
 }
 
@@ -39,14 +39,14 @@ impl Request {
     pub(crate) fn new(
         federation: Arc<Federation>,
         tenant: TenantId,
-        may_lack: bool,
+        allow_partial: bool,
         replica_labels: Vec<String>,
     ) -> Self {
-        Self { federation, tenant, may_lack, replica_labels, state: Mutex::default() }
+        Self { federation, tenant, allow_partial, replica_labels, state: Mutex::default() }
     }
 
-    /// The series of all clusters; `own` are this one's. Other clusters evaluate parts of
-    /// `query`, if there is one.
+    /// Returns a source for the series of all clusters. `own` provides the local cluster's series.
+    /// If `query` is given, parts of it may be delegated to remote clusters.
     pub fn source(
         self: &Arc<Self>,
         own: Arc<dyn SeriesSource>,
@@ -55,66 +55,68 @@ impl Request {
         Federation::source(self, own, query)
     }
 
-    /// The lists of all clusters; `own` are this one's.
+    /// Returns a source for the series and label lists of all clusters. `own` provides the local
+    /// cluster's lists.
     pub fn lists(self: &Arc<Self>, own: Arc<dyn ListSource>) -> ListUnion {
         let federation = &self.federation;
-        let mut all = vec![(federation.label(&federation.config.value), own)];
+        let mut all = vec![(federation.label(&federation.config.label_value), own)];
         for (at, cluster) in federation.clusters.iter().enumerate() {
             let source = Arc::new(RemoteSource::new(Arc::clone(self), at));
-            all.push((federation.label(&cluster.config.value), source));
+            all.push((federation.label(&cluster.config.label_value), source));
         }
         ListUnion::new(all)
     }
 
-    /// Whether something of a cluster was used that went missing later. The request is to
-    /// be answered anew then; that cluster is left out from the beginning.
-    pub fn begins_anew(&self) -> bool {
+    /// Returns whether a cluster failed after some of its data was used. The caller must then run
+    /// the request again. The new run skips that cluster from the start.
+    pub fn needs_restart(&self) -> bool {
         let mut state = self.state.lock();
         let used = std::mem::take(&mut state.used);
         used.iter().any(|cluster| state.missing.contains_key(cluster))
     }
 
-    /// What has to be told beside the answer: each cluster that is missing.
+    /// Returns a warning for each missing cluster and each incomplete response.
     pub fn warnings(&self) -> Vec<String> {
         let state = self.state.lock();
-        let tell = |(at, (range, why)): (&usize, &(TimeRange, String))| {
+        let warning = |(at, (range, cause)): (&usize, &(TimeRange, String))| {
             let name = self.name(&self.federation.clusters[*at]);
             let time = |ms: i64| match ms {
                 i64::MIN => "the beginning".to_owned(),
                 i64::MAX => "now".to_owned(),
-                ms => format!("{}Z", Civil::from_unix(ms.div_euclid(1000))),
+                ms => format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000))),
             };
             let (from, to) = (time(range.start), time(range.end));
-            format!("{name} is missing from this answer, from {from} to {to}: {why}")
+            format!("{name} is missing from this result, from {from} to {to}: {cause}")
         };
-        state.missing.iter().map(tell).chain(state.notes.iter().cloned()).collect()
+        state.missing.iter().map(warning).chain(state.notes.iter().cloned()).collect()
     }
 
-    /// The values of the label whose clusters are missing.
+    /// Returns the label values of the missing clusters.
     pub fn missing(&self) -> Vec<String> {
         let state = self.state.lock();
         let clusters = state.missing.keys().map(|at| &self.federation.clusters[*at]);
-        clusters.map(|cluster| cluster.config.value.clone()).collect()
+        clusters.map(|cluster| cluster.config.label_value.clone()).collect()
     }
 
-    /// A cluster has answered, and says what is missing.
-    pub(crate) fn note(&self, at: usize, lacks: &str) {
+    /// Records a cluster's warning that its response is incomplete.
+    pub(crate) fn note(&self, at: usize, detail: &str) {
         let name = self.name(&self.federation.clusters[at]);
-        let text = format!("{name} lacks some of its own samples: {lacks}");
+        let text = format!("{name} returned incomplete data: {detail}");
         self.state.lock().notes.insert(text);
     }
 
     fn name(&self, cluster: &Cluster) -> String {
-        let (label, value) = (&self.federation.config.label, &cluster.config.value);
+        let (label, value) = (&self.federation.config.label, &cluster.config.label_value);
         format!("cluster {label}={value:?} ({})", cluster.config.url)
     }
 
-    /// Has a cluster do something for this request; `None` when it is missing.
+    /// Calls the cluster at index `at`. Returns `None` if it is missing and partial results are
+    /// allowed.
     ///
     /// # Errors
-    /// What the cluster finds wrong with the request; where it must not be missing, also
-    /// that it is.
-    pub(crate) async fn ask<'a, T, F>(
+    /// Fails if the cluster rejects the request, or if it is missing and partial results are not
+    /// allowed.
+    pub(crate) async fn call<'a, T, F>(
         &'a self,
         at: usize,
         range: TimeRange,
@@ -127,25 +129,25 @@ impl Request {
             return Ok(None);
         }
         let cluster = &self.federation.clusters[at];
-        let answer = cluster.ask(work(cluster)).await;
+        let result = cluster.call(work(cluster)).await;
         let count = |outcome| self.federation.count(cluster, outcome);
-        match answer {
-            Ok(answer) => {
+        match result {
+            Ok(result) => {
                 count("ok");
                 self.state.lock().used.insert(at);
-                Ok(Some(answer))
+                Ok(Some(result))
             }
             Err(Failure::Refused(error)) => {
                 count("refused");
                 Err(error)
             }
-            Err(Failure::Away(why) | Failure::Unable(why)) => {
+            Err(Failure::Unavailable(cause) | Failure::Unsupported(cause)) => {
                 count("missing");
-                if self.may_lack {
-                    self.state.lock().missing.insert(at, (range, why));
+                if self.allow_partial {
+                    self.state.lock().missing.insert(at, (range, cause));
                     return Ok(None);
                 }
-                let text = format!("{} cannot be read: {why}", self.name(cluster));
+                let text = format!("failed to read from {}: {cause}", self.name(cluster));
                 Err(Error::new(ErrorKind::Unavailable, text))
             }
         }

@@ -1,8 +1,8 @@
-//! Selectors as text.
+//! Formats matchers as a PromQL selector.
 
 use varve_model::Matcher;
 
-/// A selector as text.
+/// Formats `matchers` as a PromQL selector, quoting label names where necessary.
 pub(crate) fn selector(matchers: &[Matcher]) -> String {
     let quote = varve_promql::parse::quote;
     let is_classic = |name: &str| {

@@ -1,4 +1,4 @@
-//! The series of several sources, told apart by a label.
+//! Combines the series of several labeled sources.
 
 use std::sync::Arc;
 
@@ -7,53 +7,56 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{self, BoxStream};
 use varve_model::{Error, Matcher};
 use varve_promql::source::{
-    Decoded, Delegates, Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    DecodedBatch, Delegates, Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
 
-use crate::{Asked, SourceLabel};
+use crate::{SourceLabel, SourceSelector};
 
-/// Sources whose labels differ, so that no series is in two of them.
+/// The union of sources with different labels, so that no series is in more than one of them.
 pub struct Union(Vec<(SourceLabel, Arc<dyn SeriesSource>)>);
 
 impl Union {
-    /// The series of these sources, each with its label.
+    /// Creates the union of `sources`, each paired with its label.
     pub fn new(sources: Vec<(SourceLabel, Arc<dyn SeriesSource>)>) -> Self {
         Self(sources)
     }
 
-    /// What each source is to be asked for.
-    fn ask(
+    /// Returns the sources that can match, each with its rewritten selection.
+    fn matching_sources(
         &self,
         selection: &Selection,
-    ) -> impl Iterator<Item = (&SourceLabel, &Arc<dyn SeriesSource>, Asked, Selection)> {
+    ) -> impl Iterator<Item = (&SourceLabel, &Arc<dyn SeriesSource>, SourceSelector, Selection)>
+    {
         self.0.iter().filter_map(|(label, source)| {
-            let asked = label.ask(&selection.matchers)?;
-            let matchers = asked.matchers.clone().into();
-            Some((label, source, asked, Selection { matchers, ..selection.clone() }))
+            let rewritten = label.rewrite(&selection.matchers)?;
+            let matchers = rewritten.matchers.clone().into();
+            Some((label, source, rewritten, Selection { matchers, ..selection.clone() }))
         })
     }
 }
 
 impl SeriesSource for Union {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let all = self.ask(&request.selection).map(|(label, source, asked, selection)| {
-            let (label, asked) = (label.clone(), Arc::new(asked));
-            let batches = source.select(SelectRequest { selection, ..request.clone() });
-            let labelled = move |batch: Result<SeriesBatch, Error>| {
-                let (label, asked) = (label.clone(), Arc::clone(&asked));
-                Ok(SeriesBatch::later({
-                    let batch = batch?;
-                    move || labelled(batch.decode()?, &label, &asked)
-                }))
-            };
-            batches.map(labelled)
-        });
+        let all = self.matching_sources(&request.selection).map(
+            |(label, source, rewritten, selection)| {
+                let (label, rewritten) = (label.clone(), Arc::new(rewritten));
+                let batches = source.select(SelectRequest { selection, ..request.clone() });
+                let label_batch = move |batch: Result<SeriesBatch, Error>| {
+                    let (label, rewritten) = (label.clone(), Arc::clone(&rewritten));
+                    Ok(SeriesBatch::lazy({
+                        let batch = batch?;
+                        move || add_label(batch.decode()?, &label, &rewritten)
+                    }))
+                };
+                batches.map(label_batch)
+            },
+        );
         stream::select_all(all).boxed()
     }
 
-    fn ahead(&self, request: SelectRequest) {
-        for (_, source, _, selection) in self.ask(&request.selection) {
-            source.ahead(SelectRequest { selection, ..request.clone() });
+    fn prefetch(&self, request: SelectRequest) {
+        for (_, source, _, selection) in self.matching_sources(&request.selection) {
+            source.prefetch(SelectRequest { selection, ..request.clone() });
         }
     }
 
@@ -64,7 +67,7 @@ impl SeriesSource for Union {
     fn delegates(&self, selectors: &[&[Matcher]]) -> Option<Delegates> {
         let (mut all, mut rest) = (Vec::new(), Vec::new());
         for (label, source) in &self.0 {
-            if selectors.iter().all(|matchers| label.ask(matchers).is_none()) {
+            if selectors.iter().all(|matchers| label.rewrite(matchers).is_none()) {
                 continue;
             }
             match source.delegate() {
@@ -77,14 +80,16 @@ impl SeriesSource for Union {
     }
 
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {
-        let all: Vec<_> =
-            self.ask(&selection).map(|(_, source, _, selection)| source.count(selection)).collect();
+        let all: Vec<_> = self
+            .matching_sources(&selection)
+            .map(|(_, source, _, selection)| source.count(selection))
+            .collect();
         async move { Ok(try_join_all(all).await?.into_iter().sum()) }.boxed()
     }
 
     fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
         let all: Vec<_> = self
-            .ask(&selection)
+            .matching_sources(&selection)
             .map(|(_, source, _, selection)| source.estimate(selection))
             .collect();
         async move {
@@ -94,20 +99,25 @@ impl SeriesSource for Union {
     }
 }
 
-/// A source's series with their label; without those that only seemed to match.
-fn labelled(batch: Decoded, label: &SourceLabel, asked: &Asked) -> Result<Decoded, Error> {
-    let Decoded { mut series, mut windows, mut reserved } = batch;
+/// Adds the source label to a batch and removes the series that fail the deferred matchers.
+fn add_label(
+    batch: DecodedBatch,
+    label: &SourceLabel,
+    rewritten: &SourceSelector,
+) -> Result<DecodedBatch, Error> {
+    let DecodedBatch { mut series, mut windows, mut reserved } = batch;
     reserved.grow(series.iter().map(|one| one.labels.memory()).sum())?;
     for one in &mut series {
         one.labels = label.add(&one.labels);
     }
-    if !asked.later.is_empty() {
-        let takes: Vec<bool> = series.iter().map(|one| asked.takes(&one.labels)).collect();
-        (series, windows) = (taken(series, &takes), taken(windows, &takes));
+    if !rewritten.deferred.is_empty() {
+        let keep: Vec<bool> =
+            series.iter().map(|one| rewritten.matches_deferred(&one.labels)).collect();
+        (series, windows) = (filter_by(series, &keep), filter_by(windows, &keep));
     }
-    Ok(Decoded { series, windows, reserved })
+    Ok(DecodedBatch { series, windows, reserved })
 }
 
-fn taken<T>(all: Vec<T>, takes: &[bool]) -> Vec<T> {
-    all.into_iter().zip(takes).filter_map(|(one, takes)| takes.then_some(one)).collect()
+fn filter_by<T>(all: Vec<T>, keep: &[bool]) -> Vec<T> {
+    all.into_iter().zip(keep).filter_map(|(one, keep)| keep.then_some(one)).collect()
 }

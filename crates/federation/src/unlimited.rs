@@ -1,11 +1,11 @@
-//! A budget without an end.
+//! A memory budget without a limit.
 
 use varve_promql::source::{MemoryBudget, OverBudget};
 
-/// For what is short, or not kept.
-pub(crate) struct Unlimited;
+/// A budget that accepts every reservation, for data that is small or short-lived.
+pub(crate) struct UnlimitedBudget;
 
-impl MemoryBudget for Unlimited {
+impl MemoryBudget for UnlimitedBudget {
     fn reserve(&self, _: usize) -> Result<(), OverBudget> {
         Ok(())
     }

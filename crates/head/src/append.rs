@@ -1,7 +1,8 @@
-//! Appending a batch: check, limit, take copies out, propose, wait until it is applied.
+//! The append path: validates a batch, enforces limits, removes HA duplicates, proposes the batch
+//! to the log and waits until it is applied.
 //!
-//! Limits and copies are decided here, before the log; whatever an entry in the log
-//! says is applied.
+//! Limits and deduplication are handled here, before the log. Entries in the log are applied
+//! unconditionally.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,21 +13,22 @@ use varve_model::{Labels, TenantId};
 use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
-use crate::copies::TakenOut;
 use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
-use crate::left_out::{LeftOut, Positions, Why};
+use crate::ha_dedup::RemovedDuplicates;
 use crate::partition::Inner;
-use crate::state::Applied;
+use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
+use crate::state::ApplyResult;
 use crate::tenant::DEFAULT_OUT_OF_ORDER;
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
 
-/// New series that are on their way through the log, by tenant.
-pub(crate) type Reserved = Arc<Mutex<HashMap<TenantId, u64>>>;
+/// Per-tenant count of new series that are proposed but not yet applied.
+pub(crate) type SeriesReservations = Arc<Mutex<HashMap<TenantId, u64>>>;
 
-/// Keeps a reservation until the entry is applied or given up.
+/// A guard that counts a batch's new series toward the series limit until the batch's log entry is
+/// applied or abandoned.
 struct Reservation {
-    reserved: Reserved,
+    reserved: SeriesReservations,
     tenant: TenantId,
     count: u64,
 }
@@ -43,22 +45,24 @@ impl Drop for Reservation {
     }
 }
 
-/// What the state says of a batch before it is proposed.
-struct Checked {
+/// The result of checking a batch against the head's state before the batch is proposed.
+struct BatchCheck {
     unknown: Vec<u32>,
     out_of_order: i64,
-    /// Where the references of this head, which has none yet, are to begin.
+    /// The first series reference to assign, if this head has not assigned any yet.
     first_reference: Option<u64>,
-    /// [`crate::state::State::removals`] when this was asked.
+    /// Total number of series that the head had removed at the time of the check. The checked
+    /// references stay valid while [`crate::state::State::removals`] has this value.
     removals: u64,
-    /// New series that the limit refuses.
-    left_out: LeftOut,
-    /// Series that the tenant has or is about to have.
+    /// New series refused by the series limit.
+    skipped: SkippedSeries,
+    /// Number of the tenant's series, including reserved ones.
     series: u64,
     reservation: Reservation,
 }
 
-/// `server` is the hash of the HA server's name that sends the batch; 0 = it is none.
+/// Appends a batch. `server` is the hashed name of the sending HA replica, or 0 if the sender is
+/// not part of an HA pair.
 pub(crate) async fn append(
     inner: &Arc<Inner>,
     server: u64,
@@ -77,19 +81,21 @@ pub(crate) async fn append(
         let entry = ConfigEntry { tenant, out_of_order_window, first_reference };
         inner.propose(EntryKind::Config, entry.encode()).await?;
     }
-    let left_out = &mut checked.left_out;
-    let copies = (server != 0)
-        .then(|| inner.copies.take_out(&inner.shared.state, server, &mut batch, left_out));
-    let is_whole = left_out.is_empty() && copies.as_ref().is_none_or(TakenOut::is_empty);
-    let positions = (!is_whole).then(|| Positions::remove(left_out, &mut batch));
+    let skipped = &mut checked.skipped;
+    let duplicates = (server != 0).then(|| {
+        inner.ha_dedup.remove_duplicates(&inner.shared.state, server, &mut batch, skipped)
+    });
+    let is_unmodified =
+        skipped.is_empty() && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
+    let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
     let mut outcome = AppendOutcome::default();
-    if is_whole || !batch.series.is_empty() || !batch.metadata.is_empty() {
-        let payload = if is_whole { bytes } else { batch.encode() };
+    if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
+        let payload = if is_unmodified { bytes } else { batch.encode() };
         let offer = DecodedBatch { batch, removals: checked.removals };
         let _offering = inner.shared.offered.offer(&payload, offer);
         outcome = match inner.propose(EntryKind::Batch, payload).await? {
-            Applied::Batch(outcome) => outcome,
-            Applied::Ended => return Err(HeadError::Ended(inner.shared.partition)),
+            ApplyResult::Batch(outcome) => outcome,
+            ApplyResult::Ended => return Err(HeadError::Ended(inner.shared.partition)),
             _ => return Err(inner.shared.stopped()),
         };
     }
@@ -100,14 +106,15 @@ pub(crate) async fn append(
         }
         refuse(inner, &positions.refused, limits.max_series, checked.series, &mut outcome);
     }
-    if let Some(copies) = copies.filter(|_| outcome.unknown.is_empty()) {
-        inner.shared.metrics.copies.inc_by(copies.settle(&mut outcome).await?);
+    if let Some(duplicates) = duplicates.filter(|_| outcome.unknown.is_empty()) {
+        inner.shared.metrics.deduplicated.inc_by(duplicates.confirm(&mut outcome).await?);
     }
     drop(checked.reservation);
     Ok(outcome)
 }
 
-/// Tells of the series that the limit refuses, each with its number of samples.
+/// Adds refusals to `outcome` for series over the limit. `refused` holds the position and sample
+/// count of each series.
 fn refuse(
     inner: &Inner,
     refused: &[(u32, u32)],
@@ -116,7 +123,8 @@ fn refuse(
     outcome: &mut AppendOutcome,
 ) {
     let detail = format!(
-        "max_series {max_series} is reached: the tenant has {series} series in this partition"
+        "series limit reached: the tenant has {series} series in this partition, and the \
+         partition's share of max_series is {max_series}"
     );
     let reason = RefusalReason::SeriesLimit;
     let refusal = |(position, count): &(u32, u32)| Refusal {
@@ -131,16 +139,16 @@ fn refuse(
     inner.shared.metrics.refused.with_label_values(&[reason.as_str()]).inc_by(count);
 }
 
-fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> Checked {
+fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck {
     let state = inner.shared.state.read();
     let tenant = state.tenants.get(&batch.tenant);
     let unknown = state.unknown(batch);
     let mut reserved = inner.reserved.lock();
-    let under_way = reserved.get(&batch.tenant).copied().unwrap_or(0);
-    let mut series = tenant.map_or(0, |t| t.series.len() as u64).saturating_add(under_way);
+    let in_flight = reserved.get(&batch.tenant).copied().unwrap_or(0);
+    let mut series = tenant.map_or(0, |t| t.series.len() as u64).saturating_add(in_flight);
     let before = series;
     let mut new: std::collections::HashSet<&Labels> = std::collections::HashSet::new();
-    let mut left_out = LeftOut::new();
+    let mut skipped = SkippedSeries::new();
     if unknown.is_empty() {
         for (i, one) in batch.series.iter().enumerate() {
             let SeriesId::New(labels) = &one.id else { continue };
@@ -148,7 +156,7 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> Checked {
                 continue;
             }
             if limits.max_series > 0 && series >= limits.max_series {
-                left_out.insert(i, Why::Refused);
+                skipped.insert(i, SkipReason::Refused);
             } else {
                 new.insert(labels);
                 series += 1;
@@ -165,5 +173,5 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> Checked {
     let first = inner.config.first_reference;
     let first_reference = (state.next_reference == 1 && first > 1).then_some(first);
     let removals = state.removals;
-    Checked { unknown, out_of_order, first_reference, removals, left_out, series, reservation }
+    BatchCheck { unknown, out_of_order, first_reference, removals, skipped, series, reservation }
 }

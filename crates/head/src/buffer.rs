@@ -1,54 +1,54 @@
-//! Samples that are in no chunk yet: coded floats and a histogram column.
+//! Buffers for samples that are not yet in a chunk: encoded floats and a histogram column.
 //!
-//! Readers share a buffer through an `Arc`; the writer copies it only when it
-//! writes to one that a reader still holds.
+//! Readers share a buffer through an `Arc`. The writer copies it only if a reader still holds it
+//! (copy-on-write).
 
 use std::sync::Arc;
 
 use varve_block::chunk::FloatStream;
 use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, window_end};
 
-/// One sample of either kind.
+/// A float or histogram sample value.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Float(f64),
     Histogram(Arc<Histogram>),
 }
 
-/// Sorted samples of one series; no time stands in both columns.
+/// Sorted samples of one series. A timestamp never appears in both columns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffer {
     floats: FloatStream,
-    /// Most series have none.
+    /// Boxed because most series have no histograms.
     histograms: Option<Box<HistogramSamples>>,
     /// Index of the last log entry that added a sample.
     pub(crate) last_index: u64,
 }
 
 impl Value {
-    /// Whether two values are the same data. Of a reset hint only *gauge or
-    /// not* is data.
+    /// Returns whether two values are equal. Reset hints are ignored, except for the distinction
+    /// between gauge and counter.
     pub(crate) fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Float(a), Self::Float(b)) => a.to_bits() == b.to_bits(),
             (Self::Histogram(a), Self::Histogram(b)) => {
-                Arc::ptr_eq(a, b) || normal(Arc::clone(a)) == normal(Arc::clone(b))
+                Arc::ptr_eq(a, b) || normalize(Arc::clone(a)) == normalize(Arc::clone(b))
             }
             _ => false,
         }
     }
 
-    /// The value as it is kept.
-    pub(crate) fn normal(self) -> Self {
+    /// Returns the value in the normalized form in which it is stored.
+    pub(crate) fn normalize(self) -> Self {
         match self {
-            Self::Histogram(h) => Self::Histogram(normal(h)),
+            Self::Histogram(h) => Self::Histogram(normalize(h)),
             float @ Self::Float(_) => float,
         }
     }
 }
 
-/// Drops what is not data of a reset hint.
-fn normal(mut h: Arc<Histogram>) -> Arc<Histogram> {
+/// Clears the reset hint unless it marks a gauge histogram.
+fn normalize(mut h: Arc<Histogram>) -> Arc<Histogram> {
     if !matches!(h.reset_hint, ResetHint::Gauge | ResetHint::Unknown) {
         Arc::make_mut(&mut h).reset_hint = ResetHint::Unknown;
     }
@@ -56,7 +56,7 @@ fn normal(mut h: Arc<Histogram>) -> Arc<Histogram> {
 }
 
 impl Buffer {
-    /// The buffer that holds these columns.
+    /// Creates a buffer from a chunk's decoded float and histogram columns.
     pub(crate) fn from_columns(
         floats: &FloatSamples,
         histograms: HistogramSamples,
@@ -70,23 +70,23 @@ impl Buffer {
         self.floats.len() + self.histograms.as_ref().map_or(0, |h| h.len())
     }
 
-    /// The coded floats.
+    /// Returns the encoded float samples.
     pub(crate) fn floats(&self) -> &FloatStream {
         &self.floats
     }
 
-    /// The histograms, when there are any.
+    /// Returns the histogram samples, if any.
     pub(crate) fn histograms(&self) -> Option<&HistogramSamples> {
         self.histograms.as_deref()
     }
 
-    /// First and last time of the histograms; `None` when there are none.
+    /// Returns the first and last histogram timestamps, or `None` if there are no histograms.
     pub(crate) fn histogram_span(&self) -> Option<(i64, i64)> {
         let times = &self.histograms()?.times;
         Some((*times.first()?, *times.last()?))
     }
 
-    /// First and last time; `None` when empty.
+    /// Returns the first and last timestamps, or `None` if the buffer is empty.
     pub(crate) fn span(&self) -> Option<(i64, i64)> {
         match (self.floats.span(), self.histogram_span()) {
             (Some(f), Some(h)) => Some((f.0.min(h.0), f.1.max(h.1))),
@@ -94,7 +94,7 @@ impl Buffer {
         }
     }
 
-    /// The value at a time.
+    /// Returns the value at `time`, if any.
     pub(crate) fn get(&self, time: i64) -> Option<Value> {
         if let Some(value) = self.floats.get(time) {
             return Some(Value::Float(value));
@@ -104,7 +104,7 @@ impl Buffer {
         Some(Value::Histogram(Arc::clone(&histograms.values[i])))
     }
 
-    /// Adds a sample whose time is not there yet.
+    /// Adds a sample. The buffer must not already contain its timestamp.
     pub(crate) fn insert(&mut self, time: i64, value: Value, start: i64, index: u64) {
         self.last_index = index;
         match value {
@@ -112,7 +112,7 @@ impl Buffer {
                 if self.floats.span().is_none_or(|(_, last)| last < time) {
                     self.floats.push(time, v, start);
                 } else {
-                    self.floats = with(&self.floats, time, v, start);
+                    self.floats = with_inserted(&self.floats, time, v, start);
                 }
             }
             Value::Histogram(h) => {
@@ -134,7 +134,7 @@ impl Buffer {
         }
     }
 
-    /// The samples by two-hour window, oldest first.
+    /// Splits the samples into one buffer per two-hour window, oldest first.
     pub(crate) fn split_windows(self: &Arc<Self>) -> Vec<Arc<Self>> {
         let one_window = self.span().is_none_or(|(a, b)| window_end(a) == window_end(b));
         if one_window {
@@ -156,7 +156,7 @@ impl Buffer {
         parts.into_values().map(Arc::new).collect()
     }
 
-    /// Bytes of memory behind the buffer, itself included.
+    /// Returns the buffer's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
         let histograms = self.histograms.as_ref();
         size_of::<Self>()
@@ -165,8 +165,8 @@ impl Buffer {
     }
 }
 
-/// A stream with one more sample somewhere before its end.
-fn with(stream: &FloatStream, time: i64, value: f64, start: i64) -> FloatStream {
+/// Returns a copy of `stream` with a sample inserted before its last one.
+fn with_inserted(stream: &FloatStream, time: i64, value: f64, start: i64) -> FloatStream {
     let mut out = FloatStream::default();
     let mut new = Some((time, value, start));
     for sample in stream.iter() {

@@ -1,9 +1,9 @@
-//! Cardinality of a tenant's recent series: how many there are, and which names
-//! and values most of them have.
+//! Cardinality statistics of a tenant's recent series: totals and the most common label names and
+//! values.
 //!
-//! It is counted label by label and then some series at a time, each under one
-//! short lock, so that it holds up nobody. Of the index only names are copied,
-//! and what is among the highest.
+//! The statistics are computed in small steps, so that writers are not blocked. Each step holds the
+//! state lock for one label or a few series. Only label names and the top entries are copied from
+//! the index.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -17,42 +17,43 @@ use crate::sealed::Files;
 use crate::series::Series;
 use crate::state::State;
 
-/// Pages of 64 series that are counted under one lock. (Tests have few.)
-const PAGES: usize = if cfg!(test) { 1 } else { 32 };
+/// Number of series pages (64 references each) that are counted per lock acquisition. Tests use a
+/// smaller value.
+const PAGES_PER_LOCK: usize = if cfg!(test) { 1 } else { 32 };
 
-/// The highest counts so far; of equal ones those that came first.
-struct Highest {
-    most: usize,
-    /// The lowest on top.
-    held: BinaryHeap<(Reverse<u64>, String)>,
+/// The names with the highest counts seen so far. On a tie, the name that was seen first is kept.
+struct TopK {
+    capacity: usize,
+    /// Min-heap of the current top entries.
+    heap: BinaryHeap<(Reverse<u64>, String)>,
 }
 
-impl Highest {
-    fn new(most: usize) -> Self {
-        Self { most, held: BinaryHeap::new() }
+impl TopK {
+    fn new(capacity: usize) -> Self {
+        Self { capacity, heap: BinaryHeap::new() }
     }
 
     fn add(&mut self, count: u64, name: impl FnOnce() -> String) {
-        if self.held.len() >= self.most {
-            if self.held.peek().is_none_or(|(lowest, _)| count <= lowest.0) {
+        if self.heap.len() >= self.capacity {
+            if self.heap.peek().is_none_or(|(lowest, _)| count <= lowest.0) {
                 return;
             }
-            self.held.pop();
+            self.heap.pop();
         }
-        self.held.push((Reverse(count), name()));
+        self.heap.push((Reverse(count), name()));
     }
 
-    /// Highest first.
+    /// Returns the entries, highest count first.
     fn finish(self) -> Vec<NamedCount> {
-        let sorted = self.held.into_sorted_vec().into_iter();
+        let sorted = self.heap.into_sorted_vec().into_iter();
         sorted.map(|(count, name)| NamedCount { name, count: count.0 }).collect()
     }
 }
 
-/// Counts; at most `limit` entries of each kind.
+/// Computes a tenant's cardinality statistics, with at most `limit` entries per list.
 pub(crate) fn count(state: &RwLock<State>, tenant: &TenantId, limit: usize) -> Cardinality {
     let mut out = Cardinality::default();
-    let [mut metrics, mut values, mut memory, mut pairs] = [(); 4].map(|()| Highest::new(limit));
+    let [mut metrics, mut values, mut memory, mut pairs] = [(); 4].map(|()| TopK::new(limit));
     let (names, pages) = {
         let state = state.read();
         let Some(tenant) = state.tenants.get(tenant) else { return out };
@@ -76,7 +77,7 @@ pub(crate) fn count(state: &RwLock<State>, tenant: &TenantId, limit: usize) -> C
         values.add(distinct, || name.clone());
         memory.add(bytes, || name.clone());
     }
-    for pages in pages.chunks(PAGES) {
+    for pages in pages.chunks(PAGES_PER_LOCK) {
         let state = state.read();
         let Some(tenant) = state.tenants.get(tenant) else { continue };
         for (first, last) in tenant.series.in_pages(pages).flat_map(|s| spans(s, &state.files)) {
@@ -92,32 +93,32 @@ pub(crate) fn count(state: &RwLock<State>, tenant: &TenantId, limit: usize) -> C
     out
 }
 
-/// Counts the series that still get samples: whose newest lies within `within_ms` of the
-/// tenant's. Of tenants that have at least so many series.
+/// Counts the active series of each tenant that has at least `min_series` series. A series is active if
+/// its newest sample is within `within_ms` of the tenant's newest sample.
 pub(crate) fn active(
     state: &RwLock<State>,
-    least: usize,
+    min_series: usize,
     within_ms: i64,
 ) -> BTreeMap<TenantId, u64> {
     let large: Vec<_> = {
         let state = state.read();
-        let large = state.tenants.iter().filter(|(_, tenant)| tenant.series.len() >= least);
+        let large = state.tenants.iter().filter(|(_, tenant)| tenant.series.len() >= min_series);
         large.map(|(id, t)| (id.clone(), t.max_time, t.series.pages())).collect()
     };
     let count = |(id, newest, pages): (TenantId, i64, Vec<_>)| {
         let since = newest.saturating_sub(within_ms);
-        let some = |pages: &[_]| {
+        let count_pages = |pages: &[_]| {
             let state = state.read();
             let series = state.tenants.get(&id).map(|tenant| tenant.series.in_pages(pages));
             series.into_iter().flatten().filter(|series| series.newest > since).count() as u64
         };
-        let count = pages.chunks(PAGES).map(some).sum();
+        let count = pages.chunks(PAGES_PER_LOCK).map(count_pages).sum();
         (id, count)
     };
     large.into_iter().map(count).collect()
 }
 
-/// First and last times of all that holds samples of a series.
+/// Returns the first and last timestamps of each chunk and buffer that holds samples of `series`.
 fn spans<'a>(series: &'a Series, files: &'a Files) -> impl Iterator<Item = (i64, i64)> + 'a {
     let closed = series.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
     let open = [&series.open, &series.late].into_iter().flatten();

@@ -1,9 +1,11 @@
-//! A closed piece of a series: samples of one kind of one window.
+//! Chunks: immutable runs of one series' samples, of one kind and within one window.
 //!
-//! A chunk begins as the buffer it was (so that closing costs nothing), is
-//! coded in memory or by a seal, and after a seal is a place in a file (kept as
-//! a [`crate::sealed::Row`]). Which cut it belongs to follows from the index
-//! of its last entry.
+//! A new chunk wraps the buffer that it was created from, so closing a buffer copies no data. The
+//! chunk is encoded later, either in memory or by a seal. After a seal, only the chunk's file
+//! location (a [`crate::sealed::Row`]) stays in memory.
+//!
+//! Each chunk records the index of the last log entry that added a sample to it. That index
+//! determines which cut the chunk belongs to.
 
 use std::sync::Arc;
 
@@ -12,55 +14,57 @@ use varve_block::{BlockError, ChunkKind, EncodedChunk, merge};
 use varve_model::{Exemplar, Labels, TimeRange, window_end};
 
 use crate::buffer::Buffer;
-use crate::codec::{Malformed, Reader, put_u64};
+use crate::codec::{DecodeError, Reader, put_u64};
 use crate::exemplars::{self, ExemplarBuffer};
 use crate::file::SealFile;
 use crate::kind::Kind;
-use crate::runs::Runs;
+use crate::read_ahead::ReadAhead;
 use crate::{HeadError, Result};
 
-/// A closed piece of a series. Nothing in it ever changes but where it lies.
+/// An immutable run of samples of one series. Only its storage location ever changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     pub(crate) kind: Kind,
     pub(crate) count: u32,
     pub(crate) min: i64,
     pub(crate) max: i64,
-    /// Index of the last log entry that added to it.
+    /// Index of the last log entry that added a sample to the chunk.
     pub(crate) last_index: u64,
     pub(crate) data: Data,
 }
 
-/// Where a chunk's content lies.
+/// The storage of a chunk's contents.
 #[derive(Clone, Debug)]
 pub(crate) enum Data {
-    /// The column of the chunk's kind.
+    /// The unencoded buffer that the chunk was created from. Only the buffer's column for the
+    /// chunk's kind (floats or histograms) is used.
     Raw(Arc<Buffer>),
     RawExemplars(Arc<ExemplarBuffer>),
-    Coded(Coded),
-    Sealed(Sealed),
+    Encoded(ChunkPayload),
+    Sealed(SealedLocation),
 }
 
-/// Coded times, values and start timestamps, one behind the other.
+/// Encoded timestamps, values and start timestamps, concatenated.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Coded {
+pub(crate) struct ChunkPayload {
     pub(crate) bytes: Bytes,
-    /// Length of the times.
+    /// Length of the encoded timestamps in bytes.
     pub(crate) times: u32,
-    /// Length of the values.
+    /// Length of the encoded values in bytes.
     pub(crate) values: u32,
 }
 
-/// The same in a sealed file, behind a frame: see [`Coded::framed`].
+/// The location of a framed chunk in a sealed file. See [`ChunkPayload::framed`].
 #[derive(Clone, Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct SealedLocation {
     pub(crate) file: Arc<SealFile>,
     pub(crate) offset: u64,
     pub(crate) len: u32,
 }
 
 impl Chunk {
-    /// The chunks of a buffer that lies in one window: one a kind.
+    /// Converts a buffer into chunks, one for each kind of sample in it. All samples must be in a
+    /// single window.
     pub(crate) fn close(buffer: &Arc<Buffer>) -> impl Iterator<Item = Self> + use<> {
         let of = |kind, span: Option<(i64, i64)>, count: usize| {
             let (min, max) = span?;
@@ -74,7 +78,7 @@ impl Chunk {
         floats.into_iter().chain(histograms)
     }
 
-    /// The chunks of an exemplar buffer: one a window.
+    /// Converts an exemplar buffer into chunks, one for each window.
     pub(crate) fn close_exemplars(buffer: &ExemplarBuffer) -> Vec<Self> {
         let mut items = buffer.items.clone();
         exemplars::sort(&mut items);
@@ -97,12 +101,12 @@ impl Chunk {
             .collect()
     }
 
-    /// End of the window that the chunk lies in.
+    /// Returns the end of the chunk's window.
     pub(crate) fn window(&self) -> i64 {
         window_end(self.max)
     }
 
-    /// Number of the file that it lies in.
+    /// Returns the ID of the file that stores the chunk, if it is sealed.
     pub(crate) fn file(&self) -> Option<u64> {
         match &self.data {
             Data::Sealed(sealed) => Some(sealed.file.id),
@@ -110,50 +114,53 @@ impl Chunk {
         }
     }
 
-    /// Whether something in it may lie in `range`.
+    /// Returns whether the chunk's time span overlaps `range`.
     pub(crate) fn overlaps(&self, range: &TimeRange) -> bool {
         range.start < self.max && self.min <= range.end
     }
 
-    /// The same chunk with its content in memory, read in a run when sealed.
-    pub(crate) fn loaded(mut self, runs: &mut Runs) -> Result<Self> {
+    /// Loads a sealed chunk into memory, using read-ahead. Other chunks are returned unchanged.
+    pub(crate) fn loaded(mut self, read_ahead: &mut ReadAhead) -> Result<Self> {
         if let Data::Sealed(at) = &self.data {
-            self.data =
-                Data::Coded(at.coded(runs.read(&at.file, at.offset, at.len as usize)?)?);
+            self.data = Data::Encoded(at.payload(read_ahead.read(
+                &at.file,
+                at.offset,
+                at.len as usize,
+            )?)?);
         }
         Ok(self)
     }
 
-    /// The content in its coded form; reads the file when sealed.
-    pub(crate) fn code(&self) -> Result<Coded> {
+    /// Returns the encoded contents, reading them from the file if the chunk is sealed.
+    pub(crate) fn encode(&self) -> Result<ChunkPayload> {
         let encoded = match &self.data {
-            Data::Coded(coded) => return Ok(coded.clone()),
-            Data::Sealed(at) => return at.coded(at.file.read(at.offset, at.len as usize)?),
+            Data::Encoded(payload) => return Ok(payload.clone()),
+            Data::Sealed(at) => return at.payload(at.file.read(at.offset, at.len as usize)?),
             Data::RawExemplars(buffer) => {
                 let mut out = Vec::new();
                 exemplars::encode(&buffer.items, &mut out);
                 let values = out.len() as u32;
-                return Ok(Coded { bytes: out.into(), times: 0, values });
+                return Ok(ChunkPayload { bytes: out.into(), times: 0, values });
             }
             Data::Raw(buffer) => match (self.kind, buffer.histograms()) {
                 (Kind::Histogram, Some(column)) => EncodedChunk::from_histograms(column),
                 _ => EncodedChunk::from_floats(&buffer.floats().columns()),
             },
         };
-        // A chunk has samples; one without would code to nothing.
-        Ok(encoded.as_ref().map_or_else(Coded::default, Coded::new))
+        // Chunks are never empty, so the default is not used in practice.
+        Ok(encoded.as_ref().map_or_else(ChunkPayload::default, ChunkPayload::new))
     }
 
-    /// The chunk as readers in this process get it. Must not be called on exemplars.
+    /// Converts the chunk to the form used by in-process readers. Must not be called on exemplars.
     pub(crate) fn into_encoded(self) -> Result<EncodedChunk> {
         if let (Data::Raw(buffer), Kind::Float) = (&self.data, self.kind)
             && let Some(chunk) = buffer.floats().clone().into_chunk()
         {
             return Ok(chunk);
         }
-        let Coded { mut bytes, times, values } = match self.data {
-            Data::Coded(coded) => coded,
-            _ => self.code()?,
+        let ChunkPayload { mut bytes, times, values } = match self.data {
+            Data::Encoded(payload) => payload,
+            _ => self.encode()?,
         };
         let kind = match self.kind {
             Kind::Histogram => ChunkKind::Histogram,
@@ -165,50 +172,53 @@ impl Chunk {
             max_time: self.max,
             count: self.count,
             times: bytes.split_to(times as usize),
-            picked: Bytes::new(),
+            time_mask: Bytes::new(),
             values: bytes.split_to(values as usize),
             starts: bytes,
         })
     }
 
-    /// The samples; reads the file when sealed. `who` names the series in an
-    /// error.
-    pub(crate) fn decode(&self, who: impl FnOnce() -> Labels) -> Result<Arc<Buffer>> {
+    /// Decodes the samples, reading the file if the chunk is sealed. `series_labels` identifies the series in
+    /// errors.
+    pub(crate) fn decode(&self, series_labels: impl FnOnce() -> Labels) -> Result<Arc<Buffer>> {
         if let Data::Raw(buffer) = &self.data {
             return Ok(Arc::clone(buffer));
         }
         let encoded = [self.clone().into_encoded()?];
         let (floats, histograms) = merge::merge_chunks(&encoded, TimeRange::ALL)
-            .map_err(|source| HeadError::Samples { labels: who(), source })?;
+            .map_err(|source| HeadError::Samples { labels: series_labels(), source })?;
         Ok(Arc::new(Buffer::from_columns(&floats, histograms, self.last_index)))
     }
 
-    /// The exemplars; reads the file when sealed. `who` names the series in an
-    /// error.
-    pub(crate) fn decode_exemplars(&self, who: impl FnOnce() -> Labels) -> Result<Vec<Exemplar>> {
+    /// Decodes the exemplars, reading the file if the chunk is sealed. `series_labels` identifies the series
+    /// in errors.
+    pub(crate) fn decode_exemplars(
+        &self,
+        series_labels: impl FnOnce() -> Labels,
+    ) -> Result<Vec<Exemplar>> {
         if let Data::RawExemplars(buffer) = &self.data {
             return Ok(buffer.items.clone());
         }
-        exemplars::decode(&self.code()?.bytes).map_err(|e| HeadError::Samples {
-            labels: who(),
+        exemplars::decode(&self.encode()?.bytes).map_err(|e| HeadError::Samples {
+            labels: series_labels(),
             source: BlockError::corrupt("exemplars", e),
         })
     }
 
-    /// Bytes of memory behind the chunk, itself included.
+    /// Returns the chunk's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
         size_of::<Self>()
             + match &self.data {
                 Data::Raw(buffer) => buffer.memory(),
                 Data::RawExemplars(buffer) => buffer.memory(),
-                Data::Coded(coded) => coded.bytes.len(),
+                Data::Encoded(payload) => payload.bytes.len(),
                 Data::Sealed(_) => 0,
             }
     }
 }
 
-impl Coded {
-    /// The parts of an encoded chunk, one behind the other.
+impl ChunkPayload {
+    /// Concatenates the columns of an encoded chunk.
     pub(crate) fn new(encoded: &EncodedChunk) -> Self {
         let parts = [&encoded.times, &encoded.values, &encoded.starts];
         let mut bytes = Vec::with_capacity(parts.iter().map(|p| p.len()).sum());
@@ -217,8 +227,10 @@ impl Coded {
         Self { bytes: bytes.into(), times, values }
     }
 
-    /// Appends what a sealed file holds of it: CRC-32C of what follows, length
-    /// of the times, length of the values, content.
+    /// Appends the payload to `out` as a frame, the form in which sealed files store it.
+    ///
+    /// A frame holds the length of the timestamps, the length of the values and the contents,
+    /// preceded by a CRC-32C of all three.
     pub(crate) fn framed(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
@@ -229,31 +241,33 @@ impl Coded {
         out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads what [`Coded::framed`] wrote; the error says what is wrong.
+    /// Parses a frame written by [`ChunkPayload::framed`]. The error describes the corruption.
     pub(crate) fn unframe(bytes: impl Into<Bytes>) -> std::result::Result<Self, String> {
         let mut bytes: Bytes = bytes.into();
         let mut r = Reader::new(&bytes);
-        let wrong = |e: Malformed| e.to_string();
-        let crc = r.fixed_u32().map_err(wrong)?;
-        let found = crc32c::crc32c(&bytes[4..]);
-        if found != crc {
-            return Err(format!("samples have the checksum {found:#010x}, not {crc:#010x}"));
+        let describe = |e: DecodeError| e.to_string();
+        let crc = r.fixed_u32().map_err(describe)?;
+        let actual = crc32c::crc32c(&bytes[4..]);
+        if actual != crc {
+            return Err(format!(
+                "chunk checksum mismatch: got {actual:#010x}, expected {crc:#010x}"
+            ));
         }
-        let (times, values) = (r.u32().map_err(wrong)?, r.u32().map_err(wrong)?);
+        let (times, values) = (r.u32().map_err(describe)?, r.u32().map_err(describe)?);
         let content = bytes.len() - r.remaining();
         if u64::from(times) + u64::from(values) > r.remaining() as u64 {
-            return Err("times and values are longer than the chunk".to_owned());
+            return Err("timestamp and value lengths exceed the chunk length".to_owned());
         }
         bytes.advance(content);
         Ok(Self { bytes, times, values })
     }
 }
 
-impl Sealed {
-    /// The content that these bytes of the file are.
-    fn coded(&self, bytes: impl Into<Bytes>) -> Result<Coded> {
+impl SealedLocation {
+    /// Parses the frame bytes read from this location.
+    fn payload(&self, bytes: impl Into<Bytes>) -> Result<ChunkPayload> {
         let corrupt = |detail| HeadError::corrupt(&self.file.path, self.offset, detail);
-        Coded::unframe(bytes).map_err(corrupt)
+        ChunkPayload::unframe(bytes).map_err(corrupt)
     }
 }
 
@@ -264,22 +278,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_round_trip_and_any_bytes_are_safe(
+        fn frames_round_trip_and_corruption_is_detected(
             content in proptest::collection::vec(any::<u8>(), 0..40),
             at in any::<usize>(),
             other in proptest::collection::vec(any::<u8>(), 0..20),
         ) {
             let times = content.len() as u32 / 2;
-            let coded = Coded { bytes: content.clone().into(), times, values: times };
+            let payload = ChunkPayload { bytes: content.clone().into(), times, values: times };
             let mut framed = vec![7];
-            coded.framed(&mut framed);
+            payload.framed(&mut framed);
             let mut framed = framed.split_off(1);
-            let back = Coded::unframe(framed.clone()).unwrap();
+            let back = ChunkPayload::unframe(framed.clone()).unwrap();
             prop_assert_eq!((&back.bytes[..], back.times, back.values), (&content[..], times, times));
             let at = at % framed.len();
             framed[at] ^= 0x10;
-            prop_assert!(Coded::unframe(framed).is_err());
-            let _ = Coded::unframe(other);
+            prop_assert!(ChunkPayload::unframe(framed).is_err());
+            let _ = ChunkPayload::unframe(other);
         }
     }
 }

@@ -1,32 +1,33 @@
-//! Settings of a partition.
+//! Settings for a partition's head.
 //!
-//! Nothing here changes what an entry of the log does when it is applied;
-//! whatever does, stands in the log itself.
+//! These settings never affect how a log entry is applied. Any value that does is stored in the log
+//! itself.
 
 use std::time::Duration;
 
-/// Settings of one partition's head.
+/// Settings for one partition's head.
 #[derive(Clone, Debug)]
 pub struct HeadConfig {
-    /// The partition's number; spreads cuts and names metrics.
+    /// The partition number. Used to stagger cuts and as a metric label.
     pub partition: u32,
-    /// How long shipped samples stay readable here after `Shipped`, so that
-    /// readers that pinned an older catalog version rarely have to pin anew.
-    /// They are dropped by the first seal after that.
-    pub hold: Duration,
-    /// How long after a window's end it is cut.
+    /// How long samples stay readable in the head after they are shipped, so that readers with an
+    /// older pinned catalog version rarely have to pin a new one. The first seal after this period
+    /// drops them.
+    pub shipped_retention: Duration,
+    /// Delay between the end of a window and its cut.
     pub cut_delay: Duration,
-    /// Partitions cut at different moments within this span after `cut_delay`.
+    /// Period after `cut_delay` over which the cuts of different partitions are staggered.
     pub cut_spread: Duration,
-    /// Least time between two cuts of one window.
+    /// Minimum interval between two cuts of the same window.
     pub late_cut_interval: Duration,
-    /// The first reference that an empty head gives out. Drawn anew for every
-    /// process (and kept in the log from then on), so that references which
-    /// senders remember of a head whose disk was lost are unknown to its
-    /// successor, never those of other series.
+    /// The first series reference that an empty head assigns.
+    ///
+    /// Each process picks a new value, and the head stores it in the log. If a head's disk is lost,
+    /// the new head therefore assigns different references. A reference that a distributor cached
+    /// from the old head is then reported as unknown instead of resolving to the wrong series.
     pub first_reference: u64,
-    /// Whether opening reads all sealed samples to check their checksum; what
-    /// is read later is checked in any case.
+    /// Whether to verify the checksums of all sealed samples on open. Chunks are always verified
+    /// when they are read.
     pub verify_on_open: bool,
 }
 
@@ -34,7 +35,7 @@ impl Default for HeadConfig {
     fn default() -> Self {
         Self {
             partition: 0,
-            hold: Duration::from_secs(5 * 60),
+            shipped_retention: Duration::from_secs(5 * 60),
             cut_delay: Duration::from_secs(10 * 60),
             cut_spread: Duration::from_secs(20 * 60),
             late_cut_interval: Duration::from_secs(2 * 60 * 60),
@@ -44,12 +45,12 @@ impl Default for HeadConfig {
     }
 }
 
-/// What the sender's tenant may do, as configured at the moment of an append.
+/// The tenant's limits at the time of an append.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendLimits {
-    /// Most series that the partition may hold for the tenant; 0 = no limit.
+    /// Maximum number of the tenant's series in this partition. 0 means no limit.
     pub max_series: u64,
-    /// How far behind the tenant's newest sample others are taken, in
+    /// Maximum age of an out-of-order sample relative to the tenant's newest sample, in
     /// milliseconds.
     pub out_of_order_window_ms: i64,
 }

@@ -1,25 +1,26 @@
-//! A cut: the samples of one two-hour window that become one block a tenant.
+//! Cuts. A cut is a set of samples from one two-hour window that becomes one block per tenant.
 //!
-//! What a cut holds is fixed by its place in the log: all samples of the
-//! window that were applied before it and belong to no earlier cut.
+//! A cut's position in the log determines its contents: all samples of the window that were applied
+//! before it and belong to no earlier cut.
 
-/// A window that should be cut now.
+/// A window that is ready to be cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CutKey {
-    /// The window's end, in milliseconds since the epoch.
+    /// End of the window, in milliseconds since the Unix epoch.
     pub window_end: i64,
 }
 
 /// One cut of one window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Cut {
-    /// The window's end, in milliseconds since the epoch.
+    /// End of the window, in milliseconds since the Unix epoch.
     pub window_end: i64,
-    /// Unique in the partition and increasing, also over the loss of its
-    /// disk: at least the millisecond (since the epoch) at which it was proposed.
+    /// Cut number, unique and increasing within the partition. The number is never lower than the
+    /// time at which the cut was proposed, in milliseconds since the Unix epoch. Cut numbers
+    /// therefore keep increasing even after the head's disk is lost.
     pub number: u64,
-    /// Term of the log entry that made the cut.
+    /// Term of the log entry that created the cut.
     pub term: u64,
-    /// Index of the log entry that made the cut.
+    /// Index of the log entry that created the cut.
     pub index: u64,
 }

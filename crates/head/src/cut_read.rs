@@ -1,9 +1,10 @@
-//! Reading a cut: its series in block order, merged, slice by slice.
+//! Reads the series of a cut, with their chunks merged, in the order in which blocks store series
+//! (block order).
 //!
-//! Which series a cut has and in what order is decided once, by numbers; what
-//! they hold is taken from the state a slice at a time, so that shipping a
-//! partition needs little memory of its own. What a cut holds never changes
-//! until it is released, and a cut is released only after it was shipped.
+//! The references of the cut's series are collected and sorted once. Their chunks are then fetched
+//! from the state one slice at a time, so shipping needs little memory. A cut's contents do not
+//! change until the cut is released (dropped from the head), which happens only after it is
+//! shipped.
 
 use std::sync::Arc;
 
@@ -18,53 +19,53 @@ use crate::task::Shared;
 use crate::tenant::Tenant;
 use crate::{Cut, HeadError, Result, exemplars};
 
-/// Series that are taken from the state at a time.
+/// Number of series fetched from the head's state at a time.
 const SLICE: usize = 1024;
 
-/// One series of a cut: merged samples, sorted by time, nothing twice.
+/// One series of a cut, with samples merged, deduplicated and sorted by time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CutSeries {
-    /// Who.
+    /// The series' label set.
     pub labels: Labels,
     /// Float samples.
     pub floats: FloatSamples,
-    /// Histograms.
+    /// Native histogram samples.
     pub histograms: HistogramSamples,
-    /// Exemplars.
+    /// Exemplars, sorted by time.
     pub exemplars: Vec<Exemplar>,
 }
 
-/// The series of one tenant in one cut, in block order. Iterating reads sealed
-/// files (it blocks), one series at a time.
+/// An iterator over one tenant's series in a cut, in the order in which blocks store them.
+/// Iteration performs blocking I/O, because it reads sealed files one series at a time.
 pub struct CutRead {
     shared: Arc<Shared>,
     cut: Cut,
     tenant: TenantId,
-    /// Of the series that are still to be taken, in order.
+    /// References of the series not yet fetched, in block order.
     references: std::vec::IntoIter<u64>,
     slice: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
 }
 
-/// What makes a chunk belong to a cut.
+/// The window and log index range that identify a cut's chunks.
 #[derive(Clone, Copy)]
-struct Bounds {
+struct CutBounds {
     window_end: i64,
-    /// Index of the cut before, 0 when there is none.
+    /// Log index of the previous cut, or 0 if there is none.
     after: u64,
-    /// Index of the cut.
+    /// Log index of this cut.
     before: u64,
 }
 
-impl Bounds {
-    fn hold(&self, window: i64, last_index: u64) -> bool {
+impl CutBounds {
+    fn contains(&self, window: i64, last_index: u64) -> bool {
         let of_cut = self.after <= last_index && last_index < self.before;
         of_cut && window == self.window_end
     }
 
-    fn hold_some(&self, state: &State, series: &Series) -> bool {
+    fn contains_any(&self, state: &State, series: &Series) -> bool {
         let sealed = series.sealed.iter().filter_map(|row| state.files.section(row));
-        sealed.into_iter().any(|s| self.hold(s.window, s.index))
-            || series.unsealed().iter().any(|c| self.hold(c.window(), c.last_index))
+        sealed.into_iter().any(|s| self.contains(s.window, s.index))
+            || series.unsealed().iter().any(|c| self.contains(c.window(), c.last_index))
     }
 }
 
@@ -77,15 +78,17 @@ impl CutRead {
     fn refill(&mut self) -> Result<()> {
         let references: Vec<u64> = self.references.by_ref().take(SLICE).collect();
         let state = self.shared.state.read();
-        let bounds = state.bounds(&self.cut).ok_or_else(|| self.cut.gone())?;
-        let Some(tenant) = state.tenants.get(&self.tenant) else { return Err(self.cut.gone()) };
-        let of_cut = |c: &Chunk| bounds.hold(c.window(), c.last_index);
+        let bounds = state.bounds(&self.cut).ok_or_else(|| self.cut.not_found())?;
+        let Some(tenant) = state.tenants.get(&self.tenant) else {
+            return Err(self.cut.not_found());
+        };
+        let of_cut = |c: &Chunk| bounds.contains(c.window(), c.last_index);
         let series = references.into_iter().filter_map(|r| tenant.series.get(r));
-        let taken = series.map(|s| {
+        let fetched = series.map(|s| {
             let labels = tenant.index.dictionary().labels(&s.pairs);
             (labels, s.closed(&state.files).filter(of_cut).collect())
         });
-        self.slice = taken.collect::<Vec<_>>().into_iter();
+        self.slice = fetched.collect::<Vec<_>>().into_iter();
         Ok(())
     }
 }
@@ -125,8 +128,8 @@ fn merge_cut(labels: Labels, chunks: &[Chunk], window_end: i64) -> Result<CutSer
 }
 
 impl Cut {
-    /// The error of a cut that is not there.
-    fn gone(&self) -> HeadError {
+    /// Returns the error for a cut that does not exist.
+    fn not_found(&self) -> HeadError {
         HeadError::NoCut { window_end: self.window_end, number: self.number }
     }
 }
@@ -134,27 +137,27 @@ impl Cut {
 impl State {
     pub(crate) fn cut_tenants(&self, cut: &Cut) -> Vec<TenantId> {
         let Some(bounds) = self.bounds(cut) else { return Vec::new() };
-        let holds = |t: &Tenant| t.series.values().any(|s| bounds.hold_some(self, s));
+        let holds = |t: &Tenant| t.series.values().any(|s| bounds.contains_any(self, s));
         self.tenants.iter().filter(|(_, t)| holds(t)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// The series of a tenant in a cut, in block order.
+    /// Returns the references of a tenant's series in a cut, in block order.
     fn cut_references(&self, cut: &Cut, tenant: &TenantId) -> Result<Vec<u64>> {
-        let bounds = self.bounds(cut).ok_or_else(|| cut.gone())?;
+        let bounds = self.bounds(cut).ok_or_else(|| cut.not_found())?;
         let Some(tenant) = self.tenants.get(tenant) else { return Ok(Vec::new()) };
         let ranks = tenant.index.ranks();
-        let series = tenant.series.values().filter(|s| bounds.hold_some(self, s));
+        let series = tenant.series.values().filter(|s| bounds.contains_any(self, s));
         let mut keys: Vec<(Box<[u32]>, u64)> =
             series.map(|s| (ranks.key(&s.pairs), s.reference)).collect();
         keys.sort_unstable();
         Ok(keys.into_iter().map(|(_, reference)| reference).collect())
     }
 
-    /// What belongs to a cut; `None` when it is not there (any more).
-    fn bounds(&self, cut: &Cut) -> Option<Bounds> {
+    /// Returns the bounds of a cut, or `None` if it does not exist or has been released.
+    fn bounds(&self, cut: &Cut) -> Option<CutBounds> {
         let cuts = &self.windows.by_end.get(&cut.window_end)?.cuts;
         let at = cuts.iter().position(|c| c.number == cut.number && !c.released)?;
         let after = at.checked_sub(1).map_or(0, |before| cuts[before].index);
-        Some(Bounds { window_end: cut.window_end, after, before: cuts[at].index })
+        Some(CutBounds { window_end: cut.window_end, after, before: cuts[at].index })
     }
 }

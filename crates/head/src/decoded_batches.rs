@@ -1,8 +1,9 @@
-//! Batches that append has decoded, on their way through the log.
+//! A cache that passes decoded batches from the append path to the task that applies the log, so
+//! that a batch is decoded only once.
 //!
-//! The log brings a live entry back in the very bytes that were proposed, so
-//! that the batch decoded from them needs no second decoding. An entry that
-//! comes from disk is in other bytes and is decoded.
+//! The log delivers a newly appended entry in the same buffer that was proposed, so the buffer's
+//! address identifies the already decoded batch. An entry read from disk has a different buffer and
+//! is decoded again.
 
 use std::collections::HashMap;
 
@@ -14,31 +15,31 @@ use varve_wire::batch::WriteBatch;
 #[derive(Debug)]
 pub(crate) struct DecodedBatch {
     pub(crate) batch: WriteBatch,
-    /// [`crate::state::State::removals`] when all of its references were found
-    /// to be known.
+    /// Total number of series that the head had removed when the batch's references were validated.
+    /// See [`crate::state::State::removals`].
     pub(crate) removals: u64,
 }
 
-/// The batches under way of one partition, by the place of their bytes.
+/// The in-flight batches of one partition, keyed by the address and length of their bytes.
 #[derive(Debug, Default)]
 pub(crate) struct DecodedBatches(Mutex<HashMap<(usize, usize), DecodedBatch>>);
 
-/// Keeps the bytes of an offer, so that no others can be in their place.
+/// A guard that keeps a cached batch's encoded bytes alive, so that their address cannot be reused.
 pub(crate) struct BatchGuard<'a> {
     offered: &'a DecodedBatches,
     bytes: Bytes,
 }
 
 impl DecodedBatches {
-    /// Offers a batch until the guard is dropped.
+    /// Caches the decoded form of `bytes` until the returned guard is dropped.
     pub(crate) fn offer(&self, bytes: &Bytes, offer: DecodedBatch) -> BatchGuard<'_> {
-        self.0.lock().insert(place(bytes), offer);
+        self.0.lock().insert(buffer_key(bytes), offer);
         BatchGuard { offered: self, bytes: bytes.clone() }
     }
 
-    /// Takes the batch that was decoded from these bytes.
+    /// Removes and returns the batch that was decoded from `bytes`.
     pub(crate) fn take(&self, bytes: &Bytes) -> Option<DecodedBatch> {
-        self.0.lock().remove(&place(bytes))
+        self.0.lock().remove(&buffer_key(bytes))
     }
 }
 
@@ -48,7 +49,7 @@ impl Drop for BatchGuard<'_> {
     }
 }
 
-fn place(bytes: &Bytes) -> (usize, usize) {
+fn buffer_key(bytes: &Bytes) -> (usize, usize) {
     (bytes.as_ptr() as usize, bytes.len())
 }
 
@@ -58,7 +59,7 @@ mod tests {
     use varve_model::TenantId;
 
     #[test]
-    fn an_offer_is_taken_once_and_only_for_its_bytes() {
+    fn cached_batch_is_returned_once_and_only_for_the_same_buffer() {
         let offered = DecodedBatches::default();
         let offer = || DecodedBatch { batch: WriteBatch::new(TenantId::anonymous()), removals: 3 };
         let (bytes, same) = (Bytes::from(vec![1, 2]), Bytes::from(vec![1, 2]));

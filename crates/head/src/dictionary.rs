@@ -1,37 +1,36 @@
-//! The label pairs of one tenant, each kept once and named by a number.
+//! Interns the label pairs of one tenant and identifies each by a number.
 //!
-//! A series then takes four bytes a label, whatever its labels' lengths.
-//! Pages are shared with readers, which resolve the pairs of a snapshot
-//! without a lock; the writer copies a page that a reader still holds.
+//! A series needs four bytes per label, regardless of label length. Pages are copy-on-write, so
+//! readers resolve the pairs of a snapshot without a lock.
 
 use std::sync::Arc;
 
 use varve_model::Labels;
 
-/// The number of a pair; given out anew when its last series is gone.
+/// The ID of a label pair. It is reused after the pair's last series is removed.
 pub(crate) type PairId = u32;
 
-/// The labels of one series: its pairs in order of name.
+/// The label pair IDs of one series, sorted by label name.
 pub(crate) type Pairs = Arc<[PairId]>;
 
-/// Pairs in one page.
+/// Number of pairs per page.
 const PAGE: usize = 1024;
 
-/// One name and value.
+/// A label name and value.
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
     pub(crate) name: Arc<str>,
     pub(crate) value: Arc<str>,
 }
 
-/// The pairs by their numbers; quick to clone.
+/// Label pairs by ID. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dictionary {
     pages: Vec<Arc<Vec<Option<Pair>>>>,
 }
 
 impl Dictionary {
-    /// Numbers that were given out, free ones included.
+    /// Returns the number of allocated IDs, including free ones.
     pub(crate) fn len(&self) -> usize {
         self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE + last.len())
     }
@@ -40,7 +39,7 @@ impl Dictionary {
         self.pages.get(id as usize / PAGE)?.get(id as usize % PAGE)?.as_ref()
     }
 
-    /// Appends a pair; its number is the length before.
+    /// Appends a pair. Its ID is the previous length.
     pub(crate) fn push(&mut self, pair: Pair) {
         if self.pages.last().is_none_or(|page| page.len() == PAGE) {
             self.pages.push(Arc::default());
@@ -50,7 +49,7 @@ impl Dictionary {
         }
     }
 
-    /// Replaces what a number names.
+    /// Replaces or clears the pair at `id`.
     pub(crate) fn set(&mut self, id: PairId, pair: Option<Pair>) {
         let page = self.pages.get_mut(id as usize / PAGE);
         if let Some(slot) = page.and_then(|p| Arc::make_mut(p).get_mut(id as usize % PAGE)) {
@@ -58,7 +57,7 @@ impl Dictionary {
         }
     }
 
-    /// Names and values of some pairs.
+    /// Returns the names and values of `pairs`.
     pub(crate) fn texts<'a>(
         &'a self,
         pairs: &'a [PairId],
@@ -66,14 +65,14 @@ impl Dictionary {
         pairs.iter().filter_map(|id| self.get(*id)).map(|p| (&*p.name, &*p.value))
     }
 
-    /// The labels that the pairs of a series make.
+    /// Builds the label set for a series' pairs.
     pub(crate) fn labels(&self, pairs: &[PairId]) -> Labels {
         Labels::from_sorted(self.texts(pairs))
     }
 
-    /// The value of a label among the pairs of a series; empty when absent.
+    /// Returns the value of label `name` in `pairs`, or an empty string if it is absent.
     pub(crate) fn value(&self, pairs: &[PairId], name: &str) -> &str {
-        let found = pairs.iter().filter_map(|id| self.get(*id)).find(|pair| &*pair.name == name);
-        found.map_or("", |pair| &*pair.value)
+        let matching = pairs.iter().filter_map(|id| self.get(*id)).find(|pair| &*pair.name == name);
+        matching.map_or("", |pair| &*pair.value)
     }
 }

@@ -1,7 +1,8 @@
-//! Digests of a head: what its entries have come to between two seals, and its series then.
+//! Digests that detect divergence between replicas. A digest covers the batch outcomes between two
+//! seals and the series present at the second seal.
 //!
-//! All replicas apply the same entries, so they have equal digests at equal `Seal` entries.
-//! One that has another is wrong, or all others are.
+//! All replicas apply the same entries, so their digests at the same `Seal` entry must match. A
+//! mismatch means that at least one replica has incorrect state.
 
 use std::time::{Duration, Instant};
 
@@ -9,34 +10,35 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::AppendOutcome;
 
-/// The digest of a head as a `Seal` entry found it.
+/// The digest of a head at a `Seal` entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealDigest {
-    /// The entry's index.
+    /// Log index of the `Seal` entry.
     pub index: u64,
-    /// Equal on all replicas that have applied the same entries to the same.
+    /// The digest's hash value, which is equal on all replicas that applied the same entries with
+    /// the same results.
     pub value: u64,
 }
 
-/// The digest that grows until the next seal, and the last one that was done.
+/// The running digest for the next seal, and the last completed digest.
 #[derive(Debug, Default)]
 pub(crate) struct Digest {
-    growing: u64,
+    running: u64,
     series: u64,
     done: Option<SealDigest>,
     done_at: Option<Instant>,
 }
 
 impl Digest {
-    /// Takes what an entry with a batch has come to.
+    /// Adds the outcome of the batch at log index `index` to the running digest.
     pub(crate) fn batch(&mut self, index: u64, outcome: &AppendOutcome) {
         let AppendOutcome { unknown, references, refusals, samples, histograms, exemplars } =
             outcome;
         let last = references.last().copied().unwrap_or(0);
         let counts = [unknown.len(), references.len(), refusals.len()].map(|n| n as u64);
         let [unknown, new, refused] = counts;
-        self.growing = hash([
-            self.growing,
+        self.running = hash([
+            self.running,
             index,
             unknown,
             new,
@@ -48,23 +50,24 @@ impl Digest {
         ]);
     }
 
-    /// Takes a series that there is at a seal, in whatever order.
+    /// Adds a series that exists at the time of a seal to the running digest. The order of calls
+    /// does not matter.
     pub(crate) fn series(&mut self, reference: u64, newest: i64) {
         self.series = self.series.wrapping_add(hash([reference, newest.cast_unsigned()]));
     }
 
-    /// Ends with a `Seal` entry.
+    /// Completes the digest at a `Seal` entry and starts the next one.
     pub(crate) fn seal(&mut self, index: u64) {
-        let value = hash([self.growing, self.series]);
+        let value = hash([self.running, self.series]);
         *self = Self { done: Some(SealDigest { index, value }), ..Self::default() };
     }
 
-    /// Says when that was.
+    /// Records when the last digest was completed.
     pub(crate) fn sealed_at(&mut self, now: Instant) {
         self.done_at = Some(now);
     }
 
-    /// That of the last `Seal` entry, if it was applied so short a time ago.
+    /// Returns the digest of the last `Seal` entry if it was applied at most `time` ago.
     pub(crate) fn done_within(&self, time: Duration, now: Instant) -> Option<SealDigest> {
         let age = now.saturating_duration_since(self.done_at?);
         self.done.filter(|_| age <= time)

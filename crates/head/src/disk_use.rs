@@ -1,48 +1,54 @@
-//! The disk use of a partition: what it takes, and what it will need before it
-//! can give anything back. A full disk must leave room for that.
+//! Disk usage of a partition: the space that it uses now, and the additional space that it
+//! temporarily needs to free disk space.
 //!
-//! The log gives room back when a seal has been written beside it, sealed
-//! files when a block has been built beside them. Both are told rather too
-//! high: a label is in a batch, in a seal and twice in a block; samples are
-//! coded no worse in files than they lie in memory or in the log.
+//! WAL space is freed only after a seal is written, and sealed files only after a block is built. A
+//! nearly full disk must keep enough space for both steps.
+//!
+//! The estimates are upper bounds. They assume that a label is stored once in a batch, once in a
+//! seal and twice in a block. They also assume that samples are no larger in files than in memory
+//! or in the WAL.
 
 use crate::state::State;
 
-/// What stands in small files whatever they hold: headers, footers, a part of
-/// a page of the disk.
-const FILES: u64 = 64 << 10;
-/// What a block's spool takes for the numbers of a series and its labels.
-const SPOOLED: u64 = 128;
+/// Fixed overhead of small files, in bytes: headers, footers and partial disk pages.
+const FILE_OVERHEAD: u64 = 64 << 10;
+/// Bytes per series that the block builder uses in its temporary (spool) file for series and label
+/// IDs.
+const SPOOL_BYTES_PER_SERIES: u64 = 128;
 
-/// Bytes on the disk.
+/// Current and projected disk usage of a partition, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// Of entries in the log that are in no seal.
+    /// Size of the WAL entries that no seal covers yet.
     pub log: u64,
-    /// Of sealed files, the manifest included.
+    /// Size of the sealed files, including the manifest.
     pub sealed: u64,
-    /// What a seal of everything in memory will write, at most.
+    /// Upper bound on the size of the next seal.
     pub seal: u64,
-    /// What the largest block takes while it is built, at most.
+    /// Upper bound on the space needed to build the largest block.
     pub block: u64,
 }
 
 impl DiskUse {
-    /// Of a state whose entries take `log` bytes.
+    /// Computes the usage for `state`, whose WAL entries take `log` bytes.
     pub(crate) fn of(state: &State, log: u64) -> Self {
         let window = |end| state.files.all().filter(|f| f.holds(end)).map(|f| f.len).sum::<u64>();
         let largest = state.windows.by_end.keys().map(|end| window(*end)).max().unwrap_or(0);
         let names = state.manifest_len + state.series_len;
         let sealed = names + state.files.all().map(|f| f.len).sum::<u64>();
-        let unsealed = state.memory().saturating_sub(state.settled) as u64;
+        let unsealed = state.memory().saturating_sub(state.memory_after_seal) as u64;
         let series: u64 = state.tenants.values().map(|t| t.series.len() as u64).sum();
         let seal = if state.applied == state.sealed {
             0
         } else {
-            log + unsealed + state.manifest_len + FILES
+            log + unsealed + state.manifest_len + FILE_OVERHEAD
         };
         let content = largest + names + log + unsealed;
-        let block = if series == 0 { 0 } else { 2 * content + SPOOLED * series + FILES };
+        let block = if series == 0 {
+            0
+        } else {
+            2 * content + SPOOL_BYTES_PER_SERIES * series + FILE_OVERHEAD
+        };
         Self { log, sealed, seal, block }
     }
 }

@@ -1,56 +1,57 @@
-//! Payloads of the log entries that carry no samples.
+//! Payloads of the control entries in the log (all entries except sample batches).
 //!
-//! Whatever a proposer decided by its clock or configuration stands in them,
-//! so that applying needs neither. docs/formats/seal.md draws them.
+//! Values that the proposer took from its clock or configuration are stored in the payload, so
+//! applying an entry needs neither. docs/formats/seal.md describes the encoding.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use varve_model::TenantId;
 
-use crate::codec::{Malformed, Reader, put_bytes, put_i64, put_u64};
+use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 
-/// The version byte that every payload begins with.
+/// The version byte at the start of every payload.
 const VERSION: u8 = 1;
 
-/// Buffers are closed, and shipped cuts leave the head.
+/// A log entry that starts a seal. It closes all open sample buffers into chunks and drops the
+/// listed shipped cuts from the head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SealEntry {
-    /// When it was proposed, in milliseconds since the epoch.
+    /// Proposal time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// Cuts whose hold time has passed: (window end, number).
+    /// Shipped cuts whose retention has expired, as (window end, cut number).
     pub(crate) release: Vec<(i64, u64)>,
 }
 
-/// What a window holds becomes a cut.
+/// A log entry that creates a cut from all samples of a window that are not in a cut yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CutEntry {
     pub(crate) window_end: i64,
-    /// The number asked for; the cut gets a higher one if it is taken.
+    /// The requested cut number. A higher one is assigned if this one is already used.
     pub(crate) number: u64,
-    /// When it was proposed, in milliseconds since the epoch.
+    /// Proposal time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
 }
 
-/// The blocks of a cut are in the catalog.
+/// An entry recording that the blocks of a cut are committed to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShippedEntry {
     pub(crate) window_end: i64,
     pub(crate) number: u64,
-    /// When it was proposed, in milliseconds since the epoch.
+    /// Proposal time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// By tenant, the catalog version that names its block.
+    /// For each tenant, the catalog version that added its block.
     pub(crate) versions: BTreeMap<TenantId, u64>,
 }
 
-/// A tenant's out-of-order window changes, or an empty head is told where its
-/// references begin.
+/// A log entry that sets a tenant's out-of-order window. It can also set the first series reference
+/// that an empty head assigns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigEntry {
     pub(crate) tenant: TenantId,
-    /// Milliseconds.
+    /// The out-of-order window in milliseconds.
     pub(crate) out_of_order_window: i64,
-    /// References given out from here on are at least this.
+    /// Lower bound for series references assigned after this entry.
     pub(crate) first_reference: u64,
 }
 
@@ -66,7 +67,7 @@ impl SealEntry {
         out.into()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = open(bytes)?;
         let at_ms = r.i64()?;
         let release =
@@ -85,7 +86,7 @@ impl CutEntry {
         out.into()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = open(bytes)?;
         let (window_end, number, at_ms) = (r.i64()?, r.u64()?, r.i64()?);
         r.end()?;
@@ -103,7 +104,7 @@ impl ShippedEntry {
         out.into()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = open(bytes)?;
         let (window_end, number, at_ms) = (r.i64()?, r.u64()?, r.i64()?);
         let versions = take_versions(&mut r)?;
@@ -121,7 +122,7 @@ impl ConfigEntry {
         out.into()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = open(bytes)?;
         let (tenant, out_of_order_window) = (take_tenant(&mut r)?, r.i64()?);
         let first_reference = r.u64()?;
@@ -130,16 +131,16 @@ impl ConfigEntry {
     }
 }
 
-fn open(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
+fn open(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut r = Reader::new(bytes);
     if r.u8()? != VERSION {
-        return Err(Malformed { at: 0, what: "unknown version" });
+        return Err(DecodeError { at: 0, detail: "unknown version" });
     }
     Ok(r)
 }
 
-pub(crate) fn take_tenant(r: &mut Reader<'_>) -> Result<TenantId, Malformed> {
-    let at = r.fail("not a tenant");
+pub(crate) fn take_tenant(r: &mut Reader<'_>) -> Result<TenantId, DecodeError> {
+    let at = r.fail("invalid tenant ID");
     TenantId::new(r.str()?).map_err(|_| at)
 }
 
@@ -151,7 +152,7 @@ pub(crate) fn put_versions(out: &mut Vec<u8>, versions: &BTreeMap<TenantId, u64>
     }
 }
 
-pub(crate) fn take_versions(r: &mut Reader<'_>) -> Result<BTreeMap<TenantId, u64>, Malformed> {
+pub(crate) fn take_versions(r: &mut Reader<'_>) -> Result<BTreeMap<TenantId, u64>, DecodeError> {
     (0..r.count(2)?).map(|_| Ok((take_tenant(r)?, r.u64()?))).collect()
 }
 
@@ -176,7 +177,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_taken_or_refused(mut b in proptest::collection::vec(any::<u8>(), 0..40)) {
+        fn decoding_arbitrary_bytes_never_panics(mut b in proptest::collection::vec(any::<u8>(), 0..40)) {
             if let Some(first) = b.first_mut() {
                 *first = VERSION;
             }

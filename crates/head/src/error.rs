@@ -1,6 +1,6 @@
-//! Errors of a head, and their [`ErrorKind`](varve_model::ErrorKind)s.
+//! Head errors and their [`ErrorKind`](varve_model::ErrorKind)s.
 //!
-//! Refused samples are not errors; they are part of an append's outcome.
+//! Refused samples are not errors. They are reported in the append's outcome.
 
 use std::path::{Path, PathBuf};
 
@@ -8,83 +8,90 @@ use varve_block::BlockError;
 use varve_model::{ErrorKind, Labels, TenantId};
 use varve_wal::LogError;
 
-/// An error of a partition's head.
+/// An error from a partition's head.
 #[derive(Debug, thiserror::Error)]
 pub enum HeadError {
-    /// The bytes of an append are not a batch.
-    #[error("batch cannot be read: {0}")]
+    /// The appended bytes are not a valid batch.
+    #[error("failed to decode batch: {0}")]
     Batch(String),
-    /// The log did not take an entry.
+    /// A WAL or Raft log operation failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// A sealed file is not what was written.
+    /// A sealed file is corrupt.
     #[error("sealed file {} is corrupt at offset {offset}: {detail}", path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in it.
+        /// Byte offset of the corruption.
         offset: u64,
-        /// What is wrong there.
+        /// Description of the corruption.
         detail: String,
     },
     /// A file could not be read or written.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was attempted.
-        doing: &'static str,
-        /// The file or folder.
+        /// The operation that failed.
+        action: &'static str,
+        /// The file or directory.
         path: PathBuf,
-        /// The operating system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// An entry of the log cannot be applied; nothing after it is.
-    #[error("log entry {index} cannot be applied: {detail}")]
+    /// A log entry cannot be applied. No later entry is applied either.
+    #[error("failed to apply log entry {index}: {detail}")]
     Entry {
-        /// Its index in the partition's log.
+        /// Index of the entry in the partition's log.
         index: u64,
-        /// Why.
+        /// The cause.
         detail: String,
     },
-    /// Samples in memory or in a sealed file do not decode.
-    #[error("samples of {labels}: {source}")]
+    /// Samples in memory or in a sealed file cannot be decoded.
+    #[error("failed to decode samples of {labels}: {source}")]
     Samples {
-        /// The series.
+        /// Labels of the affected series.
         labels: Labels,
-        /// Why.
+        /// The decoding error.
         source: BlockError,
     },
-    /// There is no such cut, or it has shipped already.
-    #[error("there is no open cut {number} of the window that ends at {window_end}")]
+    /// The cut does not exist, or its samples have already been dropped from the head.
+    #[error(
+        "cut {number} of the window ending at {window_end} does not exist or has been released"
+    )]
     NoCut {
-        /// The window.
+        /// End of the window, in milliseconds since the Unix epoch.
         window_end: i64,
-        /// The cut asked for.
+        /// The requested cut number.
         number: u64,
     },
-    /// A tenant's block of a cut is not committed.
+    /// A cut was reported as shipped without a catalog version for one of its tenants.
     #[error(
-        "cut {number} of the window that ends at {window_end} has samples of {tenant}, but no catalog version names them"
+        "cut {number} of the window ending at {window_end} has samples of tenant {tenant}, but \
+         no catalog version was given for that tenant"
     )]
     NotShipped {
-        /// The window.
+        /// End of the window, in milliseconds since the Unix epoch.
         window_end: i64,
-        /// The cut.
+        /// The cut number.
         number: u64,
-        /// The tenant.
+        /// The tenant that has no catalog version.
         tenant: TenantId,
     },
-    /// What the copies in a batch are copies of may not be durable.
+    /// Samples were dropped because the other server of an HA pair had already sent them, but that
+    /// server's samples may not be durable.
     #[error(
-        "what another server of the HA pair sent of these series was not written: send them again"
+        "samples were dropped as duplicates of another HA replica's write, but that write failed; \
+         retry the request"
     )]
-    CopyLost,
-    /// Another head takes the partition's batches.
-    #[error("partition {0} has moved on: this head takes no more batches")]
+    HaOriginalLost,
+    /// The partition has moved to another replica group.
+    #[error(
+        "partition {0} has moved to another replica group; this head no longer accepts batches"
+    )]
     Ended(u32),
-    /// The partition no longer applies its log.
+    /// The partition has stopped applying its log.
     #[error("partition {partition} is stopped: {reason}")]
     Stopped {
-        /// The partition.
+        /// The partition number.
         partition: u32,
         /// The first failure.
         reason: String,
@@ -92,7 +99,7 @@ pub enum HeadError {
 }
 
 impl HeadError {
-    /// What a caller should do about this error.
+    /// Returns the error's kind, which determines how callers handle it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Batch(_) => ErrorKind::Invalid,
@@ -103,12 +110,12 @@ impl HeadError {
             Self::Samples { source, .. } => source.kind(),
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,
-            Self::CopyLost | Self::Ended(_) | Self::Stopped { .. } => ErrorKind::Unavailable,
+            Self::HaOriginalLost | Self::Ended(_) | Self::Stopped { .. } => ErrorKind::Unavailable,
         }
     }
 
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
-        move |source| Self::Io { doing, path: path.to_owned(), source }
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::Io { action, path: path.to_owned(), source }
     }
 
     pub(crate) fn corrupt(path: &Path, offset: u64, detail: impl std::fmt::Display) -> Self {
@@ -116,5 +123,5 @@ impl HeadError {
     }
 }
 
-/// The result of an operation on a head.
+/// The result type of head operations.
 pub type Result<T, E = HeadError> = std::result::Result<T, E>;

@@ -1,38 +1,38 @@
-//! Exemplars of one series: an uncoded buffer and its coding.
+//! The exemplar buffer of a series and the exemplar encoding.
 //!
-//! They travel like samples (buffer, chunk, sealed file, cut), in a coding of
-//! their own: per exemplar time delta, value bits, labels.
+//! Exemplars follow the same path as samples (buffer, chunk, sealed file, cut) but have their own
+//! encoding: a timestamp delta, the value bits and the labels of each exemplar.
 
 use varve_model::{Exemplar, Labels};
 
-use crate::codec::{Malformed, Reader, put_bytes, put_i64, put_u64};
+use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 
-/// The most exemplars that one coded chunk holds.
-const MAX: usize = 1 << 16;
+/// Maximum number of exemplars in one encoded chunk.
+const MAX_EXEMPLARS: usize = 1 << 16;
 
-/// Uncoded exemplars in the order in which they were applied.
+/// Unencoded exemplars, in the order they were applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExemplarBuffer {
     pub(crate) items: Vec<Exemplar>,
-    /// Index of the last log entry that added one.
+    /// Index of the last log entry that added an exemplar.
     pub(crate) last_index: u64,
 }
 
 impl ExemplarBuffer {
-    /// Bytes of memory behind the buffer, itself included.
+    /// Returns the buffer's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
         let labels: usize = self.items.iter().map(|e| e.labels.memory()).sum();
         size_of::<Self>() + self.items.capacity() * size_of::<Exemplar>() + labels
     }
 }
 
-/// Sorts by time, then content, and drops what is there twice.
+/// Sorts exemplars by time, then by content, and removes duplicates.
 pub(crate) fn sort(items: &mut Vec<Exemplar>) {
     items.sort_by(Exemplar::total_cmp);
     items.dedup();
 }
 
-/// Codes exemplars.
+/// Appends the encoding of `items` to `out`.
 pub(crate) fn encode(items: &[Exemplar], out: &mut Vec<u8>) {
     put_u64(out, items.len() as u64);
     let mut previous = 0i64;
@@ -44,11 +44,11 @@ pub(crate) fn encode(items: &[Exemplar], out: &mut Vec<u8>) {
     }
 }
 
-/// Reads what [`encode`] wrote.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<Exemplar>, Malformed> {
+/// Decodes the output of [`encode`].
+pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<Exemplar>, DecodeError> {
     let mut r = Reader::new(bytes);
     let count = r.count(10)?;
-    if count > MAX {
+    if count > MAX_EXEMPLARS {
         return Err(r.fail("too many exemplars"));
     }
     let mut previous = 0i64;
@@ -57,7 +57,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<Exemplar>, Malformed> {
         let timestamp = previous.wrapping_add(r.i64()?);
         previous = timestamp;
         let value = f64::from_bits(r.fixed_u64()?);
-        let at = r.fail("exemplar labels are none");
+        let at = r.fail("invalid exemplar labels");
         let labels = Labels::from_bytes(r.bytes()?).map_err(|_| at)?;
         items.push(Exemplar { labels, value, timestamp });
     }
@@ -72,7 +72,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip(items in proptest::collection::vec((any::<i64>(), any::<u64>(), "[a-z]{0,3}"), 0..9)) {
+        fn exemplars_round_trip(items in proptest::collection::vec((any::<i64>(), any::<u64>(), "[a-z]{0,3}"), 0..9)) {
             let items: Vec<Exemplar> = items
                 .into_iter()
                 .map(|(timestamp, bits, id)| {
@@ -88,7 +88,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_safe(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let _ = decode(&bytes);
         }
     }

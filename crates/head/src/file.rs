@@ -1,7 +1,6 @@
-//! An open sealed file.
+//! A handle to an open sealed file.
 //!
-//! It stays on disk as long as somebody holds it: a file that no manifest
-//! names is removed only when the last reader has let go of it.
+//! A file that the manifest no longer lists is deleted only after its last reader drops the handle.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,25 +11,26 @@ use varve_disk::DiskFile;
 use crate::kind::Kind;
 use crate::{HeadError, Result};
 
-/// One immutable file of a seal, open for reading.
+/// An immutable chunk file of a seal, open for reading.
 pub(crate) struct SealFile {
-    /// Number of the file, unique in the partition.
+    /// File ID, unique within the partition.
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn DiskFile>,
-    /// Bytes in it.
+    /// File size in bytes.
     pub(crate) len: u64,
-    /// What its chunks have in common.
+    /// The sections of the file. Each describes a group of chunks with the same kind, window and
+    /// cut.
     pub(crate) sections: Vec<Section>,
 }
 
-/// What several chunks of one file have in common.
+/// The kind, window and cut that a group of chunks in one file have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Section {
     pub(crate) kind: Kind,
     pub(crate) window: i64,
-    /// A log index that lies between the same cuts as the last entry of each
-    /// chunk.
+    /// A log index that identifies the cut of the section's chunks. It is between the same two cut
+    /// entries as the last entry of each of those chunks.
     pub(crate) index: u64,
 }
 
@@ -40,19 +40,19 @@ impl SealFile {
         self.read_to(offset, len, Vec::new())
     }
 
-    /// The same into memory that was used before.
+    /// Like [`Self::read`], but reuses the allocation of `bytes`.
     pub(crate) fn read_to(&self, offset: u64, len: usize, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
         bytes.resize(len, 0);
         let read =
             self.file.read_at(offset, &mut bytes).map_err(HeadError::io("read", &self.path))?;
         if read < len {
-            let detail = format!("{len} bytes expected, the file ends after {read}");
+            let detail = format!("expected {len} bytes, but the file ends after {read}");
             return Err(HeadError::corrupt(&self.path, offset, detail));
         }
         Ok(bytes)
     }
 
-    /// Whether some of its chunks lie in a window.
+    /// Returns whether the file has chunks in the window ending at `window`.
     pub(crate) fn holds(&self, window: i64) -> bool {
         self.sections.iter().any(|s| s.window == window)
     }

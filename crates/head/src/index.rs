@@ -1,8 +1,8 @@
-//! The label index of one tenant: name → value → references.
+//! The inverted label index of one tenant: label name → value → series references.
 //!
-//! References are given out in rising order, so that adding is appending. A
-//! matcher is decided on the values of its name; an absent label has the
-//! empty value, so matchers that take it filter what the others found.
+//! References are assigned in increasing order, so adding a series only appends to postings lists.
+//! A matcher is evaluated against the values of its label. An absent label counts as the empty
+//! value, so matchers that match the empty string filter the results of the other matchers.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,26 +15,26 @@ use varve_model::{Labels, Matcher};
 use crate::dictionary::{Dictionary, Pair, PairId, Pairs};
 use crate::postings::Postings;
 
-/// A list this much longer than what was found so far is not read: the pairs
-/// of what was found are looked at instead.
-const LOOK_AT_PAIRS: usize = 16;
+/// Threshold for filtering instead of intersecting. If a matcher's postings are this many times
+/// longer than the current result, the labels of each series in the result are checked directly.
+const PAIR_CHECK_RATIO: usize = 16;
 
-/// Which series carry which labels.
+/// An inverted index from label pairs to series.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     names: BTreeMap<Arc<str>, BTreeMap<Arc<str>, PairId>>,
     dictionary: Dictionary,
-    /// By pair.
+    /// Postings lists, indexed by pair ID.
     postings: Vec<Postings>,
-    /// Numbers of pairs that are gone.
+    /// Pair IDs available for reuse.
     free: Vec<PairId>,
     all: Postings,
-    /// Bytes of memory behind names, values and their places.
+    /// Memory used by label names, values and their map entries, in bytes.
     texts: usize,
 }
 
 impl Index {
-    /// Adds a series; its reference is higher than all before.
+    /// Adds a series. Its reference must be higher than all previous ones.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels) -> Pairs {
         self.all.push(reference);
         let ids: Vec<PairId> = labels.iter().map(|(name, value)| self.id(name, value)).collect();
@@ -46,19 +46,19 @@ impl Index {
         ids.into()
     }
 
-    /// The highest reference that was added and not removed; 0 = none.
+    /// Returns the highest reference in the index, or 0 if the index is empty.
     pub(crate) fn last(&self) -> u64 {
         self.all.last()
     }
 
-    /// The number of a pair, new if need be.
+    /// Returns the ID of a label pair, interning it if necessary.
     fn id(&mut self, name: &str, value: &str) -> PairId {
         if !self.names.contains_key(name) {
             self.names.insert(name.into(), BTreeMap::new());
             self.texts += text_memory(name);
         }
-        let there = self.names.get(name).and_then(|values| values.get(value));
-        if let Some(id) = there {
+        let existing = self.names.get(name).and_then(|values| values.get(value));
+        if let Some(id) = existing {
             return *id;
         }
         let value: Arc<str> = value.into();
@@ -71,8 +71,7 @@ impl Index {
                 id
             }
             None => {
-                // A tenant of 2^32 pairs would need a hundred times the memory
-                // that there is.
+                // The cast cannot overflow: 2^32 pairs would need far more memory than exists.
                 let id = self.dictionary.len() as PairId;
                 self.dictionary.push(pair);
                 self.postings.push(Postings::default());
@@ -83,18 +82,18 @@ impl Index {
         id
     }
 
-    /// Removes series; `gone` is sorted by reference.
-    pub(crate) fn remove(&mut self, gone: &[(u64, Pairs)]) {
-        self.all = self.all.without(gone.iter().map(|(r, _)| *r));
+    /// Removes series. `removed` must be sorted by reference.
+    pub(crate) fn remove(&mut self, removed: &[(u64, Pairs)]) {
+        self.all = self.all.without(removed.iter().map(|(r, _)| *r));
         let mut touched: HashMap<PairId, Vec<u64>> = HashMap::new();
-        for (reference, pairs) in gone {
+        for (reference, pairs) in removed {
             for id in pairs.iter() {
                 touched.entry(*id).or_default().push(*reference);
             }
         }
-        for (id, gone) in touched {
+        for (id, removed) in touched {
             let Some(postings) = self.postings.get_mut(id as usize) else { continue };
-            *postings = postings.without(gone.into_iter());
+            *postings = postings.without(removed.into_iter());
             if postings.len() > 0 {
                 continue;
             }
@@ -111,36 +110,38 @@ impl Index {
         }
     }
 
-    /// The pairs of all series, to be resolved without the lock.
+    /// Returns the dictionary. A clone of it can resolve pairs without the lock.
     pub(crate) fn dictionary(&self) -> &Dictionary {
         &self.dictionary
     }
 
-    /// Whether pairs are those of a label set.
+    /// Returns whether `pairs` represents exactly `labels`.
     pub(crate) fn is(&self, pairs: &[PairId], labels: &Labels) -> bool {
         self.dictionary.texts(pairs).eq(labels.iter())
     }
 
-    /// The label names after a given one, sorted, with the pairs of each.
+    /// Returns the sorted label names greater than `after`, each with its pair IDs.
     pub(crate) fn names(
         &self,
         after: &str,
     ) -> impl Iterator<Item = (&str, impl Iterator<Item = PairId>)> {
-        behind(&self.names, after).map(|(name, values)| (name, values.values().copied()))
+        entries_after(&self.names, after).map(|(name, values)| (name, values.values().copied()))
     }
 
-    /// The values of one label after a given one, sorted, with the pair of each.
+    /// Returns the sorted values of label `name` greater than `after`, each with its pair ID.
     pub(crate) fn values(&self, name: &str, after: &str) -> impl Iterator<Item = (&str, PairId)> {
         let values = self.names.get(name).into_iter();
-        values.flat_map(move |values| behind(values, after)).map(|(value, pair)| (value, *pair))
+        values
+            .flat_map(move |values| entries_after(values, after))
+            .map(|(value, pair)| (value, *pair))
     }
 
-    /// The series that have a pair.
+    /// Returns the postings list of a pair.
     pub(crate) fn postings(&self, pair: PairId) -> Option<&Postings> {
         self.postings.get(pair as usize)
     }
 
-    /// How much each value of one label is used, sorted by value.
+    /// Returns the series count and memory usage of each value of a label, sorted by value.
     pub(crate) fn usage(&self, name: &str) -> impl Iterator<Item = Usage<'_>> {
         self.names.get(name).into_iter().flatten().filter_map(|(value, id)| {
             let postings = self.postings.get(*id as usize)?;
@@ -151,32 +152,35 @@ impl Index {
         })
     }
 
-    /// How label sets compare in block order, as numbers.
+    /// Returns a numeric sort rank for each label pair. The ranks sort label sets in the order in
+    /// which blocks store series, without comparing strings.
     pub(crate) fn ranks(&self) -> Ranks {
         let mut ranks = vec![(0, 0); self.dictionary.len()];
         let pairs =
             self.names.iter().flat_map(|(name, values)| values.values().map(move |v| (name, v)));
         for (rank, (name, id)) in (1u32..).zip(pairs) {
-            let place = SORT_LABELS.iter().position(|s| *s == &**name);
+            let sort_position = SORT_LABELS.iter().position(|s| *s == &**name);
             if let Some(slot) = ranks.get_mut(*id as usize) {
-                *slot = (place.map_or(0, |p| p as u8 + 1), rank);
+                *slot = (sort_position.map_or(0, |p| p as u8 + 1), rank);
             }
         }
         Ranks(ranks)
     }
 
-    /// References of the series that all matchers take, sorted. `pairs` tells
-    /// the pairs of a reference.
+    /// Returns the sorted references of the series that match all matchers. `pairs` looks up the
+    /// label pairs of a reference.
     pub(crate) fn select<'a>(
         &'a self,
         matchers: &[Matcher],
         pairs: impl Fn(u64) -> Option<&'a [PairId]>,
     ) -> Vec<u64> {
-        // Matchers that need the label narrow by postings, fewest first.
+        // Intersect the postings of the matchers that do not match the empty string, smallest
+        // first.
         let narrowing = matchers.iter().filter(|m| !m.matches_empty());
-        let mut found: Vec<MatcherPostings<'_>> = narrowing.map(|m| self.matching(m)).collect();
-        found.sort_by_key(|f| f.size);
-        let mut narrow = found.into_iter();
+        let mut candidates: Vec<MatcherPostings<'_>> =
+            narrowing.map(|m| self.matching(m)).collect();
+        candidates.sort_by_key(|f| f.size);
+        let mut narrow = candidates.into_iter();
         let mut refs = match narrow.next() {
             Some(first) => first.union(),
             None => self.all.iter().collect(),
@@ -185,32 +189,32 @@ impl Index {
             if refs.is_empty() {
                 return refs;
             }
-            if next.size / LOOK_AT_PAIRS > refs.len() {
+            if next.size / PAIR_CHECK_RATIO > refs.len() {
                 let ids: HashSet<PairId> = next.ids.iter().copied().collect();
                 refs.retain(|r| pairs(*r).is_some_and(|p| p.iter().any(|id| ids.contains(id))));
             } else {
                 next.intersect(&mut refs);
             }
         }
-        // The others are asked about each series that is left.
+        // Matchers that match the empty string are checked against each remaining series.
         for matcher in matchers.iter().filter(|m| m.matches_empty()) {
             if !self.names.contains_key(matcher.name()) {
                 continue;
             }
             let mut verdicts: HashMap<PairId, bool> = HashMap::new();
-            let takes = |id: &PairId| {
+            let accepts = |id: &PairId| {
                 let Some(pair) = self.dictionary.get(*id) else { return true };
                 *pair.name != *matcher.name() || matcher.matches(&pair.value)
             };
             refs.retain(|r| {
                 let Some(pairs) = pairs(*r) else { return false };
-                pairs.iter().all(|id| *verdicts.entry(*id).or_insert_with(|| takes(id)))
+                pairs.iter().all(|id| *verdicts.entry(*id).or_insert_with(|| accepts(id)))
             });
         }
         refs
     }
 
-    /// The values that a matcher takes.
+    /// Returns the postings of all label values that match `matcher`.
     fn matching(&self, matcher: &Matcher) -> MatcherPostings<'_> {
         let Some(values) = self.names.get(matcher.name()) else {
             return MatcherPostings::default();
@@ -223,8 +227,8 @@ impl Index {
                 set.into_iter().filter_map(|v| values.get(v).copied()).collect()
             }
             None => {
-                let taken = values.iter().filter(|(v, _)| matcher.matches(v));
-                taken.map(|(_, id)| *id).collect()
+                let matched = values.iter().filter(|(v, _)| matcher.matches(v));
+                matched.map(|(_, id)| *id).collect()
             }
         };
         let lists: Vec<&Postings> =
@@ -233,57 +237,59 @@ impl Index {
         MatcherPostings { ids, lists, size }
     }
 
-    /// Bytes of memory behind the index, references included.
+    /// Returns the index's memory usage in bytes, including postings.
     pub(crate) fn memory(&self) -> usize {
         let lists: usize = self.postings.iter().map(|p| p.memory() - size_of::<Postings>()).sum();
         self.texts + lists + self.all.memory()
     }
 }
 
-/// How much one value of a label is used.
+/// Usage statistics of one label value.
 pub(crate) struct Usage<'a> {
     pub(crate) value: &'a str,
-    /// Series that have it.
+    /// Number of series with this value.
     pub(crate) series: usize,
-    /// Bytes of memory that it and what refers to it take.
+    /// Memory used by the value and the references to it, in bytes.
     pub(crate) memory: usize,
 }
 
-/// What stands after a given key.
-fn behind<'a, V>(
+/// Returns the map entries with keys greater than `after`.
+fn entries_after<'a, V>(
     map: &'a BTreeMap<Arc<str>, V>,
     after: &str,
 ) -> impl Iterator<Item = (&'a str, &'a V)> + use<'a, V> {
-    let behind = map.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
-    behind.map(|(key, value)| (&**key, value))
+    let entries_after = map.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+    entries_after.map(|(key, value)| (&**key, value))
 }
 
-/// A text with its counts and its place in a map.
+/// Returns the memory used by an interned string, including its reference counts and map entry.
 fn text_memory(text: &str) -> usize {
     text.len() + 16 + 24
 }
 
-/// Numbers by which the pairs of label sets compare.
+/// Sort ranks of label pairs, indexed by pair ID.
 pub(crate) struct Ranks(Vec<(u8, u32)>);
 
 impl Ranks {
-    /// What sorts a series in block order: the ranks of the labels that come
-    /// first (0 = absent), then of all.
+    /// Returns a key that sorts series in the order in which blocks store them.
+    ///
+    /// The key starts with the ranks of the series' `SORT_LABELS` (0 for an absent label), followed
+    /// by the ranks of all its labels.
     pub(crate) fn key(&self, pairs: &[PairId]) -> Box<[u32]> {
         let first = SORT_LABELS.len();
         let mut key = vec![0; first + pairs.len()].into_boxed_slice();
         for (at, id) in pairs.iter().enumerate() {
-            let (place, rank) = self.0.get(*id as usize).copied().unwrap_or_default();
+            let (sort_position, rank) = self.0.get(*id as usize).copied().unwrap_or_default();
             key[first + at] = rank;
-            if let Some(place) = usize::from(place).checked_sub(1) {
-                key[place] = rank;
+            if let Some(sort_position) = usize::from(sort_position).checked_sub(1) {
+                key[sort_position] = rank;
             }
         }
         key
     }
 }
 
-/// Disjoint postings of one matcher.
+/// The postings lists of all label values that one matcher matches. The lists are disjoint.
 #[derive(Default)]
 struct MatcherPostings<'a> {
     ids: Vec<PairId>,
@@ -301,7 +307,7 @@ impl MatcherPostings<'_> {
         refs
     }
 
-    /// Keeps of `refs`, which is sorted, what is in one of the lists too.
+    /// Removes the references that are in none of the lists. `refs` must be sorted.
     fn intersect(&self, refs: &mut Vec<u64>) {
         let keep =
             |refs: &mut Vec<u64>, mut other: std::iter::Peekable<&mut dyn Iterator<Item = u64>>| {
@@ -332,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_series_leave_no_names_behind() {
+    fn removing_series_removes_unused_label_names() {
         let mut index = Index::default();
         let (a, b) = (of(&[("x", "1"), ("y", "1")]), of(&[("x", "2")]));
         let empty = index.memory();
@@ -342,7 +348,7 @@ mod tests {
         assert_eq!(index.names("").map(|(name, _)| name).collect::<Vec<_>>(), ["x"]);
         assert_eq!(index.values("x", "").map(|(value, _)| value).collect::<Vec<_>>(), ["2"]);
         assert_eq!(index.select(&[], |_| None), [2]);
-        // Their numbers are given out anew.
+        // The IDs of removed pairs are reused.
         let pairs = index.add(3, &a);
         assert!(pairs.iter().all(|id| *id < 3), "{pairs:?}");
         assert_eq!(index.dictionary().labels(&pairs), a);
@@ -381,7 +387,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn equals_asking_every_series(
+        fn select_matches_a_linear_scan(
             series in proptest::collection::vec(proptest::collection::btree_map("[abc]", "[0123]", 0..4), 0..60),
             matchers in matchers(),
         ) {
@@ -397,7 +403,7 @@ mod tests {
         }
 
         #[test]
-        fn ranks_sort_like_labels(
+        fn label_pair_ranks_preserve_label_set_order(
             series in proptest::collection::vec(
                 proptest::collection::btree_map("(__name__|a|cluster|job|z|namespace)", "[0123]", 0..5), 0..20),
         ) {

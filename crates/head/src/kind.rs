@@ -1,6 +1,6 @@
 //! The kinds of data that a chunk may hold.
 
-/// What a chunk holds. The number is the byte in sealed files.
+/// The type of data in a chunk. The discriminant is the byte stored in sealed files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Kind {

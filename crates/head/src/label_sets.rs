@@ -1,29 +1,32 @@
-//! The label sets of the series that match, read in slices.
+//! Reads the label sets of matching series, one slice of series at a time.
 //!
-//! Only references are held. Each slice is spelled out under a short lock when
-//! it is asked for, so that a slow reader holds up nobody. A series that leaves
-//! before its turn is in blocks of the version that this slice tells.
+//! The reader keeps only the series references. It looks up the labels of each slice on demand
+//! under a short lock, so a slow reader blocks no writer.
+//!
+//! The head may drop a shipped series before its slice is read. Each slice therefore reports a
+//! catalog version whose blocks contain such series.
 
 use std::sync::Arc;
 
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
 
-use crate::HeadAnswer;
+use crate::HeadResult;
 use crate::dictionary::Dictionary;
 use crate::read::overlaps;
 use crate::series::Series;
 use crate::task::Shared;
 
-/// Series that are looked at under one lock. (Tests have few.)
+/// Number of series whose labels are looked up per lock acquisition. Tests use a smaller value.
 const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
 
-/// The answer to a question for series: one slice at least.
+/// An iterator over the label sets of matching series, in slices. It always yields at least one
+/// slice.
 pub struct LabelSets {
     shared: Arc<Shared>,
     tenant: TenantId,
     range: TimeRange,
     references: Vec<u64>,
-    /// How many of them have had their turn; `None` before the first slice.
+    /// Number of references already read. `None` before the first slice.
     done: Option<usize>,
 }
 
@@ -42,9 +45,11 @@ impl LabelSets {
         Self { shared, tenant: tenant.clone(), range, references, done: None }
     }
 
-    /// Shows the series of the next slice that may have samples, under the lock. Returns the
-    /// seam's version; `None` after the last slice.
-    pub(crate) fn read(&mut self, look: impl FnOnce(&Dictionary, &[&Series])) -> Option<u64> {
+    /// Calls `visit` with the series of the next slice that may have samples in the range. The
+    /// state lock is held during the call.
+    ///
+    /// Returns the tenant's `released_at` catalog version, or `None` after the last slice.
+    pub(crate) fn read(&mut self, visit: impl FnOnce(&Dictionary, &[&Series])) -> Option<u64> {
         let left = &self.references[self.done.unwrap_or(0)..];
         if left.is_empty() && self.done.is_some() {
             return None;
@@ -55,19 +60,19 @@ impl LabelSets {
         let Some(tenant) = state.tenants.get(&self.tenant) else { return Some(0) };
         let series = slice.iter().filter_map(|reference| tenant.series.get(*reference));
         let series: Vec<_> = series.filter(|one| overlaps(&state, one, &self.range)).collect();
-        look(tenant.index.dictionary(), &series);
+        visit(tenant.index.dictionary(), &series);
         Some(tenant.released_at)
     }
 }
 
 impl Iterator for LabelSets {
-    type Item = HeadAnswer<Labels>;
+    type Item = HeadResult<Labels>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut values = Vec::new();
         let released_at = self.read(|dictionary, series| {
             values.extend(series.iter().map(|one| dictionary.labels(&one.pairs)));
         })?;
-        Some(HeadAnswer { released_at, values })
+        Some(HeadResult { released_at, values })
     }
 }

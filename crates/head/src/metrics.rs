@@ -1,15 +1,15 @@
-//! Counters and gauges of heads; all partitions of a process share them.
+//! Head metrics, shared by all partitions of a process.
 
 use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
 };
 
-/// The metrics of the heads of one process.
+/// The head metrics of one process.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     pub(crate) appended: IntCounterVec,
     pub(crate) refused: IntCounterVec,
-    pub(crate) copies: IntCounter,
+    pub(crate) deduplicated: IntCounter,
     pub(crate) series: IntGaugeVec,
     pub(crate) memory: IntGaugeVec,
     pub(crate) applied: IntGaugeVec,
@@ -20,18 +20,19 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Makes and registers the metrics.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// When the registry has metrics of the same names.
+    /// Fails if a metric with the same name is already registered.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let counters = |name: &str, help: &str, label: &str| -> prometheus::Result<IntCounterVec> {
-            let metric = IntCounterVec::new(Opts::new(name, help), &[label])?;
-            registry.register(Box::new(metric.clone()))?;
-            Ok(metric)
-        };
-        let gauges = |name: &str, help: &str| -> prometheus::Result<IntGaugeVec> {
-            let metric = IntGaugeVec::new(Opts::new(name, help), &["partition"])?;
+        let counters =
+            |name: &str, help: &str, labels: &[&str]| -> prometheus::Result<IntCounterVec> {
+                let metric = IntCounterVec::new(Opts::new(name, help), labels)?;
+                registry.register(Box::new(metric.clone()))?;
+                Ok(metric)
+            };
+        let gauges = |name: &str, help: &str, labels: &[&str]| -> prometheus::Result<IntGaugeVec> {
+            let metric = IntGaugeVec::new(Opts::new(name, help), labels)?;
             registry.register(Box::new(metric.clone()))?;
             Ok(metric)
         };
@@ -42,8 +43,8 @@ impl Metrics {
         };
         let seal_seconds = Histogram::with_opts(
             HistogramOpts::new(
-                "varve_head_seal_seconds",
-                "Time to write a seal and purge the log.",
+                "varve_head_seal_duration_seconds",
+                "Time taken to write a seal and purge the WAL, in seconds.",
             )
             .buckets(vec![0.01, 0.05, 0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0]),
         )?;
@@ -51,28 +52,41 @@ impl Metrics {
         Ok(Self {
             appended: counters(
                 "varve_head_appended_total",
-                "Samples applied, those that were there already included.",
-                "kind",
+                "Total number of samples appended, including repeats of samples that were \
+                 already stored.",
+                &["kind"],
             )?,
             refused: counters(
                 "varve_head_refused_total",
-                "Samples refused when applied, by reason.",
-                "reason",
+                "Total number of samples refused by the head, by reason.",
+                &["reason"],
             )?,
-            copies: counter(
-                "varve_head_copies_total",
-                "Samples that were not stored because another server of an HA pair sent them.",
+            deduplicated: counter(
+                "varve_head_deduplicated_samples_total",
+                "Total number of samples dropped because another server of an HA pair already \
+                 sent them.",
             )?,
-            series: gauges("varve_head_series", "Series in memory.")?,
-            memory: gauges("varve_head_memory_bytes", "Bytes of memory behind series.")?,
-            applied: gauges("varve_head_applied_index", "Index of the last applied entry.")?,
-            seals: counter("varve_head_seals_total", "Seals written.")?,
+            series: gauges("varve_head_series", "Number of series in the head.", &["partition"])?,
+            memory: gauges(
+                "varve_head_memory_bytes",
+                "Memory used by series in the head, in bytes.",
+                &["partition"],
+            )?,
+            applied: gauges(
+                "varve_head_applied_index",
+                "Index of the last applied log entry.",
+                &["partition"],
+            )?,
+            seals: counter("varve_head_seals_total", "Total number of seals written.")?,
             seal_failures: counter(
                 "varve_head_seal_failures_total",
-                "Seals whose files could not be written, whoever proposed them.",
+                "Total number of seals that failed to be written on this replica.",
             )?,
             seal_seconds,
-            sealed_bytes: counter("varve_head_sealed_bytes_total", "Bytes written by seals.")?,
+            sealed_bytes: counter(
+                "varve_head_sealed_bytes_total",
+                "Total bytes written by seals.",
+            )?,
         })
     }
 }

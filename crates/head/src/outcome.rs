@@ -1,29 +1,28 @@
-//! The outcome of an append: the answer to a sender.
+//! The outcome of an append, which is returned to the distributor.
 //!
-//! Mirrors `varve.v1.AppendResponse`; positions are those of the series in
-//! the batch as it was sent.
+//! Mirrors `varve.v1.AppendResponse`. Positions refer to the series in the batch as it was sent.
 
-/// Why something was refused for good.
+/// The reason a sample or series was permanently refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RefusalReason {
-    /// Older than the out-of-order window allows.
+    /// The sample is older than the out-of-order window allows.
     OutOfOrder,
-    /// Another value is already there at this time.
+    /// The series already has a different value at this timestamp.
     Duplicate,
-    /// The tenant may have no more series.
+    /// The tenant has reached its series limit.
     SeriesLimit,
-    /// At the end of time, where no window can hold it.
+    /// The timestamp is outside the supported range.
     TooOld,
-    /// An exemplar older than any that is kept.
+    /// The exemplar is too old to be stored.
     ExemplarTooOld,
 }
 
 impl RefusalReason {
-    /// All reasons.
+    /// All refusal reasons.
     pub const ALL: [Self; 5] =
         [Self::OutOfOrder, Self::Duplicate, Self::SeriesLimit, Self::TooOld, Self::ExemplarTooOld];
 
-    /// A stable lower-case name, for metrics and logs.
+    /// Returns a stable lowercase name for metrics and logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::OutOfOrder => "out_of_order",
@@ -35,35 +34,36 @@ impl RefusalReason {
     }
 }
 
-/// What was refused of one series for one reason.
+/// The samples of one series that were refused for one reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Why.
+    /// The reason for the refusal.
     pub reason: RefusalReason,
-    /// Position in the batch's series.
+    /// Position of the series in the batch.
     pub series: u32,
-    /// The first refused sample's time; `None` when the whole series is refused.
+    /// Timestamp of the first refused sample, or `None` if the whole series was refused.
     pub timestamp: Option<i64>,
-    /// How many samples and exemplars.
+    /// Number of refused samples and exemplars.
     pub count: u32,
-    /// For people: the limit and what it was compared with.
+    /// Human-readable description of the limit and the offending value.
     pub detail: String,
 }
 
-/// What became of a batch.
+/// The result of appending a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendOutcome {
-    /// Positions in the batch's series whose reference is not known. When
-    /// there are any, nothing was applied.
+    /// Positions of the series whose reference is unknown to the head. If the list is not empty, no
+    /// part of the batch was applied.
     pub unknown: Vec<u32>,
-    /// References of the batch's new series, in their order; 0 = refused.
+    /// References assigned to the batch's new series, in batch order. 0 means the series was
+    /// refused.
     pub references: Vec<u64>,
-    /// What was refused for good; everything else is durable.
+    /// Permanently refused data. Everything else in the batch is durable.
     pub refusals: Vec<Refusal>,
-    /// Float samples that were new, or there already with the same value.
+    /// Number of accepted float samples, including those already stored with the same value.
     pub samples: u64,
-    /// The same of histograms.
+    /// Number of accepted histogram samples, including those already stored with the same value.
     pub histograms: u64,
-    /// The same of exemplars.
+    /// Number of accepted exemplars, including those already stored.
     pub exemplars: u64,
 }

@@ -1,7 +1,7 @@
-//! The head of one ingest partition: its public face.
+//! The public API of one ingest partition's head.
 //!
-//! Every change goes through the log ([`crate::task`] applies it); reads take
-//! a snapshot under a short lock. Sealing stands in [`crate::sealing`].
+//! Every change goes through the log and is applied by [`crate::task`]. Reads take a snapshot under
+//! a short lock. Sealing is implemented in [`crate::sealing`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,59 +18,58 @@ use varve_runtime::Clock;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
-use crate::append::{self, Reserved};
+use crate::append::{self, SeriesReservations};
 use crate::cardinality;
-use crate::copies::Copies;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{CutEntry, ShippedEntry};
+use crate::ha_dedup::HaDeduplicator;
+use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
-use crate::seal::{self, Opened, Sealer};
+use crate::seal::{self, LoadedSeal, Sealer};
 use crate::select::select;
-use crate::state::{Applied, ENDED};
+use crate::state::{ApplyResult, ENDED};
 use crate::stats::PartitionStats;
 use crate::task::{self, Shared};
-use crate::vocabulary;
 use crate::{
-    AppendLimits, AppendOutcome, Cut, CutKey, CutRead, DiskUse, FamilyMetadata, HeadAnswer,
-    HeadConfig, HeadError, HeadRead, LabelSets, Metrics, Result, SealDigest, SeriesExemplars,
+    AppendLimits, AppendOutcome, Cut, CutKey, CutRead, DiskUse, FamilyMetadata, HeadConfig,
+    HeadError, HeadRead, HeadResult, LabelSets, Metrics, Result, SealDigest, SeriesExemplars,
 };
 
 /// The head of one ingest partition.
 ///
-/// Dropping it stops applying soon; what is in the log is applied again by the
-/// next [`Partition::open`]. [`Partition::close`] waits until nothing is at
-/// work any more: a seal that has begun is finished.
+/// Dropping it stops the apply task asynchronously, and the next [`Partition::open`] replays the
+/// log. [`Partition::close`] also waits for background work, including a seal in progress.
 pub struct Partition {
     inner: Arc<Inner>,
-    /// The task that applies the log; it ends with the set.
+    /// The task that applies the log. Dropping the set aborts it.
     applier: Mutex<JoinSet<()>>,
 }
 
 pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) reserved: Reserved,
-    pub(crate) copies: Copies,
+    pub(crate) reserved: SeriesReservations,
+    pub(crate) ha_dedup: HaDeduplicator,
     pub(crate) log: Arc<dyn PartitionLog>,
     pub(crate) config: HeadConfig,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Held while a seal is written.
+    /// Locked while a seal is being written.
     pub(crate) sealer: Arc<Mutex<Sealer>>,
-    /// One proposal of a seal at a time.
+    /// Serializes seal proposals.
     pub(crate) sealing: Mutex<()>,
-    /// One cut at a time.
+    /// Serializes cuts.
     cutting: Mutex<()>,
 }
 
 impl Partition {
-    /// Opens the partition in `dir`: loads the last seal and replays the log
-    /// behind it. Returns when all of it is applied; a seal that was interrupted
-    /// is finished meanwhile. Several partitions may be opened at once, each
-    /// replays in a task of its own.
+    /// Opens the partition in `dir`, loading the last seal and replaying the log after it.
+    ///
+    /// Returns once all entries are applied. An interrupted seal is completed in the background.
+    /// Partitions can be opened concurrently; each replays in its own task.
     ///
     /// # Errors
-    /// `Corrupt` names the sealed file and offset that are damaged; nothing is
-    /// changed then. `Entry` when the log does not continue the last seal.
+    /// `Corrupt`, with file and offset, if a sealed file is corrupt. Nothing is modified in that
+    /// case. `Entry` if the log does not continue from the last seal.
     pub async fn open(
         dir: PathBuf,
         disk: Arc<dyn Disk>,
@@ -81,7 +80,7 @@ impl Partition {
     ) -> Result<Arc<Self>> {
         let (partition, verify) = (config.partition, config.verify_on_open);
         let load = move || seal::load(disk, dir, partition, verify);
-        let Opened { state, sealer } = blocking(partition, load).await??;
+        let LoadedSeal { state, sealer } = blocking(partition, load).await??;
         let from = state.applied;
         let (failure, _) = watch::channel(None);
         let (applied, _) = watch::channel(from);
@@ -96,8 +95,8 @@ impl Partition {
         });
         let inner = Arc::new(Inner {
             shared,
-            reserved: Reserved::default(),
-            copies: Copies::default(),
+            reserved: SeriesReservations::default(),
+            ha_dedup: HaDeduplicator::default(),
             log,
             config,
             clock,
@@ -108,7 +107,8 @@ impl Partition {
         let (events, interrupted) = replay(&inner, from).await?;
         let last = inner.log.last();
         if last < from {
-            let detail = format!("the log ends at {last}, the last seal is of {from}");
+            let detail =
+                format!("the log ends at index {last}, before the last seal at index {from}");
             return Err(HeadError::Entry { index: from, detail });
         }
         if let Some(job) = interrupted {
@@ -121,24 +121,25 @@ impl Partition {
         Ok(Arc::new(partition))
     }
 
-    /// Appends an encoded [`varve_wire::batch::WriteBatch`]. What was accepted
-    /// is durable and in the answer of every later read when this returns.
+    /// Appends an encoded [`varve_wire::batch::WriteBatch`]. On return, all accepted samples are
+    /// durable and visible to every later read. Dropping the future does not cancel the append.
     ///
     /// # Errors
-    /// `Invalid` when the bytes are no batch; `Unavailable` when the log takes
-    /// no entries. Dropping the future does not take the batch back.
+    /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
+    /// entries.
     pub async fn append(&self, batch: Bytes, limits: AppendLimits) -> Result<AppendOutcome> {
         append::append(&self.inner, 0, batch, limits).await
     }
 
-    /// Appends a batch of an HA pair's server, named by a hash other than 0. What
-    /// another server of the tenant has sent already counts as accepted and is not
-    /// stored again; [`HaDedup`](varve_model::HaDedup) says what that is.
+    /// Appends a batch from a server of an HA pair, identified by the non-zero hash `server`.
+    ///
+    /// Samples that another server of the tenant has already sent count as accepted but are not
+    /// stored again. [`HaDedup`](varve_model::HaDedup) defines which samples are duplicates.
     ///
     /// # Errors
-    /// As [`Partition::append`]; `Unavailable` also when the samples of the other
-    /// server did not become durable.
-    pub async fn append_of(
+    /// The same as [`Partition::append`]. Also `Unavailable` if the other server's samples did not
+    /// become durable.
+    pub async fn append_ha(
         &self,
         server: u64,
         batch: Bytes,
@@ -147,11 +148,11 @@ impl Partition {
         append::append(&self.inner, server, batch, limits).await
     }
 
-    /// Has no batch taken any more, whoever appends it: what is here by then is all
-    /// there will be. Durable when it returns.
+    /// Permanently stops the partition from accepting batches, on all replicas. The change is
+    /// durable on return.
     ///
     /// # Errors
-    /// `Unavailable` when the log takes no entries.
+    /// `Unavailable` if the log does not accept entries.
     pub async fn end(&self) -> Result<()> {
         if !self.has_ended() {
             self.inner.propose(EntryKind::End, Bytes::new()).await?;
@@ -159,27 +160,30 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether an [`Partition::end`] has been applied.
+    /// Returns whether a [`Partition::end`] has been applied.
     pub fn has_ended(&self) -> bool {
         self.inner.shared.state.read().next_reference == ENDED
     }
 
-    /// Returns when the entry with this index is applied.
-    pub async fn reach(&self, index: u64) {
+    /// Waits until the entry at `index` has been applied.
+    pub async fn wait_applied(&self, index: u64) {
         let mut applied = self.inner.shared.applied.subscribe();
-        // The sender lives as long as `self`.
+        // Waiting cannot fail, because the channel's sender lives as long as `self`.
         let _ = applied.wait_for(|applied| *applied >= index).await;
     }
 
-    /// The series that match, with chunks that may reach beyond the range.
+    /// Returns the matching series. Their chunks may extend beyond `range`.
     pub fn select(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> HeadRead {
-        self.select_beside(0, tenant, matchers, range)
+        self.select_excluding_shipped(0, tenant, matchers, range)
     }
 
-    /// As [`Partition::select`] for who reads the blocks that a version of the
-    /// tenant's catalog names, too: less what is in those, or in such that were
-    /// made of them. In the hold time nothing is read twice then.
-    pub fn select_beside(
+    /// Returns the matching series like [`Partition::select`], but omits samples that the caller
+    /// reads from blocks.
+    ///
+    /// A sample is omitted if it is in the blocks of the tenant's catalog `version`, or in blocks
+    /// compacted from them. This prevents reading shipped samples twice while the head still
+    /// retains them.
+    pub fn select_excluding_shipped(
         &self,
         version: u64,
         tenant: &TenantId,
@@ -189,14 +193,14 @@ impl Partition {
         select(&self.inner.shared.state, tenant, matchers, (range, version))
     }
 
-    /// Label sets that match and have samples in the range, in no particular
-    /// order, in slices.
+    /// Returns the label sets of the matching series that have samples in `range`. The iterator
+    /// yields them in slices, in no particular order.
     pub fn series(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> LabelSets {
         LabelSets::new(Arc::clone(&self.inner.shared), tenant, matchers, range)
     }
 
-    /// Adds the label names of the series that match; returns the seam's
-    /// version, see [`HeadRead::released_at`].
+    /// Adds the label names of the matching series to `page`. Returns the tenant's
+    /// [`HeadRead::released_at`].
     pub fn label_names(
         &self,
         tenant: &TenantId,
@@ -204,11 +208,11 @@ impl Partition {
         range: TimeRange,
         page: &mut PageBuilder,
     ) -> u64 {
-        vocabulary::list(&self.inner.shared, tenant, (None, matchers), range, page)
+        label_lookup::list(&self.inner.shared, tenant, (None, matchers), range, page)
     }
 
-    /// Adds the values of one label of the series that match; returns the
-    /// seam's version, see [`HeadRead::released_at`].
+    /// Adds the values of label `name` in the matching series to `page`. Returns the tenant's
+    /// [`HeadRead::released_at`].
     pub fn label_values(
         &self,
         tenant: &TenantId,
@@ -217,96 +221,97 @@ impl Partition {
         range: TimeRange,
         page: &mut PageBuilder,
     ) -> u64 {
-        vocabulary::list(&self.inner.shared, tenant, (Some(name), matchers), range, page)
+        label_lookup::list(&self.inner.shared, tenant, (Some(name), matchers), range, page)
     }
 
-    /// Exemplars in the range of series that match one of the selectors,
-    /// sorted by labels. Reads sealed files (it blocks).
+    /// Returns the exemplars in `range` of series that match any selector, sorted by labels. Blocks
+    /// while reading sealed files.
     pub fn exemplars(
         &self,
         tenant: &TenantId,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<HeadAnswer<SeriesExemplars>> {
+    ) -> Result<HeadResult<SeriesExemplars>> {
         let read = self.inner.shared.state.read().exemplars(tenant, selectors, range);
         read.decode()
     }
 
-    /// Metadata, sorted by family; of one family only when `metric` names one.
-    /// At most `limit` families (0 = all).
+    /// Returns metric metadata sorted by family, optionally only for `metric`. Returns at most
+    /// `limit` families; 0 means no limit.
     pub fn metadata(
         &self,
         tenant: &TenantId,
         metric: Option<&str>,
         limit: usize,
-    ) -> HeadAnswer<FamilyMetadata> {
+    ) -> HeadResult<FamilyMetadata> {
         self.inner.shared.state.read().metadata(tenant, metric, limit)
     }
 
-    /// What a tenant's series consist of; at most `limit` entries of each kind.
+    /// Returns a tenant's cardinality statistics, with at most `limit` entries per list.
     pub fn cardinality(&self, tenant: &TenantId, limit: usize) -> Cardinality {
         cardinality::count(&self.inner.shared.state, tenant, limit)
     }
 
-    /// Counts the series that still get samples: whose newest lies within `within_ms` of
-    /// the tenant's. Of tenants that have at least so many series.
-    pub fn active_series(&self, least: usize, within_ms: i64) -> BTreeMap<TenantId, u64> {
-        cardinality::active(&self.inner.shared.state, least, within_ms)
+    /// Counts the active series of each tenant that has at least `min_series` series. A series is active
+    /// if its newest sample is within `within_ms` of the tenant's newest sample.
+    pub fn active_series(&self, min_series: usize, within_ms: i64) -> BTreeMap<TenantId, u64> {
+        cardinality::active(&self.inner.shared.state, min_series, within_ms)
     }
 
-    /// Writes everything in memory to files and purges the log behind it; lets
-    /// go of what has shipped longer than the hold time ago. All of it is
-    /// durable when this returns. Does nothing when nothing happened since.
+    /// Writes all in-memory data to files and purges the log up to that point. Also releases (drops
+    /// from the head) shipped samples whose retention has expired.
     ///
+    /// The seal is durable on return. Does nothing if there were no changes since the last seal.
     /// Dropping the future does not stop the seal.
     ///
     /// # Errors
-    /// When the disk is full or fails: the partition goes on without the seal.
+    /// Fails if the disk is full or returns an error. The partition keeps running without the seal.
     pub async fn seal(&self) -> Result<()> {
-        self.inner.seal(self.inner.config.hold, false).await
+        self.inner.seal(self.inner.config.shipped_retention, false).await
     }
 
-    /// As [`Partition::seal`], but what has shipped leaves at once, whatever the hold
-    /// time.
+    /// Seals the partition like [`Partition::seal`], but drops all shipped samples immediately,
+    /// ignoring their retention.
     ///
     /// # Errors
-    /// As those of a seal.
+    /// Returns the same errors as [`Partition::seal`].
     pub async fn release(&self) -> Result<()> {
         self.inner.seal(Duration::ZERO, false).await
     }
 
-    /// As [`Partition::seal`], on a disk that is short of room: what has
-    /// shipped leaves at once, whatever the hold time, chunks are not merged,
-    /// and names of series that are gone are kept less long.
+    /// Seals the partition like [`Partition::seal`], but uses as little disk space as possible.
+    ///
+    /// This method is intended for a nearly full disk. It drops shipped samples immediately, skips
+    /// merging chunks, and drops the labels of removed series sooner.
     ///
     /// # Errors
-    /// As those of a seal.
-    pub async fn seal_for_room(&self) -> Result<()> {
+    /// Returns the same errors as [`Partition::seal`].
+    pub async fn seal_low_space(&self) -> Result<()> {
         self.inner.seal(Duration::ZERO, true).await
     }
 
-    /// The digest at the last seal, which is the same on all replicas; `None` when that
-    /// was applied longer than `within` ago.
+    /// Returns the digest at the last seal, which should be equal on all replicas. Returns `None`
+    /// if that seal was applied more than `within` ago.
     pub fn digest(&self, within: Duration) -> Option<SealDigest> {
         let now = self.inner.clock.monotonic();
         self.inner.shared.state.read().digest.done_within(within, now)
     }
 
-    /// What the partition takes of the disk, and is about to.
+    /// Returns the partition's current and projected disk usage.
     pub fn disk_use(&self) -> DiskUse {
         DiskUse::of(&self.inner.shared.state.read(), self.inner.log.held_bytes())
     }
 
-    /// Bytes of memory that were taken since the last seal: about what the
-    /// next one gives back, and what a restart replays.
+    /// Returns the growth in memory usage since the last seal, in bytes. This approximates the
+    /// memory that the next seal frees and the data that a restart replays.
     pub fn unsealed_bytes(&self) -> u64 {
         let state = self.inner.shared.state.read();
-        state.memory().saturating_sub(state.settled) as u64
+        state.memory().saturating_sub(state.memory_after_seal) as u64
     }
 
-    /// Windows that should be cut at `now_ms`, oldest first.
+    /// Returns the windows that are due to be cut at `now_ms`, oldest first.
     pub fn due(&self, now_ms: i64) -> Vec<CutKey> {
-        let after = millis(self.inner.config.cut_delay) + cut_share(&self.inner.config);
+        let after = millis(self.inner.config.cut_delay) + cut_offset(&self.inner.config);
         let state = self.inner.shared.state.read();
         let max_time = state.max_time().unwrap_or(i64::MIN);
         let uncut = state.windows.by_end.iter().filter(|(_, w)| w.uncut > 0);
@@ -320,15 +325,15 @@ impl Partition {
         due.map(|(end, _)| CutKey { window_end: *end }).collect()
     }
 
-    /// Windows that hold samples which are in no cut, oldest first.
+    /// Returns the windows that have samples that are not in any cut yet, oldest first.
     pub fn uncut(&self) -> Vec<CutKey> {
         let state = self.inner.shared.state.read();
         let uncut = state.windows.by_end.iter().filter(|(_, w)| w.uncut > 0);
         uncut.map(|(end, _)| CutKey { window_end: *end }).collect()
     }
 
-    /// Cuts a window: what is in it now becomes one cut. `None` when it holds
-    /// no uncut samples, or (unless `force`) was cut too short a time ago.
+    /// Creates a cut from the samples of a window that are not in a cut yet. Returns `None` if
+    /// there are no such samples, or if the window was cut too recently and `force` is not set.
     pub async fn cut(&self, window_end: i64, force: bool) -> Result<Option<Cut>> {
         let inner = &self.inner;
         let _one = inner.cutting.lock().await;
@@ -341,52 +346,53 @@ impl Partition {
             if too_soon.is_some() && !force {
                 return Ok(None);
             }
-            // Milliseconds, so that many cuts at once hardly run ahead of the
-            // clock: a head that lost its disk must not give a number twice.
+            // Derive the cut number from the clock, so that a head that lost its disk does not
+            // reuse a number. With millisecond resolution, even a burst of cuts keeps the numbers
+            // close to the clock.
             let clock = u64::try_from(now).unwrap_or(0);
             clock.max(state.windows.last_number.saturating_add(1))
         };
         let entry = CutEntry { window_end, number, at_ms: now };
         match inner.propose(EntryKind::Cut, entry.encode()).await? {
-            Applied::Cut(cut) => Ok(cut),
+            ApplyResult::Cut(cut) => Ok(cut),
             _ => Err(inner.shared.stopped()),
         }
     }
 
-    /// Tenants that have samples or exemplars in a cut, sorted.
+    /// Returns the tenants that have samples or exemplars in a cut, sorted.
     pub fn cut_tenants(&self, cut: &Cut) -> Vec<TenantId> {
         self.inner.shared.state.read().cut_tenants(cut)
     }
 
-    /// A tenant's series of a cut, in block order. Always the same content for
-    /// the same cut.
+    /// Returns a tenant's series in a cut, in block order. The same cut always yields the same
+    /// contents.
     ///
     /// # Errors
-    /// `NoCut` when there is no such cut, or its samples have left the head.
+    /// `NoCut` if the cut does not exist or has been released.
     pub fn cut_series(&self, cut: &Cut, tenant: &TenantId) -> Result<CutRead> {
         CutRead::new(Arc::clone(&self.inner.shared), *cut, tenant.clone())
     }
 
-    /// Cuts that have not shipped, oldest window first. After a restart these
-    /// are to be shipped again, with the same number and content.
+    /// Returns the cuts that have not been shipped, oldest window first. After a restart they must
+    /// be shipped again, with the same number and contents.
     pub fn unfinished_cuts(&self) -> Vec<Cut> {
         self.inner.shared.state.read().windows.unfinished()
     }
 
-    /// Records that the blocks of a cut are committed: by tenant, the catalog
-    /// version that names its block. Durable when it returns. The samples stay
-    /// readable for the hold time.
+    /// Durably records that the blocks of a cut are committed to the catalog. `versions` maps each
+    /// tenant to the catalog version that added its block. The samples stay readable until their
+    /// retention expires.
     ///
     /// # Errors
-    /// `NoCut` when there is no such cut; `NotShipped` when a tenant that has
-    /// samples in it is missing in `versions`.
+    /// `NoCut` if the cut does not exist. `NotShipped` if `versions` lacks a tenant that has
+    /// samples in the cut.
     pub async fn shipped(&self, cut: &Cut, versions: BTreeMap<TenantId, u64>) -> Result<()> {
         let Cut { window_end, number, .. } = *cut;
         {
             let state = self.inner.shared.state.read();
-            let known = state.windows.find(window_end, number);
-            let known = known.ok_or(HeadError::NoCut { window_end, number })?;
-            if known.shipped.is_some() {
+            let cut_state = state.windows.find(window_end, number);
+            let cut_state = cut_state.ok_or(HeadError::NoCut { window_end, number })?;
+            if cut_state.shipped.is_some() {
                 return Ok(());
             }
             let missing = state.cut_tenants(cut).into_iter().find(|t| !versions.contains_key(t));
@@ -400,24 +406,24 @@ impl Partition {
         Ok(())
     }
 
-    /// What the partition holds; also brings its gauges up to date.
+    /// Returns the partition's statistics and updates its gauges.
     pub fn stats(&self) -> PartitionStats {
         let stats = self.inner.shared.state.read().stats();
         stats.export(self.inner.shared.partition, &self.inner.shared.metrics);
         stats
     }
 
-    /// Resolves with the first failure when the partition can no longer apply
-    /// its log (the process should exit and recover).
+    /// Waits until the partition can no longer apply its log and returns the first failure. The
+    /// process should then exit and recover.
     pub async fn failed(&self) -> HeadError {
         let mut failure = self.inner.shared.failure.subscribe();
-        // The sender lives as long as `self`.
+        // Waiting cannot fail, because the channel's sender lives as long as `self`.
         let _ = failure.wait_for(Option::is_some).await;
         self.inner.shared.stopped()
     }
 
-    /// Stops applying the log, and returns when a seal that has begun is
-    /// finished: the partition's folder and log can be opened again.
+    /// Stops applying the log and waits for a seal in progress to finish. The partition's directory
+    /// and log can then be reopened.
     pub async fn close(&self) {
         self.applier.lock().await.shutdown().await;
         drop(self.inner.sealer().await);
@@ -426,9 +432,10 @@ impl Partition {
 
 impl Inner {
     /// Appends an entry and waits until it is durable and applied.
-    pub(crate) async fn propose(&self, kind: EntryKind, payload: Bytes) -> Result<Applied> {
+    pub(crate) async fn propose(&self, kind: EntryKind, payload: Bytes) -> Result<ApplyResult> {
         let (shared, log) = (Arc::clone(&self.shared), Arc::clone(&self.log));
-        // A caller that goes away must not leave an entry that nobody awaits.
+        // Propose in a separate task. Otherwise, canceling the caller could leave a proposal that
+        // was begun but never registered.
         let task = tokio::spawn(async move {
             shared.waiters.begin();
             match log.append(kind, payload).await {
@@ -450,8 +457,9 @@ impl Inner {
     }
 }
 
-/// A partition's fixed share of the spread, in milliseconds (Fibonacci hashing).
-pub(crate) fn cut_share(config: &HeadConfig) -> i64 {
+/// Returns how long this partition's cuts are delayed within `cut_spread`, in milliseconds. The
+/// offset is a Fibonacci hash of the partition number, so it never changes.
+pub(crate) fn cut_offset(config: &HeadConfig) -> i64 {
     let hash = u64::from(config.partition).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
     i64::try_from(hash).unwrap_or(0) % millis(config.cut_spread).max(1)
 }
@@ -460,13 +468,13 @@ pub(crate) fn millis(duration: std::time::Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX / 4)
 }
 
-/// Runs file work on a thread that may block.
+/// Runs file I/O on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     partition: u32,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     varve_runtime::spawn_blocking(work).await.map_err(|error| HeadError::Stopped {
         partition,
-        reason: format!("file work did not finish: {error}"),
+        reason: format!("file I/O task did not finish: {error}"),
     })
 }

@@ -1,41 +1,41 @@
-//! Brings what applying an entry told to whoever proposed it.
+//! Delivers the result of applying an entry to the task that proposed it.
 //!
-//! A proposer learns the index of its entry from the log, about when the
-//! entry is applied; either may come first.
+//! A proposer learns its entry's index from the log at about the time the entry is applied. Either
+//! event can happen first.
 
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::state::Applied;
+use crate::state::ApplyResult;
 
-/// The proposers of one partition.
+/// The outstanding proposals of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct PendingProposals(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Proposals whose index is not known yet.
+    /// Number of proposals whose index is not known yet.
     proposing: usize,
-    waiting: HashMap<u64, oneshot::Sender<Applied>>,
-    /// What was applied before its proposer knew the index.
-    early: HashMap<u64, Applied>,
+    waiting: HashMap<u64, oneshot::Sender<ApplyResult>>,
+    /// Results of entries that were applied before their proposer learned the index.
+    early_results: HashMap<u64, ApplyResult>,
     closed: bool,
 }
 
 impl PendingProposals {
-    /// Announces a proposal; must be followed by `register` or `abandon`.
+    /// Records the start of a proposal. The caller must then call `register` or `abandon`.
     pub(crate) fn begin(&self) {
         self.0.lock().proposing += 1;
     }
 
-    /// The proposal became the entry `index`.
-    pub(crate) fn register(&self, index: u64) -> oneshot::Receiver<Applied> {
+    /// Records that a proposal became the entry at `index` and returns a receiver for its result.
+    pub(crate) fn register(&self, index: u64) -> oneshot::Receiver<ApplyResult> {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.0.lock();
-        match inner.early.remove(&index) {
-            // The receiver is at hand, so that sending cannot fail.
+        match inner.early_results.remove(&index) {
+            // Sending cannot fail, because the receiver is still in scope.
             Some(applied) => drop(sender.send(applied)),
             None if inner.closed => drop(sender),
             None => {
@@ -46,30 +46,31 @@ impl PendingProposals {
         receiver
     }
 
-    /// The proposal did not become an entry.
+    /// Records that a proposal failed to become an entry.
     pub(crate) fn abandon(&self) {
         self.0.lock().finish();
     }
 
-    /// Whether a proposer here is known to wait for the entry.
+    /// Returns whether a local proposer has registered for the entry at `index`.
     pub(crate) fn awaits(&self, index: u64) -> bool {
         self.0.lock().waiting.contains_key(&index)
     }
 
-    /// An entry was applied, and what it started is done.
-    pub(crate) fn complete(&self, index: u64, applied: Applied) {
+    /// Delivers the result of the entry at `index` to its proposer. Call this once the entry is
+    /// applied and any follow-up work, such as writing a seal, is done.
+    pub(crate) fn complete(&self, index: u64, applied: ApplyResult) {
         let mut inner = self.0.lock();
         match inner.waiting.remove(&index) {
-            // A proposer that went away needs no answer.
+            // The proposer may have been canceled.
             Some(sender) => drop(sender.send(applied)),
             None if inner.proposing > 0 => {
-                inner.early.insert(index, applied);
+                inner.early_results.insert(index, applied);
             }
             None => {}
         }
     }
 
-    /// Nothing will be applied any more.
+    /// Fails all current and future waiters, because no more entries will be applied.
     pub(crate) fn close(&self) {
         let mut inner = self.0.lock();
         inner.closed = true;
@@ -80,9 +81,10 @@ impl PendingProposals {
 impl Inner {
     fn finish(&mut self) {
         self.proposing -= 1;
-        // Entries of others are nobody's to wait for.
+        // With no local proposal in flight, the remaining results belong to entries that other
+        // replicas proposed, and can be dropped.
         if self.proposing == 0 {
-            self.early.clear();
+            self.early_results.clear();
         }
     }
 }
@@ -92,17 +94,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn either_order_arrives() {
+    async fn result_is_delivered_whether_applied_before_or_after_registering() {
         let waiters = PendingProposals::default();
         waiters.begin();
-        waiters.complete(1, Applied::Cut(None));
-        assert!(matches!(waiters.register(1).await, Ok(Applied::Cut(None))));
+        waiters.complete(1, ApplyResult::Cut(None));
+        assert!(matches!(waiters.register(1).await, Ok(ApplyResult::Cut(None))));
         waiters.begin();
         let receiver = waiters.register(2);
-        waiters.complete(2, Applied::Done);
-        assert!(matches!(receiver.await, Ok(Applied::Done)));
-        waiters.complete(3, Applied::Done);
-        assert!(waiters.0.lock().early.is_empty());
+        waiters.complete(2, ApplyResult::Done);
+        assert!(matches!(receiver.await, Ok(ApplyResult::Done)));
+        waiters.complete(3, ApplyResult::Done);
+        assert!(waiters.0.lock().early_results.is_empty());
         waiters.begin();
         waiters.close();
         assert!(waiters.register(4).await.is_err());

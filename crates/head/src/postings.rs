@@ -1,7 +1,7 @@
-//! References of series in rising order, coded as the steps between them.
+//! Postings lists: sorted series references, delta-encoded as varints.
 //!
-//! The series of one pod are created together, so that most steps take one
-//! byte. References are appended; removing codes the list anew.
+//! The series of one pod are created together, so most deltas take one byte. Adding a reference
+//! appends to the list. Removing references re-encodes it.
 
 use crate::codec::put_u64;
 
@@ -18,15 +18,15 @@ impl Postings {
         self.count as usize
     }
 
-    /// The highest reference; 0 when there is none.
+    /// Returns the highest reference, or 0 if the list is empty.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Adds a reference higher than all before.
+    /// Appends a reference, which must be higher than all previous ones.
     pub(crate) fn push(&mut self, reference: u64) {
         if self.bytes.capacity() - self.bytes.len() < 10 {
-            // Little spare room: there are many short lists.
+            // Grow in small steps, because there are many short lists.
             self.bytes.reserve_exact(2.max(self.bytes.len() / 8));
         }
         put_u64(&mut self.bytes, reference - self.last);
@@ -34,7 +34,7 @@ impl Postings {
         self.count += 1;
     }
 
-    /// The references, lowest first.
+    /// Returns the references in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
         let mut rest = self.bytes.iter();
         let mut last = 0u64;
@@ -53,13 +53,13 @@ impl Postings {
         })
     }
 
-    /// The references that are not in `gone`, which is sorted.
-    pub(crate) fn without(&self, gone: impl Iterator<Item = u64>) -> Self {
+    /// Returns a copy without the references in `removed`, which must be sorted.
+    pub(crate) fn without(&self, removed: impl Iterator<Item = u64>) -> Self {
         let mut out = Self::default();
-        let mut gone = gone.peekable();
+        let mut removed = removed.peekable();
         for reference in self.iter() {
-            while gone.next_if(|g| *g < reference).is_some() {}
-            if gone.peek() != Some(&reference) {
+            while removed.next_if(|g| *g < reference).is_some() {}
+            if removed.peek() != Some(&reference) {
                 out.push(reference);
             }
         }
@@ -67,7 +67,7 @@ impl Postings {
         out
     }
 
-    /// Bytes of memory behind the list, itself included.
+    /// Returns the list's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
         size_of::<Self>() + self.bytes.capacity()
     }
@@ -81,19 +81,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn is_a_sorted_set(
-            there in proptest::collection::btree_set(any::<u64>(), 0..40),
+        fn postings_behave_like_a_sorted_set(
+            present in proptest::collection::btree_set(any::<u64>(), 0..40),
             others in proptest::collection::btree_set(any::<u64>(), 0..4),
             keep in any::<u64>(),
         ) {
             let mut list = Postings::default();
-            there.iter().for_each(|r| list.push(*r));
-            prop_assert_eq!(&list.iter().collect::<BTreeSet<_>>(), &there);
-            prop_assert_eq!(list.len(), there.len());
-            let gone: BTreeSet<u64> =
-                there.iter().copied().filter(|r| r % 3 == keep % 3).chain(others).collect();
-            let left = list.without(gone.iter().copied());
-            prop_assert_eq!(left.iter().collect::<BTreeSet<_>>(), &there - &gone);
+            present.iter().for_each(|r| list.push(*r));
+            prop_assert_eq!(&list.iter().collect::<BTreeSet<_>>(), &present);
+            prop_assert_eq!(list.len(), present.len());
+            let removed: BTreeSet<u64> =
+                present.iter().copied().filter(|r| r % 3 == keep % 3).chain(others).collect();
+            let left = list.without(removed.iter().copied());
+            prop_assert_eq!(left.iter().collect::<BTreeSet<_>>(), &present - &removed);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Results of reads of exemplars and metadata.
+//! Exemplar and metadata reads, and their result types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,46 +13,48 @@ use crate::kind::Kind;
 use crate::series::Series;
 use crate::state::State;
 
-/// An answer with the seam's version, see [`crate::HeadRead::released_at`].
+/// The values returned by a head read, together with the catalog version that contains the samples
+/// that the head has dropped.
 #[derive(Clone, Debug, PartialEq)]
-pub struct HeadAnswer<T> {
-    /// See [`crate::HeadRead::released_at`].
+pub struct HeadResult<T> {
+    /// The highest catalog version that contains samples that the head has dropped. See
+    /// [`crate::HeadRead::released_at`].
     pub released_at: u64,
-    /// What was asked for.
+    /// The requested values.
     pub values: Vec<T>,
 }
 
 /// A series with its exemplars, sorted by time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeriesExemplars {
-    /// Who they belong to.
+    /// The series' label set.
     pub labels: Labels,
-    /// The exemplars.
+    /// The exemplars, sorted by time.
     pub exemplars: Vec<Exemplar>,
 }
 
-/// What one metric family says of itself.
+/// The metadata of one metric family.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FamilyMetadata {
-    /// The family's name.
+    /// Name of the metric family.
     pub metric: String,
-    /// What it says. A family may stand several times, the newest text last.
+    /// Type, help text and unit. A family can appear several times, with the newest metadata last.
     pub metadata: Metadata,
 }
 
-impl<T> Default for HeadAnswer<T> {
+impl<T> Default for HeadResult<T> {
     fn default() -> Self {
         Self { released_at: 0, values: Vec::new() }
     }
 }
 
-/// Whether a buffer may hold something in a range.
+/// Returns whether a buffer's time span overlaps `range`.
 pub(crate) fn buffer_overlaps(buffer: &Option<Arc<Buffer>>, range: &TimeRange) -> bool {
     let span = buffer.as_ref().and_then(|b| b.span());
     span.is_some_and(|(min, max)| range.start < max && min <= range.end)
 }
 
-/// Whether a series may have samples in a range.
+/// Returns whether a series may have samples in `range`.
 pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> bool {
     let samples = |(kind, min, max): (Kind, i64, i64)| {
         kind != Kind::Exemplar && range.start < max && min <= range.end
@@ -63,7 +65,7 @@ pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> boo
 }
 
 impl State {
-    /// The exemplars of matching series, not decoded.
+    /// Takes a snapshot of the exemplars of matching series without decoding them.
     pub(crate) fn exemplars(
         &self,
         tenant: &TenantId,
@@ -75,10 +77,10 @@ impl State {
         };
         let select = |matchers: &Vec<Matcher>| tenant.index.select(matchers, |r| tenant.pairs(r));
         let references: BTreeSet<u64> = selectors.iter().flat_map(select).collect();
-        let wanted = |c: &Chunk| c.kind == Kind::Exemplar && c.overlaps(&range);
+        let is_selected = |c: &Chunk| c.kind == Kind::Exemplar && c.overlaps(&range);
         let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
         let series = series
-            .map(|s| (s, s.closed(&self.files).filter(wanted).collect::<Vec<_>>()))
+            .map(|s| (s, s.closed(&self.files).filter(is_selected).collect::<Vec<_>>()))
             .filter(|(s, chunks)| s.exemplars.is_some() || !chunks.is_empty())
             .map(|(s, chunks)| {
                 (tenant.index.dictionary().labels(&s.pairs), chunks, s.exemplars.clone())
@@ -91,8 +93,8 @@ impl State {
         tenant: &TenantId,
         metric: Option<&str>,
         limit: usize,
-    ) -> HeadAnswer<FamilyMetadata> {
-        let Some(tenant) = self.tenants.get(tenant) else { return HeadAnswer::default() };
+    ) -> HeadResult<FamilyMetadata> {
+        let Some(tenant) = self.tenants.get(tenant) else { return HeadResult::default() };
         let families =
             tenant.metadata.iter().filter(|(name, _)| metric.is_none_or(|m| m == &***name));
         let limit = if limit == 0 { usize::MAX } else { limit };
@@ -104,11 +106,11 @@ impl State {
                 texts.iter().map(of)
             })
             .collect();
-        HeadAnswer { released_at: tenant.released_at, values }
+        HeadResult { released_at: tenant.released_at, values }
     }
 }
 
-/// Exemplars as they were at a moment.
+/// A snapshot of undecoded exemplars.
 pub(crate) struct ExemplarRead {
     released_at: u64,
     range: TimeRange,
@@ -116,8 +118,8 @@ pub(crate) struct ExemplarRead {
 }
 
 impl ExemplarRead {
-    /// Decodes them; done without the lock.
-    pub(crate) fn decode(self) -> Result<HeadAnswer<SeriesExemplars>> {
+    /// Decodes the exemplars. Call this without holding the state lock.
+    pub(crate) fn decode(self) -> Result<HeadResult<SeriesExemplars>> {
         let mut values = Vec::new();
         for (labels, chunks, buffer) in self.series {
             let mut exemplars: Vec<Exemplar> =
@@ -132,6 +134,6 @@ impl ExemplarRead {
             }
         }
         values.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
-        Ok(HeadAnswer { released_at: self.released_at, values })
+        Ok(HeadResult { released_at: self.released_at, values })
     }
 }

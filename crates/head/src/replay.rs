@@ -1,7 +1,6 @@
-//! Applying what the log held when the partition was opened.
+//! Replays the log when a partition is opened.
 //!
-//! Nobody waits for the single entries, so the next ones are decoded in a task
-//! of their own while one is applied: a core more is at work.
+//! A separate task decodes entries ahead of the one being applied, so replay uses two cores.
 
 use tokio::sync::mpsc;
 use varve_wal::LogEvent;
@@ -12,23 +11,24 @@ use crate::state::Command;
 use crate::task;
 use crate::{HeadError, Result};
 
-/// Decoded entries that may wait: a few megabytes each at most.
-const AHEAD: usize = 16;
+/// Maximum number of decoded entries waiting to be applied. Each is at most a few megabytes.
+const DECODE_QUEUE_LEN: usize = 16;
 
-/// An entry's term and index, and what it says.
-type Decoded = Result<((u64, u64), Command)>;
+/// An entry's term and index, and its decoded command.
+type DecodedEntry = Result<((u64, u64), Command)>;
 
-/// Applies the entries behind `from` up to the log's word that there are no
-/// more. Returns the events behind them, and what the last `Seal` entry among
-/// them has to write, which a crash or a full disk has interrupted.
+/// Applies the log entries after `from` until the log subscription has caught up.
+///
+/// Returns the subscription, which continues with new entries. If a `Seal` entry was replayed, also
+/// returns the job for the last such entry, because a crash or a full disk interrupted that seal.
 ///
 /// # Errors
-/// When an entry cannot be read or applied, or the log ends before that word.
+/// Fails if an entry cannot be read or applied, or if the subscription ends before catching up.
 pub(crate) async fn replay(
     inner: &Inner,
     from: u64,
 ) -> Result<(mpsc::Receiver<LogEvent>, Option<Job>)> {
-    let (sender, mut decoded) = mpsc::channel(AHEAD);
+    let (sender, mut decoded) = mpsc::channel(DECODE_QUEUE_LEN);
     let rest = tokio::spawn(decode(inner.log.subscribe(from.saturating_add(1)), sender));
     let mut interrupted = None;
     while let Some(next) = decoded.recv().await {
@@ -43,11 +43,11 @@ pub(crate) async fn replay(
     Ok((events, interrupted))
 }
 
-/// Decodes until all that was there has been; nothing if the log ends before,
-/// or whoever applies is gone.
+/// Decodes entries until the subscription has caught up, then returns it. Returns `None` if the
+/// subscription ends early or the receiver is dropped.
 async fn decode(
     mut events: mpsc::Receiver<LogEvent>,
-    decoded: mpsc::Sender<Decoded>,
+    decoded: mpsc::Sender<DecodedEntry>,
 ) -> Option<mpsc::Receiver<LogEvent>> {
     loop {
         let next = match events.recv().await? {

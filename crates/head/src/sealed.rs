@@ -1,41 +1,39 @@
-//! Chunks that lie in sealed files, in 24 bytes each.
+//! The compact in-memory representation of sealed chunks, at 24 bytes each.
 //!
-//! What chunks of one file have in common (kind, window, and which cut they
-//! belong to) stands once in the file's sections; the rest is told relative to
-//! the window. [`Files::chunk`] puts a whole [`Chunk`] together.
+//! Attributes shared by chunks of one file (kind, window and cut) are stored once in the file's
+//! sections. Timestamps are relative to the window. [`Files::chunk`] reconstructs a full [`Chunk`].
 
 use std::sync::Arc;
 
 use varve_model::WINDOW_MS;
 
-use crate::chunk::{Chunk, Data, Sealed};
+use crate::chunk::{Chunk, Data, SealedLocation};
 use crate::file::{SealFile, Section};
 use crate::kind::Kind;
 use crate::windows::Windows;
 
-/// A chunk in a sealed file.
+/// The location and metadata of a chunk in a sealed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
-    /// First and last time, in milliseconds after the window's start.
+    /// First (`from`) and last (`to`) timestamp, in milliseconds after the window's start.
     from: u32,
     to: u32,
     offset_low: u32,
     len: u32,
     offset_high: u16,
-    /// Place of the file among [`Files`].
+    /// Slot of the file in [`Files`].
     file: u16,
-    /// Place of the section in the file.
+    /// Index of the section in the file.
     section: u16,
     count: u16,
 }
 
-/// The sealed files of a partition by the small numbers that rows use.
+/// The table of a partition's sealed files, indexed by the slot numbers that rows use.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files(Vec<Option<Arc<SealFile>>>);
 
 impl Row {
-    /// The row of a chunk that lies at `offset` of a file; `None` when that
-    /// cannot be told in a row.
+    /// Creates the row for a chunk stored at `offset`. Returns `None` if a value does not fit.
     pub(crate) fn new(
         chunk: &Chunk,
         (file, section): (u16, u16),
@@ -58,18 +56,18 @@ impl Row {
         u32::from(self.count)
     }
 
-    /// Where it lies: place of the file, and offset.
+    /// Returns the file slot and the offset of the chunk.
     pub(crate) fn at(&self) -> (u16, u64) {
         (self.file, u64::from(self.offset_high) << 32 | u64::from(self.offset_low))
     }
 
-    /// Coded bytes.
+    /// Returns the encoded size in bytes.
     pub(crate) fn len(&self) -> u32 {
         self.len
     }
 }
 
-/// The sections of a file that is being written or opened.
+/// Builds the sections of a file that is being written or opened.
 #[derive(Debug)]
 pub(crate) struct Sections {
     windows: Windows,
@@ -78,18 +76,19 @@ pub(crate) struct Sections {
 }
 
 impl Sections {
-    /// Sections of a file whose chunks lie between these cuts.
+    /// Creates a builder that groups chunks by the cuts in `windows`.
     pub(crate) fn new(windows: Windows) -> Self {
         Self { windows, keys: Vec::new(), sections: Vec::new() }
     }
 
-    /// The section of a chunk; `None` when there are 65,536 others.
+    /// Returns the section index for `chunk`, adding a section if needed. Returns `None` if there
+    /// are already 65,536 other sections.
     pub(crate) fn of(&mut self, chunk: &Chunk) -> Option<u16> {
         let cut =
             self.windows.cut_at(chunk.window(), chunk.last_index).map_or(u64::MAX, |c| c.index);
         let key = (chunk.kind, chunk.window(), cut);
         let at = self.keys.iter().rposition(|k| *k == key).unwrap_or(self.keys.len());
-        let place = u16::try_from(at).ok()?;
+        let position = u16::try_from(at).ok()?;
         let index = chunk.last_index;
         match self.sections.get_mut(at) {
             Some(section) => section.index = section.index.max(index),
@@ -98,56 +97,56 @@ impl Sections {
                 self.sections.push(Section { kind: chunk.kind, window: chunk.window(), index });
             }
         }
-        Some(place)
+        Some(position)
     }
 
-    /// All of them, in order.
+    /// Returns all sections in index order.
     pub(crate) fn finish(self) -> Vec<Section> {
         self.sections
     }
 }
 
 impl Files {
-    /// Puts a file at a place that [`Files::free`] told.
-    pub(crate) fn set(&mut self, place: u16, file: Arc<SealFile>) {
-        let at = usize::from(place);
+    /// Stores a file in a slot returned by [`Files::free`].
+    pub(crate) fn set(&mut self, slot: u16, file: Arc<SealFile>) {
+        let at = usize::from(slot);
         if at >= self.0.len() {
             self.0.resize(at + 1, None);
         }
         self.0[at] = Some(file);
     }
 
-    /// Lets go of the files that no row of the partition names any more.
-    pub(crate) fn retain(&mut self, named: impl Fn(&SealFile) -> bool) {
+    /// Drops the files for which `keep` returns `false`.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&SealFile) -> bool) {
         for slot in &mut self.0 {
-            if slot.as_ref().is_some_and(|f| !named(f)) {
+            if slot.as_ref().is_some_and(|f| !keep(f)) {
                 *slot = None;
             }
         }
     }
 
-    /// All files.
+    /// Returns all files.
     pub(crate) fn all(&self) -> impl Iterator<Item = &SealFile> {
         self.0.iter().flatten().map(|file| &**file)
     }
 
-    /// The place that the next file is to get; `None` when all are taken.
+    /// Returns the first free slot, or `None` if the table is full.
     pub(crate) fn free(&self) -> Option<u16> {
         let at = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());
         u16::try_from(at).ok()
     }
 
-    /// The file of a row.
+    /// Returns the file that a row points to.
     pub(crate) fn file(&self, row: &Row) -> Option<&Arc<SealFile>> {
         self.0.get(usize::from(row.file))?.as_ref()
     }
 
-    /// What a row shares with others.
+    /// Returns the section that a row belongs to.
     pub(crate) fn section(&self, row: &Row) -> Option<Section> {
         self.file(row)?.sections.get(usize::from(row.section)).copied()
     }
 
-    /// Kind, first and last time of a row's chunk.
+    /// Returns the kind and the first and last timestamps of a row's chunk.
     pub(crate) fn span(&self, row: &Row) -> Option<(Kind, i64, i64)> {
         let section = self.section(row)?;
         let start = section.window.saturating_sub(WINDOW_MS);
@@ -155,7 +154,7 @@ impl Files {
         Some((section.kind, at(row.from), at(row.to)))
     }
 
-    /// The chunk that a row tells of.
+    /// Reconstructs the chunk for a row.
     pub(crate) fn chunk(&self, row: &Row) -> Option<Chunk> {
         let (kind, min, max) = self.span(row)?;
         Some(Chunk {
@@ -164,7 +163,7 @@ impl Files {
             min,
             max,
             last_index: self.section(row)?.index,
-            data: Data::Sealed(Sealed {
+            data: Data::Sealed(SealedLocation {
                 file: Arc::clone(self.file(row)?),
                 offset: row.at().1,
                 len: row.len,
@@ -172,7 +171,7 @@ impl Files {
         })
     }
 
-    /// The chunks that rows tell of.
+    /// Reconstructs the chunks for `rows`.
     pub(crate) fn chunks<'a>(&'a self, rows: &'a [Row]) -> impl Iterator<Item = Chunk> + 'a {
         rows.iter().filter_map(|row| self.chunk(row))
     }
@@ -183,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_small() {
+    fn row_is_24_bytes() {
         assert_eq!(size_of::<Row>(), 24);
     }
 }

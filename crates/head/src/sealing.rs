@@ -1,9 +1,9 @@
-//! Sealing a partition: proposing it, and the work that follows.
+//! Proposes seals and runs the work that follows them.
 //!
-//! The work (files, manifest, purge of the log) begins when a `Seal` entry is
-//! applied, whoever proposed it, and comes to its end by itself. One seal is
-//! written at a time; the next such entry waits for it in the log. So where a
-//! disk is slower than the leader's, memory holds what two seals write at most.
+//! Every replica starts the work (writing files and the manifest, then purging the log) when it
+//! applies a `Seal` entry, and finishes it in the background. Only one seal is written at a time;
+//! the next `Seal` entry waits in the log. A replica with a slower disk than the leader therefore
+//! holds at most two seals' worth of data in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,24 +17,25 @@ use crate::Result;
 use crate::entry::SealEntry;
 use crate::partition::{Inner, blocking, millis};
 use crate::seal::{Job, Sealer};
-use crate::state::{Applied, State};
+use crate::state::{ApplyResult, State};
 
 impl Inner {
-    /// Proposes a seal, and returns when its work is done. What has shipped leaves
-    /// after `hold`; `short` says that room is.
-    pub(crate) async fn seal(&self, hold: Duration, short: bool) -> Result<()> {
+    /// Proposes a seal and waits until it is written. The seal drops the cuts that were shipped
+    /// more than `shipped_retention` ago. If `low_space` is set, the seal skips optional writes.
+    pub(crate) async fn seal(&self, shipped_retention: Duration, low_space: bool) -> Result<()> {
         let _one = self.sealing.lock().await;
-        // A start or another proposer may have begun one.
+        // Wait for a seal started during open or by another proposer.
         let mut sealer = self.sealer().await;
-        sealer.short = short;
+        sealer.low_space = low_space;
         let now = self.clock.now_ms();
-        let hold = millis(hold);
+        let shipped_retention = millis(shipped_retention);
         let (release, applied, sealed) = {
             let state = self.shared.state.read();
-            (state.windows.releasable(now, hold), state.applied, state.sealed)
+            (state.windows.releasable(now, shipped_retention), state.applied, state.sealed)
         };
         if release.is_empty() && applied == sealed {
-            // Readers may have let go of files, and a purge may have failed.
+            // There is nothing to seal, but readers may have closed obsolete files, and an earlier
+            // purge may have failed. Retry both cleanups.
             blocking(self.shared.partition, move || sealer.sweep()).await?;
             if self.log.held_bytes() > 0 {
                 self.log.purge(sealed).await?;
@@ -44,17 +45,17 @@ impl Inner {
         drop(sealer);
         let entry = SealEntry { at_ms: now, release };
         match self.propose(EntryKind::Seal, entry.encode()).await? {
-            Applied::Seal(sealed) => sealed,
+            ApplyResult::Seal(sealed) => sealed,
             _ => Err(self.shared.stopped()),
         }
     }
 
-    /// Waits until no seal is being written; none is as long as this is held.
+    /// Waits until no seal is being written. No seal can start while the guard is held.
     pub(crate) async fn sealer(&self) -> OwnedMutexGuard<Sealer> {
         Arc::clone(&self.sealer).lock_owned().await
     }
 
-    /// What the `Seal` entry that was applied last has to write.
+    /// Creates the job for the `Seal` entry that was just applied.
     pub(crate) fn job(&self) -> Job {
         let mut state = self.shared.state.write();
         let State { windows, files, .. } = &mut *state;
@@ -64,7 +65,7 @@ impl Inner {
         Job::take(&RwLockWriteGuard::downgrade(state))
     }
 
-    /// Begins the work of a seal.
+    /// Starts writing a seal in a background task.
     pub(crate) fn begin_seal(self: &Arc<Self>, sealer: OwnedMutexGuard<Sealer>, job: Job) {
         let inner = Arc::clone(self);
         tokio::spawn(async move {
@@ -73,12 +74,12 @@ impl Inner {
             let (partition, waiters) = (inner.shared.partition, &inner.shared.waiters);
             if let Err(error) = &sealed {
                 inner.shared.metrics.seal_failures.inc();
-                // Else its proposer is told.
+                // Log the error only if no local proposer is waiting to receive it.
                 if !waiters.awaits(index) {
-                    tracing::warn!(partition, index, %error, "seal, the next one covers it");
+                    tracing::warn!(partition, index, %error, "failed to seal partition; the next seal will include its data");
                 }
             }
-            waiters.complete(index, Applied::Seal(sealed));
+            waiters.complete(index, ApplyResult::Seal(sealed));
         });
     }
 
@@ -93,8 +94,8 @@ impl Inner {
         let metrics = &self.shared.metrics;
         metrics.seals.inc();
         metrics.sealed_bytes.inc_by(bytes);
-        let took = self.clock.monotonic().saturating_duration_since(started);
-        metrics.seal_seconds.observe(took.as_secs_f64());
+        let elapsed = self.clock.monotonic().saturating_duration_since(started);
+        metrics.seal_seconds.observe(elapsed.as_secs_f64());
         self.shared.state.read().stats().export(self.shared.partition, metrics);
         Ok(())
     }

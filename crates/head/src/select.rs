@@ -1,9 +1,9 @@
-//! The answer to a select: a snapshot of the matching series, coded lazily.
+//! Selects series from the head as a snapshot that is encoded lazily.
 //!
-//! It is taken in slices, each under one short lock, so that a select of a
-//! million series holds up nobody; `released_at` is that of the last one. What
-//! a snapshot holds stays readable whatever is written, sealed or dropped
-//! meanwhile.
+//! The snapshot is taken in slices, each under a short lock, so selecting a million series does not
+//! block writers. The result reports the `released_at` catalog version that was current for the
+//! last slice. A snapshot stays readable regardless of later appends and seals, even if they drop
+//! its samples from the head.
 
 use std::sync::Arc;
 
@@ -17,44 +17,48 @@ use crate::chunk::Chunk;
 use crate::dictionary::{Dictionary, Pairs};
 use crate::kind::Kind;
 use crate::read::buffer_overlaps;
-use crate::runs::Runs;
+use crate::read_ahead::ReadAhead;
 use crate::sealed::{Files, Row};
 use crate::series::Series;
 use crate::state::State;
 use crate::tenant::Tenant;
-use crate::windows::InBlocks;
+use crate::windows::CutVisibility;
 
-/// Series that are taken under one lock. (Tests have few.)
+/// Number of series captured per lock acquisition. Tests use a smaller value.
 const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
 
-/// The answer to a select. Iterating codes open buffers and reads sealed files
-/// (it blocks), one series at a time, so that memory stays bounded.
+/// An iterator over the series that a select returned.
+///
+/// Iteration performs blocking work: it encodes open buffers and reads sealed files. It processes
+/// one series at a time, which bounds memory usage.
 pub struct HeadRead {
-    /// The highest catalog version whose commit let this head drop samples of
-    /// the tenant; a reader that pinned an older one must pin anew. 0 = none.
+    /// The highest catalog version that contains samples that this head has released (dropped after
+    /// shipping) for the tenant, or 0 if there is none.
+    ///
+    /// A reader that pinned an older version could miss those samples and must pin a newer version.
     pub released_at: u64,
     slices: std::vec::IntoIter<Slice>,
     slice: Option<Slice>,
     left: usize,
-    runs: Runs,
+    read_ahead: ReadAhead,
     newest_only: bool,
 }
 
-/// Some series as they were at one moment.
+/// A group of series captured under one lock.
 struct Slice {
     context: Arc<Context>,
     series: std::vec::IntoIter<Snapshot>,
 }
 
-/// What all series of a slice share.
+/// State shared by all series of a slice.
 struct Context {
     range: TimeRange,
-    in_blocks: InBlocks,
+    in_blocks: CutVisibility,
     dictionary: Dictionary,
     files: Files,
 }
 
-/// One series as it was at a moment. Everything is shared: taking it is quick.
+/// A snapshot of one series. All data is shared, so taking it is cheap.
 struct Snapshot {
     pairs: Pairs,
     sealed: Arc<[Row]>,
@@ -64,12 +68,12 @@ struct Snapshot {
 }
 
 impl HeadRead {
-    /// How many series are still to come.
+    /// Returns the number of remaining series.
     pub fn len(&self) -> usize {
         self.left
     }
 
-    /// What is still to come, without coding or reading any of it.
+    /// Estimates the size of the remaining series without encoding or reading them.
     pub fn estimate(&self) -> Estimate {
         let mut estimate = Estimate::default();
         for Slice { context, series } in self.slice.iter().chain(self.slices.as_slice()) {
@@ -78,7 +82,7 @@ impl HeadRead {
         estimate
     }
 
-    /// What is still to come as above, series by series.
+    /// Like [`Self::estimate`], but returns one estimate per series.
     pub fn usage(&self) -> impl Iterator<Item = (Labels, Estimate)> {
         self.slice.iter().chain(self.slices.as_slice()).flat_map(|Slice { context, series }| {
             series.as_slice().iter().map(|one| {
@@ -89,26 +93,27 @@ impl HeadRead {
         })
     }
 
-    /// Whether none is to come.
+    /// Returns whether no series remain.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The same in reads of at most `series` each, for as many threads.
+    /// Splits the remaining series into reads of at most `series` each, for parallel processing.
     pub fn split(self, series: usize) -> impl Iterator<Item = Self> {
         let released_at = self.released_at;
         let share = move |slice: Slice| {
             let Slice { context, series: mut left } = slice;
             std::iter::from_fn(move || {
-                let some: Vec<Snapshot> = left.by_ref().take(series.max(1)).collect();
-                let slice = Slice { context: Arc::clone(&context), series: some.into_iter() };
+                let group: Vec<Snapshot> = left.by_ref().take(series.max(1)).collect();
+                let slice = Slice { context: Arc::clone(&context), series: group.into_iter() };
                 (slice.series.len() > 0).then(|| Self::new(released_at, vec![slice]))
             })
         };
         self.slice.into_iter().chain(self.slices).flat_map(share)
     }
 
-    /// Whether samples before the newest one of a series in the range may be left out.
+    /// Sets whether the read is allowed to return only the newest sample of each series in the
+    /// range.
     #[must_use]
     pub fn newest_only(self, newest_only: bool) -> Self {
         Self { newest_only, ..self }
@@ -117,12 +122,19 @@ impl HeadRead {
     fn new(released_at: u64, slices: Vec<Slice>) -> Self {
         let left = slices.iter().map(|slice| slice.series.len()).sum();
         let slices = slices.into_iter();
-        Self { released_at, slices, slice: None, left, runs: Runs::default(), newest_only: false }
+        Self {
+            released_at,
+            slices,
+            slice: None,
+            left,
+            read_ahead: ReadAhead::default(),
+            newest_only: false,
+        }
     }
 }
 
 impl Slice {
-    /// Puts series in the order in which files hold them.
+    /// Creates a slice with the series sorted by file position.
     fn new(context: Context, mut series: Vec<Snapshot>) -> Self {
         series.sort_unstable_by_key(|one| one.sealed.first().map(Row::at));
         Self { context: Arc::new(context), series: series.into_iter() }
@@ -141,7 +153,7 @@ impl Iterator for HeadRead {
                 let newest = self.newest_only.then(|| snapshot.newest(context)).flatten();
                 let chunks = match newest {
                     Some(newest) => Ok(vec![newest]),
-                    None => snapshot.chunks(context, &mut self.runs),
+                    None => snapshot.chunks(context, &mut self.read_ahead),
                 };
                 let labels = context.dictionary.labels(&snapshot.pairs);
                 return Some(chunks.map(|chunks| EncodedSeries { labels, chunks }));
@@ -158,29 +170,29 @@ impl Iterator for HeadRead {
 impl ExactSizeIterator for HeadRead {}
 
 impl Context {
-    /// Whether the reader is to be given a chunk.
-    fn takes_chunk(&self, chunk: &Chunk) -> bool {
-        let wanted = chunk.kind != Kind::Exemplar && chunk.overlaps(&self.range);
-        wanted && !self.in_blocks.has(chunk.window(), chunk.last_index)
+    /// Returns whether the read includes `chunk`.
+    fn includes_chunk(&self, chunk: &Chunk) -> bool {
+        let in_range = chunk.kind != Kind::Exemplar && chunk.overlaps(&self.range);
+        in_range && !self.in_blocks.has(chunk.window(), chunk.last_index)
     }
 
-    /// Whether the reader is to be given the chunk of a row.
-    fn takes_row(&self, row: &Row) -> bool {
+    /// Returns whether the read includes the chunk of `row`.
+    fn includes_row(&self, row: &Row) -> bool {
         let (Some(section), Some((kind, min, max))) =
             (self.files.section(row), self.files.span(row))
         else {
             return false;
         };
-        let wanted = kind != Kind::Exemplar && self.range.start < max && min <= self.range.end;
-        wanted && !self.in_blocks.has(section.window, section.index)
+        let in_range = kind != Kind::Exemplar && self.range.start < max && min <= self.range.end;
+        in_range && !self.in_blocks.has(section.window, section.index)
     }
 
-    /// Whether the reader is to be given anything of a series.
-    fn takes(&self, series: &Series) -> bool {
+    /// Returns whether the read includes any data of `series`.
+    fn includes(&self, series: &Series) -> bool {
         buffer_overlaps(&series.open, &self.range)
             || buffer_overlaps(&series.late, &self.range)
-            || series.sealed.iter().any(|row| self.takes_row(row))
-            || series.unsealed().iter().any(|chunk| self.takes_chunk(chunk))
+            || series.sealed.iter().any(|row| self.includes_row(row))
+            || series.unsealed().iter().any(|chunk| self.includes_chunk(chunk))
     }
 }
 
@@ -190,13 +202,13 @@ impl Snapshot {
         let mut add = |span: (i64, i64), samples: u32, bytes: usize| {
             to.add_spread(span, u64::from(samples), bytes as u64, context.range);
         };
-        for row in self.sealed.iter().filter(|row| context.takes_row(row)) {
+        for row in self.sealed.iter().filter(|row| context.includes_row(row)) {
             if let Some((_, min, max)) = context.files.span(row) {
                 add((min, max), row.count(), row.len() as usize);
             }
         }
         let chunks = self.chunks.iter().flat_map(|chunks| &**chunks);
-        for chunk in chunks.filter(|chunk| context.takes_chunk(chunk)) {
+        for chunk in chunks.filter(|chunk| context.includes_chunk(chunk)) {
             add((chunk.min, chunk.max), chunk.count, chunk.memory());
         }
         for buffer in [&self.open, &self.late].into_iter().flatten() {
@@ -207,20 +219,20 @@ impl Snapshot {
         }
     }
 
-    /// The newest sample of all, if it is an open float within the range.
+    /// Returns the series' newest sample, if it is a float in the open buffer and within the range.
     fn newest(&self, context: &Context) -> Option<EncodedChunk> {
         let open = self.open.as_ref().filter(|open| open.histograms().is_none())?;
         let is_newest = self.late.is_none() && open.span()?.1 <= context.range.end;
         is_newest.then(|| open.floats().last().into_chunk())?
     }
 
-    fn chunks(&self, context: &Context, runs: &mut Runs) -> Result<Vec<EncodedChunk>> {
-        let sealed = self.sealed.iter().filter(|row| context.takes_row(row));
+    fn chunks(&self, context: &Context, read_ahead: &mut ReadAhead) -> Result<Vec<EncodedChunk>> {
+        let sealed = self.sealed.iter().filter(|row| context.includes_row(row));
         let unsealed = self.chunks.iter().flat_map(|chunks| &**chunks);
-        let unsealed = unsealed.filter(|chunk| context.takes_chunk(chunk));
+        let unsealed = unsealed.filter(|chunk| context.includes_chunk(chunk));
         let mut out = Vec::with_capacity(sealed.clone().count() + unsealed.clone().count() + 1);
         for chunk in sealed.filter_map(|row| context.files.chunk(row)).chain(unsealed.cloned()) {
-            out.push(chunk.loaded(runs)?.into_encoded()?);
+            out.push(chunk.loaded(read_ahead)?.into_encoded()?);
         }
         for buffer in [&self.open, &self.late].into_iter().flatten().flat_map(|b| b.split_windows())
         {
@@ -231,8 +243,8 @@ impl Snapshot {
     }
 }
 
-/// Takes a snapshot of the series that match, less what is in blocks of a
-/// catalog version.
+/// Takes a snapshot of the matching series, omitting data that is in the blocks of catalog
+/// `version`.
 pub(crate) fn select(
     state: &RwLock<State>,
     tenant: &TenantId,
@@ -248,16 +260,17 @@ pub(crate) fn select(
     let mut slices = Vec::with_capacity(references.len().div_ceil(SLICE));
     for references in references.chunks(SLICE) {
         let state = state.read();
-        // What left since is in a version that the new value tells of.
-        let Some(of) = state.tenants.get(tenant) else { continue };
-        released_at = released_at.max(of.released_at);
+        // The head may have dropped shipped samples since the last slice. Update `released_at`, so
+        // that the reader finds them in blocks.
+        let Some(tenant_state) = state.tenants.get(tenant) else { continue };
+        released_at = released_at.max(tenant_state.released_at);
         let context = Context {
             range,
             in_blocks: state.windows.in_blocks(tenant, version),
-            dictionary: of.index.dictionary().clone(),
+            dictionary: tenant_state.index.dictionary().clone(),
             files: state.files.clone(),
         };
-        let series = snapshots(of, references, &context);
+        let series = snapshots(tenant_state, references, &context);
         drop(state);
         slices.push(Slice::new(context, series));
     }
@@ -276,5 +289,5 @@ fn snapshots(tenant: &Tenant, references: &[u64], context: &Context) -> Vec<Snap
         late: shared(&series.late),
     };
     let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
-    series.filter(|one| context.takes(one)).map(snapshot).collect()
+    series.filter(|one| context.includes(one)).map(snapshot).collect()
 }

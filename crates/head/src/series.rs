@@ -1,9 +1,11 @@
-//! One series in memory: two open buffers, closed chunks, sealed ones.
+//! The in-memory state of one series: two open buffers, unsealed chunks and sealed chunks.
 //!
-//! Samples newer than all before go to `open`, which lies in one window;
-//! others to `late`, which may span several. Both turn into chunks when full,
-//! at a window's border, at a cut and at a seal. This struct is there a
-//! million times: what a series does not have takes no room but a pointer.
+//! In-order samples go to the `open` buffer, which covers one window. Out-of-order samples go to
+//! the `late` buffer, which may span several windows. A buffer is closed (converted into chunks)
+//! when it is full, at a window boundary, at a cut and at a seal.
+//!
+//! A head can hold millions of series, so the struct is kept small: an unused field takes only the
+//! space of a pointer.
 
 use std::sync::Arc;
 
@@ -17,30 +19,29 @@ use crate::exemplars::ExemplarBuffer;
 use crate::kind::Kind;
 use crate::sealed::{Files, Row};
 
-/// A buffer is closed and coded when it holds this many samples.
+/// Number of samples at which a buffer is closed and encoded.
 const CHUNK_SAMPLES: usize = 120;
 
-/// One series.
+/// A series in the head.
 #[derive(Debug)]
 pub(crate) struct Series {
     pub(crate) reference: u64,
-    /// Hash of its labels in its tenant's map.
+    /// Hash of the labels, used as the key in the tenant's lookup table.
     pub(crate) hash: u64,
-    /// Its labels in its tenant's dictionary.
+    /// The labels, as IDs in the tenant's dictionary.
     pub(crate) pairs: Pairs,
-    /// Time of its newest sample; `i64::MIN` when it never had one.
+    /// Timestamp of the newest sample, or `i64::MIN` if there has never been one.
     pub(crate) newest: i64,
     pub(crate) open: Option<Arc<Buffer>>,
     pub(crate) late: Option<Arc<Buffer>>,
     pub(crate) exemplars: Option<Arc<ExemplarBuffer>>,
-    /// Closed and not sealed, oldest first. Shared with readers, so that a
-    /// snapshot of many series is quick.
+    /// Closed but unsealed chunks, oldest first. Shared with readers to make snapshots cheap.
     pub(crate) chunks: Option<Arc<Vec<Chunk>>>,
-    /// In files.
+    /// Chunks in sealed files.
     pub(crate) sealed: Arc<[Row]>,
-    /// Whether a file that a durable seal names has its labels.
-    pub(crate) named: bool,
-    /// Bytes that its tenant's account holds for it.
+    /// Whether a durable seal has written the series' labels to a series file.
+    pub(crate) labels_sealed: bool,
+    /// Bytes that this series currently contributes to the tenant's memory total.
     pub(crate) charged: u32,
 }
 
@@ -56,12 +57,12 @@ impl Series {
             exemplars: None,
             chunks: None,
             sealed: Arc::default(),
-            named: false,
+            labels_sealed: false,
             charged: 0,
         }
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the series has no samples or exemplars.
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_none()
             && self.late.is_none()
@@ -70,24 +71,25 @@ impl Series {
             && self.sealed.is_empty()
     }
 
-    /// The distance of its last samples in milliseconds, on average, when it is known.
+    /// Returns the average interval between the samples in the open buffer, in milliseconds, if
+    /// known.
     pub(crate) fn interval(&self) -> Option<u32> {
         let open = self.open.as_ref()?;
         let (first, last) = open.span()?;
         u32::try_from((last - first) / (open.len() as i64 - 1).max(1)).ok().filter(|i| *i > 0)
     }
 
-    /// Closed chunks that are in no file.
+    /// Returns the closed chunks that are not sealed yet.
     pub(crate) fn unsealed(&self) -> &[Chunk] {
         self.chunks.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// All closed chunks, the sealed ones first.
+    /// Returns all closed chunks, sealed ones first.
     pub(crate) fn closed<'a>(&'a self, files: &'a Files) -> impl Iterator<Item = Chunk> + 'a {
         files.chunks(&self.sealed).chain(self.unsealed().iter().cloned())
     }
 
-    /// Kind, first and last time of all closed chunks.
+    /// Returns the kind and the first and last timestamps of each closed chunk.
     pub(crate) fn spans<'a>(
         &'a self,
         files: &'a Files,
@@ -96,10 +98,10 @@ impl Series {
         self.sealed.iter().filter_map(|row| files.span(row)).chain(unsealed)
     }
 
-    /// Adds a sample newer than all before.
+    /// Adds a sample that is newer than all existing ones.
     pub(crate) fn push(&mut self, time: i64, value: Value, start: i64, index: u64) -> Result<()> {
-        let border = |b: &Arc<Buffer>| b.span().map(|(_, max)| window_end(max));
-        if self.open.as_ref().is_some_and(|b| border(b) != Some(window_end(time))) {
+        let buffer_window = |b: &Arc<Buffer>| b.span().map(|(_, max)| window_end(max));
+        if self.open.as_ref().is_some_and(|b| buffer_window(b) != Some(window_end(time))) {
             self.close_open(true)?;
         }
         let open = self.open.get_or_insert_default();
@@ -111,7 +113,7 @@ impl Series {
         Ok(())
     }
 
-    /// Adds a sample that is not newer than all before, and not there yet.
+    /// Adds an out-of-order sample. The caller must have checked that it is not a duplicate.
     pub(crate) fn push_late(
         &mut self,
         time: i64,
@@ -127,7 +129,7 @@ impl Series {
         Ok(())
     }
 
-    /// Adds an exemplar; false when it is there already.
+    /// Adds an exemplar. Returns `false` if it is already in the buffer.
     pub(crate) fn push_exemplar(&mut self, exemplar: Exemplar, index: u64) -> bool {
         let buffer = self.exemplars.get_or_insert_default();
         if buffer.items.contains(&exemplar) {
@@ -142,18 +144,18 @@ impl Series {
         true
     }
 
-    /// Turns the open buffer into chunks, coded at once when `code`.
-    fn close_open(&mut self, code: bool) -> Result<()> {
+    /// Closes the open buffer into chunks, encoding them immediately if `encode` is set.
+    fn close_open(&mut self, encode: bool) -> Result<()> {
         match self.open.take() {
-            Some(buffer) => self.close(&buffer, code),
+            Some(buffer) => self.close(&buffer, encode),
             None => Ok(()),
         }
     }
 
-    fn close_late(&mut self, code: bool) -> Result<()> {
+    fn close_late(&mut self, encode: bool) -> Result<()> {
         match self.late.take() {
             Some(buffer) => {
-                buffer.split_windows().iter().try_for_each(|part| self.close(part, code))
+                buffer.split_windows().iter().try_for_each(|part| self.close(part, encode))
             }
             None => Ok(()),
         }
@@ -165,10 +167,10 @@ impl Series {
         }
     }
 
-    fn close(&mut self, buffer: &Arc<Buffer>, code: bool) -> Result<()> {
+    fn close(&mut self, buffer: &Arc<Buffer>, encode: bool) -> Result<()> {
         for mut chunk in Chunk::close(buffer) {
-            if code {
-                chunk.data = Data::Coded(chunk.code()?);
+            if encode {
+                chunk.data = Data::Encoded(chunk.encode()?);
             }
             self.add(chunk);
         }
@@ -183,14 +185,14 @@ impl Series {
         chunks.push(chunk);
     }
 
-    /// Turns all buffers into chunks without coding them.
+    /// Closes all buffers into chunks without encoding them.
     pub(crate) fn close_all(&mut self) -> Result<()> {
         self.close_exemplars();
         self.close_open(false)?;
         self.close_late(false)
     }
 
-    /// Turns the buffers that hold something of a window into chunks.
+    /// Closes the buffers that have data in the window ending at `end`.
     pub(crate) fn close_window(&mut self, end: i64) -> Result<()> {
         let holds = |b: &Option<Arc<Buffer>>| {
             let span = b.as_ref().and_then(|b| b.span());
@@ -212,37 +214,41 @@ impl Series {
         Ok(())
     }
 
-    /// Drops the chunks that `leaves` takes by their window and the index of
-    /// their last entry.
-    pub(crate) fn release(&mut self, files: &Files, leaves: impl Fn(i64, u64) -> bool) {
-        let gone = |row: &Row| files.section(row).is_some_and(|s| leaves(s.window, s.index));
-        if self.sealed.iter().any(gone) {
-            self.sealed = self.sealed.iter().filter(|row| !gone(row)).copied().collect();
+    /// Drops the chunks for which `should_release(window, last_index)` returns `true`.
+    pub(crate) fn release(&mut self, files: &Files, should_release: impl Fn(i64, u64) -> bool) {
+        let is_released =
+            |row: &Row| files.section(row).is_some_and(|s| should_release(s.window, s.index));
+        if self.sealed.iter().any(is_released) {
+            self.sealed = self.sealed.iter().filter(|row| !is_released(row)).copied().collect();
         }
-        let gone = |c: &Chunk| leaves(c.window(), c.last_index);
-        if self.unsealed().iter().any(gone) {
-            let left: Vec<Chunk> = self.unsealed().iter().filter(|c| !gone(c)).cloned().collect();
+        let is_released = |c: &Chunk| should_release(c.window(), c.last_index);
+        if self.unsealed().iter().any(is_released) {
+            let left: Vec<Chunk> =
+                self.unsealed().iter().filter(|c| !is_released(c)).cloned().collect();
             self.chunks = (!left.is_empty()).then(|| Arc::new(left));
         }
     }
 
-    /// The first `taken` unsealed chunks and the sealed ones at `merged`
-    /// (sorted) are now what `rows` tell of.
-    pub(crate) fn place(&mut self, taken: usize, merged: &[u32], rows: &[Row]) {
-        let kept = (0u32..).zip(self.sealed.iter());
-        let kept = kept.filter(|(i, _)| merged.binary_search(i).is_err()).map(|(_, row)| row);
-        self.sealed = kept.chain(rows).copied().collect();
+    /// Replaces the chunks that a seal has written with their file locations, `rows`.
+    ///
+    /// The replaced chunks are the first `taken` unsealed chunks and the sealed chunks at the
+    /// sorted positions `merged`.
+    pub(crate) fn apply_placement(&mut self, taken: usize, merged: &[u32], rows: &[Row]) {
+        let retained = (0u32..).zip(self.sealed.iter());
+        let retained =
+            retained.filter(|(i, _)| merged.binary_search(i).is_err()).map(|(_, row)| row);
+        self.sealed = retained.chain(rows).copied().collect();
         let left = self.unsealed().get(taken..).unwrap_or_default().to_vec();
         self.chunks = (!left.is_empty()).then(|| Arc::new(left));
     }
 
-    /// The value at a time in the buffers.
+    /// Returns the buffered value at `time`, if any.
     pub(crate) fn buffered(&self, time: i64) -> Option<Value> {
         let get = |b: &Option<Arc<Buffer>>| b.as_ref().and_then(|b| b.get(time));
         get(&self.open).or_else(|| get(&self.late))
     }
 
-    /// The chunks that may hold a sample at a time.
+    /// Returns the chunks that may contain a sample at `time`.
     pub(crate) fn chunks_at<'a>(
         &'a self,
         files: &'a Files,
@@ -252,19 +258,19 @@ impl Series {
         self.closed(files).filter(at)
     }
 
-    /// Bytes of memory behind the series, its place in the index included.
+    /// Returns the series' memory usage in bytes, including its lookup table entry.
     pub(crate) fn memory(&self) -> usize {
         let chunks = self.chunks.as_ref().map_or(0, |chunks| {
             let unused = (chunks.capacity() - chunks.len()) * size_of::<Chunk>();
             40 + unused + chunks.iter().map(Chunk::memory).sum::<usize>()
         });
         let sealed = if self.sealed.is_empty() { 0 } else { 16 + size_of_val(&*self.sealed) };
-        // The pairs, and the place in the map of labels.
+        // Count the struct, the label pairs and the lookup table entry.
         let fixed = size_of::<Self>() + 16 + size_of_val(&*self.pairs) + 12;
         fixed + self.open_memory() + chunks + sealed
     }
 
-    /// Those of its buffers.
+    /// Returns the memory usage of the open buffers in bytes.
     pub(crate) fn open_memory(&self) -> usize {
         let buffer = |b: &Option<Arc<Buffer>>| b.as_ref().map_or(0, |b| 16 + b.memory());
         buffer(&self.open)

@@ -1,36 +1,36 @@
-//! The series of one tenant by reference, in pages of 64 that take just the
-//! room of the series that are there.
+//! A map from reference to series, stored in pages of 64 references. A page allocates space only
+//! for the series it contains.
 //!
-//! References are given out in rising order and series that are created
-//! together go together, so that pages are full or gone. Finding a page is
-//! one hash of a small map.
+//! References are assigned in increasing order, and series created together tend to be removed
+//! together, so most pages are either full or absent. Finding a page takes one lookup in a small
+//! hash map.
 
 use hashbrown::HashMap;
 
 use crate::series::Series;
 
-/// Series by reference.
+/// One tenant's series, by reference.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesMap {
     pages: HashMap<u64, Page>,
     len: usize,
 }
 
-/// The series of 64 references in a row.
+/// The series of 64 consecutive references.
 #[derive(Debug, Default)]
 struct Page {
-    /// Which references are there.
-    there: u64,
-    /// Theirs, in order.
+    /// Bitmap of the references that are present.
+    present: u64,
+    /// The series that are present, ordered by reference.
     series: Vec<Series>,
 }
 
 impl Page {
-    /// Where a reference is among the series, or would be.
+    /// Returns the position of `reference` in the page, or the position where it would be inserted.
     fn at(&self, reference: u64) -> Result<usize, usize> {
         let bit = 1u64 << (reference % 64);
-        let at = (self.there & (bit - 1)).count_ones() as usize;
-        if self.there & bit != 0 { Ok(at) } else { Err(at) }
+        let at = (self.present & (bit - 1)).count_ones() as usize;
+        if self.present & bit != 0 { Ok(at) } else { Err(at) }
     }
 }
 
@@ -54,14 +54,14 @@ impl SeriesMap {
         page.series.get_mut(at)
     }
 
-    /// Adds a series, or replaces the one of the same reference.
+    /// Adds a series, replacing any series with the same reference.
     pub(crate) fn insert(&mut self, series: Series) {
         let reference = series.reference;
         let page = self.pages.entry(reference / 64).or_default();
         match page.at(reference) {
             Ok(at) => page.series[at] = series,
             Err(at) => {
-                page.there |= 1 << (reference % 64);
+                page.present |= 1 << (reference % 64);
                 if page.series.len() == page.series.capacity() {
                     page.series.reserve_exact(4.max(page.series.len() / 2).min(64));
                 }
@@ -75,7 +75,7 @@ impl SeriesMap {
         let number = reference / 64;
         let page = self.pages.get_mut(&number)?;
         let series = page.series.remove(page.at(reference).ok()?);
-        page.there &= !(1 << (reference % 64));
+        page.present &= !(1 << (reference % 64));
         self.len -= 1;
         if page.series.is_empty() {
             self.pages.remove(&number);
@@ -85,25 +85,24 @@ impl SeriesMap {
         Some(series)
     }
 
-    /// All series, in no order.
+    /// Returns all series in arbitrary order.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Series> {
         self.pages.values().flat_map(|p| &p.series)
     }
 
-    /// All series, in no order.
+    /// Returns all series mutably, in arbitrary order.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Series> {
         self.pages.values_mut().flat_map(|p| &mut p.series)
     }
 
-    /// Numbers of the pages that there are, sorted.
+    /// Returns the sorted numbers of all pages.
     pub(crate) fn pages(&self) -> Vec<u64> {
         let mut pages: Vec<u64> = self.pages.keys().copied().collect();
         pages.sort_unstable();
         pages
     }
 
-    /// The series of some pages, in the order of their references when the
-    /// pages are sorted.
+    /// Returns the series in `pages`. They are ordered by reference if `pages` is sorted.
     pub(crate) fn in_pages(&self, pages: &[u64]) -> impl Iterator<Item = &Series> {
         pages.iter().filter_map(|p| self.pages.get(p)).flat_map(|p| &p.series)
     }
@@ -117,7 +116,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn is_a_map(steps in proptest::collection::vec((0u64..300, any::<bool>()), 0..300)) {
+        fn series_map_matches_a_btree_set(steps in proptest::collection::vec((0u64..300, any::<bool>()), 0..300)) {
             let (mut map, mut model) = (SeriesMap::default(), BTreeSet::new());
             for (reference, add) in steps {
                 if add {

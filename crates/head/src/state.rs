@@ -1,8 +1,8 @@
-//! The state of a partition, and what each log entry does to it.
+//! The state machine of a partition: its state and the effect of each log entry.
 //!
-//! Applying depends on the state and the entry alone, so that every replica
-//! and every replay comes to the same. One lock guards a state; it is held
-//! alone for one entry at a time and never while a file is read.
+//! Applying an entry depends only on the state and the entry, so all replicas and replays reach the
+//! same result. A single lock guards the state. It is held exclusively for one entry at a time and
+//! never during a file read.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,45 +17,47 @@ use crate::entry::{ConfigEntry, CutEntry, SealEntry, ShippedEntry};
 use crate::kind::Kind;
 use crate::seal::Placement;
 use crate::sealed::Files;
-use crate::tenant::{Loaded, Refused, Tenant};
+use crate::tenant::{PreloadedChunks, RefusedSamples, Tenant};
 use crate::windows::{CutState, ShippedState, Windows};
 use crate::{AppendOutcome, Cut, HeadError, Refusal, RefusalReason, Result};
 
-/// The next reference of a head whose log has an `End`.
+/// The value of `next_reference` once an `End` entry has been applied and the partition accepts no
+/// more batches.
 pub(crate) const ENDED: u64 = u64::MAX;
 
-/// What a partition holds.
+/// The in-memory state of a partition.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// Position of the last applied entry.
+    /// Index of the last applied entry. `term` is that entry's term.
     pub(crate) applied: u64,
     pub(crate) term: u64,
     /// Index of the last durable seal.
     pub(crate) sealed: u64,
-    /// The reference of the next new series, of whatever tenant; [`ENDED`] when no
-    /// batch is taken any more.
+    /// The reference for the next new series of any tenant, or [`ENDED`] if batches are no longer
+    /// accepted.
     pub(crate) next_reference: u64,
     pub(crate) windows: Windows,
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
-    /// Bytes of memory behind all tenants' series after the last seal.
-    pub(crate) settled: usize,
-    /// How many series were ever removed.
+    /// Memory used by all series after the last seal, in bytes.
+    pub(crate) memory_after_seal: usize,
+    /// Total number of series ever removed. Validated references stay valid while this counter is
+    /// unchanged.
     pub(crate) removals: u64,
-    /// By which replicas are compared.
+    /// Digest used to compare replicas.
     pub(crate) digest: Digest,
-    /// What the sealed chunks of all series lie in.
+    /// The files that store sealed chunks.
     pub(crate) files: Files,
-    /// Bytes of the last seal's manifest.
+    /// Size of the last seal's manifest in bytes.
     pub(crate) manifest_len: u64,
-    /// Bytes of the files that name series.
+    /// Total size of the series files in bytes.
     pub(crate) series_len: u64,
 }
 
-/// A decoded entry.
+/// A decoded log entry.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// With the value of [`State::removals`] at which all of its references
-    /// were known, if that was asked.
+    /// A batch of samples. If its references were already validated, the second field is the value
+    /// of [`State::removals`] at that time.
     Batch(Box<WriteBatch>, Option<u64>),
     Seal(SealEntry),
     Cut(CutEntry),
@@ -65,16 +67,17 @@ pub(crate) enum Command {
     End,
 }
 
-/// What applying an entry told.
+/// The result of applying an entry.
 #[derive(Debug)]
-pub(crate) enum Applied {
-    /// Positions are those in the entry.
+pub(crate) enum ApplyResult {
+    /// The outcome of a batch. Positions refer to the batch in the log entry.
     Batch(AppendOutcome),
-    /// What became of the files that the entry asked for.
+    /// The result of writing a seal's files.
     Seal(Result<()>),
-    /// `None` when the window held nothing.
+    /// The new cut, or `None` if the window had no uncut samples.
     Cut(Option<Cut>),
-    /// The batch came after an `End`, and is not in the head.
+    /// The batch was not applied, because an earlier `End` entry stopped the partition from
+    /// accepting batches.
     Ended,
     Done,
 }
@@ -115,7 +118,7 @@ impl Default for State {
             next_reference: 1,
             windows: Windows::default(),
             tenants: BTreeMap::new(),
-            settled: 0,
+            memory_after_seal: 0,
             removals: 0,
             digest: Digest::default(),
             files: Files::default(),
@@ -126,26 +129,26 @@ impl Default for State {
 }
 
 impl State {
-    /// Highest time of any tenant's samples.
+    /// Returns the newest sample timestamp of any tenant.
     pub(crate) fn max_time(&self) -> Option<i64> {
         self.tenants.values().map(|t| t.max_time).filter(|t| *t > i64::MIN).max()
     }
 
-    /// Bytes of memory behind all tenants' series.
+    /// Returns the memory used by all series, in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.tenants.values().map(|t| t.memory).sum()
     }
 
-    /// Sealed chunks to read before a batch can be applied.
+    /// Returns the sealed chunks that must be read before `batch` can be applied.
     pub(crate) fn sealed_for(&self, batch: &WriteBatch) -> Vec<(Chunk, varve_model::Labels)> {
         let mut out = Vec::new();
         let Some(tenant) = self.tenants.get(&batch.tenant) else { return out };
-        // Nearly always all samples are newer than what is sealed.
-        let may_be_there = |s: &BatchSeries| {
+        // Almost always, all samples are newer than the sealed data.
+        let may_be_sealed = |s: &BatchSeries| {
             s.floats.iter().any(|s| s.time <= tenant.sealed_until)
                 || s.histograms.iter().any(|s| s.time <= tenant.sealed_until)
         };
-        for series in batch.series.iter().filter(|s| may_be_there(s)) {
+        for series in batch.series.iter().filter(|s| may_be_sealed(s)) {
             let reference = match &series.id {
                 SeriesId::Known(reference) => *reference,
                 SeriesId::New(labels) => tenant.find(labels).unwrap_or(0),
@@ -155,40 +158,40 @@ impl State {
         out
     }
 
-    /// Applies one entry. An error means that nothing after it may be applied.
+    /// Applies one entry. After an error, no further entry may be applied.
     pub(crate) fn apply(
         &mut self,
         (term, index): (u64, u64),
         command: Command,
-        loaded: &Loaded,
-    ) -> Result<Applied> {
+        loaded: &PreloadedChunks,
+    ) -> Result<ApplyResult> {
         let applied = match command {
-            Command::Batch(..) if self.next_reference == ENDED => Applied::Ended,
+            Command::Batch(..) if self.next_reference == ENDED => ApplyResult::Ended,
             Command::Batch(batch, known_at) => {
                 let outcome = self.apply_batch(index, *batch, known_at, loaded)?;
                 self.digest.batch(index, &outcome);
-                Applied::Batch(outcome)
+                ApplyResult::Batch(outcome)
             }
             Command::Seal(entry) => {
                 self.apply_seal(&entry)?;
                 self.digest.seal(index);
-                Applied::Done
+                ApplyResult::Done
             }
-            Command::Cut(entry) => Applied::Cut(self.apply_cut(term, index, &entry)?),
+            Command::Cut(entry) => ApplyResult::Cut(self.apply_cut(term, index, &entry)?),
             Command::Shipped(entry) => {
                 self.apply_shipped(entry);
-                Applied::Done
+                ApplyResult::Done
             }
             Command::Config(entry) => {
                 let tenant = self.tenants.entry(entry.tenant).or_default();
                 tenant.out_of_order = entry.out_of_order_window.max(0);
                 self.next_reference = self.next_reference.max(entry.first_reference);
-                Applied::Done
+                ApplyResult::Done
             }
-            Command::Blank => Applied::Done,
+            Command::Blank => ApplyResult::Done,
             Command::End => {
                 self.next_reference = ENDED;
-                Applied::Done
+                ApplyResult::Done
             }
         };
         (self.term, self.applied) = (term, index);
@@ -200,11 +203,11 @@ impl State {
         index: u64,
         batch: WriteBatch,
         known_at: Option<u64>,
-        loaded: &Loaded,
+        loaded: &PreloadedChunks,
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
         failpoint!("state.forgets-a-batch", |_| Ok(AppendOutcome::default()));
-        // A reference is forgotten only when its series is removed.
+        // References only become invalid when a series is removed.
         if known_at != Some(self.removals) {
             outcome.unknown = self.unknown(&batch);
             if !outcome.unknown.is_empty() {
@@ -233,18 +236,19 @@ impl State {
                     reference
                 }
             };
-            let told =
+            let series_outcome =
                 tenant.apply(reference, series, index, &mut self.windows, (&self.files, loaded))?;
-            outcome.samples += told.samples;
-            outcome.histograms += told.histograms;
-            outcome.exemplars += told.exemplars;
-            let refusals = told.refused.iter().map(|r| refusal(position, r, tenant.out_of_order));
+            outcome.samples += series_outcome.samples;
+            outcome.histograms += series_outcome.histograms;
+            outcome.exemplars += series_outcome.exemplars;
+            let refusals =
+                series_outcome.refused.iter().map(|r| refusal(position, r, tenant.out_of_order));
             outcome.refusals.extend(refusals);
         }
         Ok(outcome)
     }
 
-    /// Positions of the series whose reference the tenant does not have.
+    /// Returns the positions of the series whose reference is unknown for the batch's tenant.
     pub(crate) fn unknown(&self, batch: &WriteBatch) -> Vec<u32> {
         let tenant = self.tenants.get(&batch.tenant);
         let known = |r: &u64| tenant.is_some_and(|t| t.series.contains(*r));
@@ -255,14 +259,14 @@ impl State {
             .collect()
     }
 
-    /// Shipped cuts leave, then every buffer is closed.
+    /// Releases the shipped cuts listed in the entry, then closes every buffer.
     fn apply_seal(&mut self, entry: &SealEntry) -> Result<()> {
-        let mut leaving = HashSet::new();
+        let mut released = HashSet::new();
         for (end, number) in &entry.release {
             let Some(cut) = self.windows.find_mut(*end, *number) else { continue };
             let Some(shipped) = cut.shipped.as_mut().filter(|_| !cut.released) else { continue };
             cut.released = true;
-            leaving.insert((*end, *number));
+            released.insert((*end, *number));
             for (id, version) in std::mem::take(&mut shipped.versions) {
                 if let Some(tenant) = self.tenants.get_mut(&id) {
                     tenant.released_at = tenant.released_at.max(version);
@@ -270,23 +274,23 @@ impl State {
             }
         }
         let Self { tenants, windows, files, removals, digest, .. } = self;
-        let leaves = |window, index| {
+        let should_release = |window, index| {
             let cut = windows.cut_at(window, index);
-            cut.is_some_and(|cut| leaving.contains(&(window, cut.number)))
+            cut.is_some_and(|cut| released.contains(&(window, cut.number)))
         };
         for tenant in tenants.values_mut() {
-            tenant.untold.clear();
+            tenant.newest_overrides.clear();
             for series in tenant.series.values_mut() {
-                if !leaving.is_empty() {
-                    series.release(files, leaves);
+                if !released.is_empty() {
+                    series.release(files, should_release);
                 }
                 series.close_all()?;
                 let samples = series.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
-                let told = samples.map(|(_, _, max)| max).max().unwrap_or(i64::MIN);
+                let newest_in_chunks = samples.map(|(_, _, max)| max).max().unwrap_or(i64::MIN);
                 if !series.is_empty() {
                     digest.series(series.reference, series.newest);
-                    if told != series.newest {
-                        tenant.untold.push((series.reference, series.newest));
+                    if newest_in_chunks != series.newest {
+                        tenant.newest_overrides.push((series.reference, series.newest));
                     }
                 }
                 Tenant::charge(&mut tenant.memory, series);
@@ -305,7 +309,7 @@ impl State {
         self.windows.last_number = number;
         let at_ms = entry.at_ms;
         let cut = CutState { number, term, index, at_ms, shipped: None, released: false };
-        let told = cut.cut(end);
+        let created = cut.cut(end);
         window.cuts.push(cut);
         window.uncut = 0;
         for tenant in self.tenants.values_mut() {
@@ -314,7 +318,7 @@ impl State {
                 Tenant::charge(&mut tenant.memory, series);
             }
         }
-        Ok(Some(told))
+        Ok(Some(created))
     }
 
     fn apply_shipped(&mut self, entry: ShippedEntry) {
@@ -325,31 +329,32 @@ impl State {
         }
     }
 
-    /// Lets go of what a durable seal has written to files: of some series.
-    pub(crate) fn place(&mut self, id: &TenantId, placement: &Placement) {
+    /// Replaces the in-memory chunks of the series in `placement` with their sealed locations.
+    pub(crate) fn apply_placement(&mut self, id: &TenantId, placement: &Placement) {
         let Some(tenant) = self.tenants.get_mut(id) else { return };
         for placed in placement.iter() {
             let Some(series) = tenant.series.get_mut(placed.reference) else { continue };
-            series.named = true;
+            series.labels_sealed = true;
             tenant.sealed_until = tenant.sealed_until.max(series.newest);
-            series.place(placed.taken, placed.merged, placed.rows);
+            series.apply_placement(placed.taken, placed.merged, placed.rows);
             Tenant::charge(&mut tenant.memory, series);
         }
     }
 }
 
-fn refusal(series: u32, refused: &Refused, out_of_order: i64) -> Refusal {
-    let Refused { reason, time, count, max_time } = *refused;
+fn refusal(series: u32, refused: &RefusedSamples, out_of_order: i64) -> Refusal {
+    let RefusedSamples { reason, time, count, max_time } = *refused;
     let detail = match reason {
         RefusalReason::OutOfOrder => format!(
-            "time {time} is not within out_of_order_window {out_of_order} ms before {max_time}, \
-             the tenant's newest"
+            "timestamp {time} is outside out_of_order_window ({out_of_order} ms before the \
+             tenant's newest timestamp, {max_time})"
         ),
-        RefusalReason::Duplicate => format!("another value is already there at time {time}"),
+        RefusalReason::Duplicate => format!("a different value already exists at timestamp {time}"),
         RefusalReason::SeriesLimit => String::new(),
-        RefusalReason::TooOld => format!("time {time} is outside what a window can hold"),
+        RefusalReason::TooOld => format!("timestamp {time} is outside the supported range"),
         RefusalReason::ExemplarTooOld => format!(
-            "time {time} is not within {} ms before {max_time}, the tenant's newest",
+            "exemplar timestamp {time} is {} ms or more before the tenant's newest timestamp, \
+             {max_time}",
             out_of_order.max(WINDOW_MS)
         ),
     };

@@ -8,31 +8,32 @@ use crate::Metrics;
 use crate::state::State;
 use crate::tenant::Tenant;
 
-/// What a partition holds at a moment.
+/// A snapshot of a partition's statistics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionStats {
     /// Index of the last applied entry.
     pub applied: u64,
-    /// Index of the last entry that the last seal made needless.
+    /// Index of the last entry covered by the last seal.
     pub sealed: u64,
-    /// Highest time of any sample, in milliseconds; `None` when there is none.
+    /// Newest sample timestamp in milliseconds, or `None` if there are no samples.
     pub max_time: Option<i64>,
-    /// Bytes of memory behind all tenants, about.
+    /// Approximate memory usage of all tenants, in bytes.
     pub memory: u64,
-    /// By tenant.
+    /// Statistics per tenant.
     pub tenants: BTreeMap<TenantId, TenantStats>,
 }
 
-/// What a partition holds of one tenant at a moment.
+/// A snapshot of one tenant's statistics in a partition.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TenantStats {
-    /// Series.
+    /// Number of series.
     pub series: u64,
-    /// Highest time of any sample, in milliseconds.
+    /// Newest sample timestamp in milliseconds, or `None` if there are no samples.
     pub max_time: Option<i64>,
-    /// Bytes of memory, about.
+    /// Approximate memory usage in bytes.
     pub memory: u64,
-    /// See [`crate::HeadRead::released_at`].
+    /// The highest catalog version that contains samples that the head has dropped. See
+    /// [`crate::HeadRead::released_at`].
     pub released_at: u64,
 }
 
@@ -57,7 +58,7 @@ impl State {
 }
 
 impl PartitionStats {
-    /// Shows the numbers in the metrics.
+    /// Updates the partition's gauges.
     pub(crate) fn export(&self, partition: u32, metrics: &Metrics) {
         let label = partition.to_string();
         let set = |gauge: &prometheus::IntGaugeVec, v: u64| {

@@ -1,6 +1,6 @@
-//! The task that applies one partition's log, entry by entry.
+//! The task that applies one partition's log in order.
 //!
-//! It alone adds to the state and takes from it; a seal only moves what is there
+//! Only this task adds data to the state or removes data from it. A seal only moves existing data
 //! into files ([`crate::sealing`]).
 
 use std::sync::Arc;
@@ -12,37 +12,37 @@ use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 use crate::decoded_batches::{DecodedBatch, DecodedBatches};
 use crate::partition::Inner;
 use crate::pending_proposals::PendingProposals;
-use crate::state::{Applied, Command, State};
-use crate::tenant::{self, Loaded};
+use crate::state::{ApplyResult, Command, State};
+use crate::tenant::{self, PreloadedChunks};
 use crate::{AppendOutcome, HeadError, Metrics, Result};
 
-/// What the task shares with the partition's callers.
+/// State shared between the apply task and the partition's callers.
 pub(crate) struct Shared {
     pub(crate) partition: u32,
     pub(crate) state: RwLock<State>,
-    /// Index of the last entry that is applied.
+    /// Index of the last applied entry.
     pub(crate) applied: watch::Sender<u64>,
     pub(crate) waiters: PendingProposals,
     pub(crate) offered: DecodedBatches,
-    /// The first failure, once there is one.
+    /// The first failure, if any.
     pub(crate) failure: watch::Sender<Option<String>>,
     pub(crate) metrics: Metrics,
 }
 
 impl Shared {
-    /// The error of a partition that no longer applies its log.
+    /// Returns the error for a partition that has stopped applying its log.
     pub(crate) fn stopped(&self) -> HeadError {
         let reason = self.failure.borrow().clone();
-        let reason = reason.unwrap_or_else(|| "it was closed".to_owned());
+        let reason = reason.unwrap_or_else(|| "the partition was closed".to_owned());
         HeadError::Stopped { partition: self.partition, reason }
     }
 
     fn fail(&self, error: &dyn std::fmt::Display) {
-        tracing::error!(partition = self.partition, %error, "the log cannot be applied further");
+        tracing::error!(partition = self.partition, %error, "failed to apply log; stopping partition");
         self.stop(error);
     }
 
-    /// Nothing is applied from here on.
+    /// Marks the partition as stopped. Only the first error is kept.
     fn stop(&self, error: &dyn std::fmt::Display) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
@@ -54,15 +54,15 @@ impl Shared {
     }
 }
 
-/// Applies entries until the log ends; those that were there before are applied
-/// already ([`crate::replay`]).
+/// Applies live entries until the subscription ends. Earlier entries were already applied by
+/// [`crate::replay`].
 pub(crate) async fn run(inner: Arc<Inner>, mut events: mpsc::Receiver<LogEvent>) {
     let shared = &*inner.shared;
-    let _closing = Closing(shared);
+    let _closing = CloseGuard(shared);
     let error = loop {
         match events.recv().await {
             Some(LogEvent::Entry(entry)) if entry.kind == EntryKind::Seal => {
-                // The files of the one before come first.
+                // Wait for the previous seal to be written.
                 let sealer = inner.sealer().await;
                 if let Err(error) = apply(shared, &entry) {
                     break error;
@@ -73,32 +73,32 @@ pub(crate) async fn run(inner: Arc<Inner>, mut events: mpsc::Receiver<LogEvent>)
                 Ok(applied) => shared.waiters.complete(entry.index, applied),
                 Err(error) => break error,
             },
-            // It has told so before.
+            // Replay has already consumed this event.
             Some(LogEvent::CaughtUp) => {}
             Some(LogEvent::Failed(error)) => break error.into(),
             None => break shared.stopped(),
         }
     };
     match &error {
-        // The log says itself why it was closed.
+        // The WAL has already logged why it closed.
         HeadError::Log(LogError::Closed { .. }) => shared.stop(&error),
         _ => shared.fail(&error),
     }
 }
 
-/// Lets waiting proposers go, however the task ends.
-struct Closing<'a>(&'a Shared);
+/// Guard that fails all waiting proposers when the task ends for any reason.
+struct CloseGuard<'a>(&'a Shared);
 
-impl Drop for Closing<'_> {
+impl Drop for CloseGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.fail(&"applying an entry panicked");
+            self.0.fail(&"panic while applying a log entry");
         }
         self.0.waiters.close();
     }
 }
 
-fn apply(shared: &Shared, entry: &Entry) -> Result<Applied> {
+fn apply(shared: &Shared, entry: &Entry) -> Result<ApplyResult> {
     let command = match shared.offered.take(&entry.payload) {
         Some(DecodedBatch { batch, removals }) if entry.kind == EntryKind::Batch => {
             Command::Batch(Box::new(batch), Some(removals))
@@ -108,24 +108,25 @@ fn apply(shared: &Shared, entry: &Entry) -> Result<Applied> {
     apply_command(shared, (entry.term, entry.index), command)
 }
 
-/// Applies the entry at a term and index; it must be the next one.
+/// Applies the entry at `term` and `index`, which must be the next entry.
 pub(crate) fn apply_command(
     shared: &Shared,
     (term, index): (u64, u64),
     command: Command,
-) -> Result<Applied> {
-    // Readers go on meanwhile; a seal does not, so chunks stay where they are.
+) -> Result<ApplyResult> {
+    // An upgradable read lock allows other readers but blocks a seal's update, so chunks cannot
+    // move while they are loaded.
     let state = shared.state.upgradable_read();
     let expected = state.applied.saturating_add(1);
     if index != expected {
-        let detail = format!("entry {expected} was expected");
+        let detail = format!("entry is out of order, expected index {expected}");
         return Err(HeadError::Entry { index, detail });
     }
-    let mut loaded = Loaded::new();
+    let mut loaded = PreloadedChunks::new();
     if let Command::Batch(batch, _) = &command {
         for (chunk, labels) in state.sealed_for(batch) {
-            if let Some(place) = tenant::place(&chunk) {
-                loaded.insert(place, chunk.decode(|| labels)?);
+            if let Some(location) = tenant::chunk_location(&chunk) {
+                loaded.insert(location, chunk.decode(|| labels)?);
             }
         }
     }
@@ -133,7 +134,7 @@ pub(crate) fn apply_command(
     let applied = state.apply((term, index), command, &loaded)?;
     drop(state);
     shared.applied.send_replace(index);
-    if let Applied::Batch(outcome) = &applied {
+    if let ApplyResult::Batch(outcome) = &applied {
         count(&shared.metrics, outcome);
     }
     let at = i64::try_from(index).unwrap_or(i64::MAX);

@@ -1,8 +1,7 @@
-//! The series of one tenant in a partition.
+//! The series of one tenant in a partition, and the rules for accepting or refusing their samples.
 //!
-//! Admission is here (DESIGN section 3): what becomes of one sample depends
-//! on the series, the tenant's highest time and the out-of-order window in
-//! force, all of which follow from the log.
+//! Whether a sample is accepted depends on its series, the tenant's newest timestamp and the
+//! current out-of-order window. All three are derived from the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -24,75 +23,77 @@ use crate::series::Series;
 use crate::series_map::SeriesMap;
 use crate::windows::Windows;
 
-/// Samples lie strictly within ±this, so that every one has a whole window.
+/// Timestamps must be strictly between `-MAX_TIME` and `MAX_TIME`, so that their window cannot
+/// overflow.
 const MAX_TIME: i64 = i64::MAX / 2;
-/// The out-of-order window of a tenant whose configuration has not come yet.
+/// The out-of-order window of a tenant before its first `Config` entry.
 pub(crate) const DEFAULT_OUT_OF_ORDER: i64 = WINDOW_MS;
-/// Metric families whose metadata is kept.
+/// Maximum number of metric families whose metadata is stored.
 const MAX_FAMILIES: usize = 100_000;
 
 /// One tenant's series and their index.
 #[derive(Debug)]
 pub(crate) struct Tenant {
     pub(crate) series: SeriesMap,
-    /// References by the hash of the labels.
+    /// Series references, keyed by label hash.
     by_labels: HashTable<u64>,
     hasher: DefaultHashBuilder,
     pub(crate) index: Index,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
-    /// Highest time of an accepted sample; `i64::MIN` when there is none.
+    /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
     pub(crate) max_time: i64,
     pub(crate) out_of_order: i64,
-    /// The highest catalog version whose commit let samples leave.
+    /// The highest catalog version that contains samples that the head has dropped after shipping.
     pub(crate) released_at: u64,
-    /// Newest times of series whose chunks did not tell at the last seal.
-    pub(crate) untold: Vec<(u64, i64)>,
-    /// Highest time of any sealed chunk; `i64::MIN` when there is none.
+    /// Reference and newest timestamp of each series whose newest timestamp could not be derived
+    /// from its chunks at the last seal.
+    pub(crate) newest_overrides: Vec<(u64, i64)>,
+    /// Newest timestamp in any sealed chunk, or `i64::MIN` if there is none.
     pub(crate) sealed_until: i64,
-    /// Bytes of memory behind the series.
+    /// Memory used by the series, in bytes.
     pub(crate) memory: usize,
 }
 
-/// What became of one series of a batch.
+/// The result of applying one series of a batch.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesOutcome {
     pub(crate) samples: u64,
     pub(crate) histograms: u64,
     pub(crate) exemplars: u64,
-    pub(crate) refused: Vec<Refused>,
+    pub(crate) refused: Vec<RefusedSamples>,
 }
 
-/// Refused samples of one series and reason.
+/// The samples of one series that were refused for one reason.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct RefusedSamples {
     pub(crate) reason: RefusalReason,
-    /// Time of the first.
+    /// Timestamp of the first refused sample.
     pub(crate) time: i64,
     pub(crate) count: u32,
-    /// The tenant's highest time when the first was refused.
+    /// The tenant's newest timestamp when the first sample was refused.
     pub(crate) max_time: i64,
 }
 
-/// File and offset of a sealed chunk.
+/// File ID and offset of a sealed chunk.
 type ChunkLocation = (u64, u64);
 
-/// Sealed chunks that were read before the state was locked.
-pub(crate) type Loaded = HashMap<ChunkLocation, Arc<Buffer>>;
+/// Sealed chunks that were read before the state was locked for writing.
+pub(crate) type PreloadedChunks = HashMap<ChunkLocation, Arc<Buffer>>;
 
-/// Where a chunk lies when it is sealed.
-pub(crate) fn place(chunk: &Chunk) -> Option<ChunkLocation> {
+/// Returns the location of a chunk if it is sealed.
+pub(crate) fn chunk_location(chunk: &Chunk) -> Option<ChunkLocation> {
     match &chunk.data {
         Data::Sealed(sealed) => Some((sealed.file.id, sealed.offset)),
         _ => None,
     }
 }
 
-/// What an admission decided.
+/// The decision to store, skip or refuse one sample.
 enum Admission {
-    /// Stored.
+    /// The sample was stored.
     Stored,
-    /// There already, with the same value.
-    There,
+    /// The same value is already stored at this timestamp.
+    AlreadyStored,
     Refused(RefusalReason),
 }
 
@@ -107,7 +108,7 @@ impl Default for Tenant {
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
             released_at: 0,
-            untold: Vec::new(),
+            newest_overrides: Vec::new(),
             sealed_until: i64::MIN,
             memory: 0,
         }
@@ -115,7 +116,7 @@ impl Default for Tenant {
 }
 
 impl Tenant {
-    /// The reference of the series with these labels.
+    /// Returns the reference of the series with the given labels.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
         let hash = self.hasher.hash_one(labels.as_bytes());
         let is = |r: &u64| {
@@ -125,8 +126,8 @@ impl Tenant {
         self.by_labels.find(hash, is).copied()
     }
 
-    /// Takes new labels under a reference higher than all before; `fill` gives
-    /// the series what it has already.
+    /// Adds a series. `reference` must be higher than all previous ones. `fill` initializes the
+    /// series with any existing data.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels, fill: impl FnOnce(&mut Series)) {
         let hash = self.hasher.hash_one(labels.as_bytes());
         let mut series = Series::new(reference, hash, self.index.add(reference, labels));
@@ -137,42 +138,42 @@ impl Tenant {
         self.by_labels.insert_unique(hash, reference, hash_of);
     }
 
-    /// The pairs of a series.
+    /// Returns the label pair IDs of a series.
     pub(crate) fn pairs(&self, reference: u64) -> Option<&[PairId]> {
         self.series.get(reference).map(|s| &*s.pairs)
     }
 
-    /// The labels of a series; empty when there is none.
+    /// Returns the labels of a series, or empty labels if it does not exist.
     pub(crate) fn labels(&self, reference: u64) -> Labels {
         let series = self.series.get(reference);
         series.map_or_else(Labels::empty, |s| self.index.dictionary().labels(&s.pairs))
     }
 
-    /// Removes the series that hold nothing; returns how many.
+    /// Removes all empty series and returns their number.
     pub(crate) fn remove_empty(&mut self) -> u64 {
         let empty = self.series.values().filter(|s| s.is_empty());
-        let mut gone: Vec<(u64, Pairs)> =
+        let mut removed: Vec<(u64, Pairs)> =
             empty.map(|s| (s.reference, Arc::clone(&s.pairs))).collect();
-        if gone.is_empty() {
+        if removed.is_empty() {
             return 0;
         }
-        gone.sort_unstable_by_key(|(r, _)| *r);
-        self.index.remove(&gone);
-        for (reference, _) in &gone {
+        removed.sort_unstable_by_key(|(r, _)| *r);
+        self.index.remove(&removed);
+        for (reference, _) in &removed {
             let Some(series) = self.series.remove(*reference) else { continue };
             self.memory = self.memory.saturating_sub(series.charged as usize);
-            if let Ok(place) = self.by_labels.find_entry(series.hash, |r| r == reference) {
-                place.remove();
+            if let Ok(entry) = self.by_labels.find_entry(series.hash, |r| r == reference) {
+                entry.remove();
             }
         }
         let hash_of = |r: &u64| self.series.get(*r).map_or(0, |s| s.hash);
         if self.by_labels.len() * 4 < self.by_labels.capacity() {
             self.by_labels.shrink_to_fit(hash_of);
         }
-        gone.len() as u64
+        removed.len() as u64
     }
 
-    /// Brings a series' account up to date.
+    /// Updates the tenant's `memory` total with the current size of `series`.
     pub(crate) fn charge(memory: &mut usize, series: &mut Series) {
         Self::charge_with(memory, series.memory(), series);
     }
@@ -183,24 +184,23 @@ impl Tenant {
         series.charged = now;
     }
 
-    /// Keeps what a metric family says of itself; the newest last.
+    /// Stores metadata for a metric family, keeping the newest last.
     pub(crate) fn add_metadata(&mut self, metric: &str, metadata: Metadata) {
         if !self.metadata.contains_key(metric) && self.metadata.len() >= MAX_FAMILIES {
             return;
         }
-        let known = self.metadata.entry(metric.into()).or_default();
-        if known.last() == Some(&metadata) {
+        let versions = self.metadata.entry(metric.into()).or_default();
+        if versions.last() == Some(&metadata) {
             return;
         }
-        known.retain(|m| *m != metadata);
-        known.push(metadata);
-        if known.len() > MAX_METADATA {
-            known.remove(0);
+        versions.retain(|m| *m != metadata);
+        versions.push(metadata);
+        if versions.len() > MAX_METADATA {
+            versions.remove(0);
         }
     }
 
-    /// Sealed chunks that must be read before [`Tenant::apply`] can tell
-    /// whether a sample is there already.
+    /// Adds to `out` the sealed chunks that [`Tenant::apply`] needs to detect duplicate samples.
     pub(crate) fn sealed_at(
         &self,
         reference: u64,
@@ -209,14 +209,14 @@ impl Tenant {
         out: &mut Vec<(Chunk, Labels)>,
     ) {
         let Some(series) = self.series.get(reference) else { return };
-        let mut wanted: HashMap<ChunkLocation, Chunk> = HashMap::new();
+        let mut needed: HashMap<ChunkLocation, Chunk> = HashMap::new();
         let floats = batch.floats.iter().map(|s| s.time);
         let times = floats.chain(batch.histograms.iter().map(|s| s.time));
         for time in times.filter(|t| *t <= series.newest) {
-            let there = series.chunks_at(files, time);
-            wanted.extend(there.filter_map(|c| Some((place(&c)?, c))));
+            let existing = series.chunks_at(files, time);
+            needed.extend(existing.filter_map(|c| Some((chunk_location(&c)?, c))));
         }
-        out.extend(wanted.into_values().map(|chunk| (chunk, self.labels(reference))));
+        out.extend(needed.into_values().map(|chunk| (chunk, self.labels(reference))));
     }
 
     /// Applies one series of a batch.
@@ -226,14 +226,14 @@ impl Tenant {
         batch: BatchSeries,
         index: u64,
         windows: &mut Windows,
-        (files, loaded): (&Files, &Loaded),
+        (files, loaded): (&Files, &PreloadedChunks),
     ) -> Result<SeriesOutcome> {
         let mut outcome = SeriesOutcome::default();
         let Some(series) = self.series.get_mut(reference) else { return Ok(outcome) };
         let (chunks, open) = (series.unsealed().len(), series.open_memory());
         for Sample { time, value, start } in in_order(batch.floats, batch.histograms) {
             let is_float = matches!(value, Value::Float(_));
-            let admission = Admit {
+            let admission = AdmissionContext {
                 series: &mut *series,
                 max_time: &mut self.max_time,
                 out_of_order: self.out_of_order,
@@ -245,8 +245,8 @@ impl Tenant {
             .sample(time, value, start)?;
             match admission {
                 Admission::Refused(reason) => outcome.refuse(reason, time, self.max_time),
-                Admission::Stored | Admission::There if is_float => outcome.samples += 1,
-                Admission::Stored | Admission::There => outcome.histograms += 1,
+                Admission::Stored | Admission::AlreadyStored if is_float => outcome.samples += 1,
+                Admission::Stored | Admission::AlreadyStored => outcome.histograms += 1,
             }
         }
         // Exemplars are often older than the scrape that carried them.
@@ -262,7 +262,7 @@ impl Tenant {
                 }
             }
         }
-        // Most appends close no chunk, and change the buffers alone.
+        // Most appends close no chunk, so only the buffer sizes change.
         let bytes = match series.unsealed().len() == chunks {
             true => (series.charged as usize + series.open_memory()).saturating_sub(open),
             false => series.memory(),
@@ -272,42 +272,44 @@ impl Tenant {
     }
 }
 
-/// What closed chunks have at the time of a sample.
-struct Found {
-    /// What they decide.
+/// The result of looking up a sample's timestamp in the closed chunks.
+struct ChunkLookup {
+    /// The decision for the sample, or `None` if the closed chunks do not determine it.
     admission: Option<Admission>,
-    /// Whether the same value is in a cut.
+    /// Whether a cut already contains the same value.
     was_cut: bool,
 }
 
-/// One sample at the door.
-struct Admit<'a> {
+/// The context for admitting one sample.
+struct AdmissionContext<'a> {
     series: &'a mut Series,
     max_time: &'a mut i64,
     out_of_order: i64,
     windows: &'a mut Windows,
     files: &'a Files,
-    loaded: &'a Loaded,
+    loaded: &'a PreloadedChunks,
     index: u64,
 }
 
-impl Admit<'_> {
+impl AdmissionContext<'_> {
     fn sample(&mut self, time: i64, value: Value, start: i64) -> Result<Admission> {
         if !(-MAX_TIME < time && time < MAX_TIME) {
             return Ok(Admission::Refused(RefusalReason::TooOld));
         }
-        let value = value.normal();
+        let value = value.normalize();
         if time > self.series.newest {
             self.series.push(time, value, start, self.index)?;
         } else {
-            let buffered = self.series.buffered(time).map(|there| told(&there, &value));
-            if let Some(Admission::There) = buffered {
-                return Ok(Admission::There);
+            let buffered =
+                self.series.buffered(time).map(|existing| compare_values(&existing, &value));
+            if let Some(Admission::AlreadyStored) = buffered {
+                return Ok(Admission::AlreadyStored);
             }
-            let Found { admission, was_cut } = self.in_chunks(time, &value)?;
+            let ChunkLookup { admission, was_cut } = self.in_chunks(time, &value)?;
             match admission.or(buffered) {
-                // It is in a block beside the value that came later.
-                Some(_) if was_cut => return Ok(Admission::There),
+                // A cut already contains this value, and a conflicting value was stored after the
+                // cut. Accept the sample without storing it again.
+                Some(_) if was_cut => return Ok(Admission::AlreadyStored),
                 Some(admission) => return Ok(admission),
                 None => {}
             }
@@ -321,44 +323,51 @@ impl Admit<'_> {
         Ok(Admission::Stored)
     }
 
-    /// Looks among the closed chunks. A different value in a shipped one is no
-    /// reason to refuse: the merge of blocks decides. The same value in one that was cut
-    /// is no reason not to store it again: its block may lose it to a deletion.
-    fn in_chunks(&mut self, time: i64, value: &Value) -> Result<Found> {
-        let mut found = Found { admission: None, was_cut: false };
+    /// Looks for an existing sample at `time` in the closed chunks and compares it with `value`.
+    ///
+    /// If a shipped chunk has a different value, the new sample is not refused, because merging the
+    /// blocks resolves the conflict. If a chunk in a cut has the same value, the new sample is
+    /// stored again, because a deletion may remove the earlier copy from that cut's block.
+    fn in_chunks(&mut self, time: i64, value: &Value) -> Result<ChunkLookup> {
+        let mut lookup = ChunkLookup { admission: None, was_cut: false };
         for chunk in self.series.chunks_at(self.files, time) {
-            let buffer = match place(&chunk).and_then(|p| self.loaded.get(&p)) {
+            let buffer = match chunk_location(&chunk).and_then(|p| self.loaded.get(&p)) {
                 Some(buffer) => Arc::clone(buffer),
                 None => chunk.decode(Labels::empty)?,
             };
-            let Some(there) = buffer.get(time) else { continue };
+            let Some(existing) = buffer.get(time) else { continue };
             let cut = self.windows.cut_at(chunk.window(), chunk.last_index);
             let shipped = cut.is_some_and(|c| c.shipped.is_some());
-            match told(&there, value) {
+            match compare_values(&existing, value) {
                 Admission::Refused(_) if shipped => {}
-                Admission::Refused(reason) => found.admission = Some(Admission::Refused(reason)),
-                _ if cut.is_some() => found.was_cut = true,
-                same => return Ok(Found { admission: Some(same), ..found }),
+                Admission::Refused(reason) => lookup.admission = Some(Admission::Refused(reason)),
+                _ if cut.is_some() => lookup.was_cut = true,
+                same => return Ok(ChunkLookup { admission: Some(same), ..lookup }),
             }
         }
-        Ok(found)
+        Ok(lookup)
     }
 }
 
-fn told(there: &Value, value: &Value) -> Admission {
-    if there.same(value) { Admission::There } else { Admission::Refused(RefusalReason::Duplicate) }
+fn compare_values(existing: &Value, value: &Value) -> Admission {
+    if existing.same(value) {
+        Admission::AlreadyStored
+    } else {
+        Admission::Refused(RefusalReason::Duplicate)
+    }
 }
 
 impl SeriesOutcome {
     fn refuse(&mut self, reason: RefusalReason, time: i64, max_time: i64) {
         match self.refused.iter_mut().find(|r| r.reason == reason) {
             Some(refused) => refused.count += 1,
-            None => self.refused.push(Refused { reason, time, count: 1, max_time }),
+            None => self.refused.push(RefusedSamples { reason, time, count: 1, max_time }),
         }
     }
 }
 
-/// The samples by time; among equal times floats first, then as sent.
+/// Returns the samples sorted by time. For equal timestamps, floats come first, then the order
+/// sent.
 fn in_order(
     floats: Samples<f64>,
     histograms: Samples<Arc<Histogram>>,

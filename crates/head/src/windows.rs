@@ -1,8 +1,8 @@
-//! The cuts of each window, and which cut a chunk belongs to.
+//! Tracks the cuts of each window and maps chunks to cuts.
 //!
-//! A cut holds what was applied before it and is in no earlier cut of the
-//! window. Since buffers are closed at a cut, the index of a chunk's last
-//! entry decides for all of it; nothing is written to chunks.
+//! A cut contains the samples applied before it that are in no earlier cut of the window. Buffers
+//! are closed at a cut, so the index of a chunk's last entry determines the cut for the whole
+//! chunk. Chunks are never modified.
 
 use std::collections::BTreeMap;
 
@@ -10,68 +10,68 @@ use varve_model::TenantId;
 
 use crate::Cut;
 
-/// One cut and what became of it.
+/// A cut and its shipping state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CutState {
     pub(crate) number: u64,
     pub(crate) term: u64,
     pub(crate) index: u64,
-    /// When it was proposed, in milliseconds since the epoch.
+    /// Proposal time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
     pub(crate) shipped: Option<ShippedState>,
-    /// Whether its samples have left the head.
+    /// Whether the cut's samples have been dropped from the head.
     pub(crate) released: bool,
 }
 
-/// That a cut's blocks are in the catalog.
+/// The record that a cut's blocks are committed to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShippedState {
-    /// When it was proposed, in milliseconds since the epoch.
+    /// Proposal time of the `Shipped` entry, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// By tenant, the catalog version that names its block.
+    /// For each tenant, the catalog version that added its block.
     pub(crate) versions: BTreeMap<TenantId, u64>,
 }
 
-/// What is known of one window.
+/// The state of one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Window {
-    /// Samples and exemplars that are in no cut.
+    /// Number of samples and exemplars that are not in any cut.
     pub(crate) uncut: u64,
-    /// In order of index.
+    /// The window's cuts, ordered by log index.
     pub(crate) cuts: Vec<CutState>,
 }
 
-/// All windows of a partition, by their ends.
+/// All windows of a partition, keyed by end time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Windows {
     pub(crate) by_end: BTreeMap<i64, Window>,
-    /// The highest number that a cut ever had.
+    /// The highest cut number ever assigned.
     pub(crate) last_number: u64,
 }
 
 impl Windows {
-    /// The first cut of a window behind a log index: that of a chunk, by its
-    /// window and last entry. `None` while it is in none.
+    /// Returns the cut that contains a chunk whose last log entry is `index`, or `None` if the
+    /// chunk is not in a cut yet. The result is the window's first cut after that log index.
     pub(crate) fn cut_at(&self, end: i64, index: u64) -> Option<&CutState> {
         let cuts = &self.by_end.get(&end)?.cuts;
         cuts.get(cuts.partition_point(|c| c.index <= index))
     }
 
-    /// Which chunks of a tenant readers need not be given who read the blocks of
-    /// a catalog version, too (0 = none). To be used when the lock is gone.
-    pub(crate) fn in_blocks(&self, tenant: &TenantId, version: u64) -> InBlocks {
+    /// Returns a snapshot that records which cuts are in the tenant's blocks at catalog `version`.
+    /// Version 0 has no blocks. The snapshot can be used without the state lock.
+    pub(crate) fn in_blocks(&self, tenant: &TenantId, version: u64) -> CutVisibility {
         let cuts =
             |w: &Window| w.cuts.iter().map(|c| (c.index, c.is_in(tenant, version))).collect();
         let windows = self.by_end.iter().filter(|(_, w)| !w.cuts.is_empty());
-        InBlocks(windows.map(|(end, w)| (*end, cuts(w))).collect())
+        CutVisibility(windows.map(|(end, w)| (*end, cuts(w))).collect())
     }
 
-    /// Notes samples that are in no cut.
+    /// Increases a window's count of uncut samples.
     pub(crate) fn add_uncut(&mut self, end: i64, count: u64) {
         self.by_end.entry(end).or_default().uncut += count;
     }
 
-    /// Takes back what [`Windows::add_uncut`] noted.
+    /// Decreases a window's count of uncut samples, reverting [`Windows::add_uncut`].
     pub(crate) fn take_uncut(&mut self, end: i64, count: u64) {
         if let Some(window) = self.by_end.get_mut(&end) {
             window.uncut = window.uncut.saturating_sub(count);
@@ -86,18 +86,18 @@ impl Windows {
         self.by_end.get_mut(&end)?.cuts.iter_mut().find(|c| c.number == number)
     }
 
-    /// Cuts that have not shipped, oldest window first.
+    /// Returns the cuts that have not been shipped, oldest window first.
     pub(crate) fn unfinished(&self) -> Vec<Cut> {
         let cuts = self.by_end.iter().flat_map(|(end, w)| w.cuts.iter().map(move |c| (*end, c)));
         cuts.filter(|(_, c)| c.shipped.is_none()).map(|(end, c)| c.cut(end)).collect()
     }
 
-    /// Cuts whose hold time is over at `now`. Of one window they leave in the
-    /// order in which they were cut.
+    /// Returns the shipped cuts whose retention has expired at `now`. The cuts of one window are
+    /// released in the order they were made.
     pub(crate) fn releasable(&self, now: i64, hold_ms: i64) -> Vec<(i64, u64)> {
         let over = |c: &&CutState| {
-            let held = |s: &ShippedState| now >= s.at_ms.saturating_add(hold_ms);
-            c.released || c.shipped.as_ref().is_some_and(held)
+            let expired = |s: &ShippedState| now >= s.at_ms.saturating_add(hold_ms);
+            c.released || c.shipped.as_ref().is_some_and(expired)
         };
         let window = |(end, w): (&i64, &Window)| {
             let due = w.cuts.iter().take_while(over).filter(|c| !c.released);
@@ -106,8 +106,10 @@ impl Windows {
         self.by_end.iter().flat_map(window).collect()
     }
 
-    /// Forgets windows of which nothing is left: all cuts released at least
-    /// `age_ms` ago, and no file (`in_files`) that still holds samples of them.
+    /// Removes the windows that have no data left.
+    ///
+    /// A window is removed if it has no uncut samples, all its cuts are released and at least
+    /// `age_ms` old, and `in_files` returns `false` for it.
     pub(crate) fn prune(&mut self, now: i64, age_ms: i64, in_files: impl Fn(i64) -> bool) {
         self.by_end.retain(|end, w| {
             let old = |c: &CutState| c.released && c.at_ms.saturating_add(age_ms) <= now;
@@ -116,13 +118,13 @@ impl Windows {
     }
 }
 
-/// The cuts of each window: their log indexes, and whether a reader finds their
-/// samples in blocks.
+/// A record of the cuts that a reader gets from blocks instead of from the head. For each window,
+/// it holds the log index of every cut and whether the reader's blocks contain that cut.
 #[derive(Debug)]
-pub(crate) struct InBlocks(BTreeMap<i64, Vec<(u64, bool)>>);
+pub(crate) struct CutVisibility(BTreeMap<i64, Vec<(u64, bool)>>);
 
-impl InBlocks {
-    /// Whether the reader finds a chunk in blocks, by its window and last entry.
+impl CutVisibility {
+    /// Returns whether the chunk with this window and last entry index is in the reader's blocks.
     pub(crate) fn has(&self, window: i64, index: u64) -> bool {
         let cuts = self.0.get(&window).map_or(&[][..], Vec::as_slice);
         let at = cuts.partition_point(|(cut, _)| *cut <= index);
@@ -131,8 +133,8 @@ impl InBlocks {
 }
 
 impl CutState {
-    /// Whether its samples of a tenant are in blocks that a version names, or
-    /// that were made from them.
+    /// Returns whether the tenant's samples in this cut are in the blocks of catalog `version`, or
+    /// in blocks compacted from them.
     fn is_in(&self, tenant: &TenantId, version: u64) -> bool {
         let since = self.shipped.as_ref().and_then(|s| s.versions.get(tenant));
         since.is_some_and(|since| *since <= version)

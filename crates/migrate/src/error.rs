@@ -1,83 +1,86 @@
-//! Errors of import and export.
+//! Import and export errors.
 
 use std::path::Path;
 
 use varve_bucket::{BucketError, CatalogError};
 
-/// Why blocks did not come in or go out.
+/// An error of an import or export.
 #[derive(Debug, thiserror::Error)]
-pub enum ExchangeError {
-    /// The local disk.
-    #[error("{action} {path}: {source}")]
+pub enum MigrateError {
+    /// A local file operation failed.
+    #[error("failed to {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation, such as `read`.
         action: &'static str,
-        /// With which file.
+        /// The path of the file or directory.
         path: String,
-        /// Why it failed.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A folder or bucket of blocks that cannot be used as it was given.
-    #[error("{place}: {detail}")]
-    Place {
-        /// What was given.
-        place: String,
-        /// What is wrong with it.
+    /// The source or destination cannot be used.
+    #[error("{location}: {detail}")]
+    Location {
+        /// The path or URL.
+        location: String,
+        /// The reason why it cannot be used.
         detail: String,
     },
-    /// One of several blocks that belong together.
+    /// One block of a job with several blocks failed.
     #[error("{path}: {source}")]
-    Among {
-        /// Its folder.
+    InBlock {
+        /// The block's directory, relative to the source.
         path: String,
-        /// What is wrong with it.
-        source: Box<ExchangeError>,
+        /// The error for the failed block.
+        source: Box<MigrateError>,
     },
-    /// A block of Prometheus' format.
+    /// A Prometheus TSDB block could not be read or written.
     #[error(transparent)]
     Tsdb(#[from] varve_tsdb::block::BlockError),
-    /// A sample at a time that no block of Varve can hold.
-    #[error("series {labels} has a sample {time} ms from 1970, at most {most} are taken")]
+    /// A sample's timestamp is outside the range that Varve can store.
+    #[error(
+        "series {labels} has a sample at {time} ms since the epoch, outside the supported range \
+         of ±{max} ms"
+    )]
     Time {
-        /// Whose sample it is.
+        /// The labels of the series.
         labels: varve_model::Labels,
-        /// When it is.
+        /// The sample's timestamp, in milliseconds since the epoch.
         time: i64,
-        /// The farthest time.
-        most: i64,
+        /// The maximum supported distance from the epoch, in milliseconds.
+        max: i64,
     },
-    /// A block of Varve.
+    /// A Varve block could not be read or written.
     #[error(transparent)]
     Block(#[from] varve_block::BlockError),
-    /// A bucket.
+    /// A bucket operation failed.
     #[error(transparent)]
     Bucket(Box<BucketError>),
-    /// The catalog of a tenant.
+    /// A catalog operation failed.
     #[error(transparent)]
     Catalog(Box<CatalogError>),
-    /// A thread that has ended early.
-    #[error("work was cut off: {0}")]
-    CutOff(#[from] tokio::task::JoinError),
+    /// A worker task panicked or was canceled.
+    #[error("worker task failed: {0}")]
+    Task(#[from] tokio::task::JoinError),
 }
 
-impl ExchangeError {
+impl MigrateError {
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.display().to_string();
         move |source| Self::Io { action, path, source }
     }
 }
 
-impl From<BucketError> for ExchangeError {
+impl From<BucketError> for MigrateError {
     fn from(error: BucketError) -> Self {
         Self::Bucket(Box::new(error))
     }
 }
 
-impl From<CatalogError> for ExchangeError {
+impl From<CatalogError> for MigrateError {
     fn from(error: CatalogError) -> Self {
         Self::Catalog(Box::new(error))
     }
 }
 
-/// The result of import and export.
-pub(crate) type Result<T, E = ExchangeError> = std::result::Result<T, E>;
+/// The result of an import or export operation.
+pub(crate) type Result<T, E = MigrateError> = std::result::Result<T, E>;

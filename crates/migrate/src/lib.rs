@@ -1,18 +1,20 @@
-//! History that comes in from Prometheus' blocks, and goes out as such.
+//! Tools for migrating data to and from Varve.
 //!
-//! [`import`] reads what Prometheus, Thanos, Mimir and Cortex keep and makes
-//! blocks of Varve of it, [`export`] the other way round. Both kinds of blocks
-//! have their series in an order of their own, so series are sorted on the way,
-//! in runs on the local disk (`sorter.rs`).
+//! [`import`] converts Prometheus, Thanos, Mimir and Cortex blocks to Varve blocks, and [`export`]
+//! does the reverse. The two formats order series differently, so both use an external sort on the
+//! local disk (`sorter.rs`). [`commands`] implements `varve tools` on top of them, and adds query
+//! comparison and catalog rebuilds.
 
+pub mod commands;
 pub mod export;
 pub mod import;
 
+mod compare;
 mod error;
-mod place;
+mod location;
 mod scratch;
 mod sorter;
 
-pub use error::ExchangeError;
-pub use place::Place;
+pub use error::MigrateError;
+pub use location::Location;
 pub use scratch::Scratch;

@@ -1,7 +1,8 @@
-//! Folders for work under way, on the local disk.
+//! Temporary working directories on the local disk.
 //!
-//! Each has a file beside it that its process locks: one that is not locked
-//! belongs to nobody, and goes when the next process opens the place.
+//! Each directory has a lock file next to it, which the owning process keeps locked. An unlocked
+//! file means that the process has exited. The next process that creates a scratch directory
+//! removes such abandoned directories.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -9,12 +10,12 @@ use std::path::{Path, PathBuf};
 use ulid::Ulid;
 use varve_runtime::random_bytes;
 
-use crate::ExchangeError;
+use crate::MigrateError;
 use crate::error::Result;
 
 const LOCK: &str = "lock";
 
-/// A folder of this process' own; removed when it is dropped.
+/// A temporary directory that belongs to this process and is removed on drop.
 pub struct Scratch {
     path: PathBuf,
     lock: PathBuf,
@@ -22,30 +23,30 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Makes a folder in `place`, which is created if it is not there, and
-    /// removes those of processes that are gone. Blocks.
+    /// Creates a scratch directory in `parent`, and removes those left by dead processes. Creates
+    /// `parent` if necessary. Blocks the calling thread.
     ///
     /// # Errors
-    /// When the disk refuses.
-    pub fn create(place: &Path) -> Result<Self> {
-        fs::create_dir_all(place).map_err(ExchangeError::io("create", place))?;
-        remove_left(place)?;
-        let path = place.join(Ulid::from_bytes(random_bytes()).to_string());
+    /// Fails if a file system operation fails.
+    pub fn create(parent: &Path) -> Result<Self> {
+        fs::create_dir_all(parent).map_err(MigrateError::io("create", parent))?;
+        remove_abandoned(parent)?;
+        let path = parent.join(Ulid::from_bytes(random_bytes()).to_string());
         let lock = path.with_extension(LOCK);
-        let locked = File::create_new(&lock).map_err(ExchangeError::io("create", &lock))?;
-        locked.lock().map_err(ExchangeError::io("lock", &lock))?;
-        fs::create_dir(&path).map_err(ExchangeError::io("create", &path))?;
+        let locked = File::create_new(&lock).map_err(MigrateError::io("create", &lock))?;
+        locked.lock().map_err(MigrateError::io("lock", &lock))?;
+        fs::create_dir(&path).map_err(MigrateError::io("create", &path))?;
         Ok(Self { path, lock, _locked: locked })
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A new, empty folder in it.
-    pub(crate) fn folder(&self) -> Result<Folder> {
-        Folder::create(self.path.join(Ulid::from_bytes(random_bytes()).to_string()))
+    /// Creates an empty subdirectory.
+    pub(crate) fn create_dir(&self) -> Result<TempDir> {
+        TempDir::create(self.path.join(Ulid::from_bytes(random_bytes()).to_string()))
     }
 }
 
@@ -53,18 +54,18 @@ impl Drop for Scratch {
     fn drop(&mut self) {
         remove(&self.path);
         if let Err(error) = fs::remove_file(&self.lock) {
-            tracing::warn!(%error, path = %self.lock.display(), "remove scratch lock");
+            tracing::warn!(%error, path = %self.lock.display(), "failed to remove scratch lock file");
         }
     }
 }
 
-/// A folder that is removed when it is dropped.
-pub(crate) struct Folder(PathBuf);
+/// A directory that is removed on drop.
+pub(crate) struct TempDir(PathBuf);
 
-impl Folder {
-    /// Makes it; there must be none.
+impl TempDir {
+    /// Creates the directory, which must not exist.
     pub(crate) fn create(path: PathBuf) -> Result<Self> {
-        fs::create_dir(&path).map_err(ExchangeError::io("create", &path))?;
+        fs::create_dir(&path).map_err(MigrateError::io("create", &path))?;
         Ok(Self(path))
     }
 
@@ -73,32 +74,32 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         remove(&self.0);
     }
 }
 
-fn remove(folder: &Path) {
-    match fs::remove_dir_all(folder) {
+fn remove(dir: &Path) {
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %folder.display(), "remove scratch folder");
+            tracing::warn!(%error, path = %dir.display(), "failed to remove scratch directory");
         }
         _ => {}
     }
 }
 
-fn remove_left(place: &Path) -> Result<()> {
-    for entry in fs::read_dir(place).map_err(ExchangeError::io("list", place))? {
-        let path = entry.map_err(ExchangeError::io("list", place))?.path();
+fn remove_abandoned(parent: &Path) -> Result<()> {
+    for entry in fs::read_dir(parent).map_err(MigrateError::io("list", parent))? {
+        let path = entry.map_err(MigrateError::io("list", parent))?.path();
         if path.extension().is_none_or(|extension| extension != LOCK) {
             continue;
         }
-        // Another process may be quicker.
+        // Another process may have removed the file already.
         let Ok(file) = File::open(&path) else { continue };
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => {}
-            Err(TryLockError::Error(error)) => return Err(ExchangeError::io("lock", &path)(error)),
+            Err(TryLockError::Error(error)) => return Err(MigrateError::io("lock", &path)(error)),
             Ok(()) => {
                 remove(&path.with_extension(""));
                 let _ = fs::remove_file(&path);

@@ -1,5 +1,4 @@
-//! Sorts series that do not fit into memory: in runs on the local disk, which
-//! are merged as they are read.
+//! An external merge sort for series that do not fit in memory.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -11,137 +10,138 @@ use varve_block::{ChunkKind, EncodedChunk};
 use varve_model::Labels;
 use varve_model::varint::{put_varint, put_zigzag, take_varint, unzigzag};
 
-use crate::ExchangeError;
+use crate::MigrateError;
 use crate::error::Result;
 
-/// Bytes of series that are held before a run is written.
+/// Bytes of series that are buffered before a sorted run is written to disk.
 const RUN_BYTES: usize = 128 << 20;
-/// Runs that are read at once; more are merged into fewer first.
-const OPEN_RUNS: usize = 64;
-/// Bytes that are read or written of a run at a time.
-const BUFFER: usize = 256 << 10;
+/// Maximum number of runs merged at once. More runs are merged in several passes.
+const MAX_OPEN_RUNS: usize = 64;
+/// Size of the I/O buffer of each run.
+const IO_BUFFER_BYTES: usize = 256 << 10;
 
-/// How series follow one another in a part.
+/// The comparison function for series whose fragments have the same `part`.
 pub(crate) type Order = fn(&Labels, &Labels) -> Ordering;
 
-/// Samples of one series.
+/// A subset of the chunks of one series. Fragments are the items that the sorter orders.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Piece {
-    /// The part that they go into, such as the end of a day. Parts come in
-    /// order of their numbers.
+pub(crate) struct Fragment {
+    /// The primary sort key, such as the end of the day that contains the samples.
     pub(crate) part: i64,
     pub(crate) labels: Labels,
-    /// Which replica they are from.
+    /// The number of the replica that the samples come from.
     pub(crate) replica: u32,
     pub(crate) chunks: Vec<EncodedChunk>,
 }
 
-/// Takes pieces in any order.
+/// Accepts fragments in any order and sorts them.
 pub(crate) struct Sorter {
-    folder: PathBuf,
+    dir: PathBuf,
     order: Order,
     run_bytes: usize,
-    held: Vec<Piece>,
+    buffered: Vec<Fragment>,
     bytes: usize,
     runs: Vec<PathBuf>,
-    written: usize,
+    runs_written: usize,
 }
 
 impl Sorter {
-    /// A sorter that writes its runs into `folder`; they are the caller's to
-    /// remove.
-    pub(crate) fn new(folder: &Path, order: Order) -> Self {
-        Self::with_run_bytes(folder, order, RUN_BYTES)
+    /// Creates a sorter that writes its runs to `dir`. The caller must remove `dir` afterwards.
+    pub(crate) fn new(dir: &Path, order: Order) -> Self {
+        Self::with_run_bytes(dir, order, RUN_BYTES)
     }
 
-    fn with_run_bytes(folder: &Path, order: Order, run_bytes: usize) -> Self {
-        let folder = folder.to_owned();
-        let (held, runs) = (Vec::new(), Vec::new());
-        Self { folder, order, run_bytes, held, bytes: 0, runs, written: 0 }
+    fn with_run_bytes(dir: &Path, order: Order, run_bytes: usize) -> Self {
+        let dir = dir.to_owned();
+        let (buffered, runs) = (Vec::new(), Vec::new());
+        Self { dir, order, run_bytes, buffered, bytes: 0, runs, runs_written: 0 }
     }
 
-    pub(crate) fn push(&mut self, piece: Piece) -> Result<()> {
-        self.bytes += piece.memory();
-        self.held.push(piece);
+    pub(crate) fn push(&mut self, fragment: Fragment) -> Result<()> {
+        self.bytes += fragment.memory();
+        self.buffered.push(fragment);
         if self.bytes >= self.run_bytes {
-            self.write_held()?;
+            self.spill()?;
         }
         Ok(())
     }
 
-    /// All pieces in order: by part, then by series.
+    /// Returns all fragments, ordered by part and then by series.
     pub(crate) fn sorted(mut self) -> Result<Sorted> {
         if !self.runs.is_empty() {
-            self.write_held()?;
+            self.spill()?;
         }
-        while self.runs.len() > OPEN_RUNS {
-            let some = self.runs.drain(..OPEN_RUNS).map(|run| Run::open(&run));
-            let merged = Sorted::new(some.collect::<Result<_>>()?, self.order)?;
+        while self.runs.len() > MAX_OPEN_RUNS {
+            let batch = self.runs.drain(..MAX_OPEN_RUNS).map(|run| Run::open(&run));
+            let merged = Sorted::new(batch.collect::<Result<_>>()?, self.order)?;
             self.write_run(merged)?;
         }
         let mut runs: Vec<Run> =
             self.runs.iter().map(|run| Run::open(run)).collect::<Result<_>>()?;
-        self.sort_held();
-        runs.push(Run::Held(std::mem::take(&mut self.held).into_iter()));
+        self.sort_buffered();
+        runs.push(Run::Memory(std::mem::take(&mut self.buffered).into_iter()));
         Sorted::new(runs, self.order)
     }
 
-    fn sort_held(&mut self) {
+    fn sort_buffered(&mut self) {
         let order = self.order;
-        let compare = |a: &Piece, b: &Piece| compare(order, a, b);
-        self.held.sort_by(compare);
+        let compare = |a: &Fragment, b: &Fragment| compare(order, a, b);
+        self.buffered.sort_by(compare);
         self.bytes = 0;
     }
 
-    fn write_held(&mut self) -> Result<()> {
-        self.sort_held();
-        let held = std::mem::take(&mut self.held);
-        self.write_run(held.into_iter().map(Ok))
+    fn spill(&mut self) -> Result<()> {
+        self.sort_buffered();
+        let buffered = std::mem::take(&mut self.buffered);
+        self.write_run(buffered.into_iter().map(Ok))
     }
 
-    fn write_run(&mut self, pieces: impl Iterator<Item = Result<Piece>>) -> Result<()> {
-        let path = self.folder.join(format!("run-{}", self.written));
-        self.written += 1;
-        let file = File::create_new(&path).map_err(ExchangeError::io("create", &path))?;
-        let mut file = BufWriter::with_capacity(BUFFER, file);
+    fn write_run(&mut self, fragments: impl Iterator<Item = Result<Fragment>>) -> Result<()> {
+        let path = self.dir.join(format!("run-{}", self.runs_written));
+        self.runs_written += 1;
+        let file = File::create_new(&path).map_err(MigrateError::io("create", &path))?;
+        let mut file = BufWriter::with_capacity(IO_BUFFER_BYTES, file);
         let mut bytes = Vec::new();
-        for piece in pieces {
+        for fragment in fragments {
             bytes.clear();
-            piece?.put(&mut bytes);
+            fragment?.encode(&mut bytes);
             let len = (bytes.len() as u64).to_le_bytes();
-            let written = file.write_all(&len).and_then(|()| file.write_all(&bytes));
-            written.map_err(ExchangeError::io("write", &path))?;
+            let result = file.write_all(&len).and_then(|()| file.write_all(&bytes));
+            result.map_err(MigrateError::io("write", &path))?;
         }
-        file.flush().map_err(ExchangeError::io("write", &path))?;
+        file.flush().map_err(MigrateError::io("write", &path))?;
         self.runs.push(path);
         Ok(())
     }
 }
 
-fn compare(order: Order, a: &Piece, b: &Piece) -> Ordering {
+fn compare(order: Order, a: &Fragment, b: &Fragment) -> Ordering {
     a.part.cmp(&b.part).then_with(|| order(&a.labels, &b.labels))
 }
 
 /// A sorted run, on disk or in memory.
 enum Run {
     File { path: PathBuf, file: BufReader<File> },
-    Held(std::vec::IntoIter<Piece>),
+    Memory(std::vec::IntoIter<Fragment>),
 }
 
 impl Run {
     fn open(path: &Path) -> Result<Self> {
-        let file = File::open(path).map_err(ExchangeError::io("open", path))?;
-        // Its bytes stay until it is closed.
-        std::fs::remove_file(path).map_err(ExchangeError::io("remove", path))?;
-        Ok(Self::File { path: path.to_owned(), file: BufReader::with_capacity(BUFFER, file) })
+        let file = File::open(path).map_err(MigrateError::io("open", path))?;
+        // Unlink the file now. Its contents stay readable until it is closed.
+        std::fs::remove_file(path).map_err(MigrateError::io("remove", path))?;
+        Ok(Self::File {
+            path: path.to_owned(),
+            file: BufReader::with_capacity(IO_BUFFER_BYTES, file),
+        })
     }
 
-    fn next(&mut self) -> Result<Option<Piece>> {
+    fn next(&mut self) -> Result<Option<Fragment>> {
         let (path, file) = match self {
-            Self::Held(pieces) => return Ok(pieces.next()),
+            Self::Memory(fragments) => return Ok(fragments.next()),
             Self::File { path, file } => (path, file),
         };
-        let mut read = || -> std::io::Result<Option<Piece>> {
+        let mut read = || -> std::io::Result<Option<Fragment>> {
             let mut len = [0; 8];
             match file.read_exact(&mut len) {
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -149,94 +149,96 @@ impl Run {
             }
             let mut bytes = vec![0; u64::from_le_bytes(len) as usize];
             file.read_exact(&mut bytes)?;
-            let piece = Piece::take(&bytes).ok_or(std::io::ErrorKind::InvalidData)?;
-            Ok(Some(piece))
+            let fragment = Fragment::decode(&bytes).ok_or(std::io::ErrorKind::InvalidData)?;
+            Ok(Some(fragment))
         };
-        read().map_err(ExchangeError::io("read", path))
+        read().map_err(MigrateError::io("read", path))
     }
 }
 
-/// The next piece of a run.
-struct Next {
+/// The first unread fragment of a run, as an entry of the merge heap.
+struct HeapEntry {
     order: Order,
-    piece: Piece,
+    fragment: Fragment,
     run: usize,
 }
 
-/// Pieces in order, merged from runs.
+/// An iterator that merges sorted runs.
 pub(crate) struct Sorted {
     order: Order,
     runs: Vec<Run>,
-    next: BinaryHeap<Reverse<Next>>,
+    next: BinaryHeap<Reverse<HeapEntry>>,
 }
 
 impl Sorted {
     fn new(mut runs: Vec<Run>, order: Order) -> Result<Self> {
         let mut next = BinaryHeap::with_capacity(runs.len());
-        for (run, pieces) in runs.iter_mut().enumerate() {
-            next.extend(pieces.next()?.map(|piece| Reverse(Next { order, piece, run })));
+        for (run, fragments) in runs.iter_mut().enumerate() {
+            next.extend(
+                fragments.next()?.map(|fragment| Reverse(HeapEntry { order, fragment, run })),
+            );
         }
         Ok(Self { order, runs, next })
     }
 
-    /// All pieces of the next series of a part; `None` when it has no more.
-    pub(crate) fn series(&mut self, part: i64) -> Result<Option<Vec<Piece>>> {
-        let mut pieces: Vec<Piece> = Vec::new();
+    /// Returns all fragments of the next series in `part`, or `None` at the end of the part.
+    pub(crate) fn series(&mut self, part: i64) -> Result<Option<Vec<Fragment>>> {
+        let mut fragments: Vec<Fragment> = Vec::new();
         while let Some(Reverse(next)) = self.next.peek() {
-            let other = |first: &Piece| first.labels != next.piece.labels;
-            if next.piece.part != part || pieces.first().is_some_and(other) {
+            let other = |first: &Fragment| first.labels != next.fragment.labels;
+            if next.fragment.part != part || fragments.first().is_some_and(other) {
                 break;
             }
-            pieces.extend(self.next().transpose()?);
+            fragments.extend(self.next().transpose()?);
         }
-        Ok((!pieces.is_empty()).then_some(pieces))
+        Ok((!fragments.is_empty()).then_some(fragments))
     }
 }
 
 impl Iterator for Sorted {
-    type Item = Result<Piece>;
+    type Item = Result<Fragment>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let Reverse(Next { piece, run, .. }) = self.next.pop()?;
+        let Reverse(HeapEntry { fragment, run, .. }) = self.next.pop()?;
         match self.runs[run].next() {
             Err(error) => return Some(Err(error)),
             Ok(next) => {
                 let order = self.order;
-                self.next.extend(next.map(|piece| Reverse(Next { order, piece, run })));
+                self.next.extend(next.map(|fragment| Reverse(HeapEntry { order, fragment, run })));
             }
         }
-        Some(Ok(piece))
+        Some(Ok(fragment))
     }
 }
 
-impl Ord for Next {
+impl Ord for HeapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare(self.order, &self.piece, &other.piece).then(self.run.cmp(&other.run))
+        compare(self.order, &self.fragment, &other.fragment).then(self.run.cmp(&other.run))
     }
 }
 
-impl PartialOrd for Next {
+impl PartialOrd for HeapEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Next {
+impl PartialEq for HeapEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Next {}
+impl Eq for HeapEntry {}
 
-impl Piece {
+impl Fragment {
     fn memory(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(EncodedChunk::memory).sum();
         size_of::<Self>() + self.labels.memory() + chunks
     }
 
-    /// Its bytes in a run.
-    fn put(&self, out: &mut Vec<u8>) {
+    /// Appends the encoding used in run files.
+    fn encode(&self, out: &mut Vec<u8>) {
         put_zigzag(out, self.part);
         put_varint(out, self.replica.into());
         put_bytes(out, self.labels.as_bytes());
@@ -251,7 +253,7 @@ impl Piece {
         }
     }
 
-    fn take(mut bytes: &[u8]) -> Option<Self> {
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let part = unzigzag(take_varint(bytes).ok()?);
         let replica = take_varint(bytes).ok()? as u32;
@@ -268,7 +270,7 @@ impl Piece {
                 times: take_bytes(bytes)?.to_vec().into(),
                 values: take_bytes(bytes)?.to_vec().into(),
                 starts: take_bytes(bytes)?.to_vec().into(),
-                picked: Default::default(),
+                time_mask: Default::default(),
             });
         }
         Some(Self { part, labels, replica, chunks })
@@ -294,9 +296,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_on_disk_and_in_memory_are_one_order() {
-        let dir = tempfile::tempdir().expect("make a folder");
-        // 500 pieces in runs of one or two: more runs than are read at once.
+    fn multi_pass_merge_returns_all_fragments_in_order() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        // 500 fragments in runs of one or two produce more runs than can be merged at once.
         let mut sorter = Sorter::with_run_bytes(dir.path(), Labels::cmp, 400);
         let mut want = Vec::new();
         for i in 0..500_i64 {
@@ -305,9 +307,9 @@ mod tests {
             let mut floats = FloatSamples::default();
             floats.push(i, i as f64, 0);
             let chunks = EncodedChunk::from_floats(&floats).into_iter().collect();
-            let piece = Piece { part: i % 3, labels, replica: i as u32 % 2, chunks };
-            want.push(piece.clone());
-            sorter.push(piece).expect("push");
+            let fragment = Fragment { part: i % 3, labels, replica: i as u32 % 2, chunks };
+            want.push(fragment.clone());
+            sorter.push(fragment).expect("push");
         }
         want.sort_by(|a, b| compare(Labels::cmp, a, b));
         let mut sorted = sorter.sorted().expect("sorted");
@@ -318,7 +320,9 @@ mod tests {
                 got.extend(series);
             }
         }
-        let key = |piece: &Piece| (piece.part, piece.labels.clone(), piece.chunks[0].min_time);
+        let key = |fragment: &Fragment| {
+            (fragment.part, fragment.labels.clone(), fragment.chunks[0].min_time)
+        };
         got.sort_by_key(key);
         want.sort_by_key(key);
         assert_eq!(got, want);

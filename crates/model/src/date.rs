@@ -1,47 +1,47 @@
-//! Civil time in UTC, for all years that a PromQL number can name: libraries of
-//! dates end long before.
+//! UTC calendar arithmetic for every year that a PromQL number can represent. Date libraries
+//! support a much smaller range.
 //!
-//! Days are counted from 0000-03-01 so that leap days come last in a year
-//! (Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms").
+//! Days are counted from 0000-03-01 so that leap days come last in a year (Howard Hinnant,
+//! "chrono-Compatible Low-Level Date Algorithms").
 
 use std::fmt;
 
-const DAY: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 
-/// A moment in UTC, proleptic Gregorian.
+/// A UTC date and time in the proleptic Gregorian calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Civil {
-    /// Astronomical: 0 is 1 BC.
+pub struct CivilTime {
+    /// Year in astronomical numbering, where 0 is 1 BC.
     pub year: i64,
-    /// 1 to 12.
+    /// Month, from 1 to 12.
     pub month: i64,
-    /// 1 to 31.
+    /// Day of the month, from 1 to 31.
     pub day: i64,
-    /// 0 to 23.
+    /// Hour, from 0 to 23.
     pub hour: i64,
-    /// 0 to 59.
+    /// Minute, from 0 to 59.
     pub minute: i64,
-    /// 0 to 59; there are no leap seconds.
+    /// Second, from 0 to 59. Leap seconds are not represented.
     pub second: i64,
-    /// 0 is Sunday.
+    /// Day of the week, from 0 (Sunday) to 6.
     pub weekday: i64,
-    /// 1 to 366.
+    /// Day of the year, from 1 to 366.
     pub day_of_year: i64,
 }
 
-/// As RFC 3339 has it, without a zone: `2026-01-31T23:59:59`.
-impl fmt::Display for Civil {
+/// Formats the time as RFC 3339 without a time zone: `2026-01-31T23:59:59`.
+impl fmt::Display for CivilTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { year, month, day, hour, minute, second, .. } = self;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
     }
 }
 
-impl Civil {
-    /// The moment this many seconds after the epoch.
+impl CivilTime {
+    /// Converts seconds since the Unix epoch to a date and time.
     pub fn from_unix(seconds: i64) -> Self {
-        let days = seconds.div_euclid(DAY);
-        let rest = seconds.rem_euclid(DAY);
+        let days = seconds.div_euclid(SECONDS_PER_DAY);
+        let rest = seconds.rem_euclid(SECONDS_PER_DAY);
         let shifted = days + 719_468;
         let era = shifted.div_euclid(146_097);
         let of_era = shifted.rem_euclid(146_097);
@@ -64,13 +64,13 @@ impl Civil {
         }
     }
 
-    /// The length of its month.
+    /// Returns the number of days in this date's month.
     pub fn days_in_month(&self) -> i64 {
         days_in_month(self.year, self.month)
     }
 }
 
-/// Days from the epoch to a date; `None` when there is no such date.
+/// Returns the number of days from the Unix epoch to a date, or `None` if the date is invalid.
 pub fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
     if !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
         return None;
@@ -95,12 +95,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_moments() {
+    fn unix_seconds_convert_to_expected_dates() {
         let check = |seconds, year, month, day, weekday, of_year| {
-            let t = Civil::from_unix(seconds);
+            let t = CivilTime::from_unix(seconds);
             let got = (t.year, t.month, t.day, t.weekday, t.day_of_year);
             assert_eq!(got, (year, month, day, weekday, of_year));
-            assert_eq!(days_since_epoch(year, month, day), Some(seconds.div_euclid(DAY)));
+            assert_eq!(
+                days_since_epoch(year, month, day),
+                Some(seconds.div_euclid(SECONDS_PER_DAY))
+            );
         };
         check(0, 1970, 1, 1, 4, 1);
         check(-1, 1969, 12, 31, 3, 365);
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_no_other_dates() {
+    fn invalid_dates_are_rejected() {
         for (year, month, day) in [(2015, 2, 29), (1900, 2, 29), (2015, 4, 31), (2015, 13, 1)] {
             assert_eq!(days_since_epoch(year, month, day), None);
         }

@@ -1,36 +1,38 @@
-//! Deletions: samples that are to be read as if they had never been there.
+//! Deletion requests, which hide matching samples from all reads.
 
 use crate::{Labels, Matcher, TimeRange};
 
-/// A deletion of samples. It concerns those that were there when it was asked for:
-/// what came later stays.
+/// A request to delete samples. It applies only to samples that existed at the time of the request.
+/// Samples written later are kept.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Deletion {
-    /// The catalog version that it came with. A block that was made from this version
-    /// or a later one holds none of the samples.
+    /// The catalog version that added the deletion. Blocks built from this version or a later one
+    /// contain none of the deleted samples.
     pub version: u64,
-    /// A series is concerned that satisfies all matchers of one of these.
+    /// The series selectors. A series is affected if it matches all matchers of any selector.
     pub selectors: Vec<Vec<Matcher>>,
-    /// The time that is concerned.
+    /// The time range to delete.
     pub range: TimeRange,
 }
 
 impl Deletion {
-    /// Whether a series is concerned.
-    pub fn concerns(&self, labels: &Labels) -> bool {
-        let fits = |m: &Matcher| m.matches(labels.get(m.name()));
-        self.selectors.iter().any(|matchers| matchers.iter().all(fits))
+    /// Returns whether the deletion applies to the series with the given labels.
+    pub fn matches(&self, labels: &Labels) -> bool {
+        let is_match = |m: &Matcher| m.matches(labels.get(m.name()));
+        self.selectors.iter().any(|matchers| matchers.iter().all(is_match))
     }
 
-    /// Whether some series may be concerned that satisfies all these matchers. `false`
-    /// is certain, which takes values that are known on both sides.
-    pub fn may_concern(&self, matchers: &[Matcher]) -> bool {
+    /// Returns whether the deletion may apply to a series that matches all `matchers`.
+    ///
+    /// The check is conservative. It returns `false` only if a matcher with a known set of values
+    /// proves that the selectors are disjoint.
+    pub fn may_match(&self, matchers: &[Matcher]) -> bool {
         let excludes = |a: &Matcher, b: &Matcher| {
             let values = a.set_matches().filter(|_| a.name() == b.name());
             values.is_some_and(|values| !values.iter().any(|value| b.matches(value)))
         };
-        let apart = |a: &Matcher| matchers.iter().any(|b| excludes(a, b) || excludes(b, a));
-        self.selectors.iter().any(|selector| !selector.iter().any(apart))
+        let is_disjoint = |a: &Matcher| matchers.iter().any(|b| excludes(a, b) || excludes(b, a));
+        self.selectors.iter().any(|selector| !selector.iter().any(is_disjoint))
     }
 }
 
@@ -40,21 +42,21 @@ mod tests {
     use crate::MatchOp;
 
     fn matcher(op: MatchOp, name: &str, value: &str) -> Matcher {
-        Matcher::new(op, name, value).expect("a matcher")
+        Matcher::new(op, name, value).expect("valid matcher")
     }
 
     #[test]
-    fn a_series_is_concerned_by_any_selector() {
+    fn deletion_matches_series_of_any_selector() {
         let selectors = vec![
             vec![Matcher::equal("job", "a"), matcher(MatchOp::Regex, "env", "dev|test")],
             vec![Matcher::equal("job", "b")],
         ];
         let deletion = Deletion { version: 1, selectors, range: TimeRange::ALL };
-        let check = |pairs: &[(&str, &str)], concerned: bool| {
+        let check = |pairs: &[(&str, &str)], expected: bool| {
             let labels = Labels::from_pairs(pairs.iter().copied()).expect("labels");
-            assert_eq!(deletion.concerns(&labels), concerned, "{labels}");
+            assert_eq!(deletion.matches(&labels), expected, "{labels}");
             let exactly: Vec<Matcher> = pairs.iter().map(|(n, v)| Matcher::equal(n, v)).collect();
-            assert!(!concerned || deletion.may_concern(&exactly), "{labels}");
+            assert!(!expected || deletion.may_match(&exactly), "{labels}");
         };
         check(&[("job", "a"), ("env", "dev")], true);
         check(&[("job", "a"), ("env", "prod")], false);
@@ -64,12 +66,12 @@ mod tests {
     }
 
     #[test]
-    fn selectors_of_other_series_are_apart() {
+    fn may_match_is_false_for_disjoint_selectors() {
         let selectors =
             vec![vec![Matcher::equal("__name__", "up"), matcher(MatchOp::NotEqual, "env", "prod")]];
         let deletion = Deletion { version: 1, selectors, range: TimeRange::ALL };
         let check = |matchers: &[Matcher], may: bool| {
-            assert_eq!(deletion.may_concern(matchers), may, "{matchers:?}");
+            assert_eq!(deletion.may_match(matchers), may, "{matchers:?}");
         };
         check(&[], true);
         check(&[Matcher::equal("job", "a")], true);

@@ -1,77 +1,78 @@
-//! The error that travels between crates, and the kinds by which programs
-//! decide: whether to retry, which HTTP or gRPC status to send.
+//! The error type shared between crates. Its kind determines whether to retry and which HTTP or
+//! gRPC status to return.
 //!
-//! A crate whose callers decide by more than the kind has an enum of its own,
-//! which maps to a kind. The two mappings of kinds live in one place each
-//! (`varve_wire::status` and `varve_api`'s error page).
+//! A crate whose callers need more detail defines its own error enum and maps it to a kind. Kinds
+//! are mapped to gRPC statuses only in `varve_wire::status`, and to HTTP statuses only in
+//! `varve_api`.
 
-/// What went wrong: a kind for programs, a message for people.
+/// An error with a machine-readable kind and a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What a caller should do about it.
+    /// The error category, which determines how the caller handles it.
     pub kind: ErrorKind,
-    /// What happened: lower case, without a full stop, with values.
+    /// The description. It is lowercase, has no trailing period and includes the relevant values.
     pub message: String,
 }
 
 impl Error {
-    /// An error of this kind.
+    /// Creates an error of the given kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
-    /// A request that is wrong as it is.
+    /// Creates an [`ErrorKind::Invalid`] error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 
-    /// An evaluation that fails.
+    /// Creates an [`ErrorKind::Execution`] error.
     pub fn execution(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Execution, message)
     }
 }
 
-/// What a caller should do about an error.
+/// The category of an [`Error`], which determines how the caller handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// The request can never succeed as it is. HTTP 400.
+    /// The request is invalid and cannot succeed unchanged. HTTP 400.
     Invalid,
-    /// The caller is not who it needs to be. HTTP 401.
+    /// Credentials are missing or invalid. HTTP 401.
     Unauthenticated,
-    /// The caller is known, and may not do this. HTTP 403.
+    /// The caller is authenticated but lacks permission. HTTP 403.
     Forbidden,
-    /// The named thing does not exist. HTTP 404.
+    /// The requested resource does not exist. HTTP 404.
     NotFound,
-    /// Somebody else was first; read again and decide anew. HTTP 409.
+    /// A concurrent update won. The caller should reread the state and try again. HTTP 409.
     Conflict,
-    /// The request itself is larger than a limit allows. HTTP 413.
+    /// The request exceeds a size limit. HTTP 413.
     TooLarge,
-    /// The request is well formed, but evaluating it fails. HTTP 422.
+    /// The request is well formed, but its evaluation failed. HTTP 422.
     Execution,
-    /// Evaluating the query would read more than its limits allow. HTTP 422.
+    /// The query would read more data than its limits allow. HTTP 422.
     CostLimit,
-    /// A tenant's own rate limit; later the same request may pass. HTTP 429.
+    /// The tenant's rate limit was exceeded. The same request may succeed later. HTTP 429.
     Limited,
-    /// The caller went away. HTTP 499.
+    /// The caller canceled the request or disconnected. HTTP 499.
     Canceled,
-    /// Overload, no leader, full disk, bucket away: retry. HTTP 503.
+    /// A temporary failure such as overload, no leader, a full disk or an unavailable bucket. The
+    /// caller should retry. HTTP 503.
     Unavailable,
-    /// The time allowed for the work ran out. HTTP 503 (as Prometheus does).
+    /// The operation timed out. HTTP 503, as in Prometheus.
     Timeout,
-    /// Stored bytes are not what was written. HTTP 500.
+    /// Stored data is corrupt. HTTP 500.
     Corrupt,
-    /// A defect of Varve. HTTP 500.
+    /// A bug in Varve. HTTP 500.
     Internal,
 }
 
 impl ErrorKind {
-    /// Whether the same request can succeed later without being changed.
+    /// Returns whether the same request may succeed if it is retried.
     pub fn is_retryable(self) -> bool {
         matches!(self, Self::Limited | Self::Unavailable | Self::Timeout | Self::Conflict)
     }
 
-    /// A stable lower-case name, for metrics and logs.
+    /// Returns a stable lowercase name for use in metrics and logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Invalid => "invalid",
@@ -92,18 +93,20 @@ impl ErrorKind {
     }
 }
 
-/// An error with what caused it: that a connection was refused or a certificate
-/// is not trusted stands at the end of the chain, not in its first link.
+/// Formats an error followed by its chain of sources, separated by `: `.
+///
+/// Root causes such as a refused connection or an untrusted certificate usually appear only at the
+/// end of the chain. Sources whose text is already included are skipped.
 pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut told = error.to_string();
+    let mut message = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
-        let cause_told = cause.to_string();
-        if !told.contains(&cause_told) {
-            told.push_str(": ");
-            told.push_str(&cause_told);
+        let cause_message = cause.to_string();
+        if !message.contains(&cause_message) {
+            message.push_str(": ");
+            message.push_str(&cause_message);
         }
         next = cause.source();
     }
-    told
+    message
 }

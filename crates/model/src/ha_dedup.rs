@@ -1,97 +1,105 @@
-//! HA deduplication of one series: which samples of several servers are taken.
+//! Per-series deduplication of samples from a Prometheus HA pair.
 //!
-//! The servers of an HA pair scrape the same targets, each at its own moments. Of
-//! each sample it is decided from the times alone whether it is taken: one server is
-//! the *source*; another takes over where it falls silent for half an interval, never
-//! sooner. So no scrape counts twice, and no counter seems to fall, as it would where
-//! two clocks differ. No wall clock and no setting takes part.
+//! The servers of an HA pair scrape the same targets at different times. One server is the
+//! *source*, and its samples are accepted. Another server takes over after the source has sent
+//! nothing for at least half a scrape interval. As a result, no scrape is counted twice, and clock
+//! skew between the servers does not make a counter appear to reset.
+//!
+//! The decision depends only on sample timestamps, not on the wall clock or on configuration.
 
-/// What is taken for the distance of samples before it is known.
-const FIRST_INTERVAL: u32 = 30_000;
-/// Intervals from which on half of one is enough to change the source.
+/// The scrape interval assumed until it has been estimated, in milliseconds.
+const DEFAULT_INTERVAL: u32 = 30_000;
+/// The minimum scrape interval, in milliseconds, at which another server takes over after a gap of
+/// half an interval. Series with shorter intervals need a gap of a full interval plus the estimated
+/// arrival delay.
 const SLOW_INTERVAL: u32 = 4_500;
-/// The least gap upon which another server takes over.
+/// The minimum gap in a series, in milliseconds, before another server can take over as the source.
 const MIN_GAP: u32 = 2_500;
-/// How long another server counts as alive, at least.
-const MIN_QUIET: u32 = 10_000;
-/// The bounds of the estimated interval.
-const INTERVALS: (u32, u32) = (10, 655_350);
-/// How late samples may come to say something of how late they come.
-const LATEST: u32 = 12_000;
-/// The unit of [`HaDedup::late`], which is at most 240 of them.
-const LATE_UNIT: u32 = 25;
+/// The minimum time, in milliseconds, for which the non-source server is considered alive after its
+/// last sample.
+const MIN_LIVENESS_TIMEOUT: u32 = 10_000;
+/// The lower and upper bounds of the estimated scrape interval.
+const INTERVAL_BOUNDS: (u32, u32) = (10, 655_350);
+/// The maximum delay, in milliseconds, of a sample that still counts toward the estimated arrival
+/// delay (`HaDedup::lateness`).
+const MAX_LATENESS: u32 = 12_000;
+/// The unit of [`HaDedup::lateness`] in milliseconds. The estimate is capped at 240 units.
+const LATENESS_UNIT: u32 = 25;
 
-/// What is known of one series; times and durations are in milliseconds.
+/// The deduplication state of one series.
 ///
-/// Servers are numbers from 1.
+/// Servers are numbered from 1. Timestamps and durations are in milliseconds.
 #[derive(Clone, Debug)]
 pub struct HaDedup {
-    /// Time of the newest sample taken; `i64::MIN` = there is none.
+    /// The timestamp of the newest accepted sample, or `i64::MIN` if there is none.
     newest: i64,
-    /// How long before `newest` the last hole begins and ends, which another server
-    /// may fill.
+    /// The start and end of the most recent gap in the series, in milliseconds before `newest`.
+    /// Samples from another server may fill this gap.
     hole: (u32, u32),
-    /// The estimated distance of samples.
+    /// The estimated scrape interval.
     interval: u32,
-    /// How far the series has moved on since the other server was last heard.
+    /// The time by which the series has advanced since the last sample from the `other` server.
     quiet: u32,
-    /// 0 = not known.
+    /// The source server, or 0 if unknown.
     source: u16,
-    /// A second server; 0 = there is none.
+    /// The number of a second server that also sends this series, or 0 if there is none.
     other: u16,
-    /// How late samples arrive.
-    late: u8,
-    /// The last sample of the other server was no marker.
-    other_is_live: bool,
-    /// The newest sample taken is a marker.
+    /// The estimated arrival delay of samples, in multiples of [`LATENESS_UNIT`].
+    lateness: u8,
+    /// Whether the other server's last sample was a value rather than a stale marker.
+    other_has_value: bool,
+    /// Whether the newest accepted sample is a stale marker.
     after_marker: bool,
-    /// The source said that the series ended.
-    gone: bool,
+    /// Whether the source has marked the series as stale.
+    source_is_stale: bool,
 }
 
 impl Default for HaDedup {
-    /// A series that has no sample.
+    /// Returns the state of a series without samples.
     fn default() -> Self {
-        Self::resumed(0, i64::MIN, FIRST_INTERVAL)
+        Self::resumed(0, i64::MIN, DEFAULT_INTERVAL)
     }
 }
 
 impl HaDedup {
-    /// A series that has samples up to `newest`, from `source`; 0 = not known from
-    /// whom. Until it is, what is older than `newest` is taken from all.
+    /// Creates the state of a series that already has samples up to `newest` from `source`.
+    ///
+    /// A `source` of 0 means unknown. Until the source is known, samples older than `newest` are
+    /// accepted from every server.
     pub fn resumed(source: u16, newest: i64, interval: u32) -> Self {
         Self {
             newest,
             hole: (0, 0),
-            interval: interval.clamp(INTERVALS.0, INTERVALS.1),
+            interval: interval.clamp(INTERVAL_BOUNDS.0, INTERVAL_BOUNDS.1),
             quiet: 0,
             source,
             other: 0,
-            late: 0,
-            other_is_live: false,
+            lateness: 0,
+            other_has_value: false,
             after_marker: false,
-            gone: false,
+            source_is_stale: false,
         }
     }
 
-    /// The server whose samples are taken; 0 = not known.
+    /// Returns the server whose samples are accepted, or 0 if it is unknown.
     pub fn source(&self) -> u16 {
         self.source
     }
 
-    /// Time of the newest sample taken; `i64::MIN` = there is none.
+    /// Returns the timestamp of the newest accepted sample, or `i64::MIN` if there is none.
     pub fn newest(&self) -> i64 {
         self.newest
     }
 
-    /// The estimated distance of samples.
+    /// Returns the estimated scrape interval in milliseconds.
     pub fn interval(&self) -> u32 {
         self.interval
     }
 
-    /// Whether a sample is taken. Samples come in the order in which they arrive; a
-    /// marker says that the series is stale.
-    pub fn takes(&mut self, server: u16, time: i64, is_marker: bool) -> bool {
+    /// Records a sample and returns whether to accept it.
+    ///
+    /// Samples must be passed in arrival order. `is_marker` indicates a stale marker.
+    pub fn accept(&mut self, server: u16, time: i64, is_marker: bool) -> bool {
         if self.newest == i64::MIN {
             if !is_marker {
                 (self.source, self.newest) = (server, time);
@@ -99,14 +107,14 @@ impl HaDedup {
             return !is_marker;
         }
         if is_marker {
-            return self.takes_marker(server, time);
+            return self.accept_marker(server, time);
         }
         if time <= self.newest {
-            return self.takes_late(server, milliseconds(self.newest, time));
+            return self.accept_late(server, milliseconds(self.newest, time));
         }
         let gap = milliseconds(time, self.newest);
-        if gap < self.needed(server) {
-            self.note(server);
+        if gap < self.required_gap(server) {
+            self.record_other(server);
             return false;
         }
         self.hole = if gap >= self.interval * 3 / 2 {
@@ -121,35 +129,35 @@ impl HaDedup {
             }
             self.quiet = self.quiet.saturating_add(gap);
         } else {
-            (self.other, self.other_is_live, self.quiet) = (self.source, false, 0);
+            (self.other, self.other_has_value, self.quiet) = (self.source, false, 0);
             self.source = server;
             self.interval += self.interval / 4;
         }
-        self.interval = self.interval.clamp(INTERVALS.0, INTERVALS.1);
-        (self.newest, self.after_marker, self.gone) = (time, false, false);
+        self.interval = self.interval.clamp(INTERVAL_BOUNDS.0, INTERVAL_BOUNDS.1);
+        (self.newest, self.after_marker, self.source_is_stale) = (time, false, false);
         true
     }
 
-    /// The gap after the newest sample from which on one of this server is taken.
-    fn needed(&self, server: u16) -> u32 {
+    /// Returns the minimum gap after the newest sample at which a sample from `server` is accepted.
+    fn required_gap(&self, server: u16) -> u32 {
         if server == self.source || self.after_marker {
             0
-        } else if self.gone || self.interval >= SLOW_INTERVAL {
+        } else if self.source_is_stale || self.interval >= SLOW_INTERVAL {
             (self.interval / 2).max(MIN_GAP)
         } else {
-            (self.interval + u32::from(self.late) * LATE_UNIT).max(MIN_GAP)
+            (self.interval + u32::from(self.lateness) * LATENESS_UNIT).max(MIN_GAP)
         }
     }
 
-    fn takes_marker(&mut self, server: u16, time: i64) -> bool {
+    fn accept_marker(&mut self, server: u16, time: i64) -> bool {
         if self.other == server {
-            self.other_is_live = false;
+            self.other_has_value = false;
         }
-        let is_heard = self.is_source(server) || self.gone;
-        if time <= self.newest || self.after_marker || !is_heard {
+        let is_relevant = self.is_source(server) || self.source_is_stale;
+        if time <= self.newest || self.after_marker || !is_relevant {
             return false;
         }
-        self.gone = true;
+        self.source_is_stale = true;
         if self.other_is_alive() {
             return false;
         }
@@ -157,16 +165,19 @@ impl HaDedup {
         true
     }
 
-    /// Whether a sample is taken that is `behind` the newest. What the source sends
-    /// late or again is, and so is what lies well inside the last hole.
-    fn takes_late(&mut self, server: u16, behind: u32) -> bool {
+    /// Returns whether to accept a sample that is `behind` milliseconds older than the newest
+    /// sample.
+    ///
+    /// Late or resent samples from the source are always accepted. A sample from another server is
+    /// accepted only if it falls well inside the most recent gap in the series.
+    fn accept_late(&mut self, server: u16, behind: u32) -> bool {
         if self.is_source(server) {
             return true;
         }
-        self.note(server);
-        let late = u32::from(self.late) * LATE_UNIT;
-        if self.interval < SLOW_INTERVAL && late < behind && behind <= LATEST {
-            self.late = u8::try_from(behind / LATE_UNIT).unwrap_or(u8::MAX).min(240);
+        self.record_other(server);
+        let lateness = u32::from(self.lateness) * LATENESS_UNIT;
+        if self.interval < SLOW_INTERVAL && lateness < behind && behind <= MAX_LATENESS {
+            self.lateness = u8::try_from(behind / LATENESS_UNIT).unwrap_or(u8::MAX).min(240);
         }
         let margin = (self.interval * 3 / 4).max(MIN_GAP);
         let (begin, end) = self.hole;
@@ -182,18 +193,19 @@ impl HaDedup {
     }
 
     fn other_is_alive(&self) -> bool {
-        self.other_is_live && self.quiet <= (self.interval * 3 / 2).max(MIN_QUIET)
+        self.other_has_value && self.quiet <= (self.interval * 3 / 2).max(MIN_LIVENESS_TIMEOUT)
     }
 
-    /// Remembers a server that was heard and not taken.
-    fn note(&mut self, server: u16) {
+    /// Records that a server other than the source is alive, after it sent a sample that did not
+    /// advance the series.
+    fn record_other(&mut self, server: u16) {
         if server != self.source && (server == self.other || !self.other_is_alive()) {
-            (self.other, self.other_is_live, self.quiet) = (server, true, 0);
+            (self.other, self.other_has_value, self.quiet) = (server, true, 0);
         }
     }
 }
 
-/// How long `earlier` lies before `later`; more than 49 days count as 49 days.
+/// Returns `later - earlier`, saturating at `u32::MAX` (about 49 days).
 fn milliseconds(later: i64, earlier: i64) -> u32 {
     u32::try_from(later.saturating_sub(earlier)).unwrap_or(u32::MAX)
 }
@@ -202,28 +214,28 @@ fn milliseconds(later: i64, earlier: i64) -> u32 {
 mod tests {
     use super::*;
 
-    /// A letter is a server, a number the time in seconds, x a marker.
+    /// Parses a sample such as `A15x`: the server letter, the time in seconds and an optional `x`
+    /// for a stale marker.
     fn parse(sample: &str) -> (u16, i64, bool) {
         let server = u16::from(sample.as_bytes()[0]);
         let seconds: i64 = sample[1..].trim_end_matches('x').parse().expect("seconds");
         (server, seconds * 1000, sample.ends_with('x'))
     }
 
-    /// Samples that are taken, in the order in which they arrive; what comes again
-    /// is there already.
-    fn taken<'a>(dedup: &mut HaDedup, arrives: &'a str) -> Vec<&'a str> {
-        let mut taken = Vec::new();
-        for sample in arrives.split(' ') {
+    /// Returns the accepted samples in arrival order, listing resent samples once.
+    fn accepted<'a>(dedup: &mut HaDedup, arrivals: &'a str) -> Vec<&'a str> {
+        let mut accepted = Vec::new();
+        for sample in arrivals.split(' ') {
             let (server, time, is_marker) = parse(sample);
-            if dedup.takes(server, time, is_marker) && !taken.contains(&sample) {
-                taken.push(sample);
+            if dedup.accept(server, time, is_marker) && !accepted.contains(&sample) {
+                accepted.push(sample);
             }
         }
-        taken
+        accepted
     }
 
     #[test]
-    fn one_server_is_followed_and_replaced() {
+    fn deduplication_follows_one_source_and_fails_over() {
         let cases = [
             ("follower close behind", "A0 B5 A15 B20 A30 B35", "A0 A15 A30"),
             ("follower over half behind", "A0 B10 A15 B25 A30 B40 A45 B55", "A0 A15 B25 B40 B55"),
@@ -231,7 +243,7 @@ mod tests {
             ("source fails once", "A0 B5 A15 B20 A30x B35 A45 B50 A60", "A0 A15 B35 A45 A60"),
             ("source's sample late", "A0 B5 A15 B20 B35 A30 A45 B50", "A0 A15 B35 A45"),
             ("target ends", "A0 B5 A15 B20 A30x B35x", "A0 A15 B35x"),
-            ("other says so first", "A0 B5 A15 B20x A30x", "A0 A15 A30x"),
+            ("other server marks stale first", "A0 B5 A15 B20x A30x", "A0 A15 A30x"),
             ("only one server", "A0 A15 A30 A45x A60", "A0 A15 A30 A45x A60"),
             (
                 "other long silent",
@@ -249,28 +261,28 @@ mod tests {
             ("two of three die", "A0 B3 C6 A15 B18 C21 A30 C36 C51 C66", "A0 A15 A30 C51 C66"),
             ("marker first", "A0x B5 B20", "B5 B20"),
         ];
-        for (name, arrives, expected) in cases {
-            let taken = taken(&mut HaDedup::default(), arrives);
-            assert_eq!(taken.join(" "), expected, "{name}");
+        for (name, arrivals, expected) in cases {
+            let accepted = accepted(&mut HaDedup::default(), arrivals);
+            assert_eq!(accepted.join(" "), expected, "{name}");
         }
     }
 
     #[test]
-    fn nothing_is_lost_while_the_source_is_not_known() {
+    fn deduplication_resumed_with_unknown_source_loses_no_samples() {
         let cases = [
             ("late samples", "A10 A40 A20", "A10 A40 A20"),
             ("follower comes first", "B35 A45 B50 A60", "A45 A60"),
             ("target ends", "A45x", "A45x"),
         ];
-        for (name, arrives, expected) in cases {
-            let taken = taken(&mut HaDedup::resumed(0, 30_000, 15_000), arrives);
-            assert_eq!(taken.join(" "), expected, "{name}");
+        for (name, arrivals, expected) in cases {
+            let accepted = accepted(&mut HaDedup::resumed(0, 30_000, 15_000), arrivals);
+            assert_eq!(accepted.join(" "), expected, "{name}");
         }
     }
 
-    /// It is there for every series of a pair.
+    /// The size matters because one `HaDedup` is stored for every series of an HA pair.
     #[test]
-    fn it_is_small() {
+    fn state_fits_in_32_bytes() {
         assert_eq!(size_of::<HaDedup>(), 32);
     }
 }

@@ -1,9 +1,9 @@
-//! The identity of a series: a sorted set of name and value pairs.
+//! Label sets: the sorted name-value pairs that identify a series.
 //!
-//! One allocation, in Prometheus' `stringlabels` byte encoding (each string
-//! behind its length: one byte below 255, else 255 and three bytes, little
-//! endian). The encoding is canonical, so equality is equality of bytes, and
-//! the 64-bit hash that `limit_ratio` and sharding use equals Prometheus'.
+//! A label set is a single allocation in Prometheus' `stringlabels` encoding. Each string has a
+//! length prefix: one byte for lengths below 255, otherwise the byte 255 and a three-byte
+//! little-endian length. The encoding is canonical, so equal label sets have equal bytes. The
+//! 64-bit hash used by `limit_ratio` and sharding matches Prometheus' hash.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -12,71 +12,71 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The label that carries the metric's name.
+/// The name of the label that holds the metric name.
 pub const METRIC_NAME: &str = "__name__";
 
-/// The longest name or value: what three length bytes can say.
-const MAX_STRING: usize = (1 << 24) - 1;
+/// The maximum length of a label name or value, limited by the three-byte length prefix.
+const MAX_STRING_LEN: usize = (1 << 24) - 1;
 
-/// Whether a label describes the metric rather than what it was measured on,
-/// so that functions which change the meaning of a value drop it.
+/// Returns whether a label describes the metric itself rather than its target. PromQL functions
+/// that change the meaning of a value drop these labels.
 pub fn is_metadata_label(name: &str) -> bool {
     matches!(name, METRIC_NAME | "__type__" | "__unit__")
 }
 
-/// A sorted set of labels.
+/// A sorted, immutable label set.
 ///
-/// * names are unique and sorted by bytes
-/// * names are not empty; empty values are dropped (absent = empty)
-/// * every string is UTF-8 and shorter than 16 MiB
+/// * Names are unique, non-empty and sorted bytewise.
+/// * Labels with empty values are dropped, because an empty label equals an absent one.
+/// * Every string is valid UTF-8 and shorter than 16 MiB.
 #[derive(Clone)]
 pub struct Labels(Arc<[u8]>);
 
-/// Something by label set; asked by [`Labels::as_bytes`], too.
+/// A hash map keyed by label set. Lookups also accept the bytes from [`Labels::as_bytes`].
 pub type LabelMap<V> = HashMap<Labels, V, foldhash::fast::RandomState>;
 
-/// Some label sets.
+/// A hash set of label sets.
 pub type LabelSet = HashSet<Labels, foldhash::fast::RandomState>;
 
-/// Why bytes or pairs are not a label set.
+/// An error from building or decoding a label set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LabelsError {
-    /// Bytes that end in the middle of a string.
-    #[error("label set is cut short at byte {0}")]
+    /// The encoding ends in the middle of a string.
+    #[error("label set is truncated at byte {0}")]
     Truncated(usize),
-    /// Bytes that are not UTF-8.
-    #[error("label set has bytes that are not UTF-8 at byte {0}")]
+    /// A name or value is not valid UTF-8.
+    #[error("label set is not valid UTF-8 at byte {0}")]
     NotUtf8(usize),
-    /// Two labels with one name.
+    /// Two labels have the same name.
     #[error("label name {0:?} is used twice")]
     Duplicate(String),
-    /// Names out of order in encoded bytes.
+    /// The names in the encoding are not sorted.
     #[error("label name {0:?} is out of order")]
     Unsorted(String),
-    /// A label without a name.
+    /// A label has an empty name.
     #[error("label name is empty (value {0:?})")]
     EmptyName(String),
-    /// An empty value in encoded bytes, which have one form only.
+    /// The encoding contains an empty value, which is not canonical.
     #[error("label {0:?} has an empty value")]
     EmptyValue(String),
-    /// A string of 16 MiB or more.
+    /// A name or value is 16 MiB or longer.
     #[error("label string of {0} bytes is longer than 16 MiB")]
     TooLong(usize),
 }
 
-/// What a series is called in an answer, by what it is called where it is stored.
-pub type Renaming = Arc<dyn Fn(&Labels) -> Labels + Send + Sync>;
+/// A function that maps the stored labels of a series to the labels returned in query results.
+pub type LabelRewriter = Arc<dyn Fn(&Labels) -> Labels + Send + Sync>;
 
 impl Labels {
-    /// No labels.
+    /// Returns an empty label set.
     pub fn empty() -> Self {
         Self(Arc::from([]))
     }
 
-    /// Sorts the pairs and drops empty values.
+    /// Builds a label set from name-value pairs in any order. Pairs with empty values are dropped.
     ///
     /// # Errors
-    /// On duplicate or empty names, and on strings of 16 MiB.
+    /// Fails on duplicate names, empty names and strings of 16 MiB or more.
     pub fn from_pairs<N: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (N, V)>,
     ) -> Result<Self, LabelsError> {
@@ -92,7 +92,7 @@ impl Labels {
             if previous == Some(name) {
                 return Err(LabelsError::Duplicate((*name).to_owned()));
             }
-            if let Some(long) = [name, value].into_iter().find(|s| s.len() > MAX_STRING) {
+            if let Some(long) = [name, value].into_iter().find(|s| s.len() > MAX_STRING_LEN) {
                 return Err(LabelsError::TooLong(long.len()));
             }
             previous = Some(name);
@@ -100,17 +100,19 @@ impl Labels {
         Ok(Self::encode(refs.into_iter()))
     }
 
-    /// Puts a label set together again from pairs that were taken out of one:
-    /// sorted by name, none twice, no string empty or too long.
+    /// Builds a label set from pairs that are known to be valid, such as those from another label
+    /// set.
+    ///
+    /// The pairs must be sorted by name, without duplicates and without empty or oversized strings.
     pub fn from_sorted<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> Self {
-        debug_assert!(pairs.clone().is_sorted_by(|a, b| a.0 < b.0), "pairs are sorted by name");
+        debug_assert!(pairs.clone().is_sorted_by(|a, b| a.0 < b.0), "pairs must be sorted by name");
         Self::encode(pairs)
     }
 
-    /// Takes the encoding that [`Labels::as_bytes`] gives, after checking it.
+    /// Validates and copies the encoding produced by [`Labels::as_bytes`].
     ///
     /// # Errors
-    /// On anything that `as_bytes` could not have produced.
+    /// Fails if the bytes are not the canonical encoding of a label set.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, LabelsError> {
         let mut at = 0;
         let mut previous = "";
@@ -132,17 +134,17 @@ impl Labels {
         Ok(Self(bytes.into()))
     }
 
-    /// The canonical encoding.
+    /// Returns the canonical encoding.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The pairs in order of name.
+    /// Returns the name-value pairs, sorted by name.
     pub fn iter(&self) -> Iter<'_> {
         Iter { rest: &self.0 }
     }
 
-    /// The value of a label, empty when absent.
+    /// Returns the value of a label, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
         let mut rest = &self.0[..];
         while let Some((n, after)) = split(rest) {
@@ -156,34 +158,34 @@ impl Labels {
         ""
     }
 
-    /// The metric's name, empty when absent.
+    /// Returns the metric name, or an empty string if it is absent.
     pub fn metric_name(&self) -> &str {
         self.get(METRIC_NAME)
     }
 
-    /// How many labels there are.
+    /// Returns the number of labels.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether there are none.
+    /// Returns whether the set has no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// XXH64 of the encoding: Prometheus' `Labels.Hash`.
+    /// Returns the XXH64 hash of the encoding, which equals Prometheus' `Labels.Hash`.
     pub fn hash64(&self) -> u64 {
         xxhash_rust::xxh64::xxh64(&self.0, 0)
     }
 
-    /// The labels for which `keep` holds.
+    /// Returns the labels whose names satisfy `keep`.
     pub fn filter(&self, keep: impl FnMut(&str) -> bool) -> Self {
         let mut out = Vec::with_capacity(self.0.len());
         self.filter_into(keep, &mut out);
         Self(out.into())
     }
 
-    /// Appends the encoding of the labels for which `keep` holds.
+    /// Appends the encoding of the labels whose names satisfy `keep` to `out`.
     pub fn filter_into(&self, mut keep: impl FnMut(&str) -> bool, out: &mut Vec<u8>) {
         let mut rest = &self.0[..];
         while let Some((name, after)) = split(rest) {
@@ -195,17 +197,17 @@ impl Labels {
         }
     }
 
-    /// A builder that starts from these labels.
+    /// Returns a builder initialized with the given labels.
     pub fn builder(&self) -> LabelsBuilder {
         LabelsBuilder { pairs: self.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect() }
     }
 
-    /// Bytes of memory behind this value, shared between its clones.
+    /// Returns the memory usage in bytes. Clones share this memory.
     pub fn memory(&self) -> usize {
         self.0.len() + 16
     }
 
-    /// Whether another value shares this one's memory.
+    /// Returns whether a clone shares this label set's allocation.
     pub fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
@@ -231,7 +233,7 @@ fn put(out: &mut Vec<u8>, s: &str) {
     out.extend_from_slice(s.as_bytes());
 }
 
-/// Splits one length-prefixed string off, `None` when the bytes are too few.
+/// Splits one length-prefixed string off the front. Returns `None` if `bytes` is too short.
 fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     let (len, rest) = if first < 255 {
@@ -246,7 +248,7 @@ fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 fn take_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<&'a str, LabelsError> {
     let start = *at;
     let (s, rest) = split(&bytes[start..]).ok_or(LabelsError::Truncated(start))?;
-    // One form only: the long form is for long strings.
+    // The long length prefix is canonical only for strings of 255 bytes or more.
     if bytes[start] == 255 && s.len() < 255 {
         return Err(LabelsError::Truncated(start));
     }
@@ -254,7 +256,7 @@ fn take_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<&'a str, LabelsEr
     std::str::from_utf8(s).map_err(|_| LabelsError::NotUtf8(start))
 }
 
-/// The pairs of a label set in order of name.
+/// An iterator over the name-value pairs of a label set, sorted by name.
 pub struct Iter<'a> {
     rest: &'a [u8],
 }
@@ -298,21 +300,21 @@ impl Hash for Labels {
     }
 }
 
-/// The encoding is canonical: equal bytes, equal labels.
+/// Allows map lookups by encoding. This is consistent with `Eq` and `Hash` because the encoding is
+/// canonical.
 impl Borrow<[u8]> for Labels {
     fn borrow(&self) -> &[u8] {
         &self.0
     }
 }
 
-/// Prometheus' order: by the first differing pair, name before value; a
-/// prefix comes first.
-/// In order of name and value, pair after pair, compared as bytes.
+/// Orders label sets as Prometheus does: bytewise by the first differing pair, name before value. A
+/// label set that is a prefix of another sorts first.
 impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
         let (mut a, mut b) = (&self.0[..], &other.0[..]);
-        // Neighbours have most in common, and what is common needs no look at
-        // each string.
+        // Label sets that sort next to each other share a long prefix. Find the prefix first, and
+        // skip comparing the strings inside it.
         let lines = a.as_chunks::<16>().0.iter().zip(b.as_chunks::<16>().0);
         let common = 16 * lines.take_while(|(a, b)| a == b).count();
         loop {
@@ -345,8 +347,8 @@ impl Default for Labels {
     }
 }
 
-/// Prometheus' `Labels.String`: `{a="b", c="d"}`, values quoted as Go does,
-/// names quoted when they are not of the classic form.
+/// Formats like Prometheus' `Labels.String`: `{a="b", c="d"}`. Values are quoted as in Go. Names
+/// are quoted unless they are valid legacy label names.
 impl fmt::Display for Labels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
@@ -354,7 +356,7 @@ impl fmt::Display for Labels {
             if i > 0 {
                 f.write_str(", ")?;
             }
-            if is_classic_name(name) {
+            if is_legacy_name(name) {
                 f.write_str(name)?;
             } else {
                 write!(f, "{name:?}")?;
@@ -371,14 +373,14 @@ impl fmt::Debug for Labels {
     }
 }
 
-/// Whether a label name needs no quotes: `[a-zA-Z_][a-zA-Z0-9_]*`.
-fn is_classic_name(name: &str) -> bool {
+/// Returns whether a label name matches `[a-zA-Z_][a-zA-Z0-9_]*` and so needs no quotes.
+fn is_legacy_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_')
         && bytes.all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Builds a label set by name; setting an empty value removes the label.
+/// A builder for [`Labels`]. Setting an empty value removes the label.
 #[derive(Clone, Debug, Default)]
 pub struct LabelsBuilder {
     pairs: std::collections::BTreeMap<String, String>,
@@ -401,12 +403,12 @@ impl LabelsBuilder {
         self
     }
 
-    /// The value of a label, empty when absent.
+    /// Returns the value of a label, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
         self.pairs.get(name).map_or("", String::as_str)
     }
 
-    /// The finished set. Names set empty are dropped.
+    /// Builds the label set. A label with an empty name is dropped.
     pub fn build(&self) -> Labels {
         let pairs = self.pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()));
         Labels::encode(pairs.filter(|(n, _)| !n.is_empty()))
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn sorted_unique_and_without_empty_values() {
+    fn from_pairs_sorts_validates_and_drops_empty_values() {
         let l = labels(&[("b", "2"), ("a", "1"), ("c", "")]);
         assert_eq!(l.to_string(), r#"{a="1", b="2"}"#);
         assert_eq!(l.get("b"), "2");
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_that_of_prometheus() {
+    fn ordering_matches_prometheus() {
         let order = [
             labels(&[]),
             labels(&[("a", "1")]),
@@ -448,14 +450,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_round_trip(pairs in proptest::collection::btree_map(".{1,6}", ".{0,300}", 0..6)) {
+        fn encoding_round_trips(pairs in proptest::collection::btree_map(".{1,6}", ".{0,300}", 0..6)) {
             let l = Labels::from_pairs(pairs.iter()).expect("unique names");
             prop_assert_eq!(Labels::from_bytes(l.as_bytes()), Ok(l.clone()));
             prop_assert_eq!(l.builder().build(), l);
         }
 
         #[test]
-        fn order_is_that_of_the_pairs(
+        fn ordering_matches_pairwise_comparison(
             all in proptest::collection::vec(
                 proptest::collection::btree_map("[ab]{1,9}", "[ab]{0,12}", 0..4), 0..12),
         ) {
@@ -468,7 +470,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_taken_or_refused(bytes in proptest::collection::vec(0u8..8, 0..40)) {
+        fn from_bytes_accepts_only_canonical_encodings(bytes in proptest::collection::vec(0u8..8, 0..40)) {
             if let Ok(l) = Labels::from_bytes(&bytes) {
                 prop_assert_eq!(Labels::from_pairs(l.iter()), Ok(l));
             }

@@ -1,8 +1,8 @@
-//! The values that metrics consist of: labels, matchers, samples, histograms,
-//! exemplars, tenants and time. No I/O, no async, no clock.
+//! The data model: labels, matchers, samples, histograms, exemplars, tenants and time ranges. This
+//! crate has no I/O, no async code and no clock.
 //!
-//! Everything that crosses a crate boundary in Varve is made of these types,
-//! so that a sample means the same in the log, a block, and an answer.
+//! All crates exchange data in these types, so a sample has the same meaning in the WAL, in a block
+//! and in a query result.
 
 mod column;
 pub mod date;
@@ -12,13 +12,13 @@ mod exemplar;
 mod extremes;
 mod ha_dedup;
 mod histogram;
+mod label_hash_set;
 mod labels;
 mod matcher;
 mod metadata;
 mod page;
 pub mod rollup;
 mod sample;
-mod seen;
 mod series_filter;
 mod sum;
 mod tenant;
@@ -30,22 +30,22 @@ pub use column::Column;
 pub use deletion::Deletion;
 pub use error::{Error, ErrorKind, with_causes};
 pub use exemplar::Exemplar;
-pub use extremes::{greatest, least};
+pub use extremes::{nan_max, nan_min};
 pub use ha_dedup::HaDedup;
 pub use histogram::{
-    CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, HistogramError, MAX_EXPONENTIAL_SCHEMA,
-    MAX_SENT_SCHEMA, MIN_EXPONENTIAL_SCHEMA, ResetHint, Span, bucket_indices, coarser_bucket,
-    spans_of,
+    CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, HistogramError, MAX_ACCEPTED_SCHEMA,
+    MAX_EXPONENTIAL_SCHEMA, MIN_EXPONENTIAL_SCHEMA, ResetHint, Span, bucket_indices,
+    coarser_bucket, spans_from_indices,
 };
+pub use label_hash_set::LabelHashSet;
 pub use labels::{
-    LabelMap, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME, Renaming,
+    LabelMap, LabelRewriter, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME,
     is_metadata_label,
 };
 pub use matcher::{MatchOp, Matcher, MatcherError, compile_regex, compile_search, expand};
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use page::{Page, PageBuilder};
 pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stale, stale_nan};
-pub use seen::Seen;
 pub use series_filter::SeriesFilter;
 pub use sum::Sum;
 pub use tenant::{TenantError, TenantId};

@@ -1,35 +1,35 @@
-//! Metadata of a metric family: type, help, unit.
+//! Metric family metadata: type, help text and unit.
 
 use std::sync::Arc;
 
-/// Most different texts that are kept of one metric family.
+/// The maximum number of distinct metadata entries kept per metric family.
 pub const MAX_METADATA: usize = 16;
 
-/// The kind of a metric family, as exposition formats know it.
+/// The type of a metric family, as defined by the exposition formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum MetricType {
-    /// Not said.
+    /// The type is not specified.
     #[default]
     Unknown = 0,
-    /// Only goes up, but for resets.
+    /// A value that only increases, except when it resets.
     Counter = 1,
-    /// Goes up and down.
+    /// A value that can increase and decrease.
     Gauge = 2,
-    /// Buckets of observations.
+    /// Observations counted in buckets.
     Histogram = 3,
-    /// Buckets that go up and down.
+    /// A histogram whose bucket counts can increase and decrease.
     GaugeHistogram = 4,
     /// Quantiles computed by the client.
     Summary = 5,
-    /// Labels about the target, value 1.
+    /// Information about the target in labels, with the constant value 1.
     Info = 6,
-    /// One of several states.
+    /// A set of boolean states.
     StateSet = 7,
 }
 
 impl MetricType {
-    /// All kinds, in the order of their numbers (those of remote write).
+    /// All types, ordered by their remote write enum values.
     pub const ALL: [Self; 8] = [
         Self::Unknown,
         Self::Counter,
@@ -41,7 +41,7 @@ impl MetricType {
         Self::StateSet,
     ];
 
-    /// The name in Prometheus' metadata API.
+    /// Returns the name used in Prometheus' metadata API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -55,24 +55,25 @@ impl MetricType {
         }
     }
 
-    /// The kind with this name, `Unknown` when there is none.
-    pub fn named(name: &str) -> Self {
+    /// Returns the type with this name, or `Unknown` if the name is not recognized.
+    pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or_default()
     }
 
-    /// The kind with this number, `Unknown` for numbers of the future.
+    /// Returns the type with this remote write enum value, or `Unknown` if the value is not
+    /// recognized.
     pub fn from_number(n: i32) -> Self {
         usize::try_from(n).ok().and_then(|n| Self::ALL.get(n).copied()).unwrap_or_default()
     }
 }
 
-/// Type, help and unit of one metric family.
+/// The type, help text and unit of a metric family.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Metadata {
-    /// The family's kind.
+    /// The metric type.
     pub kind: MetricType,
-    /// A sentence for people.
+    /// The help text.
     pub help: Arc<str>,
-    /// The unit, empty when not said.
+    /// The unit, or an empty string if it is not specified.
     pub unit: Arc<str>,
 }

@@ -1,59 +1,73 @@
-//! Sorted strings page by page: the smallest after a given one, as many as fit.
+//! Pagination of sorted strings, such as label names and values.
 //!
-//! A source adds its strings to a [`PageBuilder`], in any order; the pages of
-//! several sources are merged into one by the same rule. What a page leaves out
-//! lies behind its last string, so the next page is asked for after that.
+//! Each source adds its strings to a [`PageBuilder`] in any order. The builder keeps the smallest
+//! strings after a cursor, up to a count and size limit. Pages from several sources are merged by
+//! the same rule. All omitted strings sort after the last string of a page, so that string is the
+//! cursor for the next page.
 
 use std::collections::BTreeSet;
 
-/// Strings in order, each once, and whether others follow.
+/// One page of sorted, unique strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The strings.
+    /// The strings in ascending order.
     pub values: Vec<String>,
-    /// Whether there are more behind the last one.
+    /// Whether more strings follow the last one.
     pub more: bool,
 }
 
-/// The smallest strings after a given one, within a count and a size.
+/// A builder that collects the smallest strings after a cursor, up to a count and size limit.
 #[derive(Clone, Debug)]
 pub struct PageBuilder {
     after: String,
     count: usize,
     bytes: usize,
     members: BTreeSet<String>,
-    /// Strings greater than all members, in order: sources mostly have order,
-    /// and a tree is not needed for what comes in order.
+    /// Sorted strings that are greater than all `members`. Most sources are already sorted, so this
+    /// avoids tree insertions.
     tail: Vec<String>,
     size: usize,
-    /// From here on strings are missing.
-    cut: Option<String>,
+    /// The smallest string that may have been omitted from the page. Strings equal to or greater
+    /// than the cutoff are rejected.
+    cutoff: Option<String>,
 }
 
 impl Default for PageBuilder {
-    /// All strings but the empty one.
+    /// Returns a builder without limits, which accepts every non-empty string.
     fn default() -> Self {
         Self::new("", usize::MAX, usize::MAX)
     }
 }
 
 impl PageBuilder {
-    /// None yet. There will be at most `count`, and of more than one no more
-    /// than about `bytes`.
+    /// Creates a builder for strings greater than `after`.
+    ///
+    /// The page holds at most `count` strings and about `bytes` bytes. A single string may exceed
+    /// the size limit.
     pub fn new(after: &str, count: usize, bytes: usize) -> Self {
         let after = after.to_owned();
-        Self { after, count, bytes, members: BTreeSet::new(), tail: Vec::new(), size: 0, cut: None }
+        Self {
+            after,
+            count,
+            bytes,
+            members: BTreeSet::new(),
+            tail: Vec::new(),
+            size: 0,
+            cutoff: None,
+        }
     }
 
-    /// All strings are greater than this one.
+    /// Returns the cursor. All strings in the page are greater than it.
     pub fn after(&self) -> &str {
         &self.after
     }
 
-    /// Adds a string that belongs here. `false` when neither it nor a greater
-    /// one does.
+    /// Adds a string if it belongs in the page.
+    ///
+    /// Returns `false` if the string is past the end of the page, in which case a caller with
+    /// sorted input can stop.
     pub fn add(&mut self, string: &str) -> bool {
-        if self.cut.as_deref().is_some_and(|cut| string >= cut) {
+        if self.cutoff.as_deref().is_some_and(|cutoff| string >= cutoff) {
             return false;
         }
         if string <= &*self.after {
@@ -73,7 +87,7 @@ impl PageBuilder {
         while self.len() > self.count || (self.size > self.bytes && self.len() > 1) {
             let Some(last) = self.tail.pop().or_else(|| self.members.pop_last()) else { break };
             self.size -= memory(&last);
-            self.cut = Some(last);
+            self.cutoff = Some(last);
         }
         true
     }
@@ -82,12 +96,12 @@ impl PageBuilder {
         self.members.len() + self.tail.len()
     }
 
-    /// Adds the page of a source that was asked for the same.
+    /// Merges a page that a source returned for the same cursor.
     pub fn merge(&mut self, page: &Page) {
         if page.more {
-            // The next greater string is the first that the source may lack.
+            // The source may have omitted any string after its last one, so end the page there.
             let last = page.values.last().unwrap_or(&self.after);
-            self.cut_at(format!("{last}\0"));
+            self.truncate_at(format!("{last}\0"));
         }
         for value in &page.values {
             if !self.add(value) {
@@ -96,23 +110,23 @@ impl PageBuilder {
         }
     }
 
-    fn cut_at(&mut self, bound: String) {
-        if self.cut.as_ref().is_none_or(|cut| bound < *cut) {
+    fn truncate_at(&mut self, bound: String) {
+        if self.cutoff.as_ref().is_none_or(|cutoff| bound < *cutoff) {
             self.members.extend(self.tail.drain(..));
             let beyond = self.members.split_off(&bound);
             self.size -= beyond.iter().map(|string| memory(string)).sum::<usize>();
-            self.cut = Some(bound);
+            self.cutoff = Some(bound);
         }
     }
 
-    /// The strings.
+    /// Returns the finished page.
     pub fn into_page(self) -> Page {
         let values = self.members.into_iter().chain(self.tail).collect();
-        Page { values, more: self.cut.is_some() }
+        Page { values, more: self.cutoff.is_some() }
     }
 }
 
-/// Bytes that a string takes in a page.
+/// Returns the number of bytes that a string counts toward the size limit.
 fn memory(string: &str) -> usize {
     string.len() + size_of::<String>()
 }
@@ -123,7 +137,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn one_string_is_always_there_however_large() {
+    fn page_keeps_one_string_even_above_the_size_limit() {
         let mut page = PageBuilder::new("a", 5, 1);
         assert!(page.add("a") && page.add("c") && page.add("bbbb"));
         assert!(!page.add("c"));
@@ -132,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pages_of_any_sources_add_up_to_all(
+        fn merged_pages_return_every_string_once(
             sources in proptest::collection::vec(
                 proptest::collection::vec("[ab]{0,6}", 0..40), 1..4),
             count in 1_usize..9,
@@ -140,7 +154,7 @@ mod tests {
         ) {
             let all: BTreeSet<&String> =
                 sources.iter().flatten().filter(|s| !s.is_empty()).collect();
-            let (mut found, mut after) = (Vec::new(), String::new());
+            let (mut collected, mut after) = (Vec::new(), String::new());
             loop {
                 let mut page = PageBuilder::new(&after, count, bytes);
                 for source in &sources {
@@ -152,14 +166,14 @@ mod tests {
                 }
                 let page = page.into_page();
                 prop_assert!(page.values.len() <= count);
-                found.extend(page.values);
+                collected.extend(page.values);
                 if !page.more {
                     break;
                 }
-                prop_assert!(found.last().is_some_and(|last| *last > after), "goes on");
-                after = found.last().cloned().unwrap_or_default();
+                prop_assert!(collected.last().is_some_and(|last| *last > after), "cursor must advance");
+                after = collected.last().cloned().unwrap_or_default();
             }
-            prop_assert_eq!(found.iter().collect::<Vec<_>>(), all.into_iter().collect::<Vec<_>>());
+            prop_assert_eq!(collected.iter().collect::<Vec<_>>(), all.into_iter().collect::<Vec<_>>());
         }
     }
 }

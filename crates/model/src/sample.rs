@@ -1,53 +1,54 @@
-//! Samples: what a series held, and when.
+//! Sample columns and series.
 //!
-//! A series' floats and histograms are kept in two columns, so that the
-//! common case is two plain vectors. A column's times are strictly
-//! increasing, and no time stands in both.
+//! A series stores its floats and histograms in separate columns, so the common case is two plain
+//! vectors. Timestamps in a column are strictly increasing, and no timestamp appears in both
+//! columns.
 
 use std::sync::Arc;
 
 use crate::{Histogram, Labels};
 
-/// The bits of the NaN that marks a series as gone (Prometheus' `StaleNaN`).
+/// The bit pattern of the NaN that marks a series as stale (Prometheus' `StaleNaN`).
 pub const STALE_NAN_BITS: u64 = 0x7ff0_0000_0000_0002;
 
-/// The NaN that marks a series as gone.
+/// Returns the NaN that marks a series as stale.
 pub fn stale_nan() -> f64 {
     f64::from_bits(STALE_NAN_BITS)
 }
 
-/// Whether a value is the stale marker; other NaNs are values.
+/// Returns whether `v` is the stale marker. Other NaNs are ordinary values.
 pub fn is_stale(v: f64) -> bool {
     v.to_bits() == STALE_NAN_BITS
 }
 
 /// A column of float samples.
 ///
-/// * `times` is strictly increasing, in milliseconds since the epoch
-/// * `values` is as long as `times`
-/// * `starts` is empty (no sample has one) or as long as `times`; 0 = none
+/// * `times` is strictly increasing.
+/// * `values` has the same length as `times`.
+/// * `starts` is empty if no sample has a start timestamp. Otherwise it has the same length as
+///   `times`.
 #[derive(Clone, Debug, Default)]
 pub struct FloatSamples {
-    /// When, in milliseconds since the epoch.
+    /// Timestamps in milliseconds since the epoch.
     pub times: Vec<i64>,
-    /// What.
+    /// Sample values.
     pub values: Vec<f64>,
-    /// Start timestamps, in milliseconds since the epoch; 0 = none.
+    /// Start timestamps in milliseconds since the epoch, with 0 for a sample that has none.
     pub starts: Vec<i64>,
 }
 
-/// A column of histogram samples; the rules of [`FloatSamples`] hold.
+/// A column of histogram samples, with the same invariants as [`FloatSamples`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistogramSamples {
-    /// When, in milliseconds since the epoch.
+    /// Timestamps in milliseconds since the epoch.
     pub times: Vec<i64>,
-    /// What.
+    /// Sample values.
     pub values: Vec<Arc<Histogram>>,
-    /// Start timestamps, in milliseconds since the epoch; 0 = none.
+    /// Start timestamps in milliseconds since the epoch, with 0 for a sample that has none.
     pub starts: Vec<i64>,
 }
 
-/// Two columns are equal when they hold the same bits.
+/// Compares values bitwise, so identical NaNs are equal.
 impl PartialEq for FloatSamples {
     fn eq(&self, other: &Self) -> bool {
         let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
@@ -57,10 +58,10 @@ impl PartialEq for FloatSamples {
     }
 }
 
-/// One series with its samples of some range of time.
+/// A series with its samples in some time range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
-    /// Who.
+    /// The label set that identifies the series.
     pub labels: Labels,
     /// The float samples.
     pub floats: FloatSamples,
@@ -69,17 +70,17 @@ pub struct Series {
 }
 
 impl FloatSamples {
-    /// How many samples there are.
+    /// Returns the number of samples.
     pub fn len(&self) -> usize {
         self.times.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the column has no samples.
     pub fn is_empty(&self) -> bool {
         self.times.is_empty()
     }
 
-    /// Appends a sample; `start` 0 means that it has no start timestamp.
+    /// Appends a sample. A `start` of 0 means no start timestamp.
     #[inline]
     pub fn push(&mut self, time: i64, value: f64, start: i64) {
         push_start(&mut self.starts, self.times.len(), start);
@@ -87,41 +88,41 @@ impl FloatSamples {
         self.values.push(value);
     }
 
-    /// The start timestamp of sample `i`, 0 when it has none.
+    /// Returns the start timestamp of sample `i`, or 0 if it has none.
     pub fn start(&self, i: usize) -> i64 {
         self.starts.get(i).copied().unwrap_or(0)
     }
 
-    /// Bytes of memory behind this value.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         8 * (self.times.capacity() + self.values.capacity() + self.starts.capacity())
     }
 }
 
 impl HistogramSamples {
-    /// How many samples there are.
+    /// Returns the number of samples.
     pub fn len(&self) -> usize {
         self.times.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the column has no samples.
     pub fn is_empty(&self) -> bool {
         self.times.is_empty()
     }
 
-    /// Appends a sample; `start` 0 means that it has no start timestamp.
+    /// Appends a sample. A `start` of 0 means no start timestamp.
     pub fn push(&mut self, time: i64, value: Arc<Histogram>, start: i64) {
         push_start(&mut self.starts, self.times.len(), start);
         self.times.push(time);
         self.values.push(value);
     }
 
-    /// The start timestamp of sample `i`, 0 when it has none.
+    /// Returns the start timestamp of sample `i`, or 0 if it has none.
     pub fn start(&self, i: usize) -> i64 {
         self.starts.get(i).copied().unwrap_or(0)
     }
 
-    /// Bytes of memory behind this value.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         self.values.iter().map(|h| h.memory() + 8).sum::<usize>()
             + 8 * (self.times.capacity() + self.starts.capacity())
@@ -129,23 +130,23 @@ impl HistogramSamples {
 }
 
 impl Series {
-    /// How many samples of either kind there are.
+    /// Returns the total number of float and histogram samples.
     pub fn len(&self) -> usize {
         self.floats.len() + self.histograms.len()
     }
 
-    /// Whether there are no samples.
+    /// Returns whether the series has no samples.
     pub fn is_empty(&self) -> bool {
         self.floats.is_empty() && self.histograms.is_empty()
     }
 
-    /// Bytes of memory behind this value.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         self.labels.memory() + self.floats.memory() + self.histograms.memory()
     }
 }
 
-/// Start timestamps take no memory until the first sample that has one.
+/// Appends a start timestamp. The vector stays empty until the first non-zero start timestamp.
 #[inline]
 fn push_start(starts: &mut Vec<i64>, len: usize, start: i64) {
     if start != 0 && starts.is_empty() {
@@ -161,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn starts_take_room_only_when_there_are_some() {
+    fn start_timestamps_are_allocated_lazily() {
         let mut s = FloatSamples::default();
         s.push(1, 1.0, 0);
         assert!(s.starts.is_empty());

@@ -1,18 +1,18 @@
-//! A sum that loses next to nothing to rounding.
+//! Compensated floating-point summation.
 
-/// A running sum and its compensation: Kahan's algorithm with Neumaier's
-/// improvement, as Prometheus' util/kahansum has it, so that results agree to
-/// the last bit.
+/// A running sum using Kahan summation with Neumaier's improvement.
+///
+/// It follows Prometheus' `util/kahansum`, so the results are bit-identical.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum {
-    /// The sum, rounded at each step.
+    /// The uncompensated sum.
     pub sum: f64,
-    /// What rounding has lost.
+    /// The compensation term, which accumulates the rounding error.
     pub c: f64,
 }
 
 impl Sum {
-    /// The sum of one number.
+    /// Creates a sum with an initial value.
     pub fn new(first: f64) -> Self {
         Self { sum: first, c: 0.0 }
     }
@@ -31,7 +31,7 @@ impl Sum {
         self.sum = t;
     }
 
-    /// The sum, rounded once.
+    /// Returns the compensated sum.
     #[inline]
     pub fn value(self) -> f64 {
         self.sum + self.c

@@ -1,40 +1,40 @@
-//! The tenant that a sample belongs to.
+//! Tenant IDs.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A tenant's name: 1 to 150 bytes of `[a-zA-Z0-9!_.*'()-]`, not `.` or `..`
-/// and not beginning with `__` (the rule of Mimir and Cortex, so that ids move
-/// over unchanged; `__` is kept for Varve's own use). It is safe as one path
-/// segment of an object store.
+/// A validated tenant ID, which is safe to use as one path segment in object storage.
+///
+/// An ID has 1 to 150 bytes from `[a-zA-Z0-9!_.*'()-]` and is not `.` or `..`. Mimir and Cortex use
+/// the same rules, so their IDs work unchanged. IDs that begin with `__` are reserved for Varve.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TenantId(Arc<str>);
 
-/// The longest tenant name, in bytes.
+/// The maximum length of a tenant ID in bytes.
 const MAX_LEN: usize = 150;
 
-/// Why a tenant name was refused.
+/// A tenant ID validation error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TenantError {
-    /// Nothing was given.
-    #[error("tenant id is empty")]
+    /// The ID is empty.
+    #[error("tenant ID is empty")]
     Empty,
-    /// Longer than 150 bytes.
-    #[error("tenant id is {0} bytes long, the limit is {MAX_LEN}")]
+    /// The ID is longer than 150 bytes.
+    #[error("tenant ID is {0} bytes long, the limit is {MAX_LEN}")]
     TooLong(usize),
-    /// A character outside the allowed set.
-    #[error("tenant id {0:?} has the unsupported character {1:?}")]
+    /// The ID contains an unsupported character.
+    #[error("tenant ID {0:?} has unsupported character {1:?}")]
     Character(String, char),
-    /// `.`, `..`, or a name that begins with `__`.
-    #[error("tenant id {0:?} is reserved")]
+    /// The ID is `.` or `..`, or begins with `__`.
+    #[error("tenant ID {0:?} is reserved")]
     Reserved(String),
 }
 
 impl TenantId {
-    /// The tenant of requests that name none.
+    /// The tenant ID used for requests that do not specify one.
     pub const ANONYMOUS: &'static str = "anonymous";
 
-    /// Checks and takes a name.
+    /// Validates `id` and creates a tenant ID from it.
     pub fn new(id: &str) -> Result<Self, TenantError> {
         if id.is_empty() {
             return Err(TenantError::Empty);
@@ -52,12 +52,12 @@ impl TenantId {
         Ok(Self(id.into()))
     }
 
-    /// The tenant of requests that name none.
+    /// Returns the tenant used for requests that do not specify one.
     pub fn anonymous() -> Self {
         Self(Self::ANONYMOUS.into())
     }
 
-    /// The name.
+    /// Returns the ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_checked() {
+    fn tenant_id_accepts_only_valid_names() {
         let ok = ["a", "team-1", "A.b_c!*'()", "anonymous"];
         for id in ok {
             assert_eq!(TenantId::new(id).map(|t| t.to_string()), Ok(id.to_owned()));
@@ -88,7 +88,7 @@ mod tests {
         let long = "x".repeat(151);
         let bad = ["", ".", "..", "a/b", "a|b", "ä", "__varve", "a b", long.as_str()];
         for id in bad {
-            assert!(TenantId::new(id).is_err(), "{id:?} was taken");
+            assert!(TenantId::new(id).is_err(), "{id:?} was accepted");
         }
     }
 }

@@ -1,42 +1,45 @@
-//! Sets of moments, as ranges in order.
+//! Sets of timestamps, represented as sorted ranges.
 
 use crate::TimeRange;
 
-/// Moments, as ranges in order of which no two overlap or touch.
+/// A set of timestamps, stored as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeRanges(Vec<TimeRange>);
 
 impl TimeRanges {
-    /// No moment.
-    pub const NEVER: Self = Self(Vec::new());
+    /// The empty set.
+    pub const EMPTY: Self = Self(Vec::new());
 
-    /// The ranges.
+    /// Returns the ranges in ascending order.
     pub fn as_slice(&self) -> &[TimeRange] {
         &self.0
     }
 
-    /// Whether there is no moment in it.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a moment is in it.
+    /// Returns whether the set contains `t`.
     pub fn contains(&self, t: i64) -> bool {
-        self.from(t).first().is_some_and(|range| range.start < t)
+        self.ranges_from(t).first().is_some_and(|range| range.start < t)
     }
 
-    /// Whether some moment of a range is in it.
+    /// Returns whether the set contains any timestamp in `range`.
     pub fn overlaps(&self, range: TimeRange) -> bool {
         !range.is_empty()
-            && self.from(range.start.saturating_add(1)).first().is_some_and(|r| r.start < range.end)
+            && self
+                .ranges_from(range.start.saturating_add(1))
+                .first()
+                .is_some_and(|r| r.start < range.end)
     }
 
-    /// The moments that are in both.
+    /// Returns the timestamps that are in both sets.
     #[must_use]
-    pub fn and(&self, other: &Self) -> Self {
+    pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Vec::new();
         for range in &self.0 {
-            for o in other.from(range.start.saturating_add(1)) {
+            for o in other.ranges_from(range.start.saturating_add(1)) {
                 if o.start >= range.end {
                     break;
                 }
@@ -46,13 +49,13 @@ impl TimeRanges {
         Self(both)
     }
 
-    /// The moments that are not in the other one.
+    /// Returns the timestamps that are in `self` but not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         let mut rest = Vec::new();
         for range in &self.0 {
             let mut start = range.start;
-            for o in other.from(range.start.saturating_add(1)) {
+            for o in other.ranges_from(range.start.saturating_add(1)) {
                 if o.start >= range.end {
                     break;
                 }
@@ -65,14 +68,14 @@ impl TimeRanges {
         Self(rest)
     }
 
-    /// The moments that are in either.
+    /// Returns the timestamps that are in either set.
     #[must_use]
-    pub fn or(&self, other: &Self) -> Self {
+    pub fn union(&self, other: &Self) -> Self {
         self.0.iter().chain(&other.0).copied().collect()
     }
 
-    /// The ranges that do not end before `t`.
-    fn from(&self, t: i64) -> &[TimeRange] {
+    /// Returns the ranges that end at or after `t`.
+    fn ranges_from(&self, t: i64) -> &[TimeRange] {
         &self.0[self.0.partition_point(|range| range.end < t)..]
     }
 }
@@ -83,7 +86,7 @@ impl From<TimeRange> for TimeRanges {
     }
 }
 
-/// Ranges in any order, which may overlap.
+/// Collects ranges in any order, merging those that overlap or touch.
 impl FromIterator<TimeRange> for TimeRanges {
     fn from_iter<I: IntoIterator<Item = TimeRange>>(ranges: I) -> Self {
         let mut all: Vec<TimeRange> = ranges.into_iter().filter(|r| !r.is_empty()).collect();
@@ -112,19 +115,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn they_are_sets_of_moments(a in ranges(), b in ranges(), start in 0i64..30, len in 0i64..9) {
+        fn set_operations_match_pointwise_membership(a in ranges(), b in ranges(), start in 0i64..30, len in 0i64..9) {
             for t in 0..40 {
                 let (in_a, in_b) = (a.contains(t), b.contains(t));
                 prop_assert_eq!(in_a, a.as_slice().iter().any(|range| range.contains(t)));
-                prop_assert_eq!(a.and(&b).contains(t), in_a && in_b);
-                prop_assert_eq!(a.or(&b).contains(t), in_a || in_b);
+                prop_assert_eq!(a.intersection(&b).contains(t), in_a && in_b);
+                prop_assert_eq!(a.union(&b).contains(t), in_a || in_b);
                 prop_assert_eq!(a.without(&b).contains(t), in_a && !in_b);
             }
             let range = TimeRange::new(start, start + len);
             prop_assert_eq!(a.overlaps(range), (0..40).any(|t| range.contains(t) && a.contains(t)));
-            for set in [a.and(&b), a.or(&b), a.without(&b)] {
-                let apart = |pair: &[TimeRange]| pair[0].end < pair[1].start;
-                prop_assert!(set.as_slice().windows(2).all(apart), "{:?}", set);
+            for set in [a.intersection(&b), a.union(&b), a.without(&b)] {
+                let is_disjoint = |pair: &[TimeRange]| pair[0].end < pair[1].start;
+                prop_assert!(set.as_slice().windows(2).all(is_disjoint), "{:?}", set);
                 prop_assert!(!set.as_slice().iter().any(TimeRange::is_empty));
             }
         }

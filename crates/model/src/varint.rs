@@ -1,9 +1,9 @@
-//! Varints: what protobuf, blocks, logs and seals write numbers as.
+//! Varint encoding, used by protobuf, blocks, the WAL and seal files.
 //!
-//! LEB128 of at most 64 bits, low bits first; signed numbers are zigzag coded
-//! first, so that small magnitudes of either sign take few bytes.
+//! Varints are LEB128 with at most 64 bits, least significant group first. Signed integers are
+//! zigzag-encoded first, so small magnitudes of either sign take few bytes.
 
-/// Appends a number.
+/// Appends an unsigned varint.
 #[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut v: u64) {
     while v >= 0x80 {
@@ -13,40 +13,39 @@ pub fn put_varint(out: &mut Vec<u8>, mut v: u64) {
     out.push(v as u8);
 }
 
-/// Appends a signed number.
+/// Appends a zigzag-encoded signed varint.
 #[inline]
 pub fn put_zigzag(out: &mut Vec<u8>, v: i64) {
     put_varint(out, zigzag(v));
 }
 
-/// Maps small magnitudes of either sign to small numbers.
+/// Zigzag-encodes `v`, mapping small magnitudes of either sign to small unsigned integers.
 #[inline]
 pub fn zigzag(v: i64) -> u64 {
     ((v << 1) ^ (v >> 63)) as u64
 }
 
-/// Undoes [`zigzag`].
+/// Decodes a zigzag-encoded integer. This is the inverse of [`zigzag`].
 #[inline]
 pub fn unzigzag(v: u64) -> i64 {
     (v >> 1) as i64 ^ -((v & 1) as i64)
 }
 
-/// Why there is no number.
+/// A varint decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VarintError {
-    /// The bytes end inside it.
-    #[error("bytes end inside a number")]
+    /// The input ends in the middle of the varint.
+    #[error("truncated varint")]
     Truncated,
-    /// It has more than 64 bits.
-    #[error("a number has more than 64 bits")]
+    /// The value does not fit in 64 bits.
+    #[error("varint overflows 64 bits")]
     Overlong,
 }
 
-/// Takes a number off the front of `bytes`, which stay as they are when there
-/// is none.
+/// Decodes a varint from the front of `bytes` and advances past it. On error, `bytes` is unchanged.
 ///
 /// # Errors
-/// When the bytes end inside it, or it has more than 64 bits.
+/// Fails if the varint is truncated or does not fit in 64 bits.
 #[inline]
 pub fn take_varint(bytes: &mut &[u8]) -> Result<u64, VarintError> {
     match **bytes {
@@ -58,11 +57,11 @@ pub fn take_varint(bytes: &mut &[u8]) -> Result<u64, VarintError> {
             *bytes = rest;
             Ok(u64::from(low & 0x7f) | u64::from(high) << 7)
         }
-        _ => take_long(bytes),
+        _ => take_multibyte(bytes),
     }
 }
 
-fn take_long(bytes: &mut &[u8]) -> Result<u64, VarintError> {
+fn take_multibyte(bytes: &mut &[u8]) -> Result<u64, VarintError> {
     let mut v = 0;
     for (i, &byte) in bytes.iter().take(10).enumerate() {
         if i == 9 && byte > 1 {
@@ -84,7 +83,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_round_trip(v: u64, s: i64, short in 0..70_000u64) {
+        fn varints_round_trip(v: u64, s: i64, short in 0..70_000u64) {
             let mut out = Vec::new();
             put_varint(&mut out, v);
             put_varint(&mut out, short);
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn long_and_cut_numbers_are_refused() {
+    fn truncated_and_overlong_varints_are_rejected() {
         assert_eq!(take_varint(&mut &[][..]), Err(VarintError::Truncated));
         assert_eq!(take_varint(&mut &[0xff; 9][..]), Err(VarintError::Truncated));
         assert_eq!(take_varint(&mut &[0xff; 10][..]), Err(VarintError::Overlong));

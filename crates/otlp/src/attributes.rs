@@ -1,4 +1,4 @@
-//! Attributes as labels.
+//! Conversion of OpenTelemetry attributes to labels.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,38 +11,41 @@ use crate::message::messages::any_value::Value;
 use crate::message::messages::{AnyValue, KeyValue};
 use crate::names::label_name;
 
-/// Labels by name.
-pub(crate) type Pairs = BTreeMap<String, String>;
+/// A map from label names to values.
+pub(crate) type LabelMap = BTreeMap<String, String>;
 
-/// Attributes as labels. Where several have one name once it is escaped, their values are
-/// joined in the order of the attributes' keys.
+/// Converts attributes to labels.
+///
+/// If several attributes translate to the same label name, their values are joined with `;` in the
+/// order of their keys.
 ///
 /// # Errors
-/// When nothing is left of an attribute's name.
+/// Fails if an attribute key does not translate to a valid label name.
 pub(crate) fn labels<'a>(
     attributes: impl IntoIterator<Item = &'a KeyValue>,
     options: &Options,
-) -> Result<Pairs, String> {
+) -> Result<LabelMap, String> {
     let mut sorted: Vec<&KeyValue> = attributes.into_iter().collect();
     sorted.sort_by(|a, b| a.key.cmp(&b.key));
-    let mut labels = Pairs::new();
+    let mut labels = LabelMap::new();
     for attribute in sorted {
         let value = text(attribute.value.as_ref());
         match labels.entry(label_name(&attribute.key, options)?) {
             Entry::Vacant(new) => drop(new.insert(value)),
             Entry::Occupied(mut joined) => {
-                let before = joined.get_mut();
-                if !before.is_empty() {
-                    before.push(';');
+                let existing = joined.get_mut();
+                if !existing.is_empty() {
+                    existing.push(';');
                 }
-                before.push_str(&value);
+                existing.push_str(&value);
             }
         }
     }
     Ok(labels)
 }
 
-/// A value as a label has it: lists and maps are JSON, bytes base64.
+/// Formats an attribute value as a label value. Arrays and maps are encoded as JSON, and bytes as
+/// base64.
 pub(crate) fn text(value: Option<&AnyValue>) -> String {
     match value.and_then(|value| value.value.as_ref()) {
         None => String::new(),
@@ -52,7 +55,7 @@ pub(crate) fn text(value: Option<&AnyValue>) -> String {
     }
 }
 
-/// A value as JSON, as Go writes it.
+/// Formats a value as JSON, the same way as Go.
 fn json(value: Option<&Value>) -> String {
     let of = |value: &AnyValue| json(value.value.as_ref());
     match value {
@@ -81,7 +84,7 @@ fn quoted(text: &str) -> String {
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
-/// A number with an exponent where JavaScript writes one.
+/// Formats a float, using an exponent in the same cases as JavaScript.
 fn number_text(number: f64) -> String {
     let size = number.abs();
     if size != 0.0 && !(1e-6..1e21).contains(&size) && number.is_finite() {

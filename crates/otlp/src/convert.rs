@@ -1,4 +1,4 @@
-//! From the points of a request to series.
+//! Conversion of the data points in an OTLP request to series.
 
 use std::sync::Arc;
 
@@ -9,83 +9,87 @@ use varve_model::{
 };
 use varve_wire::prompb::{RequestV2, v2};
 
-use crate::attributes::{Pairs, labels, text};
-use crate::histogram::{exponential, is_gone, with_custom_buckets};
+use crate::attributes::{LabelMap, labels, text};
+use crate::histogram::{exponential, is_stale, with_custom_buckets};
 use crate::message::messages as m;
 use crate::message::messages::metric::Data;
 use crate::names::{Suffix, metric_name, unit_name};
 use crate::resource::Target;
 use crate::scope::{colliding, scope_labels};
-use crate::{Options, Rejected};
+use crate::{Options, RejectedPoints};
 
-/// Most characters that an exemplar's labels may have; attributes beyond it are left out.
-const MAX_EXEMPLAR: usize = 128;
+/// Maximum total number of characters in an exemplar's labels. If it would be exceeded, the
+/// exemplar's attributes are dropped.
+const MAX_EXEMPLAR_LABEL_CHARS: usize = 128;
 
-const DELTA: &str = "it counts from report to report; put the Collector's deltatocumulative processor before Varve, or set the SDK's temporality to cumulative";
+const DELTA_UNSUPPORTED: &str = "delta temporality is not supported; add the deltatocumulative processor to the \
+     OpenTelemetry Collector, or configure the SDK to use cumulative temporality";
 
-/// What a request holds.
+/// The result of converting an OTLP request.
 #[derive(Debug, Default)]
-pub struct Converted {
-    /// Its points, as series.
+pub struct ConvertedRequest {
+    /// The series converted from the data points.
     pub series: v2::Request,
-    /// `target_info`, which nobody has sent: it is no loss when some of it is refused.
+    /// The generated `target_info` series. The client did not send them, so no data is lost if they
+    /// are rejected.
     pub targets: v2::Request,
-    /// Points that are no samples.
-    pub rejected: Rejected,
-    /// How many points there are, those that are rejected included.
+    /// The data points that could not be converted.
+    pub rejected: RejectedPoints,
+    /// Total number of data points in the request, including rejected ones.
     pub points: u64,
 }
 
-/// Makes series of a request's points.
-pub fn convert(request: &m::ExportRequest, options: &Options) -> Converted {
+/// Converts the data points of a request to series.
+pub fn convert(request: &m::ExportRequest, options: &Options) -> ConvertedRequest {
     let mut targets = RequestV2::new();
     let mut writer = Writer {
         options,
         series: RequestV2::new(),
-        rejected: Rejected::default(),
+        rejected: RejectedPoints::default(),
         points: 0,
-        times: None,
+        time_range: None,
     };
-    for from in &request.resource_metrics {
-        let resource = from.resource.clone().unwrap_or_default();
+    for resource_metrics in &request.resource_metrics {
+        let resource = resource_metrics.resource.clone().unwrap_or_default();
         let target = Target::new(&resource.attributes, options);
-        writer.times = None;
-        let colliding = colliding(&from.scope_metrics, options);
-        for scope in &from.scope_metrics {
-            let (labels, none) = (scope_labels(scope, options), Pairs::new());
+        writer.time_range = None;
+        let colliding = colliding(&resource_metrics.scope_metrics, options);
+        for scope in &resource_metrics.scope_metrics {
+            let (labels, none) = (scope_labels(scope, options), LabelMap::new());
             for metric in &scope.metrics {
-                let is_named = options.promote_scope_metadata || colliding.contains(&*metric.name);
-                writer.metric(metric, &target, if is_named { &labels } else { &none });
+                let needs_scope_labels =
+                    options.promote_scope_metadata || colliding.contains(&*metric.name);
+                writer.metric(metric, &target, if needs_scope_labels { &labels } else { &none });
             }
         }
-        if let Some(times) = writer.times {
-            // Labels that are none were left out before.
-            let _ = target.info(&resource, times, options, &mut targets);
+        if let Some(time_range) = writer.time_range {
+            // Attributes with invalid names have already been dropped, so the error can be ignored.
+            let _ = target.info(&resource, time_range, options, &mut targets);
         }
     }
     let Writer { series, rejected, points, .. } = writer;
-    Converted { series: series.finish(), targets: targets.finish(), rejected, points }
+    ConvertedRequest { series: series.finish(), targets: targets.finish(), rejected, points }
 }
 
 struct Writer<'a> {
     options: &'a Options,
     series: RequestV2,
-    rejected: Rejected,
+    rejected: RejectedPoints,
     points: u64,
-    /// First and last time of the resource's points.
-    times: Option<(i64, i64)>,
+    /// Earliest and latest timestamp of the current resource's data points, in milliseconds.
+    time_range: Option<(i64, i64)>,
 }
 
-/// What the points of one metric have in common.
+/// The properties shared by all data points of one metric.
 struct Family<'a> {
     metric: &'a m::Metric,
     name: String,
     metadata: Metadata,
     target: &'a Target,
-    scope: &'a Pairs,
+    scope: &'a LabelMap,
 }
 
-/// What all kinds of points have.
+/// The fields common to all types of data point.
 struct Point<'a> {
     attributes: &'a [m::KeyValue],
     time: u64,
@@ -94,20 +98,20 @@ struct Point<'a> {
     exemplars: &'a [m::Exemplar],
 }
 
-/// A point's samples, all at its time.
-struct Samples {
+/// The labels, timestamps and exemplars shared by the samples of one data point.
+struct SampleContext {
     labels: Labels,
     time: i64,
     start: i64,
-    is_gone: bool,
+    is_stale: bool,
     exemplars: Vec<Exemplar>,
 }
 
 impl Writer<'_> {
-    fn metric(&mut self, metric: &m::Metric, target: &Target, scope: &Pairs) {
+    fn metric(&mut self, metric: &m::Metric, target: &Target, scope: &LabelMap) {
         use m::AggregationTemporality::Cumulative;
         let Some(data) = &metric.data else {
-            return self.rejected.add(1, &metric.name, "it has no data");
+            return self.rejected.add(1, &metric.name, "the metric has no data");
         };
         let (points, temporality, kind, suffix) = match data {
             Data::Gauge(d) => (d.data_points.len(), None, MetricType::Gauge, Suffix::Gauge),
@@ -130,12 +134,12 @@ impl Writer<'_> {
         };
         self.points += points as u64;
         if temporality.is_some_and(|temporality| temporality != Cumulative) {
-            return self.rejected.add(points, &metric.name, DELTA);
+            return self.rejected.add(points, &metric.name, DELTA_UNSUPPORTED);
         }
         let strategy = self.options.translation_strategy;
         let name = match metric_name(&metric.name, &metric.unit, suffix, strategy) {
             Ok(name) => name,
-            Err(why) => return self.rejected.add(points, &metric.name, &why),
+            Err(reason) => return self.rejected.add(points, &metric.name, &reason),
         };
         let help = metric.description.as_str().into();
         let metadata = Metadata { kind, help, unit: unit_name(&metric.unit).into() };
@@ -158,7 +162,7 @@ impl Writer<'_> {
             Some(Value::AsDouble(value)) => value,
             Some(Value::AsInt(value)) => value as f64,
         };
-        // Prometheus keeps exemplars of counters and histograms.
+        // Prometheus only stores the exemplars of counters and histograms.
         let is_counter = family.metadata.kind == MetricType::Counter;
         let exemplars = if is_counter { &p.exemplars[..] } else { &[] };
         let point = Point {
@@ -184,8 +188,12 @@ impl Writer<'_> {
         };
         let Some(mut samples) = self.point(family, &point) else { return };
         if self.options.convert_histograms_to_nhcb {
-            if p.bucket_counts.is_empty() && !samples.is_gone {
-                return self.rejected.add(1, &family.metric.name, "it has no buckets");
+            if p.bucket_counts.is_empty() && !samples.is_stale {
+                return self.rejected.add(
+                    1,
+                    &family.metric.name,
+                    "histogram data point has no buckets",
+                );
             }
             return self.native(family, &samples, with_custom_buckets(p));
         }
@@ -196,10 +204,10 @@ impl Writer<'_> {
             if *bound == f64::INFINITY {
                 continue;
             }
-            let (here, above) = exemplars.into_iter().partition(|e| e.value <= *bound);
+            let (in_bucket, above) = exemplars.into_iter().partition(|e| e.value <= *bound);
             exemplars = above;
             let le = bound.to_string();
-            self.float(family, &samples, "_bucket", Some(("le", &le)), observed as f64, &here);
+            self.float(family, &samples, "_bucket", Some(("le", &le)), observed as f64, &in_bucket);
         }
         let count = p.count as f64;
         self.float(family, &samples, "_bucket", Some(("le", "+Inf")), count, &exemplars);
@@ -220,7 +228,7 @@ impl Writer<'_> {
         let Some(samples) = self.point(family, &point) else { return };
         match exponential(p) {
             Ok(histogram) => self.native(family, &samples, histogram),
-            Err(why) => self.rejected.add(1, &family.metric.name, &why),
+            Err(reason) => self.rejected.add(1, &family.metric.name, &reason),
         }
     }
 
@@ -241,17 +249,18 @@ impl Writer<'_> {
         self.float(family, &samples, "_sum", None, p.sum, &[]);
     }
 
-    /// What the samples of a point have in common; `None` when it is refused.
-    fn point(&mut self, family: &Family<'_>, point: &Point<'_>) -> Option<Samples> {
-        let mut refuse = |why: &str| self.rejected.add(1, &family.metric.name, why);
+    /// Converts the common fields of a data point. If it is invalid, records the rejection and
+    /// returns `None`.
+    fn point(&mut self, family: &Family<'_>, point: &Point<'_>) -> Option<SampleContext> {
+        let mut reject = |reason: &str| self.rejected.add(1, &family.metric.name, reason);
         if point.time == 0 {
-            refuse("a point has no time");
+            reject("data point has no timestamp");
             return None;
         }
         let mut pairs = match labels(point.attributes, self.options) {
             Ok(pairs) => pairs,
-            Err(why) => {
-                refuse(&why);
+            Err(reason) => {
+                reject(&reason);
                 return None;
             }
         };
@@ -261,22 +270,22 @@ impl Writer<'_> {
         let labels = match Labels::from_pairs(&pairs) {
             Ok(labels) => labels,
             Err(error) => {
-                refuse(&error.to_string());
+                reject(&error.to_string());
                 return None;
             }
         };
         let time = milliseconds(point.time);
-        let (first, last) = self.times.unwrap_or((time, time));
-        self.times = Some((first.min(time), last.max(time)));
+        let (first, last) = self.time_range.unwrap_or((time, time));
+        self.time_range = Some((first.min(time), last.max(time)));
         let start = milliseconds(point.start);
         let exemplars = point.exemplars.iter().filter_map(exemplar).collect();
-        Some(Samples { labels, time, start, is_gone: is_gone(point.flags), exemplars })
+        Some(SampleContext { labels, time, start, is_stale: is_stale(point.flags), exemplars })
     }
 
     fn float(
         &mut self,
         family: &Family<'_>,
-        samples: &Samples,
+        samples: &SampleContext,
         suffix: &str,
         label: Option<(&str, &str)>,
         value: f64,
@@ -288,13 +297,13 @@ impl Writer<'_> {
             labels.set(name, value);
         }
         let mut series = Series { labels: labels.build(), ..Series::default() };
-        let value = if samples.is_gone { stale_nan() } else { value };
-        let counts = family.metadata.kind != MetricType::Gauge;
-        series.floats.push(samples.time, value, if counts { samples.start } else { 0 });
+        let value = if samples.is_stale { stale_nan() } else { value };
+        let is_cumulative = family.metadata.kind != MetricType::Gauge;
+        series.floats.push(samples.time, value, if is_cumulative { samples.start } else { 0 });
         self.series.push(&series, exemplars, Some(&family.metadata));
     }
 
-    fn native(&mut self, family: &Family<'_>, samples: &Samples, histogram: Histogram) {
+    fn native(&mut self, family: &Family<'_>, samples: &SampleContext, histogram: Histogram) {
         let labels = samples.labels.builder().set(METRIC_NAME, &family.name).build();
         let mut series = Series { labels, ..Series::default() };
         series.histograms.push(samples.time, Arc::new(histogram), samples.start);
@@ -302,35 +311,39 @@ impl Writer<'_> {
     }
 }
 
-/// Cut, not rounded, as Prometheus does.
+/// Converts nanoseconds to milliseconds, truncating as Prometheus does.
 fn milliseconds(nanoseconds: u64) -> i64 {
     (nanoseconds / 1_000_000).cast_signed()
 }
 
-/// An exemplar with its trace; `None` when it has no value.
+/// Converts an exemplar, including its trace and span IDs. Returns `None` if it has no value or its
+/// labels are invalid.
 fn exemplar(e: &m::Exemplar) -> Option<Exemplar> {
     use m::exemplar::Value;
     let value = match e.value? {
         Value::AsDouble(value) => value,
         Value::AsInt(value) => value as f64,
     };
-    let trace = [("trace_id", digits(&e.trace_id)), ("span_id", digits(&e.span_id))];
+    let trace = [("trace_id", hex_id(&e.trace_id)), ("span_id", hex_id(&e.span_id))];
     let trace = trace.into_iter().filter(|(_, id)| !id.is_empty());
-    let mut pairs: Pairs = trace.map(|(name, id)| (name.to_owned(), id)).collect();
+    let mut pairs: LabelMap = trace.map(|(name, id)| (name.to_owned(), id)).collect();
     let attributes = e.filtered_attributes.iter().filter(|a| !pairs.contains_key(&a.key));
-    let attributes: Pairs = attributes.map(|a| (a.key.clone(), text(a.value.as_ref()))).collect();
+    let attributes: LabelMap =
+        attributes.map(|a| (a.key.clone(), text(a.value.as_ref()))).collect();
     let characters =
         |(name, value): (&String, &String)| name.chars().count() + value.chars().count();
-    if pairs.iter().chain(&attributes).map(characters).sum::<usize>() <= MAX_EXEMPLAR {
+    if pairs.iter().chain(&attributes).map(characters).sum::<usize>() <= MAX_EXEMPLAR_LABEL_CHARS {
         pairs.extend(attributes);
     }
     let labels = Labels::from_pairs(&pairs).ok()?;
     Some(Exemplar { labels, value, timestamp: milliseconds(e.time_unix_nano) })
 }
 
-/// An id as hexadecimal digits. JSON has those in place of bytes, and was read as if they
-/// were base64: written as such they are the digits again.
-fn digits(id: &[u8]) -> String {
+/// Formats a trace or span ID as hexadecimal.
+///
+/// OTLP/JSON encodes IDs as hexadecimal, but the JSON decoder reads them as base64. Encoding them
+/// as base64 again restores the original digits.
+fn hex_id(id: &[u8]) -> String {
     match id.len() {
         8 | 16 if id.iter().all(|byte| *byte == 0) => String::new(),
         8 | 16 => id.iter().map(|byte| format!("{byte:02x}")).collect(),

@@ -1,8 +1,8 @@
-//! OpenTelemetry's metrics as series, named and labelled as Prometheus 3.16 does.
+//! Converts OpenTelemetry metrics to series, with the same names and labels as Prometheus 3.16.
 //!
-//! [`decode`] reads a request, [`convert`] makes series of its points. Where Prometheus
-//! refuses a whole request, only the points that are wrong are refused here, and named.
-//! What users need to know is in `docs/operations/opentelemetry.md`.
+//! [`decode`] parses an OTLP request, and [`convert`] turns its data points into series. Where
+//! Prometheus would reject a whole request, this crate rejects only the invalid data points and
+//! reports why. The user documentation is in `docs/send-data/opentelemetry.md`.
 
 mod attributes;
 mod convert;
@@ -16,7 +16,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
-pub use convert::{Converted, convert};
+pub use convert::{ConvertedRequest, convert};
 pub use message::{DecodeError, Encoding, decode, decoded_size, messages};
 pub use options::{Options, Strategy};
-pub use rejected::Rejected;
+pub use rejected::RejectedPoints;

@@ -1,10 +1,10 @@
-//! OTLP's messages, and reading them.
+//! OTLP message types and their decoding.
 
 use prost::Message;
 use prost::bytes::Buf;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-/// The messages, generated from `proto/opentelemetry`.
+/// The OTLP message types, generated from `proto/opentelemetry`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 pub mod messages {
     include!(concat!(env!("OUT_DIR"), "/opentelemetry.rs"));
@@ -13,29 +13,29 @@ pub mod messages {
 
 use messages as m;
 
-/// How deeply values of attributes may nest.
+/// Maximum message nesting depth that the size estimate descends into.
 const MAX_DEPTH: usize = 32;
-/// About what an object of JSON decodes to, in bytes.
-const OBJECT: usize = 128;
+/// Approximate memory size of a decoded JSON object, in bytes.
+const JSON_OBJECT_BYTES: usize = 128;
 
-/// How a message is written.
+/// The encoding of an OTLP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// `application/x-protobuf`
+    /// Binary protobuf (`application/x-protobuf`).
     Protobuf,
-    /// `application/json`
+    /// JSON (`application/json`).
     Json,
 }
 
-/// Why a request cannot be read.
+/// The error returned for a request body that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the body is no ExportMetricsServiceRequest: {0}")]
+#[error("failed to decode ExportMetricsServiceRequest: {0}")]
 pub struct DecodeError(String);
 
-/// Reads a request. What it takes in memory is [`decoded_size`].
+/// Decodes an OTLP metrics request. Use [`decoded_size`] first to estimate its memory usage.
 ///
 /// # Errors
-/// When the bytes are no such message.
+/// Fails if `body` is not a valid `ExportMetricsServiceRequest`.
 pub fn decode(body: &[u8], encoding: Encoding) -> Result<m::ExportRequest, DecodeError> {
     match encoding {
         Encoding::Protobuf => {
@@ -45,11 +45,12 @@ pub fn decode(body: &[u8], encoding: Encoding) -> Result<m::ExportRequest, Decod
     }
 }
 
-/// About how many bytes of memory a request takes once it is decoded: a message of two
-/// bytes may decode to two hundred.
+/// Estimates the memory usage of a request after decoding, in bytes.
+///
+/// This can be far larger than the body, because a two-byte message can decode to 200 bytes.
 ///
 /// # Errors
-/// When the bytes are no such message.
+/// Fails if `body` is malformed protobuf.
 pub fn decoded_size(body: &[u8], encoding: Encoding) -> Result<usize, DecodeError> {
     match encoding {
         Encoding::Protobuf => {
@@ -57,12 +58,12 @@ pub fn decoded_size(body: &[u8], encoding: Encoding) -> Result<usize, DecodeErro
         }
         Encoding::Json => {
             let objects = body.iter().filter(|byte| **byte == b'{').count();
-            Ok(body.len() + objects * OBJECT)
+            Ok(body.len() + objects * JSON_OBJECT_BYTES)
         }
     }
 }
 
-/// The messages that hold others.
+/// The message types that the size estimate distinguishes.
 #[derive(Clone, Copy)]
 enum Kind {
     Request,
@@ -89,7 +90,8 @@ enum Kind {
 }
 
 impl Kind {
-    /// The kind of message in a field, if it is one.
+    /// Returns the message type of the field with the given number, or `None` if the field is not a
+    /// message.
     fn of_field(self, number: u32) -> Option<Self> {
         Some(match (self, number) {
             (Self::Request, 1) => Self::ResourceMetrics,
@@ -119,7 +121,7 @@ impl Kind {
         })
     }
 
-    /// Bytes that one takes, without what it points to.
+    /// Returns the size of the decoded struct in bytes, excluding its heap allocations.
     fn own_size(self) -> usize {
         match self {
             Self::Request => size_of::<m::ExportRequest>(),
@@ -134,7 +136,7 @@ impl Kind {
             Self::Exemplar => size_of::<m::Exemplar>(),
             Self::KeyValue => size_of::<m::KeyValue>(),
             Self::AnyValue => size_of::<m::AnyValue>(),
-            // They lie within the message that has them.
+            // These message types are stored inline in their parent and need no additional memory.
             Self::Resource
             | Self::Scope
             | Self::Numbers
@@ -148,9 +150,10 @@ impl Kind {
     }
 }
 
-/// What a message takes with all that it holds.
+/// Estimates the decoded size of a message, including its nested messages.
 fn size(kind: Kind, mut bytes: &[u8], depth: usize) -> Result<usize, prost::DecodeError> {
-    // Vectors grow to twice their length; counts of buckets have a byte at least.
+    // Double the size, because a vector may allocate twice its length. Each encoded byte of a
+    // bucket list can be a whole 8-byte count.
     let mut total = 2 * kind.own_size();
     total += bytes.len() * if matches!(kind, Kind::Buckets) { 16 } else { 1 };
     while !bytes.is_empty() {
@@ -158,7 +161,7 @@ fn size(kind: Kind, mut bytes: &[u8], depth: usize) -> Result<usize, prost::Deco
         match kind.of_field(number) {
             Some(inner) if wire == WireType::LengthDelimited && depth > 0 => {
                 let length = usize::try_from(decode_varint(&mut bytes)?).unwrap_or(usize::MAX);
-                // One that is too long is found when it is decoded.
+                // A length beyond the end of the input is reported later by the decoder.
                 let (message, _) = bytes.split_at(length.min(bytes.len()));
                 total += size(inner, message, depth - 1)?;
                 bytes.advance(message.len());

@@ -1,19 +1,20 @@
-//! Names of metrics, units and labels, by the rules that Prometheus has for OpenTelemetry's.
+//! Translation of OpenTelemetry metric names, units and attribute keys, following the rules of
+//! Prometheus.
 
 use crate::{Options, Strategy};
 
-/// What the name of a metric says of its kind.
+/// The type suffix that is appended to a metric name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suffix {
-    /// `_ratio`, where the unit is 1.
+    /// The suffix `_ratio`, if the unit is `1`.
     Gauge,
-    /// `_total`
+    /// The suffix `_total`.
     Counter,
-    /// Nothing.
+    /// No type suffix.
     Other,
 }
 
-/// Units that Prometheus writes out.
+/// Unit abbreviations and the names that Prometheus expands them to.
 const UNITS: [(&str, &str); 27] = [
     ("d", "days"),
     ("h", "hours"),
@@ -44,8 +45,8 @@ const UNITS: [(&str, &str); 27] = [
     ("", ""),
 ];
 
-/// What stands behind a slash.
-const PER: [(&str, &str); 7] = [
+/// Abbreviations and names of the units after a slash, as in `By/s`.
+const PER_UNITS: [(&str, &str); 7] = [
     ("s", "second"),
     ("m", "minute"),
     ("h", "hour"),
@@ -55,85 +56,88 @@ const PER: [(&str, &str); 7] = [
     ("y", "year"),
 ];
 
-/// The name of a metric's series.
+/// Translates a metric name with the given strategy.
 ///
 /// # Errors
-/// When nothing of the name is left.
+/// Fails if the translated name is empty, or if the translation left only underscores.
 pub(crate) fn metric_name(
     name: &str,
     unit: &str,
     suffix: Suffix,
     strategy: Strategy,
 ) -> Result<String, String> {
-    let made = match strategy {
+    let translated = match strategy {
         Strategy::NoTranslation => name.to_owned(),
         Strategy::NoUTF8EscapingWithSuffixes => with_suffixes(name, unit, suffix),
-        Strategy::UnderscoreEscapingWithSuffixes => joined(words(name, unit, suffix)),
+        Strategy::UnderscoreEscapingWithSuffixes => join_words(words(name, unit, suffix)),
         Strategy::UnderscoreEscapingWithoutSuffixes => {
             let words = name.split(|c| !(is_metric_char(c) || c == '_'));
-            joined(words.filter(|word| !word.is_empty()).map(str::to_owned).collect())
+            join_words(words.filter(|word| !word.is_empty()).map(str::to_owned).collect())
         }
     };
-    match made.is_empty() || made != name && made.chars().all(|c| c == '_') {
-        true => Err(format!("nothing is left of its name {name:?}")),
-        false => Ok(made),
+    match translated.is_empty() || translated != name && translated.chars().all(|c| c == '_') {
+        true => Err(format!("name {name:?} does not translate to a valid Prometheus metric name")),
+        false => Ok(translated),
     }
 }
 
-/// The unit as metadata tell it.
+/// Translates a unit for use in metric metadata.
 pub(crate) fn unit_name(unit: &str) -> String {
     let (main, per) = units(unit);
-    let both = [cleaned(&main), cleaned(&per)];
+    let both = [sanitize_unit(&main), sanitize_unit(&per)];
     let words: Vec<_> = both.iter().map(|word| word.trim_matches('_')).collect();
     words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_")
 }
 
-/// The name of a label.
+/// Translates an attribute key to a label name.
 ///
 /// # Errors
-/// When nothing of the name is left.
+/// Fails if the translated name is empty or consists only of underscores.
 pub(crate) fn label_name(name: &str, options: &Options) -> Result<String, String> {
-    let made = match options.translation_strategy.escapes() {
-        true => escaped_label(name, options),
+    let translated = match options.translation_strategy.escapes() {
+        true => escape_label(name, options),
         false => name.to_owned(),
     };
-    match made.chars().all(|c| c == '_') {
-        true => Err(format!("nothing is left of the attribute name {name:?}")),
-        false => Ok(made),
+    match translated.chars().all(|c| c == '_') {
+        true => Err(format!(
+            "attribute key {name:?} does not translate to a valid Prometheus label name"
+        )),
+        false => Ok(translated),
     }
 }
 
-fn escaped_label(name: &str, options: &Options) -> String {
+fn escape_label(name: &str, options: &Options) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let made: String = match options.label_name_preserve_multiple_underscores {
+    let translated: String = match options.label_name_preserve_multiple_underscores {
         true => name.chars().map(plain).collect(),
         false => {
             let reserved = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
-            let single =
-                collapsed(&reserved.unwrap_or(name).chars().map(plain).collect::<String>());
+            let single = collapse_underscores(
+                &reserved.unwrap_or(name).chars().map(plain).collect::<String>(),
+            );
             if reserved.is_some() { format!("__{single}__") } else { single }
         }
     };
-    if made.starts_with(|c: char| c.is_ascii_digit()) {
-        return format!("key_{made}");
+    if translated.starts_with(|c: char| c.is_ascii_digit()) {
+        return format!("key_{translated}");
     }
-    let one_underscore = made.starts_with('_') && !made.starts_with("__");
+    let one_underscore = translated.starts_with('_') && !translated.starts_with("__");
     if one_underscore && options.label_name_underscore_sanitization {
-        return format!("key{made}");
+        return format!("key{translated}");
     }
-    made
+    translated
 }
 
 fn is_metric_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == ':'
 }
 
-/// The words of a name with those of its unit and kind.
+/// Splits a metric name into words and appends the unit and type suffixes.
 fn words(name: &str, unit: &str, suffix: Suffix) -> Vec<String> {
     let words = name.split(|c| !is_metric_char(c)).filter(|word| !word.is_empty());
     let mut words: Vec<String> = words.map(str::to_owned).collect();
     let (main, per) = units(unit);
-    let (main, per) = (cleaned(&main), cleaned(&per));
+    let (main, per) = (sanitize_unit(&main), sanitize_unit(&per));
     let per = if per == "per_" { "" } else { per.strip_suffix('_').unwrap_or(&per) };
     let main = if per.is_empty() { &main } else { main.strip_suffix('_').unwrap_or(&main) };
     let new = |word: &&str| !word.is_empty() && words.iter().all(|w| w != word);
@@ -149,12 +153,12 @@ fn words(name: &str, unit: &str, suffix: Suffix) -> Vec<String> {
     words
 }
 
-fn joined(words: Vec<String>) -> String {
+fn join_words(words: Vec<String>) -> String {
     let name = words.join("_");
     if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
-/// A name as it came, with unit and kind at its end.
+/// Appends the unit and type suffixes to a name without escaping it.
 fn with_suffixes(name: &str, unit: &str, suffix: Suffix) -> String {
     let (main, per) = units(unit);
     let last = match suffix {
@@ -162,24 +166,24 @@ fn with_suffixes(name: &str, unit: &str, suffix: Suffix) -> String {
         Suffix::Gauge if unit == "1" => "ratio",
         Suffix::Gauge | Suffix::Other => "",
     };
-    let mut made = without(without(name, last), &per).to_owned();
-    if !made.ends_with(&main) {
-        made = format!("{made}_{main}");
+    let mut translated = strip_word_suffix(strip_word_suffix(name, last), &per).to_owned();
+    if !translated.ends_with(&main) {
+        translated = format!("{translated}_{main}");
     }
     for word in [&*per, last].into_iter().filter(|word| !word.is_empty()) {
-        made = format!("{made}_{word}");
+        translated = format!("{translated}_{word}");
     }
-    made
+    translated
 }
 
-/// A name without a word at its end and what stands before that.
-fn without<'a>(name: &'a str, word: &str) -> &'a str {
+/// Removes `word` and the preceding separator from the end of `name`, unless nothing would remain.
+fn strip_word_suffix<'a>(name: &'a str, word: &str) -> &'a str {
     let rest = name.strip_suffix(word).filter(|_| !word.is_empty());
     let rest = rest.and_then(|rest| rest.char_indices().last()).map(|(at, _)| &name[..at]);
     rest.filter(|rest| !rest.is_empty()).unwrap_or(name)
 }
 
-/// A unit written out, and what it is divided by; what stands in braces is none.
+/// Expands a unit into its main unit and its `per_` unit. Annotations in braces are ignored.
 fn units(unit: &str) -> (String, String) {
     let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
     let named = |unit: &str, names: &[(&str, &str)]| {
@@ -187,23 +191,24 @@ fn units(unit: &str) -> (String, String) {
         if unit.contains(['{', '}']) {
             return String::new();
         }
-        let known = names.iter().find(|(short, _)| *short == unit);
-        known.map_or(unit, |(_, name)| name).to_owned()
+        let entry = names.iter().find(|(short, _)| *short == unit);
+        entry.map_or(unit, |(_, name)| name).to_owned()
     };
-    let per = named(per, &PER);
+    let per = named(per, &PER_UNITS);
     let per = if per.is_empty() { per } else { format!("per_{per}") };
     (named(main, &UNITS), per)
 }
 
-/// A unit of letters, digits and single underscores.
-fn cleaned(unit: &str) -> String {
+/// Replaces the invalid characters in a unit with underscores, and removes repeated and leading
+/// underscores.
+fn sanitize_unit(unit: &str) -> String {
     let plain: String = unit.chars().map(|c| if is_metric_char(c) { c } else { '_' }).collect();
-    let single = collapsed(&plain);
+    let single = collapse_underscores(&plain);
     single.strip_prefix('_').unwrap_or(&single).to_owned()
 }
 
-/// The same without underscores that follow another.
-fn collapsed(text: &str) -> String {
+/// Replaces each run of underscores with a single underscore.
+fn collapse_underscores(text: &str) -> String {
     let mut before = ' ';
     let keep = |c: &char| std::mem::replace(&mut before, *c) != '_' || *c != '_';
     text.chars().filter(keep).collect()

@@ -1,35 +1,39 @@
-//! How names and labels are made: the settings of Prometheus' section `otlp`.
+//! Options for translating names and labels, equivalent to the `otlp` section of the Prometheus
+//! configuration.
 
 use serde::{Deserialize, Serialize};
 
-/// How OpenTelemetry's metrics become series. Names and defaults are those of
-/// Prometheus' section `otlp`.
+/// Settings for converting OpenTelemetry metrics to series. The names and defaults match the `otlp`
+/// section of the Prometheus configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
-    /// How names are made: of `http.server.requests`
-    /// `UnderscoreEscapingWithSuffixes` makes `http_server_requests_total`,
-    /// `NoUTF8EscapingWithSuffixes` `http.server.requests_total`,
-    /// `UnderscoreEscapingWithoutSuffixes` `http_server_requests`, and `NoTranslation`
-    /// leaves it.
+    /// Strategy for translating metric and label names. For the counter `http.server.requests`,
+    /// `UnderscoreEscapingWithSuffixes` produces `http_server_requests_total`,
+    /// `NoUTF8EscapingWithSuffixes` produces `http.server.requests_total`,
+    /// `UnderscoreEscapingWithoutSuffixes` produces `http_server_requests`, and `NoTranslation`
+    /// keeps the name unchanged.
     pub translation_strategy: Strategy,
-    /// Attributes of the resource that each of its series has as labels.
+    /// Resource attributes that are added as labels to every series of the resource.
     pub promote_resource_attributes: Vec<String>,
-    /// Whether all of them are labels, but for the next ones.
+    /// Whether all resource attributes are added as labels, except those in
+    /// `ignore_resource_attributes`.
     pub promote_all_resource_attributes: bool,
-    /// Those that are no labels when all others are.
+    /// Resource attributes that are not added as labels when `promote_all_resource_attributes` is
+    /// enabled.
     pub ignore_resource_attributes: Vec<String>,
-    /// Whether `target_info` has `service.name`, `service.namespace` and
-    /// `service.instance.id` beside `job` and `instance`, which are made of them.
+    /// Whether `target_info` keeps the attributes `service.name`, `service.namespace` and
+    /// `service.instance.id`, in addition to the `job` and `instance` labels derived from them.
     pub keep_identifying_resource_attributes: bool,
-    /// Whether histograms become native ones with custom buckets.
+    /// Whether explicit-bucket histograms are converted to native histograms with custom buckets.
     pub convert_histograms_to_nhcb: bool,
-    /// Whether name, version, schema and attributes of the instrumentation scope are
-    /// labels. Without it only metrics whose points would collide get name and version.
+    /// Whether the name, version, schema URL and attributes of the instrumentation scope are added
+    /// as labels. If disabled, the scope's name and version are only added to metrics whose series
+    /// would otherwise collide.
     pub promote_scope_metadata: bool,
-    /// Whether `key` is put before labels that begin with one underscore.
+    /// Whether label names that start with a single underscore are prefixed with `key`.
     pub label_name_underscore_sanitization: bool,
-    /// Whether several underscores in a label's name stay so.
+    /// Whether consecutive underscores in label names are preserved instead of collapsed into one.
     pub label_name_preserve_multiple_underscores: bool,
 }
 
@@ -49,22 +53,23 @@ impl Default for Options {
     }
 }
 
-/// How names are made.
+/// A strategy for translating metric and label names. The examples are for the counter
+/// `http.server.requests`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
-    /// `http.server.requests` → `http_server_requests_total`.
+    /// Escapes special characters and adds unit and type suffixes: `http_server_requests_total`.
     #[default]
     UnderscoreEscapingWithSuffixes,
-    /// `http.server.requests_total`
+    /// Adds unit and type suffixes without escaping: `http.server.requests_total`.
     NoUTF8EscapingWithSuffixes,
-    /// `http_server_requests`
+    /// Escapes special characters without adding suffixes: `http_server_requests`.
     UnderscoreEscapingWithoutSuffixes,
-    /// `http.server.requests`
+    /// Keeps names unchanged: `http.server.requests`.
     NoTranslation,
 }
 
 impl Strategy {
-    /// Whether names have letters, digits and underscores only.
+    /// Returns whether the strategy replaces special characters with underscores.
     pub(crate) fn escapes(self) -> bool {
         matches!(
             self,

@@ -1,30 +1,31 @@
-//! Points that are refused for good, and why.
+//! Tracking of permanently rejected data points.
 
-/// How many reasons an answer spells out.
-const SHOWN: usize = 3;
+/// Maximum number of reasons included in a response.
+const MAX_REPORTED_REASONS: usize = 3;
 
-/// Points that are refused for good.
+/// The permanently rejected data points of a request, and the reasons for rejecting them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rejected {
-    /// How many.
+pub struct RejectedPoints {
+    /// Number of rejected data points.
     pub points: u64,
     reasons: Vec<String>,
 }
 
-impl Rejected {
-    /// Adds points of a metric.
-    pub(crate) fn add(&mut self, points: usize, metric: &str, why: &str) {
+impl RejectedPoints {
+    /// Records `points` rejected data points of a metric.
+    pub(crate) fn add(&mut self, points: usize, metric: &str, cause: &str) {
         self.points += points as u64;
-        let reason = format!("metric {metric:?}: {why}");
+        let reason = format!("metric {metric:?}: {cause}");
         if points > 0 && !self.reasons.contains(&reason) {
             self.reasons.push(reason);
         }
     }
 
-    /// The first reasons, each with its metric; empty when nothing is refused.
+    /// Returns an error message with the first few reasons and their metrics, or an empty string if
+    /// nothing was rejected.
     pub fn message(&self) -> String {
-        let more = if self.reasons.len() > SHOWN { "; ..." } else { "" };
-        let shown = &self.reasons[..self.reasons.len().min(SHOWN)];
-        shown.join("; ") + more
+        let more = if self.reasons.len() > MAX_REPORTED_REASONS { "; ..." } else { "" };
+        let reported = &self.reasons[..self.reasons.len().min(MAX_REPORTED_REASONS)];
+        reported.join("; ") + more
     }
 }

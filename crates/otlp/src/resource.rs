@@ -1,35 +1,36 @@
-//! What sent the metrics: its labels on every series, and `target_info` for the rest.
+//! Conversion of OpenTelemetry resources. Identifying and promoted attributes become labels on
+//! every series, and `target_info` carries the other attributes.
 
 use varve_model::{Labels, LabelsError, METRIC_NAME, Metadata, MetricType, Series};
 use varve_wire::prompb::RequestV2;
 
 use crate::Options;
-use crate::attributes::{Pairs, labels, text};
+use crate::attributes::{LabelMap, labels, text};
 use crate::message::messages::{KeyValue, Resource};
 
 const NAMESPACE: &str = "service.namespace";
 const NAME: &str = "service.name";
 const INSTANCE: &str = "service.instance.id";
 
-/// How far samples of `target_info` lie apart, in milliseconds: half of the time for which
-/// an instant selector looks back.
-const INFO_EVERY: i64 = 150_000;
-/// Most samples of `target_info` that one request makes.
-const MAX_INFOS: i64 = 1_000;
+/// Interval between `target_info` samples, in milliseconds. This is half of the default lookback
+/// delta.
+const TARGET_INFO_INTERVAL_MS: i64 = 150_000;
+/// Maximum number of intervals that `target_info` covers per resource and request.
+const MAX_TARGET_INFO_INTERVALS: i64 = 1_000;
 
-/// Labels that all series of a resource have.
+/// The labels that are added to all series of a resource.
 pub(crate) struct Target {
-    /// Where a point has none of that name.
-    promoted: Pairs,
-    /// In any case: `job` and `instance`.
+    /// Promoted resource attributes. They do not override the labels of a data point.
+    promoted: LabelMap,
+    /// The `job` and `instance` labels. They override the labels of a data point.
     identity: Vec<(&'static str, String)>,
 }
 
 impl Target {
     pub(crate) fn new(attributes: &[KeyValue], options: &Options) -> Self {
         let value = |key: &str| {
-            let found = attributes.iter().find(|a| a.key == key)?;
-            Some(text(found.value.as_ref())).filter(|value| !value.is_empty())
+            let attribute = attributes.iter().find(|a| a.key == key)?;
+            Some(text(attribute.value.as_ref())).filter(|value| !value.is_empty())
         };
         let job = value(NAME).map(|name| match value(NAMESPACE) {
             Some(namespace) => format!("{namespace}/{name}"),
@@ -42,14 +43,14 @@ impl Target {
                 false => options.promote_resource_attributes.contains(&a.key),
             });
         Self {
-            // One without a name that is left is no label.
+            // Attributes whose keys do not translate to valid label names are dropped.
             promoted: promoted.filter_map(|a| labels([a], options).ok()).flatten().collect(),
             identity: identity.into_iter().filter_map(|(name, v)| Some((name, v?))).collect(),
         }
     }
 
-    /// Adds them to the labels of a point.
-    pub(crate) fn add_to(&self, labels: &mut Pairs) {
+    /// Adds the resource's labels to the labels of a data point.
+    pub(crate) fn add_to(&self, labels: &mut LabelMap) {
         for (name, value) in &self.promoted {
             let own = labels.entry(name.clone()).or_default();
             if own.is_empty() {
@@ -61,8 +62,10 @@ impl Target {
         }
     }
 
-    /// Writes `target_info` with the attributes that are no labels, over the time of the
-    /// resource's points. There is none without `job` or `instance` to join it by.
+    /// Writes the resource's `target_info` series, covering the time range of its data points.
+    ///
+    /// Nothing is written if the resource has only identifying attributes, or has neither `job` nor
+    /// `instance` to join on.
     pub(crate) fn info(
         &self,
         resource: &Resource,
@@ -76,18 +79,19 @@ impl Target {
             return Ok(());
         }
         let keep = options.keep_identifying_resource_attributes;
-        let shown = resource.attributes.iter().filter(|a| keep || !identifies(a));
-        let named = shown.filter(|a| labels([*a], options).is_ok());
-        let mut pairs = labels(named, options).unwrap_or_default();
+        let included = resource.attributes.iter().filter(|a| keep || !identifies(a));
+        let valid = included.filter(|a| labels([*a], options).is_ok());
+        let mut pairs = labels(valid, options).unwrap_or_default();
         for (name, value) in &self.identity {
             pairs.insert((*name).to_owned(), value.clone());
         }
         pairs.insert(METRIC_NAME.to_owned(), "target_info".to_owned());
         let mut series = Series { labels: Labels::from_pairs(&pairs)?, ..Series::default() };
-        let mut time = first.max(last.saturating_sub(MAX_INFOS * INFO_EVERY));
+        let mut time =
+            first.max(last.saturating_sub(MAX_TARGET_INFO_INTERVALS * TARGET_INFO_INTERVAL_MS));
         while time < last {
             series.floats.push(time, 1.0, 0);
-            time += INFO_EVERY;
+            time += TARGET_INFO_INTERVAL_MS;
         }
         series.floats.push(last, 1.0, 0);
         let (kind, help) = (MetricType::Gauge, "Target metadata".into());

@@ -1,16 +1,20 @@
-//! Instrumentation scopes. They are no labels unless a setting says so, or unless the points
-//! of several would be one series, of which Prometheus loses all but the first.
+//! Conversion of instrumentation scopes to labels.
+//!
+//! Scope labels are added if `promote_scope_metadata` is enabled, or if data points from different
+//! scopes would otherwise map to the same series. Prometheus instead keeps only the first of the
+//! colliding data points.
 
 use std::collections::{BTreeSet, HashMap};
 
 use crate::Options;
-use crate::attributes::{Pairs, labels};
+use crate::attributes::{LabelMap, labels};
 use crate::message::messages as m;
 use crate::message::messages::metric::Data;
 
-/// The labels of a scope: name and version, and with `promote_scope_metadata` all that it has.
-pub(crate) fn scope_labels(metrics: &m::ScopeMetrics, options: &Options) -> Pairs {
-    let (mut pairs, scope) = (Pairs::new(), metrics.scope.clone().unwrap_or_default());
+/// Returns the labels for a scope's name and version. With `promote_scope_metadata`, also includes
+/// its schema URL and attributes.
+pub(crate) fn scope_labels(metrics: &m::ScopeMetrics, options: &Options) -> LabelMap {
+    let (mut pairs, scope) = (LabelMap::new(), metrics.scope.clone().unwrap_or_default());
     if options.promote_scope_metadata {
         for m::KeyValue { key, value } in scope.attributes {
             let prefixed = m::KeyValue { key: format!("otel_scope_{key}"), value };
@@ -23,7 +27,8 @@ pub(crate) fn scope_labels(metrics: &m::ScopeMetrics, options: &Options) -> Pair
     pairs
 }
 
-/// The metrics of a resource of which several scopes have points with the same attributes.
+/// Returns the names of the metrics that have data points with equal attributes in more than one
+/// scope.
 pub(crate) fn colliding<'a>(scopes: &'a [m::ScopeMetrics], options: &Options) -> BTreeSet<&'a str> {
     let all = || {
         scopes.iter().flat_map(|of| {
@@ -31,23 +36,23 @@ pub(crate) fn colliding<'a>(scopes: &'a [m::ScopeMetrics], options: &Options) ->
             of.metrics.iter().map(move |metric| (scope, metric.name.as_str(), metric))
         })
     };
-    // Most names are of one scope, and their points need not be looked at.
+    // Most metric names occur in only one scope, so their data points need not be compared.
     let mut owners = HashMap::new();
     let shared = all().filter(|(scope, name, _)| owners.entry(*name).or_insert(*scope) != scope);
     let shared: BTreeSet<&str> = shared.map(|(_, name, _)| name).collect();
 
-    let (mut owners, mut found) = (HashMap::new(), BTreeSet::new());
+    let (mut owners, mut collisions) = (HashMap::new(), BTreeSet::new());
     for (scope, name, metric) in all().filter(|(_, name, _)| shared.contains(name)) {
         for pairs in attributes(metric).into_iter().filter_map(|of| labels(of, options).ok()) {
             if *owners.entry((name, pairs)).or_insert(scope) != scope {
-                found.insert(name);
+                collisions.insert(name);
             }
         }
     }
-    found
+    collisions
 }
 
-/// Those of each point.
+/// Returns the attributes of each data point of a metric.
 fn attributes(metric: &m::Metric) -> Vec<&Vec<m::KeyValue>> {
     match &metric.data {
         None => Vec::new(),

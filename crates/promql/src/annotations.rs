@@ -1,8 +1,8 @@
-//! Warnings and infos that travel with an answer.
+//! Warning and info annotations that accompany a query result.
 //!
-//! Texts are Prometheus' (util/annotations). They are deduplicated by text
-//! without position; the position is added when they are rendered. Two of
-//! them gather details of all steps.
+//! The texts match those in Prometheus (util/annotations). Annotations are deduplicated by their
+//! text, and the query position is appended when they are rendered. The monotonicity and start time
+//! overlap annotations also accumulate details across all steps.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,53 +11,53 @@ use varve_model::rollup::Resolution;
 
 use crate::ast::Span;
 
-/// How bad.
+/// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Something is likely wrong with the answer.
+    /// The result is probably wrong.
     Warning,
-    /// Something may be wrong with the answer.
+    /// The result may be wrong.
     Info,
 }
 
-/// One warning or info.
+/// A warning or info annotation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Annotation {
     severity: Severity,
     text: String,
     span: Span,
-    /// The part of the query that says it, when `span` is not its end.
-    by: Option<Span>,
-    detail: Detail,
+    /// The span of the expression that emitted the annotation, if it differs from `span`.
+    emitted_by: Option<Span>,
+    detail: AnnotationDetail,
 }
 
-/// What is gathered over all steps.
+/// Details that an annotation accumulates across all steps.
 #[derive(Clone, Debug, PartialEq)]
-enum Detail {
+enum AnnotationDetail {
     None,
     Monotonicity(Monotonicity),
     Overlaps(u64),
 }
 
-/// How far buckets had to be fixed.
+/// The corrections that were needed to make classic histogram buckets monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Monotonicity {
-    /// First time in milliseconds.
+    /// Time of the first correction, in milliseconds since the epoch.
     pub min_time: i64,
-    /// Last time in milliseconds.
+    /// Time of the last correction, in milliseconds since the epoch.
     pub max_time: i64,
-    /// Lowest bucket bound that was fixed.
+    /// Lowest upper bound of a corrected bucket.
     pub min_bucket: f64,
-    /// Highest bucket bound that was fixed.
+    /// Highest upper bound of a corrected bucket.
     pub max_bucket: f64,
-    /// The largest correction.
+    /// Largest correction of a bucket count.
     pub max_diff: f64,
-    /// How many samples were fixed, as Prometheus counts.
+    /// Number of corrected samples, counted the same way as in Prometheus.
     pub count: i64,
 }
 
 impl Monotonicity {
-    /// Takes in what another has gathered.
+    /// Merges the corrections recorded in `other` into `self`.
     pub fn merge(&mut self, other: &Self) {
         self.min_time = self.min_time.min(other.min_time);
         self.max_time = self.max_time.max(other.max_time);
@@ -74,14 +74,14 @@ impl Monotonicity {
     }
 }
 
-/// The histogram operations that annotations name.
+/// A histogram operation that appears in the text of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistogramOperation {
-    /// `+`
+    /// The `+` operator.
     Addition,
-    /// `-`, `rate` and the like.
+    /// The `-` operator, and functions that subtract samples, such as `rate`.
     Subtraction,
-    /// `sum`, `avg` and `*_over_time`.
+    /// `sum`, `avg` and the `*_over_time` functions.
     Aggregation,
 }
 
@@ -95,8 +95,8 @@ impl HistogramOperation {
     }
 }
 
-/// Appends which metric is meant, when it has a name.
-fn named(text: &str, metric: &str) -> String {
+/// Appends the metric name to `text`, unless the name is empty.
+fn with_metric_name(text: &str, metric: &str) -> String {
     match metric {
         "" => text.to_owned(),
         metric => format!("{text} for metric name {metric:?}"),
@@ -105,71 +105,71 @@ fn named(text: &str, metric: &str) -> String {
 
 impl Annotation {
     fn warning(span: Span, text: impl Into<String>) -> Self {
-        let (severity, detail) = (Severity::Warning, Detail::None);
+        let (severity, detail) = (Severity::Warning, AnnotationDetail::None);
         let text = format!("PromQL warning: {}", text.into());
-        Self { severity, text, span, by: None, detail }
+        Self { severity, text, span, emitted_by: None, detail }
     }
 
     fn info(span: Span, text: impl Into<String>) -> Self {
-        let (severity, detail) = (Severity::Info, Detail::None);
+        let (severity, detail) = (Severity::Info, AnnotationDetail::None);
         let text = format!("PromQL info: {}", text.into());
-        Self { severity, text, span, by: None, detail }
+        Self { severity, text, span, emitted_by: None, detail }
     }
 
-    /// A quantile outside 0 to 1.
+    /// Creates the warning for a quantile outside the range 0 to 1.
     pub fn invalid_quantile(q: f64, span: Span) -> Self {
         let got = crate::number::general(q);
         Self::warning(span, format!("quantile value should be between 0 and 1, got {got}"))
     }
 
-    /// A strategy that `integral` does not have.
+    /// Creates the warning for an unknown `integral` strategy.
     pub fn invalid_strategy(strategy: f64, span: Span) -> Self {
         let got = crate::number::general(strategy);
         let text = format!("strategy should be 0, 1, or 2 (default), using 2, got {got}");
         Self::warning(span, text)
     }
 
-    /// A `limit_ratio` outside −1 to 1.
+    /// Creates the warning for a `limit_ratio` parameter outside the range −1 to 1.
     pub fn invalid_ratio(ratio: f64, capped: f64, span: Span) -> Self {
         let (got, to) = (crate::number::general(ratio), crate::number::general(capped));
         let text = format!("ratio value should be between -1 and 1, got {got}, capping to {to}");
         Self::warning(span, text)
     }
 
-    /// A bucket without a number in `le`.
+    /// Creates the warning for a classic bucket whose `le` label is missing or not a number.
     pub fn bad_bucket_label(metric: &str, le: &str, span: Span) -> Self {
         let text = format!("bucket label \"le\" is missing or has a malformed value of {le:?}");
-        Self::warning(span, named(&text, metric))
+        Self::warning(span, with_metric_name(&text, metric))
     }
 
-    /// Floats and histograms in one range.
+    /// Creates the warning for a range that contains both floats and histograms.
     pub fn mixed_floats_histograms(metric: &str, span: Span) -> Self {
         let text = format!("encountered a mix of histograms and floats for metric name {metric:?}");
         Self::warning(span, text)
     }
 
-    /// Floats and histograms in one group.
+    /// Creates the warning for an aggregation group that contains both floats and histograms.
     pub fn mixed_floats_histograms_aggregation(span: Span) -> Self {
         Self::warning(span, "encountered a mix of histograms and floats for aggregation")
     }
 
-    /// Classic buckets and a native histogram under the same labels.
+    /// Creates the warning for classic buckets and a native histogram with the same labels.
     pub fn mixed_classic_native(metric: &str, span: Span) -> Self {
         let text = "vector contains a mix of classic and native histograms";
-        Self::warning(span, named(text, metric))
+        Self::warning(span, with_metric_name(text, metric))
     }
 
-    /// `rate` of a gauge histogram.
+    /// Creates the warning for a counter function, such as `rate`, applied to a gauge histogram.
     pub fn histogram_not_counter(metric: &str, span: Span) -> Self {
         Self::warning(span, format!("this native histogram metric is not a counter: {metric:?}"))
     }
 
-    /// `delta` of a counter histogram.
+    /// Creates the warning for a gauge function, such as `delta`, applied to a counter histogram.
     pub fn histogram_not_gauge(metric: &str, span: Span) -> Self {
         Self::warning(span, format!("this native histogram metric is not a gauge: {metric:?}"))
     }
 
-    /// Exponential and custom buckets together.
+    /// Creates the warning for a mix of histograms with exponential and custom buckets.
     pub fn mixed_exponential_custom(metric: &str, span: Span) -> Self {
         let text = format!(
             "vector contains a mix of histograms with exponential and custom buckets schemas for metric name {metric:?}"
@@ -177,20 +177,20 @@ impl Annotation {
         Self::warning(span, text)
     }
 
-    /// Custom bounds that cannot be matched.
+    /// Creates the warning for a binary operation on histograms with incompatible bucket layouts.
     pub fn incompatible_bucket_layout(operator: &str, span: Span) -> Self {
         let text = format!("incompatible bucket layout encountered for binary operator {operator}");
         Self::warning(span, text)
     }
 
-    /// `sort` in a range query.
+    /// Creates the warning for a sort function in a range query, where it has no effect.
     pub fn sort_in_range_query(span: Span) -> Self {
         let text =
             "sort is ineffective for range queries since results are always ordered by labels";
         Self::warning(span, text)
     }
 
-    /// `rate` of something not named like a counter.
+    /// Creates the info for `rate` or `increase` on a metric that is not named like a counter.
     pub fn possible_non_counter(metric: &str, span: Span) -> Self {
         let text = format!(
             "metric might not be a counter, name does not end in _total/_sum/_count/_bucket: {metric:?}"
@@ -198,7 +198,8 @@ impl Annotation {
         Self::info(span, text)
     }
 
-    /// `rate` of something whose `__type__` is not that of a counter.
+    /// Creates the info for `rate` or `increase` on a metric whose `__type__` label is neither
+    /// `counter` nor `histogram`.
     pub fn possible_non_counter_label(metric: &str, kind: &str, span: Span) -> Self {
         let text = format!(
             "metric might not be a counter, __type__ label is not set to \"counter\" or \"histogram\", got {kind:?}: {metric:?}"
@@ -206,15 +207,15 @@ impl Annotation {
         Self::info(span, text)
     }
 
-    /// Bucket counts that went down.
+    /// Creates the info for classic bucket counts that decreased and had to be corrected.
     pub fn forced_monotonicity(metric: &str, detail: Monotonicity, span: Span) -> Self {
         let text = "input to histogram_quantile needed to be fixed for monotonicity (see https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)";
-        let mut annotation = Self::info(span, named(text, metric));
-        annotation.detail = Detail::Monotonicity(detail);
+        let mut annotation = Self::info(span, with_metric_name(text, metric));
+        annotation.detail = AnnotationDetail::Monotonicity(detail);
         annotation
     }
 
-    /// A float and a histogram where that makes no sense.
+    /// Creates the info for a binary operator that does not support its operands' sample types.
     pub fn incompatible_types(lhs: &str, operator: &str, rhs: &str, span: Span) -> Self {
         let text = format!(
             "incompatible sample types encountered for binary operator {operator:?}: {lhs} {operator} {rhs}"
@@ -222,12 +223,12 @@ impl Annotation {
         Self::info(span, text)
     }
 
-    /// A histogram in an aggregation of floats.
+    /// Creates the info for a histogram ignored by an aggregation that only supports floats.
     pub fn histogram_ignored_in_aggregation(aggregation: &str, span: Span) -> Self {
         Self::info(span, format!("ignored histogram in {aggregation} aggregation"))
     }
 
-    /// Histograms in a range function of floats.
+    /// Creates the info for histograms ignored by a range function that only supports floats.
     pub fn histogram_ignored_in_range(metric: &str, span: Span) -> Self {
         let text = format!(
             "ignored histograms in a range containing both floats and histograms for metric name {metric:?}"
@@ -235,87 +236,94 @@ impl Annotation {
         Self::info(span, text)
     }
 
-    /// A quantile among observations that are not numbers.
+    /// Creates the info for a quantile that falls among NaN observations.
     pub fn quantile_nan_result(metric: &str, span: Span) -> Self {
         let text = "input to histogram_quantile has NaN observations, result is NaN";
-        Self::info(span, named(text, metric))
+        Self::info(span, with_metric_name(text, metric))
     }
 
-    /// A quantile that observations which are not numbers push up.
+    /// Creates the info for a quantile that is skewed higher by NaN observations.
     pub fn quantile_nan_skew(metric: &str, span: Span) -> Self {
         let text = "input to histogram_quantile has NaN observations, result is skewed higher";
-        Self::info(span, named(text, metric))
+        Self::info(span, with_metric_name(text, metric))
     }
 
-    /// A fraction that leaves observations out which are not numbers.
+    /// Creates the info for a fraction that excludes NaN observations.
     pub fn fraction_nan(metric: &str, span: Span) -> Self {
         let text = "input to histogram_fraction has NaN observations, which are excluded from all fractions";
-        Self::info(span, named(text, metric))
+        Self::info(span, with_metric_name(text, metric))
     }
 
-    /// A histogram after a reset met one without.
+    /// Creates the warning for combining histograms with conflicting counter reset hints.
     pub fn counter_reset_collision(operation: HistogramOperation, span: Span) -> Self {
         let text = format!("conflicting counter resets during histogram {}", operation.as_str());
         Self::warning(span, text)
     }
 
-    /// Custom bounds of which only the common ones were kept.
+    /// Creates the info for custom buckets that were reduced to their common bounds.
     pub fn mismatched_custom_buckets(operation: HistogramOperation, span: Span) -> Self {
         let text =
             format!("mismatched custom buckets were reconciled during {}", operation.as_str());
         Self::info(span, text)
     }
 
-    /// Start timestamps that lie before the sample before them.
+    /// Creates the warning for a start timestamp that is earlier than the previous sample.
     pub fn start_time_overlap(metric: &str, span: Span) -> Self {
         let text = format!(
             "sample has start time that overlaps with previous sample timestamp for metric {metric:?}"
         );
         let mut annotation = Self::warning(span, text);
-        annotation.detail = Detail::Overlaps(1);
+        annotation.detail = AnnotationDetail::Overlaps(1);
         annotation
     }
 
-    /// Windows of rollups where raw samples would have been needed and have expired.
+    /// Creates the info for a result that was approximated from rollups because the required raw
+    /// samples have expired.
     pub fn approximate(resolution: Resolution, metric: &str, span: Span) -> Self {
         let text = format!(
-            "raw samples have expired, the nearest windows of {resolution} answer approximately"
+            "raw samples have expired, so the result is approximated from the nearest \
+             {resolution} rollup windows"
         );
-        Self::info(span, named(&text, metric))
+        Self::info(span, with_metric_name(&text, metric))
     }
 
-    /// Said by this part of the query once all of it is evaluated, though it
-    /// points to what stands earlier in it.
-    pub fn by(self, part: Span) -> Self {
-        Self { by: Some(part), ..self }
+    /// Records the span of the expression that emits this annotation.
+    ///
+    /// The reported position does not change, and is typically that of an argument. The recorded
+    /// span only affects ordering: the annotation is treated as if it had been added after the
+    /// whole expression was evaluated.
+    pub fn emitted_by(self, expr: Span) -> Self {
+        Self { emitted_by: Some(expr), ..self }
     }
 
-    /// The same, said so many bytes further on in the query.
-    pub(crate) fn moved(self, by: i64) -> Self {
+    /// Returns the annotation with its spans shifted by `by` bytes.
+    pub(crate) fn shifted(self, by: i64) -> Self {
         let to = |at: u32| u32::try_from(i64::from(at).saturating_add(by)).unwrap_or(at);
         let span = |Span { start, end }| Span { start: to(start), end: to(end) };
-        Self { span: span(self.span), by: self.by.map(span), ..self }
+        Self { span: span(self.span), emitted_by: self.emitted_by.map(span), ..self }
     }
 
-    /// The parts of a query in the order in which Prometheus evaluates them:
-    /// operands from left to right, then what they are operands of.
-    fn turn(&self) -> (u32, Reverse<u32>) {
-        let part = self.by.unwrap_or(self.span);
-        (part.end, Reverse(part.start))
+    /// Returns a sort key for the order in which Prometheus evaluates expressions: operands from
+    /// left to right, then their operator.
+    fn evaluation_order(&self) -> (u32, Reverse<u32>) {
+        let expr = self.emitted_by.unwrap_or(self.span);
+        (expr.end, Reverse(expr.start))
     }
 
-    /// Warning or info.
+    /// Returns the severity of the annotation.
     pub fn severity(&self) -> Severity {
         self.severity
     }
 
-    /// The text with what was gathered and `(line:col)`.
+    /// Renders the text, followed by any accumulated details and the position as `(line:col)`.
     pub fn render(&self, query: &str) -> String {
         let at = position(query, self.span);
         match &self.detail {
-            Detail::None | Detail::Overlaps(0 | 1) => format!("{} ({at})", self.text),
-            Detail::Overlaps(n) => format!("{} ({n} occurrences) ({at})", self.text),
-            Detail::Monotonicity(m) => format!(
+            AnnotationDetail::None | AnnotationDetail::Overlaps(0 | 1) => {
+                format!("{} ({at})", self.text)
+            }
+            AnnotationDetail::Overlaps(n) => format!("{} ({n} occurrences) ({at})", self.text),
+            AnnotationDetail::Monotonicity(m) => format!(
                 "{}, from buckets {} to {}, with a max diff of {}, over {} samples from {} to {} ({at})",
                 self.text,
                 crate::number::general(m.min_bucket),
@@ -329,7 +337,7 @@ impl Annotation {
     }
 }
 
-/// `line:col` of a span's first byte; both count from 1, columns in bytes.
+/// Formats the start of `span` as `line:col`. Both are 1-based, and columns count bytes.
 pub fn position(query: &str, span: Span) -> String {
     let Some(before) = query.as_bytes().get(..span.start as usize) else {
         return "invalid position".to_owned();
@@ -339,67 +347,68 @@ pub fn position(query: &str, span: Span) -> String {
     format!("{line}:{}", before.len() - start + 1)
 }
 
-/// The annotations of one evaluation, each text once.
+/// The annotations of one evaluation, deduplicated by text.
 #[derive(Clone, Debug, Default)]
 pub struct Annotations(BTreeMap<String, Annotation>);
 
 impl Annotations {
-    /// Whether there is any of this severity.
+    /// Returns whether there is an annotation with the given severity.
     pub fn has(&self, severity: Severity) -> bool {
         self.0.values().any(|annotation| annotation.severity == severity)
     }
 
-    /// Whether the text of any has these words.
-    pub(crate) fn mentions(&self, words: &str) -> bool {
-        self.0.keys().any(|text| text.contains(words))
+    /// Returns whether the text of any annotation contains `pattern`.
+    pub(crate) fn any_contains(&self, pattern: &str) -> bool {
+        self.0.keys().any(|text| text.contains(pattern))
     }
 
-    /// Adds one. Of two with the same text that stays which Prometheus says
-    /// last, but the first position of those that gather details. In which
-    /// order they are added here does not matter: parts of a query are
-    /// evaluated at once.
+    /// Adds an annotation.
+    ///
+    /// If two annotations have the same text, the annotation that Prometheus would emit last is
+    /// kept. Annotations that accumulate details keep the first position instead. The order of
+    /// calls does not matter, so subexpressions can be evaluated concurrently.
     pub fn add(&mut self, annotation: Annotation) {
-        let Some(before) = self.0.get_mut(&annotation.text) else {
+        let Some(existing) = self.0.get_mut(&annotation.text) else {
             self.0.insert(annotation.text.clone(), annotation);
             return;
         };
-        let later = annotation.turn() >= before.turn();
-        let gathered = match (&mut before.detail, &annotation.detail) {
-            (Detail::Monotonicity(b), Detail::Monotonicity(m)) => {
+        let later = annotation.evaluation_order() >= existing.evaluation_order();
+        let merged = match (&mut existing.detail, &annotation.detail) {
+            (AnnotationDetail::Monotonicity(b), AnnotationDetail::Monotonicity(m)) => {
                 b.merge(m);
                 true
             }
-            (Detail::Overlaps(b), Detail::Overlaps(n)) => {
+            (AnnotationDetail::Overlaps(b), AnnotationDetail::Overlaps(n)) => {
                 *b += n;
                 true
             }
             _ => false,
         };
-        if gathered && !later {
-            (before.span, before.by) = (annotation.span, annotation.by);
-        } else if !gathered && later {
-            *before = annotation;
+        if merged && !later {
+            (existing.span, existing.emitted_by) = (annotation.span, annotation.emitted_by);
+        } else if !merged && later {
+            *existing = annotation;
         }
     }
 
-    /// Adds all of another evaluation.
+    /// Adds all annotations from `other`.
     pub fn merge(&mut self, other: Self) {
         for annotation in other.0.into_values() {
             self.add(annotation);
         }
     }
 
-    /// All of them, in order of text.
+    /// Iterates over the annotations, ordered by text.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Annotation> {
         self.0.values()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no annotations.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The texts of one severity, rendered, in order of text.
+    /// Renders the annotations with the given severity, ordered by text.
     pub fn render(&self, query: &str, severity: Severity) -> Vec<String> {
         let of = self.0.values().filter(|a| a.severity == severity);
         of.map(|a| a.render(query)).collect()
@@ -420,7 +429,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_count_lines_and_bytes_from_one() {
+    fn positions_are_one_based_lines_and_bytes() {
         let at = |q: &str, start| position(q, Span { start, end: start });
         assert_eq!(at("rate(x[5m])", 5), "1:6");
         assert_eq!(at("a +\n b", 5), "2:2");
@@ -428,18 +437,19 @@ mod tests {
     }
 
     #[test]
-    fn of_one_text_the_part_evaluated_last_is_named() {
-        // Operands stand before what they are operands of, left before right.
-        let parts = [(5, 9), (3, 9), (12, 15), (12, 18), (1, 20)];
-        let spans = parts.map(|(start, end)| Span { start, end });
+    fn duplicate_annotation_keeps_last_evaluated_position() {
+        // Spans in evaluation order: operands from left to right, then their operator.
+        let bounds = [(5, 9), (3, 9), (12, 15), (12, 18), (1, 20)];
+        let spans = bounds.map(|(start, end)| Span { start, end });
         for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 4, 0, 3, 1]] {
             let mut all = Annotations::default();
             for i in order {
                 all.add(Annotation::possible_non_counter("x", spans[i]));
                 all.add(Annotation::start_time_overlap("x", spans[i]));
-                // Points to its beginning, but is said at its end.
+                // This annotation points at the start of the expression, but is emitted after the
+                // expression is evaluated.
                 let parameter = Span { start: spans[i].start, end: spans[i].start + 1 };
-                all.add(Annotation::invalid_quantile(2.0, parameter).by(spans[i]));
+                all.add(Annotation::invalid_quantile(2.0, parameter).emitted_by(spans[i]));
             }
             let query = "x".repeat(20);
             let infos = all.render(&query, Severity::Info);

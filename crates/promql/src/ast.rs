@@ -1,156 +1,157 @@
-//! The syntax tree of PromQL 3.16, as the parser makes it.
+//! The PromQL 3.16 syntax tree produced by the parser.
 //!
-//! Every node knows the bytes of the query that it came from, because errors
-//! and annotations name positions. Nothing here is evaluated: durations that
-//! are expressions stay so until `plan` knows start, end and step.
+//! Every node records its byte range in the query, because errors and annotations include
+//! positions. Nothing is evaluated at this stage. Duration expressions are resolved by the planner,
+//! which knows the start, end and step of the query.
 
 use varve_model::Matcher;
 
 use crate::names::Names;
 
-/// Bytes `[start, end)` of the query text.
+/// A byte range `[start, end)` in the query text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// First byte.
+    /// Offset of the first byte.
     pub start: u32,
-    /// One past the last byte.
+    /// Offset just past the last byte.
     pub end: u32,
 }
 
-/// What an expression evaluates to.
+/// The type of value that an expression evaluates to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ValueType {
-    /// One number at each step.
+    /// A single number per step.
     Scalar,
-    /// One sample a series at each step.
+    /// An instant vector: one sample per series and step.
     Vector,
-    /// A range of samples a series.
+    /// A range vector: a range of samples per series.
     Matrix,
     /// A string.
     String,
 }
 
-/// An expression and where it stands.
+/// An expression and its position in the query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
-    /// The bytes it came from.
+    /// Position of the expression in the query.
     pub span: Span,
-    /// What it is.
+    /// The kind of expression, with its operands.
     pub kind: ExprKind,
 }
 
-/// The forms of an expression.
+/// The kinds of expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExprKind {
-    /// `1.5`, `0x1f`, `5m`. `duration` is set when written as a duration.
+    /// A number literal, such as `1.5`, `0x1f` or `5m`.
     Number {
-        /// The value; a duration's is in seconds.
+        /// The value. Durations are converted to seconds.
         value: f64,
-        /// Whether it was written as a duration.
+        /// Whether the literal was written as a duration.
         duration: bool,
     },
-    /// A string literal, unescaped. Go strings are bytes.
+    /// An unescaped string literal. As in Go, it may contain arbitrary bytes.
     String(Vec<u8>),
-    /// `metric{...} offset d @ t`
+    /// An instant vector selector: `metric{...} offset d @ t`.
     Selector(Box<VectorSelector>),
-    /// `selector[d]`; offset and @ stand on the selector.
+    /// A range vector selector: `selector[d]`. The inner selector holds `offset` and `@`.
     Range(Box<RangeSelector>),
-    /// `expr[d:s] offset d @ t`
+    /// A subquery: `expr[d:s] offset d @ t`.
     Subquery(Box<Subquery>),
-    /// `f(args...)`
+    /// A function call: `f(args...)`.
     Call(Box<Call>),
-    /// `sum by (a) (expr)`
+    /// An aggregation: `sum by (a) (expr)`.
     Aggregate(Box<Aggregate>),
-    /// `a + on (x) group_left (y) b`
+    /// A binary operation: `a + on (x) group_left (y) b`.
     Binary(Box<Binary>),
-    /// `-x`, `+x`
+    /// A unary operation: `-x` or `+x`.
     Unary(UnaryOp, Box<Expr>),
-    /// `(x)`
+    /// A parenthesized expression: `(x)`.
     Paren(Box<Expr>),
 }
 
-/// `metric{matchers} offset d @ t anchored|smoothed`
+/// An instant vector selector: `metric{matchers} offset d @ t anchored|smoothed`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorSelector {
-    /// The metric name before the braces, empty when there is none.
+    /// The metric name before the braces, or an empty string if there is none.
     pub name: String,
-    /// All conditions, that on `__name__` included.
+    /// All label matchers, including the matcher on `__name__`.
     pub matchers: Vec<Matcher>,
-    /// `offset` and `@`.
+    /// The `offset` and `@` modifiers.
     pub shift: Shift,
-    /// `anchored` or `smoothed`.
-    pub extended: Option<Extended>,
-    /// Set for the second argument of `info`, which may match everything.
+    /// The `anchored` or `smoothed` modifier, if present.
+    pub extended: Option<RangeModifier>,
+    /// Whether the selector may match every series. Set for the second argument of `info`.
     pub allows_empty_matchers: bool,
-    /// The names that are printed without quotes.
+    /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
 }
 
-/// How samples at a range's edges are made up.
+/// A modifier that defines the values at the boundaries of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Extended {
-    /// Boundary values are those of the nearest samples.
+pub enum RangeModifier {
+    /// Boundary values are taken from the nearest samples.
     Anchored,
     /// Boundary values are interpolated.
     Smoothed,
 }
 
-/// `selector[d]`
+/// A range vector selector: `selector[d]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeSelector {
-    /// What is selected; the span is that of the selector alone.
+    /// The inner instant vector selector.
     pub selector: VectorSelector,
-    /// Where the selector stands.
+    /// Position of the inner selector, excluding the range.
     pub selector_span: Span,
-    /// How far back.
+    /// Length of the range.
     pub range: DurationExpr,
 }
 
-/// `expr[range:step]`
+/// A subquery: `expr[range:step]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subquery {
-    /// What is evaluated.
+    /// The inner expression.
     pub expr: Expr,
-    /// How far back.
+    /// Length of the range.
     pub range: DurationExpr,
-    /// The step; `None` is the default evaluation interval.
+    /// The step, or `None` to use the default evaluation interval.
     pub step: Option<DurationExpr>,
-    /// `offset` and `@`.
+    /// The `offset` and `@` modifiers.
     pub shift: Shift,
 }
 
-/// `offset` and `@` of a selector or subquery.
+/// The `offset` and `@` modifiers of a selector or subquery.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Shift {
-    /// `offset d`; relative to the `@` time when there is one.
+    /// The `offset` modifier. It is relative to the `@` time if both are present.
     pub offset: Option<DurationExpr>,
-    /// `@ t`
+    /// The `@` modifier.
     pub at: Option<At>,
 }
 
-/// The fixed time of an `@`.
+/// The evaluation time set by an `@` modifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
-    /// `@ 123.4`, in milliseconds since the epoch.
+    /// A fixed time such as `@ 123.4`, in milliseconds since the epoch.
     Time(i64),
-    /// `@ start()`
+    /// The start of the query: `@ start()`.
     Start,
-    /// `@ end()`
+    /// The end of the query: `@ end()`.
     End,
 }
 
-/// A duration, literal or to be computed from the query's start, end and step.
+/// A duration: either a literal or an expression over the query's start, end and step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DurationExpr {
-    /// Where it stands.
+    /// Position of the duration in the query.
     pub span: Span,
-    /// What it is.
+    /// The kind of duration, with its operands.
     pub kind: DurationKind,
 }
 
 impl DurationExpr {
-    /// The milliseconds of a literal, `None` for all else: Prometheus keeps
-    /// nanoseconds and cuts them.
+    /// Returns the value of a literal in milliseconds, or `None` if this is not a literal.
+    ///
+    /// As in Prometheus, the value is rounded to nanoseconds and then truncated.
     pub fn literal_ms(&self) -> Option<i64> {
         match self.kind {
             DurationKind::Literal { seconds, .. } => {
@@ -161,61 +162,61 @@ impl DurationExpr {
     }
 }
 
-/// The forms of a duration.
+/// The kinds of duration expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DurationKind {
-    /// A number of seconds; `unit` is set when written with units (`5m`).
+    /// A literal, such as `300` or `5m`.
     Literal {
-        /// Seconds.
+        /// The value in seconds.
         seconds: f64,
-        /// Whether it was written with units.
+        /// Whether the literal was written with units.
         unit: bool,
     },
-    /// `step()`
+    /// The step of the query: `step()`.
     Step,
-    /// `range()`
+    /// The length of the query's time range: `range()`.
     Range,
-    /// `min_of(a, b)`
+    /// The shorter of two durations: `min_of(a, b)`.
     Min(Box<DurationExpr>, Box<DurationExpr>),
-    /// `max_of(a, b)`
+    /// The longer of two durations: `max_of(a, b)`.
     Max(Box<DurationExpr>, Box<DurationExpr>),
-    /// `-a`, `+a`
+    /// A signed duration: `-a` or `+a`.
     Unary(UnaryOp, Box<DurationExpr>),
-    /// `a + b`; only arithmetic operators.
+    /// A binary operation, such as `a + b`. Only arithmetic operators are allowed.
     Binary(BinaryOp, Box<DurationExpr>, Box<DurationExpr>),
-    /// `(a)`
+    /// A parenthesized duration: `(a)`.
     Paren(Box<DurationExpr>),
 }
 
-/// `f(args...)`
+/// A function call: `f(args...)`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// The function, from [`crate::functions::lookup`]'s table.
+    /// The function signature, as returned by [`crate::functions::lookup`].
     pub func: &'static crate::functions::Function,
-    /// Where the name stands.
+    /// Position of the function name in the query.
     pub func_span: Span,
-    /// The arguments as written.
+    /// The arguments, in source order.
     pub args: Vec<Expr>,
 }
 
-/// `op by|without (labels) (param, expr)`
+/// An aggregation: `op by|without (labels) (param, expr)`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Aggregate {
-    /// Which aggregation.
+    /// The aggregation operator.
     pub op: AggregateOp,
-    /// The parameter of topk, quantile and the like.
+    /// The parameter of operators such as `topk` and `quantile`.
     pub param: Option<Expr>,
-    /// What is aggregated.
+    /// The expression to aggregate.
     pub expr: Expr,
-    /// `without` rather than `by`.
+    /// Whether the grouping clause is `without` rather than `by`.
     pub without: bool,
-    /// The labels of `by` or `without`.
+    /// The label names in the `by` or `without` clause.
     pub grouping: Vec<String>,
-    /// The names that are printed without quotes.
+    /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
 }
 
-/// The aggregations.
+/// An aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub enum AggregateOp {
@@ -235,7 +236,8 @@ pub enum AggregateOp {
     LimitRatio,
 }
 
-/// `lhs op bool on|ignoring (labels) group_left|group_right (labels) fill(x) rhs`
+/// A binary operation: `lhs op bool on|ignoring (labels) group_left|group_right (labels) fill(x)
+/// rhs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binary {
     /// The operator.
@@ -244,47 +246,47 @@ pub struct Binary {
     pub lhs: Expr,
     /// The right operand.
     pub rhs: Expr,
-    /// `bool`
+    /// Whether the `bool` modifier is present.
     pub return_bool: bool,
-    /// How vectors are matched; present exactly when both sides are vectors.
+    /// The vector matching rules. Present if and only if both operands are vectors.
     pub matching: Option<VectorMatching>,
 }
 
-/// How the series of two vectors are paired.
+/// The rules for matching the series of two vectors in a binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorMatching {
-    /// One to one, or which side is the many.
+    /// The cardinality of the match.
     pub card: Cardinality,
-    /// `on` rather than `ignoring`.
+    /// Whether the matching clause is `on` rather than `ignoring`.
     pub on: bool,
-    /// Whether `on` or `ignoring` was written at all.
+    /// Whether the query contains an `on` or `ignoring` clause.
     pub explicit: bool,
-    /// The labels of `on` or `ignoring`.
+    /// The label names in the `on` or `ignoring` clause.
     pub labels: Vec<String>,
-    /// The labels of `group_left` or `group_right`.
+    /// The label names in the `group_left` or `group_right` clause.
     pub include: Vec<String>,
-    /// `fill_left(x)`, or `fill(x)`
+    /// The substitute for a missing left operand, from `fill_left(x)` or `fill(x)`.
     pub fill_left: Option<f64>,
-    /// `fill_right(x)`, or `fill(x)`
+    /// The substitute for a missing right operand, from `fill_right(x)` or `fill(x)`.
     pub fill_right: Option<f64>,
-    /// The names that are printed without quotes.
+    /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
 }
 
-/// How many series of each side may share a match group.
+/// The number of series on each side that may belong to one match group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cardinality {
-    /// One on each side.
+    /// One series on each side.
     OneToOne,
-    /// `group_left`
+    /// Many series on the left and one on the right (`group_left`).
     ManyToOne,
-    /// `group_right`
+    /// One series on the left and many on the right (`group_right`).
     OneToMany,
-    /// Set operators.
+    /// Many series on both sides. Only used by set operators.
     ManyToMany,
 }
 
-/// The binary operators.
+/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub enum BinaryOp {
@@ -304,13 +306,13 @@ pub enum BinaryOp {
     And,
     Or,
     Unless,
-    /// `</`: keeps the buckets below.
+    /// The `</` operator, which keeps the histogram observations below a value.
     TrimUpper,
-    /// `>/`: keeps the buckets above.
+    /// The `>/` operator, which keeps the histogram observations above a value.
     TrimLower,
 }
 
-/// The sign operators.
+/// A unary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub enum UnaryOp {
@@ -319,7 +321,7 @@ pub enum UnaryOp {
 }
 
 impl AggregateOp {
-    /// All of them.
+    /// All aggregation operators.
     pub const ALL: [Self; 14] = [
         Self::Sum,
         Self::Avg,
@@ -337,7 +339,7 @@ impl AggregateOp {
         Self::LimitRatio,
     ];
 
-    /// The name as written.
+    /// Returns the operator's name in PromQL.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Sum => "sum",
@@ -359,12 +361,12 @@ impl AggregateOp {
 }
 
 impl AggregateOp {
-    /// Whether it needs `promql-experimental-functions`.
+    /// Returns whether the operator requires the `promql-experimental-functions` feature.
     pub fn is_experimental(self) -> bool {
         matches!(self, Self::Limitk | Self::LimitRatio)
     }
 
-    /// Whether a parameter stands before the expression.
+    /// Returns whether the operator takes a parameter before the aggregated expression.
     pub fn has_param(self) -> bool {
         matches!(
             self,
@@ -379,7 +381,7 @@ impl AggregateOp {
 }
 
 impl BinaryOp {
-    /// All of them.
+    /// All binary operators.
     pub const ALL: [Self; 18] = [
         Self::Add,
         Self::Sub,
@@ -401,7 +403,7 @@ impl BinaryOp {
         Self::TrimLower,
     ];
 
-    /// The operator as written.
+    /// Returns the operator's symbol or keyword in PromQL.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Add => "+",
@@ -425,24 +427,24 @@ impl BinaryOp {
         }
     }
 
-    /// Whether the operator compares.
+    /// Returns whether this is a comparison operator.
     pub fn is_comparison(self) -> bool {
         matches!(self, Self::Eq | Self::Ne | Self::Lt | Self::Le | Self::Gt | Self::Ge)
     }
 
-    /// Whether the operator takes buckets away from a histogram.
+    /// Returns whether this is a histogram trim operator (`</` or `>/`).
     pub fn is_trim(self) -> bool {
         matches!(self, Self::TrimUpper | Self::TrimLower)
     }
 
-    /// Whether the operator works on sets of series.
+    /// Returns whether this is a set operator (`and`, `or` or `unless`).
     pub fn is_set(self) -> bool {
         matches!(self, Self::And | Self::Or | Self::Unless)
     }
 }
 
 impl Expr {
-    /// The expression that these bytes of the query are.
+    /// Returns the subexpression whose position is exactly `span`, if there is one.
     pub fn at(&self, span: Span) -> Option<&Self> {
         if self.span == span {
             return Some(self);
@@ -464,35 +466,35 @@ impl Expr {
         }
     }
 
-    /// All vector selectors, those of ranges included, from left to right.
+    /// Returns all vector selectors from left to right, including those inside range selectors.
     pub fn selectors(&self) -> Vec<&VectorSelector> {
-        let mut found = Vec::new();
-        self.collect_selectors(&mut found);
-        found
+        let mut selectors = Vec::new();
+        self.collect_selectors(&mut selectors);
+        selectors
     }
 
-    fn collect_selectors<'a>(&'a self, found: &mut Vec<&'a VectorSelector>) {
+    fn collect_selectors<'a>(&'a self, selectors: &mut Vec<&'a VectorSelector>) {
         match &self.kind {
             ExprKind::Number { .. } | ExprKind::String(_) => {}
-            ExprKind::Selector(s) => found.push(s),
-            ExprKind::Range(r) => found.push(&r.selector),
-            ExprKind::Subquery(s) => s.expr.collect_selectors(found),
-            ExprKind::Call(c) => c.args.iter().for_each(|a| a.collect_selectors(found)),
+            ExprKind::Selector(s) => selectors.push(s),
+            ExprKind::Range(r) => selectors.push(&r.selector),
+            ExprKind::Subquery(s) => s.expr.collect_selectors(selectors),
+            ExprKind::Call(c) => c.args.iter().for_each(|a| a.collect_selectors(selectors)),
             ExprKind::Aggregate(a) => {
                 if let Some(param) = &a.param {
-                    param.collect_selectors(found);
+                    param.collect_selectors(selectors);
                 }
-                a.expr.collect_selectors(found);
+                a.expr.collect_selectors(selectors);
             }
             ExprKind::Binary(b) => {
-                b.lhs.collect_selectors(found);
-                b.rhs.collect_selectors(found);
+                b.lhs.collect_selectors(selectors);
+                b.rhs.collect_selectors(selectors);
             }
-            ExprKind::Unary(_, e) | ExprKind::Paren(e) => e.collect_selectors(found),
+            ExprKind::Unary(_, e) | ExprKind::Paren(e) => e.collect_selectors(selectors),
         }
     }
 
-    /// Whether it calls a function, itself or within.
+    /// Returns whether the expression or any of its subexpressions calls the function `name`.
     pub fn calls(&self, name: &str) -> bool {
         match &self.kind {
             ExprKind::Call(c) => c.func.name == name || c.args.iter().any(|arg| arg.calls(name)),
@@ -509,7 +511,7 @@ impl Expr {
         }
     }
 
-    /// Adds a matcher to all vector selectors, those of ranges included.
+    /// Adds a matcher to every vector selector, including those inside range selectors.
     pub fn add_matcher(&mut self, matcher: &Matcher) {
         match &mut self.kind {
             ExprKind::Number { .. } | ExprKind::String(_) => {}
@@ -529,7 +531,7 @@ impl Expr {
         }
     }
 
-    /// What it evaluates to.
+    /// Returns the type of value that the expression evaluates to.
     pub fn value_type(&self) -> ValueType {
         match &self.kind {
             ExprKind::Number { .. } => ValueType::Scalar,
@@ -548,7 +550,7 @@ impl Expr {
 }
 
 impl ValueType {
-    /// The name in the HTTP API and in errors that quote it (`"vector"`).
+    /// Returns the type name used in the HTTP API and in some errors, such as `"vector"`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Scalar => "scalar",
@@ -558,7 +560,7 @@ impl ValueType {
         }
     }
 
-    /// The name in the texts of parse errors.
+    /// Returns the type name used in parse errors, such as `"instant vector"`.
     pub fn documented(self) -> &'static str {
         match self {
             Self::Scalar => "scalar",

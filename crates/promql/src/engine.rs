@@ -1,9 +1,8 @@
-//! The engine: from query text to answer.
+//! The query engine, which turns query text into a result.
 //!
-//! It parses, plans and evaluates; it owns no data, no clock but the stopwatch
-//! of `analyze`, and some threads on which queries work on batches of series.
-//! A caller gives the series, the memory budget, and a token that
-//! ends the query when its time is up.
+//! The engine parses, plans and evaluates queries. It owns a pool of worker threads but no data,
+//! and it reads the clock only to profile queries run with `analyze`. The caller provides the
+//! series source, the memory budget, and a cancellation token that enforces the query timeout.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,34 +18,35 @@ use crate::ast::Span;
 use crate::eval::Workers;
 use crate::explain::PlanNode;
 use crate::parse;
-use crate::source::{MemoryBudget, Part, Selection, SeriesSource};
+use crate::source::{MemoryBudget, Selection, SeriesSource, Subexpr};
 use crate::value::{QueryOutput, ReadEstimate};
 
-/// How queries are read and evaluated.
+/// Options for parsing and evaluating queries.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// How far back an instant selector looks, in milliseconds.
+    /// Lookback delta of instant selectors, in milliseconds.
     pub lookback_ms: i64,
-    /// The step of a subquery that names none, in milliseconds.
+    /// Step of subqueries that do not specify one, in milliseconds.
     pub default_subquery_step_ms: i64,
-    /// The most samples that one query may hold at a time; 0 = no limit.
+    /// Maximum number of samples that one query may hold in memory at a time. 0 means no limit.
     pub max_samples: u64,
-    /// Threads that one query may use at once, its own included; the others are
-    /// shared by all queries.
+    /// Maximum number of threads that one query may use, including the calling thread. The
+    /// additional threads are shared by all queries.
     pub threads: usize,
-    /// Whether metric names are dropped at the end rather than at once
+    /// Whether metric names are dropped at the end of the query rather than immediately
     /// (`promql-delayed-name-removal`).
     pub delayed_name_removal: bool,
-    /// Whether start timestamps count as resets (`use-start-timestamps`).
+    /// Whether start timestamps are used to detect counter resets (`use-start-timestamps`).
     pub start_timestamps: bool,
-    /// Whether `__type__` and `__unit__` are evaluated (`type-and-unit-labels`).
+    /// Whether the `__type__` and `__unit__` labels are taken into account
+    /// (`type-and-unit-labels`).
     pub type_and_unit_labels: bool,
-    /// Whether statistics are also counted by step (`promql-per-step-stats`).
+    /// Whether query statistics are also reported per step (`promql-per-step-stats`).
     pub per_step_stats: bool,
-    /// Whether queries have limits on what they read, and all that was read
-    /// counts as such (`query-cost`).
+    /// Whether per-query [`ReadLimits`] are enforced (`query-cost`). If enabled, the statistics
+    /// also count samples that were read outside the evaluated ranges.
     pub query_cost: bool,
-    /// Which parts of the language are allowed.
+    /// Parser options, which enable optional language features.
     pub parse: parse::Options,
 }
 
@@ -68,106 +68,108 @@ impl Default for EngineOptions {
 }
 
 impl EngineOptions {
-    /// How queries are read, but for what each may set for itself: two engines of which
-    /// this is the same answer alike.
-    pub fn language(&self) -> String {
+    /// Returns a string that identifies the version and the options that affect query semantics.
+    ///
+    /// Two engines with the same fingerprint return the same results. Options that each query can
+    /// override are not included.
+    pub fn language_fingerprint(&self) -> String {
         let Self { parse, default_subquery_step_ms, .. } = self;
         let features = (self.delayed_name_removal, self.type_and_unit_labels);
         format!("{} {parse:?} {default_subquery_step_ms} {features:?}", env!("CARGO_PKG_VERSION"))
     }
 }
 
-/// One query.
+/// An instant or range query.
 #[derive(Clone, Debug, Default)]
 pub struct Query {
-    /// The expression.
+    /// The PromQL expression.
     pub text: String,
     /// First evaluation time, in milliseconds since the epoch.
     pub start_ms: i64,
-    /// Last evaluation time at most; that of an instant query equals `start_ms`.
+    /// Upper bound for the last evaluation time. Equal to `start_ms` for an instant query.
     pub end_ms: i64,
-    /// The step in milliseconds; 0 for an instant query.
+    /// The step in milliseconds, or 0 for an instant query.
     pub step_ms: i64,
     /// Overrides [`EngineOptions::lookback_ms`].
     pub lookback_ms: Option<i64>,
     /// Overrides [`EngineOptions::start_timestamps`].
     pub start_timestamps: Option<bool>,
-    /// The coarsest rollups that it may read where there is anything finer; `None`
-    /// is any that answers as raw samples do.
+    /// The coarsest rollup resolution that the query may read when finer data is also available.
+    /// `None` allows any resolution that gives the same result as raw samples.
     pub max_source_resolution: Option<Resolution>,
-    /// The most that it may read, with [`EngineOptions::query_cost`].
+    /// Limits on the data read. Only enforced if [`EngineOptions::query_cost`] is enabled.
     pub limits: ReadLimits,
-    /// Whether its parts are measured ([`QueryOutput::plan`]).
+    /// Whether to profile each plan node and return the costs in [`QueryOutput::plan`].
     pub analyze: bool,
-    /// The only part that is evaluated.
-    pub part: Option<Part>,
+    /// The subexpression to evaluate instead of the whole query, if any.
+    pub subexpr: Option<Subexpr>,
 }
 
-/// How much a query may read, in the units of its statistics; 0 = no limit.
+/// Limits on the data that a query may read, counted as in its statistics. 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadLimits {
-    /// Series of all selectors, added up.
+    /// Maximum number of series, summed over all selectors.
     pub series: u64,
-    /// Samples; a histogram counts as several.
+    /// Maximum number of samples. A histogram counts as several samples, depending on its size.
     pub samples: u64,
 }
 
 impl Query {
-    /// A query at one time.
+    /// Creates an instant query that is evaluated at `time_ms`.
     pub fn instant(text: impl Into<String>, time_ms: i64) -> Self {
         Self { text: text.into(), start_ms: time_ms, end_ms: time_ms, ..Self::default() }
     }
 
-    /// A query at each step from `start_ms` to `end_ms`.
+    /// Creates a range query that is evaluated every `step_ms` from `start_ms` to `end_ms`.
     pub fn range(text: impl Into<String>, start_ms: i64, end_ms: i64, step_ms: i64) -> Self {
         Self { text: text.into(), start_ms, end_ms, step_ms, ..Self::default() }
     }
 }
 
-/// Ends a query from outside. Clones share one state, and are for one query.
+/// A cancellation token for one query. Clones share the same state.
 ///
-/// A query that waits for its series ends at once. One that computes looks at
-/// it after every few milliseconds of work at the latest.
+/// A query that is waiting for series stops immediately. A query that is computing checks the token
+/// at least every few milliseconds.
 #[derive(Clone, Debug, Default)]
-pub struct Cancel(Arc<Ended>);
+pub struct Cancel(Arc<CancelState>);
 
 #[derive(Debug, Default)]
-struct Ended {
-    why: AtomicU8,
-    waits: AtomicWaker,
+struct CancelState {
+    reason: AtomicU8,
+    waker: AtomicWaker,
 }
 
 const CANCELED: u8 = 1;
 const EXPIRED: u8 = 2;
 
 impl Cancel {
-    /// Ends the query because nobody waits for it any more.
+    /// Cancels the query because the caller no longer needs the result.
     pub fn cancel(&self) {
-        self.end(CANCELED);
+        self.trigger(CANCELED);
     }
 
-    /// Ends the query because its time is up.
+    /// Cancels the query because it has timed out.
     pub fn expire(&self) {
-        self.end(EXPIRED);
+        self.trigger(EXPIRED);
     }
 
-    fn end(&self, why: u8) {
-        self.0.why.store(why, Ordering::Release);
-        self.0.waits.wake();
+    fn trigger(&self, reason: u8) {
+        self.0.reason.store(reason, Ordering::Release);
+        self.0.waker.wake();
     }
 
-    /// Waits until the query is ended.
-    async fn ended(&self) -> Error {
+    /// Waits until the query is canceled or times out, and returns the corresponding error.
+    async fn canceled(&self) -> Error {
         poll_fn(|context| {
-            self.0.waits.register(context.waker());
+            self.0.waker.register(context.waker());
             self.check().map_or_else(Poll::Ready, |()| Poll::Pending)
         })
         .await
     }
 
-    /// An error when the query was ended.
+    /// Returns a `Canceled` or `Timeout` error if the query has been canceled or has timed out.
     pub fn check(&self) -> Result<(), Error> {
-        match self.0.why.load(Ordering::Acquire) {
+        match self.0.reason.load(Ordering::Acquire) {
             0 => Ok(()),
             EXPIRED => {
                 Err(Error::new(ErrorKind::Timeout, "query timed out in expression evaluation"))
@@ -187,24 +189,27 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine with these options.
+    /// Creates an engine and starts its worker threads.
     pub fn new(options: EngineOptions) -> Self {
         let workers = Arc::new(Workers::new(options.threads));
         Self { options: Arc::new(options), workers }
     }
 
-    /// The options it was made with.
+    /// Returns the options that the engine was created with.
     pub fn options(&self) -> &EngineOptions {
         &self.options
     }
 
-    /// Evaluates one query. Work happens on the polling thread, so callers
-    /// run it where blocking is allowed.
+    /// Evaluates a query.
+    ///
+    /// CPU-intensive work runs on the thread that polls the future, so call this where blocking is
+    /// allowed.
     ///
     /// # Errors
-    /// `Invalid` for what does not parse; `Execution` for what cannot be
-    /// evaluated, exceeds a limit, or is refused as not supported; the kind of
-    /// the source for its errors; `Canceled` and `Timeout` by `cancel`.
+    /// - `Invalid` if the query cannot be parsed.
+    /// - `Execution` if evaluation fails, exceeds a limit or requires an unsupported feature.
+    /// - `Canceled` or `Timeout` if `cancel` is triggered.
+    /// - Any error returned by `source`, with its kind unchanged.
     pub async fn run(
         &self,
         query: &Query,
@@ -214,25 +219,27 @@ impl Engine {
     ) -> Result<QueryOutput, Error> {
         cancel.check()?;
         let expr = parse::parse_expr(&query.text, &self.options.parse)?;
-        let expr = match query.part {
+        let expr = match query.subexpr {
             None => expr,
-            Some(part) => part.of(&expr).ok_or_else(|| {
-                let (Span { start, end }, text) = (part.span, &query.text);
-                let text = format!("no part of {text:?} stands at {start} to {end}");
+            Some(subexpr) => subexpr.extract(&expr).ok_or_else(|| {
+                let (Span { start, end }, text) = (subexpr.span, &query.text);
+                let text = format!("query {text:?} has no subexpression at bytes {start} to {end}");
                 Error::new(ErrorKind::NotFound, text)
             })?,
         };
-        let ended = cancel.clone();
+        let token = cancel.clone();
         let options = self.options_of(query);
         let engine = (&*options, &*self.workers);
         let work = crate::eval::run(engine, query, &expr, source, budget, cancel);
-        match future::select(Box::pin(work), Box::pin(ended.ended())).await {
+        match future::select(Box::pin(work), Box::pin(token.canceled())).await {
             Either::Left((output, _)) => output,
             Either::Right((error, _)) => Err(error),
         }
     }
 
-    /// What a query will select, but for what `info` finds; nothing where it cannot be evaluated.
+    /// Returns the selections that a query will read, or an empty list if the query is invalid.
+    ///
+    /// Selections made by `info` are not included, because they depend on the data.
     pub fn selections(&self, query: &Query) -> Vec<Selection> {
         let plan = parse::parse_expr(&query.text, &self.options.parse)
             .map_err(Error::from)
@@ -241,7 +248,7 @@ impl Engine {
         leaves.into_iter().map(|leaf| leaf.selection).collect()
     }
 
-    /// The options with what a query sets for itself.
+    /// Returns the engine options with the query's overrides applied.
     fn options_of(&self, query: &Query) -> Arc<EngineOptions> {
         match query.start_timestamps {
             Some(start_timestamps) if start_timestamps != self.options.start_timestamps => {
@@ -251,10 +258,10 @@ impl Engine {
         }
     }
 
-    /// Estimates what one query would read, without reading a sample.
+    /// Estimates how many series and samples a query would read, without reading any samples.
     ///
     /// # Errors
-    /// As [`Self::explain`].
+    /// Returns the same errors as [`Self::explain`].
     pub async fn estimate(
         &self,
         query: &Query,
@@ -264,12 +271,11 @@ impl Engine {
         crate::eval::estimate(&self.options, query, &expr, &source).await
     }
 
-    /// Plans one query and estimates what it would cost, without reading a
-    /// sample.
+    /// Plans a query and estimates the cost of each plan node, without reading any samples.
     ///
     /// # Errors
-    /// As [`Self::run`] for what does not parse or is refused, and those of
-    /// the source.
+    /// Returns the same parse and planning errors as [`Self::run`], and any error returned by
+    /// `source`.
     pub async fn explain(
         &self,
         query: &Query,

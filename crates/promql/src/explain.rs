@@ -1,51 +1,52 @@
-//! A query's plan as it is shown: what each part does, what it is expected to
-//! cost, and what it did cost.
+//! The query plan as shown to users, with the estimated and measured cost of each node.
 
 use varve_model::rollup::Resolutions;
 
 use crate::ast::Span;
 
-/// A part of a plan, with the parts that it is made from.
+/// A node of a query plan, with its child nodes.
 ///
-/// A chain of operators (`a + b - c`) is one part, whose operands are its
-/// parts, as it is evaluated in one go.
+/// A chain of binary operators, such as `a + b - c`, is evaluated together. It is therefore a
+/// single node with all operands as children.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlanNode {
-    /// What it does, in PromQL's words where there are some: `sum`, `rate`,
-    /// `+`; `select`, `range` and `subquery` read, `once` repeats at every
-    /// step what is the same.
+    /// Name of the operator.
+    ///
+    /// This is the PromQL name if there is one, such as `sum`, `rate` or `+`. `select`, `range` and
+    /// `subquery` read data. `once` evaluates a step-invariant subexpression once, and `reuse`
+    /// returns the result of an identical earlier subexpression.
     pub operator: &'static str,
-    /// Where it stands in the query, in bytes.
+    /// Position of the node's expression in the query.
     pub span: Span,
-    /// What stands there.
+    /// Text of the node's expression.
     pub text: String,
-    /// How many times it is evaluated at.
+    /// Number of steps at which the node is evaluated.
     pub steps: usize,
-    /// What it is expected to cost.
+    /// The estimated cost.
     pub estimated: Cost,
-    /// What it cost, when the query was evaluated.
+    /// The measured cost, if the query was evaluated.
     pub measured: Option<Cost>,
-    /// What it is made from.
-    pub parts: Vec<PlanNode>,
+    /// The nodes that provide this node's input.
+    pub children: Vec<PlanNode>,
 }
 
-/// What a part of a query costs.
+/// The cost of a plan node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cost {
-    /// Series that it reads from storage, or else passes on. Estimates say how
-    /// many there can be at most.
+    /// Number of series that the node reads if it is a selector, or produces otherwise. The
+    /// estimated value is an upper bound.
     pub series: u64,
-    /// Samples that it reads from storage, or else passes on.
+    /// Number of samples that the node reads if it is a selector, or produces otherwise.
     pub samples: u64,
-    /// Coded bytes that it reads from storage.
+    /// Number of encoded bytes read from storage.
     pub bytes: u64,
-    /// Requests to ingesters and store-gateways.
+    /// Number of requests to ingesters and store-gateways.
     pub requests: u64,
-    /// The most memory that it holds at a time, in bytes, without its parts.
+    /// Peak memory usage in bytes, excluding child nodes.
     pub memory: u64,
-    /// The resolutions that it reads from storage.
+    /// The resolutions read from storage.
     pub resolutions: Resolutions,
-    /// Seconds, those of its parts and the waiting for storage included.
-    /// Estimates leave out the waiting.
+    /// Elapsed time in seconds, including child nodes and waiting for storage. Estimates exclude
+    /// the waiting time.
     pub seconds: f64,
 }

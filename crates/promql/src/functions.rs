@@ -1,27 +1,26 @@
-//! The table of PromQL's functions: names, argument types, and which of them
-//! are experimental. The parser checks calls against it; evaluation
-//! dispatches on the name.
+//! The table of PromQL functions, with their names, signatures and experimental status.
 //!
-//! Source: Prometheus 3.16, promql/parser/functions.go (91 functions).
+//! The parser checks calls against this table, and the planner dispatches on the function name. It
+//! mirrors the 91 functions in promql/parser/functions.go of Prometheus 3.16.
 
 use crate::ast::ValueType;
 use crate::ast::ValueType::{Matrix as M, Scalar as S, String as T, Vector as V};
 
-/// One function of the language.
+/// The signature of a PromQL function.
 #[derive(Debug)]
 pub struct Function {
-    /// The name as written.
+    /// The function name.
     pub name: &'static str,
-    /// Types of the arguments; a variadic function repeats the last.
+    /// The argument types. A variadic function repeats the last type.
     pub args: &'static [ValueType],
-    /// How many of the last arguments may be left out or repeated:
-    /// 0 none; n > 0: the last may be left out or stand up to n times;
-    /// −1 the last may be left out or stand any number of times
-    /// (as in Prometheus' table).
+    /// How often the last argument may occur, encoded as in Prometheus.
+    ///
+    /// 0 means exactly once, a positive `n` means zero to `n` times, and −1 means any number of
+    /// times.
     pub variadic: i32,
-    /// What it returns.
+    /// The return type.
     pub returns: ValueType,
-    /// Whether it needs `promql-experimental-functions`.
+    /// Whether the function requires the `promql-experimental-functions` feature.
     pub experimental: bool,
 }
 
@@ -31,27 +30,31 @@ impl PartialEq for Function {
     }
 }
 
-/// The function of this name; names are case-sensitive.
+/// Returns the function with the given name. Names are case-sensitive.
 pub fn lookup(name: &str) -> Option<&'static Function> {
     FUNCTIONS.binary_search_by(|f| f.name.cmp(name)).ok().map(|i| &FUNCTIONS[i])
 }
 
-/// All functions, sorted by name.
+/// Returns all functions, sorted by name.
 pub fn all() -> &'static [Function] {
     FUNCTIONS
 }
 
-/// A stable function that takes exactly `args`.
+/// Defines a stable function that takes exactly `args`.
 const fn stable(name: &'static str, args: &'static [ValueType], returns: ValueType) -> Function {
     Function { name, args, variadic: 0, returns, experimental: false }
 }
 
-/// An experimental function that takes exactly `args`.
-const fn trial(name: &'static str, args: &'static [ValueType], returns: ValueType) -> Function {
+/// Defines an experimental function that takes exactly `args`.
+const fn experimental(
+    name: &'static str,
+    args: &'static [ValueType],
+    returns: ValueType,
+) -> Function {
     Function { name, args, variadic: 0, returns, experimental: true }
 }
 
-/// The same function with a variadic last argument.
+/// Makes the last argument of `f` variadic.
 const fn variadic(n: i32, f: Function) -> Function {
     Function { variadic: n, ..f }
 }
@@ -82,8 +85,8 @@ static FUNCTIONS: &[Function] = &[
     stable("deg", &[V], V),
     stable("delta", &[M], V),
     stable("deriv", &[M], V),
-    trial("double_exponential_smoothing", &[M, S, S], V),
-    trial("end", &[], S),
+    experimental("double_exponential_smoothing", &[M, S, S], V),
+    experimental("end", &[], S),
     stable("exp", &[V], V),
     stable("first_over_time", &[M], V),
     stable("floor", &[V], V),
@@ -91,15 +94,15 @@ static FUNCTIONS: &[Function] = &[
     stable("histogram_count", &[V], V),
     stable("histogram_fraction", &[S, S, V], V),
     stable("histogram_quantile", &[S, V], V),
-    variadic(9, trial("histogram_quantiles", &[V, T, S, S], V)),
+    variadic(9, experimental("histogram_quantiles", &[V, T, S, S], V)),
     stable("histogram_stddev", &[V], V),
     stable("histogram_stdvar", &[V], V),
     stable("histogram_sum", &[V], V),
     variadic(1, stable("hour", &[V], V)),
     stable("idelta", &[M], V),
     stable("increase", &[M], V),
-    variadic(1, trial("info", &[V, V], V)),
-    variadic(1, trial("integral", &[M, S], V)),
+    variadic(1, experimental("info", &[V, V], V)),
+    variadic(1, experimental("integral", &[M, S], V)),
     stable("irate", &[M], V),
     variadic(-1, stable("label_join", &[V, T, T, T], V)),
     stable("label_replace", &[V, T, T, T, T], V),
@@ -107,10 +110,10 @@ static FUNCTIONS: &[Function] = &[
     stable("ln", &[V], V),
     stable("log10", &[V], V),
     stable("log2", &[V], V),
-    trial("mad_over_time", &[M], V),
-    trial("max_of", &[S, S], S),
+    experimental("mad_over_time", &[M], V),
+    experimental("max_of", &[S, S], S),
     stable("max_over_time", &[M], V),
-    trial("min_of", &[S, S], S),
+    experimental("min_of", &[S, S], S),
     stable("min_over_time", &[M], V),
     variadic(1, stable("minute", &[V], V)),
     variadic(1, stable("month", &[V], V)),
@@ -119,7 +122,7 @@ static FUNCTIONS: &[Function] = &[
     stable("present_over_time", &[M], V),
     stable("quantile_over_time", &[S, M], V),
     stable("rad", &[V], V),
-    trial("range", &[], S),
+    experimental("range", &[], S),
     stable("rate", &[M], V),
     stable("resets", &[M], V),
     variadic(1, stable("round", &[V, S], V)),
@@ -128,24 +131,24 @@ static FUNCTIONS: &[Function] = &[
     stable("sin", &[V], V),
     stable("sinh", &[V], V),
     stable("sort", &[V], V),
-    variadic(-1, trial("sort_by_label", &[V, T], V)),
-    variadic(-1, trial("sort_by_label_desc", &[V, T], V)),
+    variadic(-1, experimental("sort_by_label", &[V, T], V)),
+    variadic(-1, experimental("sort_by_label_desc", &[V, T], V)),
     stable("sort_desc", &[V], V),
     stable("sqrt", &[V], V),
-    trial("start", &[], S),
-    trial("start_timestamp", &[V], V),
+    experimental("start", &[], S),
+    experimental("start_timestamp", &[V], V),
     stable("stddev_over_time", &[M], V),
     stable("stdvar_over_time", &[M], V),
-    trial("step", &[], S),
+    experimental("step", &[], S),
     stable("sum_over_time", &[M], V),
     stable("tan", &[V], V),
     stable("tanh", &[V], V),
     stable("time", &[], S),
     stable("timestamp", &[V], V),
-    trial("ts_of_first_over_time", &[M], V),
-    trial("ts_of_last_over_time", &[M], V),
-    trial("ts_of_max_over_time", &[M], V),
-    trial("ts_of_min_over_time", &[M], V),
+    experimental("ts_of_first_over_time", &[M], V),
+    experimental("ts_of_last_over_time", &[M], V),
+    experimental("ts_of_max_over_time", &[M], V),
+    experimental("ts_of_min_over_time", &[M], V),
     stable("vector", &[S], V),
     variadic(1, stable("year", &[V], V)),
 ];
@@ -155,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_complete_and_sorted() {
+    fn function_table_is_complete_and_sorted() {
         assert_eq!(all().len(), 91);
         assert_eq!(all().iter().filter(|f| f.experimental).count(), 18);
         assert!(all().windows(2).all(|w| w[0].name < w[1].name));

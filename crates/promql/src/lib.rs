@@ -1,8 +1,7 @@
-//! The PromQL language: parser, plan, evaluator, functions.
+//! The PromQL implementation: parser, planner, evaluator and functions.
 //!
-//! Prometheus 3.16 is the specification. This crate reads series, runs work
-//! and charges memory only through the traits of [`source`]; it knows no
-//! storage and no HTTP.
+//! Prometheus 3.16 is the specification. This crate reads series and reserves memory only through
+//! the traits in [`source`]. It does not depend on storage or HTTP.
 
 pub mod annotations;
 pub mod ast;

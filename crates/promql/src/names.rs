@@ -1,23 +1,23 @@
-//! Names of metrics and labels that need no quotes.
+//! The rules for metric and label names that can be written without quotes.
 
 use std::sync::OnceLock;
 
 use regex::Regex;
 
-/// The characters that a name without quotes may have.
+/// A naming scheme, which defines the characters allowed in unquoted names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Names {
     /// ASCII letters, digits and `_`.
     #[default]
     Ascii,
-    /// Letters of all scripts, too, and dots but at the beginning
-    /// (`promql-unquoted-utf8-names`).
+    /// The ASCII name characters, all Unicode letters, and dots (`promql-unquoted-utf8-names`). A
+    /// name cannot start with a dot.
     Unicode,
 }
 
 impl Names {
-    /// Whether a name may begin with this character.
-    pub(crate) fn begin_with(self, c: char) -> bool {
+    /// Returns whether `c` is allowed as the first character of a name.
+    pub(crate) fn is_valid_start(self, c: char) -> bool {
         static LETTERS: CharClass = CharClass::new(r"^\p{L}$");
         match c.is_ascii() {
             true => c == '_' || c.is_ascii_alphabetic(),
@@ -25,19 +25,20 @@ impl Names {
         }
     }
 
-    /// Whether this character may stand further on in a name.
-    pub(crate) fn go_on_with(self, c: char) -> bool {
-        self.begin_with(c) || c.is_ascii_digit() || (self == Self::Unicode && c == '.')
+    /// Returns whether `c` is allowed after the first character of a name.
+    pub(crate) fn is_valid_continuation(self, c: char) -> bool {
+        self.is_valid_start(c) || c.is_ascii_digit() || (self == Self::Unicode && c == '.')
     }
 
-    /// Whether the name of a label needs no quotes.
-    pub(crate) fn include(self, name: &str) -> bool {
-        name.starts_with(|c| self.begin_with(c)) && name.chars().all(|c| self.go_on_with(c))
+    /// Returns whether a label name can be written without quotes.
+    pub(crate) fn is_valid_unquoted(self, name: &str) -> bool {
+        name.starts_with(|c| self.is_valid_start(c))
+            && name.chars().all(|c| self.is_valid_continuation(c))
     }
 }
 
-/// The characters that a pattern of one matches, for categories of Unicode that
-/// the standard library does not tell.
+/// A character class defined by a regex, for Unicode categories that the standard library does not
+/// expose.
 pub(crate) struct CharClass {
     pattern: &'static str,
     compiled: OnceLock<Option<Regex>>,
@@ -48,7 +49,7 @@ impl CharClass {
         Self { pattern, compiled: OnceLock::new() }
     }
 
-    /// Whether this character is one of them.
+    /// Returns whether `c` belongs to the class.
     pub(crate) fn has(&self, c: char) -> bool {
         let regex = self.compiled.get_or_init(|| Regex::new(self.pattern).ok());
         regex.as_ref().is_some_and(|regex| regex.is_match(c.encode_utf8(&mut [0; 4])))

@@ -1,13 +1,15 @@
-//! Numbers as Go prints them: annotations, `count_values` and label values
-//! carry them, so their form is part of the answer.
+//! Go-compatible number formatting. Numbers appear in annotations and in label values created
+//! by `count_values`, so their format is part of the query result.
 
 use std::ops::Range;
 
-/// Go's `math.NaN()`. Its bits count where histograms are compared.
+/// The NaN returned by Go's `math.NaN()`. The exact bits matter when histograms are compared.
 pub(crate) const NAN: f64 = f64::from_bits(0x7ff8_0000_0000_0001);
 
-/// Go's `%g`: the shortest digits that give the number back, with an exponent
-/// below 1e-4 and from 1e6 on.
+/// Formats a float like Go's `%g`.
+///
+/// The output has the fewest digits that round-trip. It uses an exponent if the magnitude is below
+/// 1e-4 or at least 1e6.
 pub fn general(v: f64) -> String {
     if let Some(text) = special(v) {
         return text.to_owned();
@@ -15,7 +17,7 @@ pub fn general(v: f64) -> String {
     layout(&shortest(v), -4..6)
 }
 
-/// Go's `%.<digits>g`.
+/// Formats a float with at most `digits` significant digits, like Go's `%.<digits>g`.
 pub fn general_digits(v: f64, digits: usize) -> String {
     if let Some(text) = special(v) {
         return text.to_owned();
@@ -33,7 +35,8 @@ pub fn general_digits(v: f64, digits: usize) -> String {
     layout(&text, -4..if limit > all && all >= whole { all } else { limit })
 }
 
-/// Go's `FormatFloat(v, 'f', -1, 64)`: the shortest digits, never an exponent.
+/// Formats a float like Go's `FormatFloat(v, 'f', -1, 64)`: with the fewest digits that round-trip
+/// and without an exponent.
 pub fn fixed(v: f64) -> String {
     match special(v) {
         Some(text) => text.to_owned(),
@@ -41,7 +44,7 @@ pub fn fixed(v: f64) -> String {
     }
 }
 
-/// A number as OpenMetrics writes quantiles and bounds: whole numbers with `.0`.
+/// Formats a float like an OpenMetrics quantile or bucket bound, with `.0` appended to integers.
 pub(crate) fn open_metrics(v: f64) -> String {
     let v = if v == 0.0 { 0.0 } else { v };
     let text = general(v);
@@ -51,10 +54,10 @@ pub(crate) fn open_metrics(v: f64) -> String {
     }
 }
 
-/// `2006-01-02T15:04:05Z` of a time in milliseconds, cut to whole seconds as
-/// Go's integer division does.
+/// Formats a time in milliseconds as `2006-01-02T15:04:05Z`, truncating toward zero as Go's integer
+/// division does.
 pub(crate) fn rfc3339(time_ms: i64) -> String {
-    let t = varve_model::date::Civil::from_unix(time_ms / 1000);
+    let t = varve_model::date::CivilTime::from_unix(time_ms / 1000);
     format!(
         "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}Z",
         t.year, t.month, t.day, t.hour, t.minute, t.second
@@ -73,8 +76,9 @@ fn special(v: f64) -> Option<&'static str> {
     }
 }
 
-/// The shortest digits that give the number back, as `d.ddde±x`. Of two that are
-/// as near the even one, as Go does (Rust's own form has the upper one).
+/// Formats a float as `d.ddde±x` with the fewest digits that round-trip.
+///
+/// Ties round to the even digit, as in Go. Rust's own formatting rounds them up.
 fn shortest(v: f64) -> String {
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(v.abs());
@@ -98,8 +102,7 @@ fn shortest(v: f64) -> String {
     }
 }
 
-/// Lays out `d.ddde±x` as Go's `%e`, or as its `%f` where the exponent is one of
-/// those.
+/// Reformats `d.ddde±x` like Go's `%f` if the exponent is in `plain`, and like `%e` otherwise.
 fn layout(scientific: &str, plain: Range<i32>) -> String {
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -127,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_go_writes_them() {
+    fn number_formatting_matches_go() {
         let general_cases = [
             (1.0, "1", "1"),
             (100_000.0, "100000", "1e+05"),
@@ -143,7 +146,7 @@ mod tests {
         for (v, shortest, two) in general_cases {
             assert_eq!((general(v).as_str(), general_digits(v, 2).as_str()), (shortest, two));
         }
-        // Exactly between two of 17 digits; what Go says.
+        // A tie between two 17-digit numbers. The expected values come from Go.
         assert_eq!(fixed(146_950_871_375_544.0 + 0.625), "146950871375544.62");
         assert_eq!(general(146_950_871_375_544.0 + 0.625), "1.4695087137554462e+14");
         for v in [0.0, -0.0, 5e-324, f64::MAX, 0.1, -123.456, 1e-7, 1e15, 1e16, 1e17, 1.5e300] {

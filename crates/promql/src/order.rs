@@ -1,32 +1,32 @@
-//! Sorting that can be left half way: a million series take a second to sort,
-//! which nobody may wait for any more.
+//! A sort that can be canceled. Sorting a million series takes about a second, which is too long to
+//! continue after a query is canceled.
 
 use std::cmp::Ordering;
 
-/// Items that are sorted in one go; at 50 ns a comparison some milliseconds.
-const RUN: usize = 1 << 13;
+/// Number of items sorted between calls to `pause`. At 50 ns per comparison, this takes a few
+/// milliseconds.
+const RUN_LEN: usize = 1 << 13;
 
-/// Sorts, and leaves equal items as they stand. `pause` is called after every
-/// few milliseconds; its error ends it.
+/// Sorts `items` stably, calling `pause` every few milliseconds.
 ///
 /// # Errors
-/// Those of `pause`.
+/// Stops sorting and returns the error if `pause` fails.
 pub async fn sorted<T, E, F: Future<Output = Result<(), E>>>(
     mut items: Vec<T>,
     order: impl Fn(&T, &T) -> Ordering,
     mut pause: impl FnMut() -> F,
 ) -> Result<Vec<T>, E> {
-    for run in items.chunks_mut(RUN) {
+    for run in items.chunks_mut(RUN_LEN) {
         pause().await?;
         run.sort_by(&order);
     }
-    if items.len() <= RUN {
+    if items.len() <= RUN_LEN {
         return Ok(items);
     }
     let mut items = items.into_iter();
     let mut runs = Vec::new();
     while items.len() > 0 {
-        runs.push(items.by_ref().take(RUN).collect::<Vec<T>>());
+        runs.push(items.by_ref().take(RUN_LEN).collect::<Vec<T>>());
     }
     while runs.len() > 1 {
         let mut longer = Vec::with_capacity(runs.len().div_ceil(2));
@@ -40,7 +40,7 @@ pub async fn sorted<T, E, F: Future<Output = Result<(), E>>>(
     Ok(runs.pop().unwrap_or_default())
 }
 
-/// Two sorted runs as one.
+/// Merges two sorted runs.
 async fn merged<T, E, F: Future<Output = Result<(), E>>>(
     a: Vec<T>,
     b: Vec<T>,
@@ -50,7 +50,7 @@ async fn merged<T, E, F: Future<Output = Result<(), E>>>(
     let mut out = Vec::with_capacity(a.len() + b.len());
     let (mut a, mut b) = (a.into_iter().peekable(), b.into_iter().peekable());
     loop {
-        if out.len().is_multiple_of(RUN) {
+        if out.len().is_multiple_of(RUN_LEN) {
             pause().await?;
         }
         let (Some(x), Some(y)) = (a.peek(), b.peek()) else { break };
@@ -71,25 +71,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_sorts_and_keeps_equal_items_in_order() {
-        for n in [0, 1, 5, RUN, RUN + 1, 5 * RUN + 3] {
+    fn sort_is_stable() {
+        for n in [0, 1, 5, RUN_LEN, RUN_LEN + 1, 5 * RUN_LEN + 3] {
             let items: Vec<(usize, usize)> = (0..n).map(|i| (i * 7919 % 1009, i)).collect();
             let mut expected = items.clone();
             expected.sort_by_key(|(key, _)| *key);
-            let go_on = || ready(Ok::<_, ()>(()));
-            let found = block_on(sorted(items, |a, b| a.0.cmp(&b.0), go_on));
-            assert!(found == Ok(expected), "{n} items");
+            let never_cancel = || ready(Ok::<_, ()>(()));
+            let result = block_on(sorted(items, |a, b| a.0.cmp(&b.0), never_cancel));
+            assert!(result == Ok(expected), "{n} items");
         }
     }
 
     #[test]
-    fn it_ends_when_it_is_told_to() {
+    fn sort_stops_when_the_pause_callback_returns_an_error() {
         let mut left = 20;
         let end = || {
             left -= 1;
             ready(if left > 0 { Ok(()) } else { Err("enough") })
         };
-        let found = block_on(sorted((0..10 * RUN).rev().collect(), usize::cmp, end));
-        assert_eq!(found, Err("enough"));
+        let result = block_on(sorted((0..10 * RUN_LEN).rev().collect(), usize::cmp, end));
+        assert_eq!(result, Err("enough"));
     }
 }

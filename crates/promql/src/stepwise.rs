@@ -1,11 +1,15 @@
-//! Stepwise expressions: those whose value at a step does not depend on where the query
-//! begins and ends, so that a range query can be answered in pieces.
+//! Detection of stepwise expressions, whose value at a step does not depend on the start and end of
+//! the query.
+//!
+//! A range query with a stepwise expression can be split into shorter ranges.
 
 use crate::ast::{DurationExpr, Expr, ExprKind, Shift};
 
 impl Expr {
-    /// Whether it is stepwise for certain: it has no `@`, no computed duration and nothing
-    /// experimental, such as `start()`, `info` and `limitk`.
+    /// Returns whether the expression is known to be stepwise.
+    ///
+    /// This requires that it has no `@` modifier, no duration expression and no experimental
+    /// feature, such as `start()`, `info` or `limitk`.
     pub fn is_stepwise(&self) -> bool {
         let is_literal = |duration: &DurationExpr| duration.literal_ms().is_some();
         let slides = |shift: &Shift| shift.at.is_none() && shift.offset.iter().all(is_literal);

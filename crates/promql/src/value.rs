@@ -1,7 +1,7 @@
-//! The value of a query: the four value types of PromQL.
+//! Query results, in the four value types of PromQL.
 //!
-//! A matrix reuses [`varve_model::Series`]: one row of floats and one of
-//! histograms a series, so an answer is encoded without another copy.
+//! A matrix reuses [`varve_model::Series`], which has one column of floats and one of histograms. A
+//! result can therefore be encoded without an extra copy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,25 +11,29 @@ use varve_model::{Histogram, Labels, Series};
 use crate::ast::ValueType;
 use crate::explain::PlanNode;
 
-/// The absolute upper bound of a bucket of an exponential schema, to the bit
-/// what Prometheus has; beyond the last bucket of numbers infinite.
+/// Returns the absolute upper bound of a bucket in an exponential histogram schema.
+///
+/// The result is bit-for-bit identical to Prometheus. It is infinite beyond the last finite bucket.
 #[must_use]
 pub fn bucket_bound(index: i64, schema: i32) -> f64 {
-    // No schema's numbers reach further than this.
-    const FAR: i64 = 1 << 20;
-    crate::eval::histogram::bounds::exponential(index.clamp(-FAR, FAR) as i32, schema.clamp(-4, 8))
+    // In every schema, the bounds of larger indexes are outside the range of `f64`.
+    const MAX_INDEX: i64 = 1 << 20;
+    crate::eval::histogram::bounds::exponential(
+        index.clamp(-MAX_INDEX, MAX_INDEX) as i32,
+        schema.clamp(-4, 8),
+    )
 }
 
-/// One sample's value.
+/// The value of a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A number.
+    /// A float.
     Float(f64),
     /// A native histogram, with float counts.
     Histogram(Arc<Histogram>),
 }
 
-/// As Go's `%v` shows it: `1e+06`, `{count:6, sum:8.4, (1,2]:5}`.
+/// Formats the value like Go's `%v`, for example `1e+06` or `{count:6, sum:8.4, (1,2]:5}`.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -39,44 +43,44 @@ impl fmt::Display for Value {
     }
 }
 
-/// One series of an instant vector.
+/// An element of an instant vector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InstantSample {
-    /// Who.
+    /// The labels of the series.
     pub labels: Labels,
     /// The evaluation time, in milliseconds since the epoch.
     pub time_ms: i64,
-    /// What.
+    /// The sample value.
     pub value: Value,
 }
 
-/// The answer to a query.
+/// The result of a query.
 #[derive(Clone, Debug, PartialEq)]
 pub enum QueryValue {
-    /// One number.
+    /// A scalar.
     Scalar {
         /// The evaluation time, in milliseconds since the epoch.
         time_ms: i64,
-        /// The number.
+        /// The scalar value.
         value: f64,
     },
-    /// A string; Go strings are bytes, so it need not be UTF-8.
+    /// A string. As in Go, it is not necessarily valid UTF-8.
     String {
         /// The evaluation time, in milliseconds since the epoch.
         time_ms: i64,
-        /// The string.
+        /// The bytes of the string.
         value: Vec<u8>,
     },
-    /// One sample a series, all at the evaluation time. The order is that of
-    /// the query where it asked for one (`sort`, `topk`), else arbitrary.
+    /// An instant vector, with one sample per series at the evaluation time. The order is arbitrary
+    /// unless the query defines one, for example with `sort` or `topk`.
     Vector(Vec<InstantSample>),
-    /// Samples a series, sorted by labels. Both columns of a series are in
-    /// order of time and no time stands in both; `starts` are empty.
+    /// A range vector, sorted by labels. The floats and histograms of a series are each ordered by
+    /// time and never share a timestamp. Their `starts` columns are empty.
     Matrix(Vec<Series>),
 }
 
 impl QueryValue {
-    /// The type as PromQL names it.
+    /// Returns the PromQL type of the result.
     pub fn value_type(&self) -> ValueType {
         match self {
             Self::Scalar { .. } => ValueType::Scalar,
@@ -86,7 +90,7 @@ impl QueryValue {
         }
     }
 
-    /// How many series the answer has; 1 for scalars and strings.
+    /// Returns the number of series in the result, or 1 for a scalar or string.
     pub fn series(&self) -> usize {
         match self {
             Self::Scalar { .. } | Self::String { .. } => 1,
@@ -96,46 +100,47 @@ impl QueryValue {
     }
 }
 
-/// What a query cost.
+/// Statistics about the data that a query processed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryStats {
-    /// Samples that were looked at, once for each step that did. A histogram
-    /// counts as several, by its size.
+    /// Number of samples processed, counted once for every step that uses them. A histogram counts
+    /// as several samples, depending on its size.
     pub samples: u64,
-    /// The same, a number a step.
+    /// [`Self::samples`] broken down by step.
     pub samples_per_step: Vec<u64>,
-    /// Samples that were looked at, once each.
+    /// Number of samples read, each counted once.
     pub samples_read: u64,
-    /// The same, at the first step that looked at them.
+    /// [`Self::samples_read`] broken down by the first step that uses each sample.
     pub samples_read_per_step: Vec<u64>,
-    /// Series that selectors have read, added up.
+    /// Number of series read, summed over all selectors.
     pub series: u64,
-    /// The most samples held at one time.
+    /// Peak number of samples held in memory.
     pub peak_samples: u64,
 }
 
-/// What a query is expected to read.
+/// An estimate of the data that a query will read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadEstimate {
-    /// As [`QueryStats::series`].
+    /// Estimated value of [`QueryStats::series`].
     pub series: u64,
-    /// As [`QueryStats::samples_read`], but a histogram counts as one.
+    /// Estimated value of [`QueryStats::samples_read`], except that a histogram counts as one
+    /// sample.
     pub samples: u64,
-    /// Whether it selects more series by what it reads (`info`).
+    /// Whether the estimate omits series that `info` selects during evaluation.
     pub incomplete: bool,
 }
 
-/// The answer, what should be said about it, and what it cost.
+/// The result of a query, with its annotations and statistics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueryOutput {
-    /// The answer.
+    /// The query result.
     pub value: QueryValue,
-    /// `PromQL warning: …` texts with their positions.
+    /// The rendered `PromQL warning: …` annotations, including their positions.
     pub warnings: Vec<String>,
-    /// `PromQL info: …` texts with their positions.
+    /// The rendered `PromQL info: …` annotations, including their positions.
     pub infos: Vec<String>,
-    /// What it cost.
+    /// Statistics about the data that the query processed.
     pub stats: QueryStats,
-    /// What each part of it cost, when that was asked for.
+    /// The plan with the measured cost of each node, if the query enabled `analyze`.
     pub plan: Option<PlanNode>,
 }

@@ -1,5 +1,5 @@
-//! What batch jobs push, as Prometheus' Pushgateway takes it: the labels that a path names,
-//! and metrics as text or protobuf.
+//! Parsers for the Prometheus Pushgateway protocol: grouping labels in the URL path, and metrics in
+//! the text or protobuf format.
 
 mod path;
 mod protobuf;
@@ -11,25 +11,25 @@ pub use path::group;
 pub use protobuf::parse_protobuf;
 pub use text::parse_text;
 
-/// The metrics of one name.
+/// A metric family: the series that share a metric name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Family {
-    /// Without `_bucket`, `_count` and `_sum`.
+    /// The metric name, without a `_bucket`, `_count` or `_sum` suffix.
     pub name: String,
-    /// What they are.
+    /// The metric type.
     pub kind: MetricType,
-    /// A sentence for people.
+    /// The help text.
     pub help: String,
-    /// Series, named as they are stored, and their values.
+    /// The series and their values. Each label set includes the full metric name.
     pub series: Vec<(Labels, f64)>,
 }
 
-/// The families of samples in their order.
+/// Metric families in order of first appearance.
 #[derive(Default)]
 struct Families(Vec<Family>);
 
 impl Families {
-    /// The family of a name, which is new unless it is there.
+    /// Returns the family called `name`, creating it if necessary.
     fn named(&mut self, name: &str) -> &mut Family {
         let at = self.0.iter().position(|family| family.name == name);
         let at = at.unwrap_or_else(|| {
@@ -40,15 +40,15 @@ impl Families {
         &mut self.0[at]
     }
 
-    /// The family that a sample's metric belongs to.
-    fn of_metric(&mut self, metric: &str) -> &mut Family {
+    /// Returns the family of a sample's metric name, which may have a histogram or summary suffix.
+    fn for_metric(&mut self, metric: &str) -> &mut Family {
         let family = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| {
             let name = metric.strip_suffix(suffix)?;
-            let is_parted = |family: &Family| {
+            let has_suffixes = |family: &Family| {
                 family.name == name
                     && matches!(family.kind, MetricType::Histogram | MetricType::Summary)
             };
-            self.0.iter().any(is_parted).then_some(name)
+            self.0.iter().any(has_suffixes).then_some(name)
         });
         self.named(family.unwrap_or(metric))
     }

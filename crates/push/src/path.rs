@@ -1,4 +1,4 @@
-//! The labels that a path names: `/job/backup/instance/db-1`.
+//! Grouping labels in a URL path such as `/job/backup/instance/db-1`.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Reads the labels of a group out of what follows `/metrics/` in a path.
+/// Parses the grouping labels from the part of a path after `/metrics/`.
 ///
 /// # Errors
-/// When names and values do not come in pairs, or no job is named.
+/// Fails if a name has no value, a name or a base64 value is invalid, or the `job` label is
+/// missing.
 pub fn group(path: &str) -> Result<BTreeMap<String, String>, String> {
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let (pairs, []) = parts.as_chunks::<2>() else {
@@ -23,16 +24,16 @@ pub fn group(path: &str) -> Result<BTreeMap<String, String>, String> {
     };
     let mut labels = BTreeMap::new();
     for [name, value] in pairs {
-        let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let (name, value) = match name.strip_suffix("@base64") {
-            None => (plain(name), plain(value)),
+            None => (decode(name), decode(value)),
             Some(name) => {
-                // One `=` alone stands for nothing, as a path has no empty parts.
-                let bytes = BASE64.decode(plain(value).trim_end_matches('='));
+                // A lone `=` encodes the empty string, because a path segment cannot be empty.
+                let bytes = BASE64.decode(decode(value).trim_end_matches('='));
                 let text = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok());
                 let text = text
                     .ok_or_else(|| format!("invalid base64 encoding for label {name}={value:?}"))?;
-                (plain(name), text)
+                (decode(name), text)
             }
         };
         if name.starts_with("__") || name.is_empty() {
@@ -51,20 +52,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_labels() {
-        let shown = |path: &str| {
+    fn path_is_parsed_into_grouping_labels() {
+        let parse = |path: &str| {
             group(path).map(|labels| {
                 let pairs = labels.iter().map(|(name, value)| format!("{name}={value}"));
                 pairs.collect::<Vec<_>>().join(",")
             })
         };
-        assert_eq!(shown("job/backup").as_deref(), Ok("job=backup"));
-        assert_eq!(shown("job/a%20b/instance/x%2Fy/").as_deref(), Ok("instance=x/y,job=a b"));
+        assert_eq!(parse("job/backup").as_deref(), Ok("job=backup"));
+        assert_eq!(parse("job/a%20b/instance/x%2Fy/").as_deref(), Ok("instance=x/y,job=a b"));
         assert_eq!(
-            shown("job@base64/ZGlyL3g=/path@base64/L3Zhci90bXA").as_deref(),
+            parse("job@base64/ZGlyL3g=/path@base64/L3Zhci90bXA").as_deref(),
             Ok("job=dir/x,path=/var/tmp")
         );
-        assert_eq!(shown("job/a/empty@base64/=").as_deref(), Ok("empty=,job=a"));
+        assert_eq!(parse("job/a/empty@base64/=").as_deref(), Ok("empty=,job=a"));
         for bad in ["job", "job@base64/=", "instance/a", "job/a/b", "job@base64/!", "job/a/__x/y"] {
             assert!(group(bad).is_err(), "{bad}");
         }

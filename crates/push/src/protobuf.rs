@@ -1,122 +1,44 @@
-//! Delimited protobuf (`io.prometheus.client.MetricFamily`), which Go's client pushes.
+//! The length-delimited protobuf format (`io.prometheus.client.MetricFamily`), which the Go client
+//! pushes.
 
 use prost::Message;
 use varve_model::{Labels, METRIC_NAME, MetricType};
+use varve_wire::prompb::client::{self, Metric, MetricFamily};
 
 use crate::{Families, Family};
 
-#[derive(Clone, PartialEq, Message)]
-struct MetricFamily {
-    #[prost(string, optional, tag = "1")]
-    name: Option<String>,
-    #[prost(string, optional, tag = "2")]
-    help: Option<String>,
-    /// Counter, gauge, summary, untyped, histogram.
-    #[prost(int32, optional, tag = "3")]
-    r#type: Option<i32>,
-    #[prost(message, repeated, tag = "4")]
-    metric: Vec<Metric>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Metric {
-    #[prost(message, repeated, tag = "1")]
-    label: Vec<Pair>,
-    #[prost(message, optional, tag = "2")]
-    gauge: Option<Single>,
-    #[prost(message, optional, tag = "3")]
-    counter: Option<Single>,
-    #[prost(message, optional, tag = "4")]
-    summary: Option<Summary>,
-    #[prost(message, optional, tag = "5")]
-    untyped: Option<Single>,
-    #[prost(int64, optional, tag = "6")]
-    timestamp_ms: Option<i64>,
-    #[prost(message, optional, tag = "7")]
-    histogram: Option<Histogram>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Pair {
-    #[prost(string, optional, tag = "1")]
-    name: Option<String>,
-    #[prost(string, optional, tag = "2")]
-    value: Option<String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Single {
-    #[prost(double, optional, tag = "1")]
-    value: Option<f64>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Summary {
-    #[prost(uint64, optional, tag = "1")]
-    sample_count: Option<u64>,
-    #[prost(double, optional, tag = "2")]
-    sample_sum: Option<f64>,
-    #[prost(message, repeated, tag = "3")]
-    quantile: Vec<Quantile>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Quantile {
-    #[prost(double, optional, tag = "1")]
-    quantile: Option<f64>,
-    #[prost(double, optional, tag = "2")]
-    value: Option<f64>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Histogram {
-    #[prost(uint64, optional, tag = "1")]
-    sample_count: Option<u64>,
-    #[prost(double, optional, tag = "2")]
-    sample_sum: Option<f64>,
-    #[prost(message, repeated, tag = "3")]
-    bucket: Vec<Bucket>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Bucket {
-    #[prost(uint64, optional, tag = "1")]
-    cumulative_count: Option<u64>,
-    #[prost(double, optional, tag = "2")]
-    upper_bound: Option<f64>,
-}
-
-/// Reads metrics, each family behind its length. Of native histograms the classic part is
-/// taken.
+/// Parses length-delimited metric families. Only the classic buckets of a histogram are used;
+/// native buckets are ignored.
 ///
 /// # Errors
-/// When the bytes are none, or have timestamps.
+/// Fails if the body is malformed, a name or label set is invalid, or a metric has a timestamp.
 pub fn parse_protobuf(mut body: &[u8]) -> Result<Vec<Family>, String> {
     let mut families = Families::default();
     while !body.is_empty() {
-        let from = MetricFamily::decode_length_delimited(&mut body).map_err(|e| e.to_string())?;
-        let name = from.name.clone().unwrap_or_default();
+        let message =
+            MetricFamily::decode_length_delimited(&mut body).map_err(|e| e.to_string())?;
+        let name = message.name.clone().unwrap_or_default();
         if name.is_empty() {
             return Err("invalid metric name".to_owned());
         }
         let family = families.named(&name);
-        family.help = from.help.clone().unwrap_or_default();
-        family.kind = match from.r#type {
-            Some(1) => MetricType::Gauge,
-            Some(2) => MetricType::Summary,
-            Some(3) => MetricType::Unknown,
-            Some(4) => MetricType::Histogram,
-            _ => MetricType::Counter,
+        family.help = message.help.clone().unwrap_or_default();
+        family.kind = match message.r#type() {
+            client::MetricType::Gauge => MetricType::Gauge,
+            client::MetricType::Summary => MetricType::Summary,
+            client::MetricType::Untyped => MetricType::Unknown,
+            client::MetricType::Histogram => MetricType::Histogram,
+            client::MetricType::Counter | client::MetricType::GaugeHistogram => MetricType::Counter,
         };
-        for metric in &from.metric {
-            read(metric, family)?;
+        for metric in &message.metric {
+            add_series(metric, family)?;
         }
     }
     families.0.retain(|family| !family.series.is_empty());
     Ok(families.0)
 }
 
-fn read(metric: &Metric, family: &mut Family) -> Result<(), String> {
+fn add_series(metric: &Metric, family: &mut Family) -> Result<(), String> {
     if metric.timestamp_ms.is_some() {
         return Err("pushed metrics must not have timestamps".to_owned());
     }
@@ -131,13 +53,18 @@ fn read(metric: &Metric, family: &mut Family) -> Result<(), String> {
         family.series.push((labels.map_err(|e| e.to_string())?, value));
         Ok::<_, String>(())
     };
-    for single in [&metric.gauge, &metric.counter, &metric.untyped].into_iter().flatten() {
-        push("", None, single.value.unwrap_or(0.0))?;
+    let values = [
+        metric.gauge.as_ref().map(client::Gauge::value),
+        metric.counter.as_ref().map(client::Counter::value),
+        metric.untyped.as_ref().map(client::Untyped::value),
+    ];
+    for value in values.into_iter().flatten() {
+        push("", None, value)?;
     }
     if let Some(summary) = &metric.summary {
-        for at in &summary.quantile {
-            let quantile = at.quantile.unwrap_or(0.0).to_string();
-            push("", Some(("quantile", quantile)), at.value.unwrap_or(0.0))?;
+        for entry in &summary.quantile {
+            let quantile = entry.quantile.unwrap_or(0.0).to_string();
+            push("", Some(("quantile", quantile)), entry.value.unwrap_or(0.0))?;
         }
         push("_count", None, summary.sample_count.unwrap_or(0) as f64)?;
         push("_sum", None, summary.sample_sum.unwrap_or(0.0))?;
@@ -160,22 +87,30 @@ fn read(metric: &Metric, family: &mut Family) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use varve_wire::prompb::client::{Bucket, Gauge, Histogram, LabelPair};
+
     use super::*;
 
     #[test]
-    fn families_of_all_kinds() {
-        let label = vec![Pair { name: Some("a".into()), value: Some("b".into()) }];
-        let single = Some(Single { value: Some(5.0) });
-        let bucket = vec![Bucket { cumulative_count: Some(2), upper_bound: Some(0.5) }];
-        let histogram = Histogram { sample_count: Some(3), sample_sum: Some(4.5), bucket };
+    fn gauges_and_histograms_are_parsed_and_malformed_bodies_rejected() {
+        let label = vec![LabelPair { name: Some("a".into()), value: Some("b".into()) }];
+        let gauge = Some(Gauge { value: Some(5.0) });
+        let bucket =
+            vec![Bucket { cumulative_count: Some(2), upper_bound: Some(0.5), ..Bucket::default() }];
+        let histogram = Histogram {
+            sample_count: Some(3),
+            sample_sum: Some(4.5),
+            bucket,
+            ..Histogram::default()
+        };
         let family = |name: &str, kind, metric| MetricFamily {
             name: Some(name.to_owned()),
-            help: None,
             r#type: Some(kind),
             metric: vec![metric],
+            ..MetricFamily::default()
         };
         let all = [
-            family("done", 1, Metric { label, gauge: single, ..Metric::default() }),
+            family("done", 1, Metric { label, gauge, ..Metric::default() }),
             family("took", 4, Metric { histogram: Some(histogram), ..Metric::default() }),
         ];
         let body: Vec<u8> = all.iter().flat_map(Message::encode_length_delimited_to_vec).collect();

@@ -1,13 +1,14 @@
-//! The text format 0.0.4.
+//! The Prometheus text exposition format, version 0.0.4.
 
 use varve_model::{Labels, METRIC_NAME, MetricType};
 
 use crate::{Families, Family};
 
-/// Reads metrics.
+/// Parses metric families in the text format.
 ///
 /// # Errors
-/// Names the line. Timestamps are refused, as a push is of now.
+/// Returns a message with the line number. Timestamps are rejected, because pushed samples get the
+/// time of the push.
 pub fn parse_text(text: &str) -> Result<Vec<Family>, String> {
     if !text.is_empty() && !text.ends_with('\n') {
         return Err("text format parsing error: unexpected end of input stream".to_owned());
@@ -34,7 +35,7 @@ fn read_line(line: &str, families: &mut Families) -> Result<(), String> {
             "TYPE" => {
                 families.named(unquoted(name)).kind = match rest.trim() {
                     "untyped" => MetricType::Unknown,
-                    kind => match MetricType::named(kind) {
+                    kind => match MetricType::from_name(kind) {
                         MetricType::Unknown => return Err(format!("unknown metric type {kind:?}")),
                         known => known,
                     },
@@ -66,7 +67,7 @@ fn read_line(line: &str, families: &mut Families) -> Result<(), String> {
     if name.is_empty() {
         return Err("invalid metric name".to_owned());
     }
-    let family = families.of_metric(&name);
+    let family = families.for_metric(&name);
     if family.series.iter().any(|(known, _)| *known == labels) {
         return Err(format!("{labels} was collected before"));
     }
@@ -78,8 +79,8 @@ fn unquoted(name: &str) -> &str {
     name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name)
 }
 
-/// Labels behind their brace; returns what follows the other. A name in quotes without a value
-/// is the metric's.
+/// Parses the labels after `{` into `pairs` and returns the text after `}`. A quoted name without a
+/// value is the metric name.
 fn read_labels<'a>(text: &'a str, pairs: &mut Vec<(String, String)>) -> Result<&'a str, String> {
     let mut rest = text.trim_start();
     loop {
@@ -89,7 +90,7 @@ fn read_labels<'a>(text: &'a str, pairs: &mut Vec<(String, String)>) -> Result<&
         let (name, after) = match rest.strip_prefix('"') {
             Some(quoted) => read_quoted(quoted)?,
             None => {
-                let end = rest.find(['=', ' ', '}', ',']).ok_or("labels do not end")?;
+                let end = rest.find(['=', ' ', '}', ',']).ok_or("unterminated label set")?;
                 (rest[..end].to_owned(), &rest[end..])
             }
         };
@@ -113,7 +114,8 @@ fn read_labels<'a>(text: &'a str, pairs: &mut Vec<(String, String)>) -> Result<&
     }
 }
 
-/// A text behind its quote, and what follows the other.
+/// Parses a string after its opening quote. Returns the string and the text after its closing
+/// quote.
 fn read_quoted(text: &str) -> Result<(String, &str), String> {
     let mut out = String::new();
     let mut characters = text.chars();
@@ -130,7 +132,7 @@ fn read_quoted(text: &str) -> Result<(String, &str), String> {
             other => out.push(other),
         }
     }
-    Err("a label value does not end".to_owned())
+    Err("unterminated label value".to_owned())
 }
 
 #[cfg(test)]
@@ -138,19 +140,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_becomes_families() {
+    fn samples_are_grouped_into_families() {
         let text = "# HELP took How long.\n# TYPE took histogram\ntook_bucket{le=\"1\"} 2\n\
                     took_bucket{le=\"+Inf\",} 3\ntook_sum 4.5\ntook_count 3\n\n# a comment\n\
                     last_success_count{a=\"x \\\"y\\\"\\n\"} +Inf\n{\"my.metric\", b=\"c\"} 1e3\n";
         let families = parse_text(text).unwrap();
-        let shown: Vec<_> =
+        let summary: Vec<_> =
             families.iter().map(|f| (f.name.as_str(), f.kind, f.series.len())).collect();
         let expected = [
             ("took", MetricType::Histogram, 4),
             ("last_success_count", MetricType::Unknown, 1),
             ("my.metric", MetricType::Unknown, 1),
         ];
-        assert_eq!(shown, expected);
+        assert_eq!(summary, expected);
         assert_eq!(families[1].series[0].0.get("a"), "x \"y\"\n");
         assert_eq!(
             families[2].series[0],
@@ -159,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_describe_the_invalid_input() {
         for (text, part) in [
             ("a 1", "end of input"),
             ("a 1 1700000000000\n", "timestamps"),
             ("a x\n", "line 1: expected float"),
             ("a 1\na 2\n", "line 2"),
-            ("a{b=\"c} 1\n", "does not end"),
+            ("a{b=\"c} 1\n", "unterminated"),
             ("a{b} 1\n", "'='"),
             ("# TYPE a thing\na 1\n", "thing"),
             ("a\n", "nothing"),

@@ -1,5 +1,5 @@
-//! Memory of queries: a query's budget is part of its tenant's, that of the
-//! process'. Taking from a query takes from all three, or from none.
+//! Memory budgets for queries, at three levels: query, tenant and process. A reservation is charged
+//! to all three levels or to none.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use varve_promql::source::{MemoryBudget, OverBudget};
 
 use crate::QueryConfig;
 
-/// Bytes in use under one limit.
+/// The memory in use under one limit.
 #[derive(Debug)]
 struct Account {
     scope: &'static str,
@@ -34,7 +34,7 @@ impl Account {
                 scope: self.scope,
                 limit: self.limit,
                 used,
-                asked: bytes,
+                requested: bytes,
                 setting: self.setting,
                 largest: None,
             },
@@ -46,34 +46,35 @@ impl Account {
     }
 }
 
-/// The budgets of a process.
+/// The query memory budgets of a process and its tenants.
 #[derive(Debug)]
 pub struct Budgets {
     config: QueryConfig,
     process: Arc<Account>,
     tenants: Mutex<HashMap<TenantId, Weak<Account>>>,
-    shown: IntGauge,
+    gauge: IntGauge,
 }
 
 impl Budgets {
-    /// Nothing in use; `shown` is kept at what is.
-    pub fn new(config: &QueryConfig, shown: IntGauge) -> Self {
+    /// Creates empty budgets. `gauge` tracks the number of bytes in use.
+    pub fn new(config: &QueryConfig, gauge: IntGauge) -> Self {
         let process = Account::new("process", "querier.reads.max_memory", config.max_memory.0);
-        Self { config: config.clone(), process, tenants: Mutex::default(), shown }
+        Self { config: config.clone(), process, tenants: Mutex::default(), gauge }
     }
 
-    /// The budget of a new query. A tenant's account lives as long as a query of it.
+    /// Creates the budget for a new query. A tenant's account exists only while the tenant has
+    /// running queries.
     pub fn query(&self, tenant: &TenantId) -> Arc<QueryBudget> {
         let limit = self.config.max_memory_per_query.0;
         Arc::new(QueryBudget {
             query: Account::new("query", "querier.reads.max_memory_per_query", limit),
             tenant: self.tenant(tenant),
             process: Arc::clone(&self.process),
-            shown: self.shown.clone(),
+            gauge: self.gauge.clone(),
         })
     }
 
-    /// Bytes that all queries hold now.
+    /// Returns the number of bytes that all queries currently hold.
     pub fn used(&self) -> usize {
         self.process.used.load(Ordering::Relaxed)
     }
@@ -91,17 +92,17 @@ impl Budgets {
     }
 }
 
-/// The memory of one query.
+/// The memory budget of one query.
 #[derive(Debug)]
 pub struct QueryBudget {
     query: Arc<Account>,
     tenant: Arc<Account>,
     process: Arc<Account>,
-    shown: IntGauge,
+    gauge: IntGauge,
 }
 
 impl QueryBudget {
-    /// Bytes in use now.
+    /// Returns the number of bytes that the query currently holds.
     pub fn used(&self) -> usize {
         self.query.used.load(Ordering::Relaxed)
     }
@@ -115,12 +116,12 @@ impl MemoryBudget for QueryBudget {
             self.tenant.release(bytes);
             self.query.release(bytes);
         })?;
-        self.shown.add(i64::try_from(bytes).unwrap_or(0));
+        self.gauge.add(i64::try_from(bytes).unwrap_or(0));
         Ok(())
     }
 
     fn release(&self, bytes: usize) {
-        self.shown.sub(i64::try_from(bytes).unwrap_or(0));
+        self.gauge.sub(i64::try_from(bytes).unwrap_or(0));
         self.process.release(bytes);
         self.tenant.release(bytes);
         self.query.release(bytes);
@@ -133,15 +134,15 @@ mod tests {
     use varve_runtime::config::ByteSize;
 
     #[test]
-    fn a_refused_take_leaves_every_account_as_it_was() {
+    fn rejected_reservation_leaves_all_accounts_unchanged() {
         let config = QueryConfig {
             max_memory: ByteSize(150),
             max_memory_per_tenant: ByteSize(120),
             max_memory_per_query: ByteSize(100),
             ..QueryConfig::default()
         };
-        let shown = IntGauge::new("shown", "bytes").expect("valid");
-        let budgets = Budgets::new(&config, shown.clone());
+        let gauge = IntGauge::new("shown", "bytes").expect("valid");
+        let budgets = Budgets::new(&config, gauge.clone());
         let tenant = |id| TenantId::new(id).expect("valid");
         let (a, b, c) =
             (budgets.query(&tenant("a")), budgets.query(&tenant("a")), budgets.query(&tenant("c")));
@@ -153,6 +154,6 @@ mod tests {
         assert_eq!((b.used(), c.used(), budgets.used()), (0, 0, 100));
         a.release(100);
         assert_eq!(scope(c.reserve(51)), Ok(()));
-        assert_eq!((budgets.used(), shown.get()), (51, 51));
+        assert_eq!((budgets.used(), gauge.get()), (51, 51));
     }
 }

@@ -1,9 +1,9 @@
-//! Cardinality of a tenant's recent series, over all partitions.
+//! Cardinality statistics of a tenant's recent series, merged across partitions.
 //!
-//! A series lies in one partition, so that counts of series add up. A value of
-//! a label may lie in several, and no partition has all of them: what is said of
-//! distinct values is what the partition with most of them has. Where a tenant
-//! writes to one partition only, which is the default, all of it is exact.
+//! Each series belongs to one partition, so series counts are summed. A label value may occur in
+//! several partitions, so counts of distinct values cannot be summed. The maximum over the
+//! partitions is reported instead, which is a lower bound. All statistics are exact if the tenant
+//! writes to a single partition, which is the default.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,34 +12,34 @@ use varve_model::{Error, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_wire::v1::{Cardinality, CardinalityRequest, NamedCount};
 
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 use crate::{Coverage, Session};
 
-/// What every partition is asked for at least, so that what is high in sum is
-/// found though it is high in none.
-const LEAST_ASKED: usize = 1000;
-/// Memory of an entry, about.
+/// Minimum number of entries requested from each partition. Requesting more than the caller's limit
+/// helps to find entries that rank high in total but not in any single partition.
+const MIN_ENTRIES_PER_PARTITION: usize = 1000;
+/// Approximate memory size of one entry in a statistics list, in bytes.
 const ENTRY_BYTES: usize = 96;
 
 impl Session {
-    /// What recent series consist of; at most `limit` entries of each kind.
+    /// Returns cardinality statistics of the recent series, with at most `limit` entries per list.
     ///
     /// # Errors
-    /// When an ingester does not answer.
+    /// Fails if an ingester is unavailable.
     pub async fn cardinality(self: &Arc<Self>, limit: usize) -> Result<Cardinality, Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
-        let asked = limit.max(LEAST_ASKED) as u64;
-        let ask: Ask<Vec<Cardinality>> = Arc::new(move |Peer { mut client, .. }, scope| {
-            let request = CardinalityRequest { scope: Some(scope), limit: asked };
+        let partition_limit = limit.max(MIN_ENTRIES_PER_PARTITION) as u64;
+        let call: SourceCall<Vec<Cardinality>> = Arc::new(move |Peer { mut client, .. }, scope| {
+            let request = CardinalityRequest { scope: Some(scope), limit: partition_limit };
             Box::pin(async move {
                 let failed = |s| varve_wire::status::error("cardinality", &s);
-                let answer = client.cardinality(request).await.map_err(failed)?.into_inner();
-                Ok(Part { released_at: 0, value: answer.partitions })
+                let response = client.cardinality(request).await.map_err(failed)?.into_inner();
+                Ok(SourceResponse { released_at: 0, value: response.partitions })
             })
         });
-        let parts = self.ask_heads(0, TimeRange::ALL, &ask).await?;
-        self.cover(Coverage::answered);
+        let parts = self.query_heads(0, TimeRange::ALL, &call).await?;
+        self.update_coverage(Coverage::update_complete);
         let parts: Vec<Cardinality> = parts.into_iter().flat_map(|p| p.value).collect();
         let entries = parts.iter().map(entries).sum::<usize>();
         let _charge = Reservation::new(&budget, entries * ENTRY_BYTES)?;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn series_add_up_and_values_do_not() {
+    fn merge_sums_series_and_takes_maximum_of_distinct_values() {
         let part = |min, series, label_pairs, counts: &[(&str, u64)]| Cardinality {
             series,
             label_pairs,

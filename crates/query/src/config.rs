@@ -1,37 +1,38 @@
-//! Settings of reads.
+//! Settings for distributed reads.
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
-/// Limits of distributed reads.
+/// Limits and timeouts of reads from ingesters and store-gateways.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueryConfig {
-    /// Memory that all queries of this process may hold together. Over it,
-    /// the query that asks for more fails; the process stays healthy.
+    /// Maximum total memory of all queries in this process. A query that would exceed the limit
+    /// fails, and the process keeps running.
     pub max_memory: ByteSize,
-    /// Memory that the queries of one tenant may hold together.
+    /// Maximum total memory of one tenant's queries. A query that would exceed the limit fails.
     pub max_memory_per_tenant: ByteSize,
-    /// Memory that one query may hold.
+    /// Maximum memory of a single query. A query that would exceed the limit fails.
     pub max_memory_per_query: ByteSize,
-    /// How long an ingester or store-gateway may leave a call waiting for its
-    /// answer, or for the next part of one.
+    /// Timeout for a response from an ingester or store-gateway. For streamed responses, the
+    /// timeout applies to each frame.
     pub call_timeout: HumanDuration,
-    /// For how long after a query its tenant's catalog is kept fresh, so that the next one does
-    /// not wait for the bucket. It costs about a request a second, for eight tenants at most.
+    /// How long a tenant's catalog keeps being refreshed in the background after a query, so that
+    /// the next query does not wait for the bucket. This costs about one request per second per
+    /// tenant, for at most eight tenants.
     pub refresh_ahead: HumanDuration,
-    /// Samples that are decoded into one batch for the engine: what one thread
-    /// works on at a time. More use more memory at once and leave the
-    /// processor's cache, fewer cost more calls.
+    /// Number of samples decoded into one batch, which is the unit of work of one evaluation
+    /// thread. Larger batches use more memory and may not fit in the CPU cache. Smaller batches add
+    /// call overhead.
     pub batch_samples: usize,
 }
 
 impl Default for QueryConfig {
     fn default() -> Self {
         Self {
-            max_memory: ByteSize::of_memory(32),
-            max_memory_per_tenant: ByteSize::of_memory(32),
-            max_memory_per_query: ByteSize::of_memory(16),
+            max_memory: ByteSize::memory_share(32),
+            max_memory_per_tenant: ByteSize::memory_share(32),
+            max_memory_per_query: ByteSize::memory_share(16),
             call_timeout: HumanDuration::from_secs(60),
             refresh_ahead: HumanDuration::from_secs(90),
             batch_samples: 1 << 16,

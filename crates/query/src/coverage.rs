@@ -1,12 +1,12 @@
-//! Coverage: how complete an answer is. It says which sources were asked, which
-//! answered, and which version of the catalog was read.
+//! Coverage: how complete a query result is, which sources it was read from, and which catalog
+//! version was used.
 //!
-//! Reads are strict: a source that cannot answer fails the request. So an
-//! answer that carries a coverage object is complete; the object says of what.
-//! The exception are blocks that were set aside because they cannot be read,
-//! now or ever, and samples that were given up with the disk of a node: answers go on
-//! without them, and say so. A list goes out while it is read: its object says what the read began with,
-//! and it breaks off if any of that cannot be read.
+//! Reads are strict: if a source fails, the request fails. A result is therefore complete, with two
+//! exceptions: quarantined blocks, which cannot be read, and samples that were lost with a node's
+//! disk. The query proceeds without them and returns a warning.
+//!
+//! Responses that list series or labels are streamed while they are read. Their coverage describes
+//! the sources at the start of the read, and the stream is aborted if a source fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,43 +14,42 @@ use serde::{Serialize, Serializer};
 use varve_block::BlockEntry;
 use varve_cluster::Loss;
 use varve_model::TimeRange;
-use varve_model::date::Civil;
+use varve_model::date::CivilTime;
 use varve_model::rollup::Resolutions;
 
-/// What one answer was made from.
+/// The sources and the completeness of one query result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage {
-    /// Whether every source that had to be asked answers, and no block was
-    /// left out.
+    /// Whether all required sources responded and no data is missing.
     pub complete: bool,
-    /// The catalog version that was read; 0 = the tenant has no blocks.
+    /// The catalog version that was read, or 0 if the tenant has no blocks.
     pub catalog_version: u64,
-    /// Whether that is only the last version known, as the bucket cannot be reached. All
-    /// that was written is there; later imports and deletions are not heeded.
+    /// Whether the bucket was unavailable. If so, `catalog_version` is only the last known version.
+    /// The result then includes all written samples, but ignores later imports and deletions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_bucket: bool,
-    /// Ingest partitions that were read.
+    /// The ingest partitions that were read.
     pub partitions: BTreeSet<u32>,
     /// Number of blocks that were read.
     pub blocks: u64,
-    /// The resolutions of these blocks.
+    /// The resolutions of the blocks that were read.
     #[serde(serialize_with = "names")]
     pub resolutions: Resolutions,
-    /// Steps that came from the cache of answers, if any did.
+    /// Number of steps served from the results cache, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cached_steps: Option<u64>,
-    /// How often the read had to be redone because a head had released data
-    /// to a version newer than the pinned one.
+    /// Number of times that the read was repeated with a newer catalog version, because a head had
+    /// already dropped samples that the pinned version did not contain.
     pub repins: u64,
-    /// Blocks that were left out because they are set aside: by id, what is
-    /// said of each. As JSON their number.
-    #[serde(serialize_with = "count")]
-    pub set_aside: BTreeMap<String, String>,
-    /// What may be lost for good, of the time that was asked for.
+    /// The warning for each quarantined block that was skipped, by block ID. Serialized as the
+    /// number of blocks.
+    #[serde(rename = "quarantined_blocks", serialize_with = "count")]
+    pub quarantined: BTreeMap<String, String>,
+    /// The possible data losses that overlap the queried range.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<Loss>,
-    /// Other clusters that are missing, by their values of the label that tells clusters
-    /// apart.
+    /// The federated clusters that are missing from the result, by the value of their cluster
+    /// label.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_clusters: Vec<String>,
 }
@@ -64,73 +63,73 @@ fn names<S: Serializer>(of: &Resolutions, to: S) -> Result<S::Ok, S::Error> {
 }
 
 impl Coverage {
-    /// Every source that has to be asked answers, or the read fails.
-    pub(crate) fn answered(&mut self) {
-        self.complete = self.set_aside.is_empty() && self.lost.is_empty();
+    /// Sets `complete` unless data is known to be missing. Failed sources need no check, because
+    /// they fail the whole read.
+    pub(crate) fn update_complete(&mut self) {
+        self.complete = self.quarantined.is_empty() && self.lost.is_empty();
     }
 
-    /// A block that is set aside, for `reason`, is left out.
-    pub(crate) fn leave_out(&mut self, block: &BlockEntry, reason: &str) {
+    /// Records that a block was skipped because it is quarantined for `reason`.
+    pub(crate) fn add_quarantined(&mut self, block: &BlockEntry, reason: &str) {
         let (id, from, to) = (block.id, utc(block.min_time), utc(block.max_time));
-        let told =
-            format!("samples from {from} to {to} are missing: block {id} is set aside: {reason}");
-        self.set_aside.insert(id.to_string(), told);
+        let warning =
+            format!("samples from {from} to {to} are missing: block {id} is quarantined: {reason}");
+        self.quarantined.insert(id.to_string(), warning);
         self.complete = false;
     }
 
-    /// Samples may be lost; notes it when they would be in `range`.
-    pub(crate) fn lose(&mut self, loss: Loss, range: TimeRange) {
+    /// Records a possible data loss if it overlaps `range`.
+    pub(crate) fn add_loss(&mut self, loss: Loss, range: TimeRange) {
         if loss.from_ms <= range.end && loss.to_ms > range.start {
             self.lost.insert(loss);
             self.complete = false;
         }
     }
 
-    /// The answer was made from another tenant's series, too.
+    /// Merges `other` into this coverage. Used for queries that span several tenants.
     pub fn add(&mut self, other: Self) {
         self.complete &= other.complete;
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
         self.partitions.extend(other.partitions);
         self.blocks += other.blocks;
-        self.resolutions = self.resolutions.and(other.resolutions);
+        self.resolutions = self.resolutions.union(other.resolutions);
         self.repins += other.repins;
-        self.set_aside.extend(other.set_aside);
+        self.quarantined.extend(other.quarantined);
         self.lost.extend(other.lost);
     }
 
-    /// Other clusters are missing.
-    pub fn lack(&mut self, clusters: Vec<String>) {
+    /// Records the federated clusters that are missing from the result.
+    pub fn set_missing_clusters(&mut self, clusters: Vec<String>) {
         self.complete &= clusters.is_empty();
         self.missing_clusters = clusters;
     }
 
-    /// What has to be told beside the answer.
+    /// Returns the warnings to include in the response.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let lost = |loss: &Loss| {
             let (node, to) = (loss.node, utc(loss.to_ms));
             let from = Some(loss.from_ms).filter(|from| *from > i64::MIN).map(utc);
-            let from = from.as_deref().unwrap_or("any time");
-            format!(
-                "samples from {from} to {to} may be missing: node {node} was given up with its disk"
-            )
+            let from = from.as_deref().unwrap_or("an unknown time");
+            format!("samples from {from} to {to} may be missing: the disk of node {node} was lost")
         };
         let without_bucket = self.without_bucket.then(|| {
             format!(
-                "the bucket cannot be reached: imports and deletions after version {} of the catalog are not heeded",
+                "the bucket cannot be reached: imports and deletions after catalog version {} \
+                 are not reflected in this result",
                 self.catalog_version
             )
         });
-        self.set_aside.values().cloned().chain(self.lost.iter().map(lost)).chain(without_bucket)
+        self.quarantined.values().cloned().chain(self.lost.iter().map(lost)).chain(without_bucket)
     }
 
-    /// One line of JSON.
+    /// Returns the coverage as one line of JSON.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
-/// A time in milliseconds since the epoch as people read it.
+/// Formats a time in milliseconds since the epoch as a UTC timestamp.
 fn utc(ms: i64) -> String {
-    format!("{}Z", Civil::from_unix(ms.div_euclid(1000)))
+    format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)))
 }

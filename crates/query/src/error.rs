@@ -1,20 +1,24 @@
-//! Errors of reads.
+//! Error helpers for reads.
 
 use varve_bucket::CatalogError;
 use varve_model::{Error, ErrorKind};
 
-/// The catalog cannot be read.
+/// Wraps an error from reading the catalog.
 pub(crate) fn catalog(e: CatalogError) -> Error {
-    Error::new(e.kind(), format!("read catalog: {e}"))
+    Error::new(e.kind(), format!("failed to read catalog: {e}"))
 }
 
-/// Of blocks that are not there, and have been replaced by nothing.
+/// Converts the error for a block whose files are missing into a corruption error. Used when no
+/// newer catalog version replaces the block.
 pub(crate) fn lost(e: Error) -> Error {
-    Error::new(ErrorKind::Corrupt, format!("a block is lost: {e}"))
+    Error::new(
+        ErrorKind::Corrupt,
+        format!("a block in the catalog is missing from the bucket: {e}"),
+    )
 }
 
-/// Whether blocks that were to be read are not there any more: a newer version of
-/// the catalog names what took their place.
+/// Returns whether the error means that blocks no longer exist. A newer catalog version should list
+/// their replacements.
 pub(crate) fn is_gone(e: &Error) -> bool {
     matches!(e.kind, ErrorKind::NotFound | ErrorKind::Conflict)
 }

@@ -1,5 +1,5 @@
-//! Fan-out: every source is asked the same question, and the seam between the
-//! answers is closed.
+//! Fan-out: sends the same request to every source, and ensures that there is no gap between the
+//! data from heads and the data from blocks (see `seam`).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,122 +12,128 @@ use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
 
 use crate::peer::{CallTimeout, Peer};
-use crate::seam::{self, Seam};
+use crate::seam::{self, SeamAction};
 use crate::stores::BlockPlan;
 use crate::{Coverage, Session, error};
 
-/// What one source has answered.
-pub(crate) struct Part<T> {
-    /// Of a head: the version to which it last released data.
+/// The response of one source.
+pub(crate) struct SourceResponse<T> {
+    /// The catalog version that contains all samples that the head has dropped after shipping. 0 if
+    /// the source is not a head.
     pub released_at: u64,
-    /// The answer.
+    /// The response payload.
     pub value: T,
 }
 
-/// What all sources have answered.
-pub(crate) struct Gathered<T> {
-    /// The answers, those of heads first.
+/// The responses of all sources.
+pub(crate) struct FanOutResult<T> {
+    /// The response payloads. The responses from heads come first.
     pub(crate) parts: Vec<T>,
-    /// How many are of heads.
+    /// Number of responses from heads.
     pub(crate) heads: usize,
-    /// The blocks that the others are from.
+    /// The plan of the blocks that the store-gateways read.
     pub(crate) blocks: BlockPlan,
 }
 
-/// A question: called once a source, with the scope that the source is to read.
-pub(crate) type Ask<T> =
-    Arc<dyn Fn(Peer, v1::Scope) -> BoxFuture<'static, Result<Part<T>, Error>> + Send + Sync>;
+/// A function that sends a request to one source. It is called once per source, with the scope that
+/// this source must read.
+pub(crate) type SourceCall<T> = Arc<
+    dyn Fn(Peer, v1::Scope) -> BoxFuture<'static, Result<SourceResponse<T>, Error>> + Send + Sync,
+>;
 
-/// How often a read starts over because its pinned version was collected.
-const ATTEMPTS: usize = 3;
+/// Maximum number of attempts when the pinned version's blocks are garbage collected during the
+/// read.
+const MAX_ATTEMPTS: usize = 3;
 
 impl Session {
-    /// Asks all heads, and all blocks that may hold samples of `range` and
-    /// series that fit `matchers`; returns the answers of all.
+    /// Queries all heads, and all blocks that may hold samples in `range` of series that match
+    /// `matchers`. Returns all responses.
     ///
     /// # Errors
-    /// When any source does not answer: a read is complete or it fails.
+    /// Fails if any source fails. There are no partial results.
     pub(crate) async fn gather<T: Send + 'static>(
         self: &Arc<Self>,
         range: TimeRange,
         matchers: &[Matcher],
-        ask: Ask<T>,
+        call: SourceCall<T>,
     ) -> Result<Vec<T>, Error> {
-        Ok(self.gather_rolled(range, matchers, &Rollups::default(), ask).await?.parts)
+        Ok(self.gather_with_rollups(range, matchers, &Rollups::default(), call).await?.parts)
     }
 
-    /// The same of blocks of any resolution, as far as rollups may stand for raw
-    /// samples.
+    /// Like [`Self::gather`], but reads rollups instead of raw blocks where `allowed` permits.
     ///
     /// # Errors
-    /// As above.
-    pub(crate) async fn gather_rolled<T: Send + 'static>(
+    /// Fails if any source fails.
+    pub(crate) async fn gather_with_rollups<T: Send + 'static>(
         self: &Arc<Self>,
         range: TimeRange,
         matchers: &[Matcher],
         allowed: &Rollups,
-        ask: Ask<T>,
-    ) -> Result<Gathered<T>, Error> {
-        let begun = Instant::now();
-        // the version is pinned before any head is asked.
+        call: SourceCall<T>,
+    ) -> Result<FanOutResult<T>, Error> {
+        let started = Instant::now();
+        // pin the version before querying any head.
         let mut snapshot = self.pin().await?;
         varve_runtime::failpoint!("query.between-pin-and-heads");
         let planned = self.plan_blocks(&snapshot, range, matchers, allowed).await;
-        // What is answered may be on its way to the client before all is read.
+        // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
-        self.cover(Coverage::answered);
-        let heads = self.ask_heads(snapshot.version(), range, &ask);
-        let blocks = async { self.ask_planned(planned?, &ask).await };
-        // Blocks first: a head in this process may be read by this very thread.
+        self.update_coverage(Coverage::update_complete);
+        let heads = self.query_heads(snapshot.version(), range, &call);
+        let blocks = async { self.query_planned(planned?, &call).await };
+        // Poll the block reads first, so that their requests are sent before an in-process head
+        // read occupies this thread.
         let (mut blocks, heads) = futures::join!(blocks, heads);
         let heads = heads?;
 
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);
-        let released_at = released_at.max(self.released_unheard().await?);
-        if let Seam::PinAnew(version) = seam::check(snapshot.version(), released_at) {
-            snapshot = self.pin_anew(version).await?;
-            blocks = self.ask_blocks(&snapshot, range, matchers, allowed, &ask).await;
+        let released_at = released_at.max(self.released_by_expired_groups().await?);
+        if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
+            snapshot = self.repin(version).await?;
+            blocks = self.query_blocks(&snapshot, range, matchers, allowed, &call).await;
         }
-        for _ in 1..ATTEMPTS {
+        for _ in 1..MAX_ATTEMPTS {
             if !blocks.as_ref().is_err_and(error::is_gone) {
                 break;
             }
-            let Ok(newer) = self.pin_anew(snapshot.version() + 1).await else {
+            let Ok(newer) = self.repin(snapshot.version() + 1).await else {
                 blocks = blocks.map_err(error::lost);
                 break;
             };
             snapshot = newer;
-            blocks = self.ask_blocks(&snapshot, range, matchers, allowed, &ask).await;
+            blocks = self.query_blocks(&snapshot, range, matchers, allowed, &call).await;
         }
         let mut parts: Vec<T> = heads.into_iter().map(|p| p.value).collect();
         let heads = parts.len();
-        let Gathered { parts: of_blocks, blocks, .. } = blocks?;
+        let FanOutResult { parts: of_blocks, blocks, .. } = blocks?;
         parts.extend(of_blocks.into_iter().map(|p| p.value));
-        self.reader.metrics.gather_seconds.observe(begun.elapsed().as_secs_f64());
-        Ok(Gathered { parts, heads, blocks })
+        self.reader.metrics.gather_seconds.observe(started.elapsed().as_secs_f64());
+        Ok(FanOutResult { parts, heads, blocks })
     }
 
-    /// Asks one source.
-    pub(crate) async fn ask_one<T>(
+    /// Calls one source, adds its name to any error, and records metrics.
+    pub(crate) async fn call_source<T>(
         &self,
         (kind, address): (&'static str, &Address),
         scope: v1::Scope,
-        ask: &Ask<T>,
-    ) -> Result<Part<T>, Error> {
+        call: &SourceCall<T>,
+    ) -> Result<SourceResponse<T>, Error> {
         let name = format!("{} {address}", kind.replace('_', "-"));
         let client = self.client(address)?;
-        let near = self.reader.near.clone().filter(|_| self.reader.pool.is_own(address));
-        let patience = CallTimeout(self.reader.config.call_timeout.0);
-        let answer = ask(Peer { client, near, patience }, scope).await;
-        let answer = answer.map_err(|e| Error::new(e.kind, format!("{name}: {e}")));
-        let outcome = if answer.is_ok() { "ok" } else { "error" };
+        let in_process =
+            self.reader.in_process.clone().filter(|_| self.reader.pool.is_own(address));
+        let call_timeout = CallTimeout(self.reader.config.call_timeout.0);
+        let response = call(Peer { client, in_process, call_timeout }, scope).await;
+        let response = response.map_err(|e| Error::new(e.kind, format!("{name}: {e}")));
+        let outcome = if response.is_ok() { "ok" } else { "error" };
         self.reader.metrics.calls.with_label_values(&[kind, outcome]).inc();
-        answer
+        response
     }
 
-    /// A client of an ingester or a store-gateway.
+    /// Returns a gRPC client for an ingester or a store-gateway.
     pub(crate) fn client(&self, address: &Address) -> Result<StoreClient<Channel>, Error> {
-        let unavailable = |e| Error::new(ErrorKind::Unavailable, format!("{address}: {e}"));
+        let unavailable =
+            |e| Error::new(ErrorKind::Unavailable, format!("failed to connect to {address}: {e}"));
         let channel = self.reader.pool.channel(address).map_err(unavailable)?;
         Ok(StoreClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE)

@@ -1,7 +1,8 @@
-//! Asking the ingesters: of each group of replicas the one that leads.
+//! Queries the ingesters, reading from the leader of each replica group.
 //!
-//! A partition that moves has a new group at once, and the former one answers until all
-//! that it has is in blocks, so that together they have everything.
+//! When a partition moves, its new group accepts writes immediately, and its former group serves
+//! reads until it has shipped all its data. Together the two groups hold all of the partition's
+//! unshipped samples.
 
 use std::sync::Arc;
 
@@ -10,47 +11,50 @@ use varve_model::{Error, TimeRange};
 use varve_wire::v1;
 
 use crate::Session;
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 
-/// How often a read begins anew because an ingester has gone.
-const ATTEMPTS: usize = 5;
+/// Maximum number of attempts when an ingester fails during the read.
+const MAX_ATTEMPTS: usize = 5;
 
 impl Session {
-    /// Asks them on behalf of a reader of a catalog version; 0 = of none.
-    pub(crate) async fn ask_heads<T>(
+    /// Queries the leaders of all replica groups. The leaders skip samples that are already in the
+    /// blocks of `catalog_version`. If `catalog_version` is 0, they skip nothing.
+    pub(crate) async fn query_heads<T>(
         self: &Arc<Self>,
-        beside_version: u64,
+        catalog_version: u64,
         range: TimeRange,
-        ask: &Ask<T>,
-    ) -> Result<Vec<Part<T>>, Error> {
-        self.cover(|c| c.partitions.extend(0..self.topology.partitions()));
+        call: &SourceCall<T>,
+    ) -> Result<Vec<SourceResponse<T>>, Error> {
+        self.update_coverage(|c| c.partitions.extend(0..self.topology.partitions()));
         let mut attempt = 1;
         loop {
             let leaders = self.leaders().await?;
             self.check_epoch()?;
-            // They may lead by a newer topology than the session began with.
+            // The leaders may have been found with a newer topology than the session started with.
             self.note_losses(range);
             let calls = leaders.iter().map(|(address, replicas)| {
                 let scope =
-                    v1::Scope { beside_version, replicas: replicas.clone(), ..self.scope(range) };
-                // Where others could answer in its place it must be there all the time.
-                self.ask_watched(("ingester", address), scope, ask, !replicas.is_empty())
+                    v1::Scope { catalog_version, replicas: replicas.clone(), ..self.scope(range) };
+                // Monitor the ingester's liveness if another replica could take over.
+                self.call_with_liveness(("ingester", address), scope, call, !replicas.is_empty())
             });
-            let answers = future::try_join_all(calls).await;
+            let responses = future::try_join_all(calls).await;
             let may_help = leaders.iter().any(|(_, replicas)| !replicas.is_empty());
-            match answers {
-                Err(e) if e.kind.is_retryable() && may_help && attempt < ATTEMPTS => {
+            match responses {
+                Err(e) if e.kind.is_retryable() && may_help && attempt < MAX_ATTEMPTS => {
                     attempt += 1;
                     self.forget_leaders().await;
                 }
-                answers => return answers,
+                responses => return responses,
             }
         }
     }
 
-    /// Notes what the newest topology says is lost of a range.
+    /// Records the data losses in the newest topology that overlap `range`.
     pub(crate) fn note_losses(&self, range: TimeRange) {
         let topology = self.reader.topology();
-        self.cover(|c| topology.losses().iter().for_each(|loss| c.lose(*loss, range)));
+        self.update_coverage(|c| {
+            topology.losses().iter().for_each(|loss| c.add_loss(*loss, range));
+        });
     }
 }

@@ -1,10 +1,10 @@
-//! Label sets, names and values, handed on while they are read.
+//! Streams label sets, label names and label values to the caller while they are read.
 //!
-//! Names and values come page by page: the pages of all sources are merged up
-//! to where each of them is complete, and the next ones are asked for after
-//! that. Label sets come in the order in which they are found; of each that was
-//! handed on its hash is kept. The seam (Q-1) needs no more than elsewhere: what
-//! is read anew was handed on already, or is new.
+//! Names and values are read in sorted pages. The pages of all sources are merged up to the last
+//! entry that every source has covered, and the next request continues after that entry. Label sets
+//! are sent in arrival order and are deduplicated by hash. The seam between heads and blocks (Q-1)
+//! needs no special handling: if the blocks are read again, entries that were already sent are
+//! dropped as duplicates.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use bytes::Bytes;
 use futures::TryFutureExt;
 use futures::future::{Either, select};
 use tokio::sync::mpsc;
-use varve_model::{Error, ErrorKind, Labels, Matcher, Page, Seen, TimeRange};
+use varve_model::{Error, ErrorKind, LabelHashSet, Labels, Matcher, Page, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_store_rpc::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
 
 use crate::Session;
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 
-/// Takes results, some at a time, with what they are charged with.
-pub type Taker<T> = mpsc::Sender<(Vec<T>, Reservation)>;
+/// A channel for batches of results. Each batch is sent together with its memory reservation.
+pub type ResultSender<T> = mpsc::Sender<(Vec<T>, Reservation)>;
 
-/// Names or values in the first page: few, so that it comes soon.
-const FIRST_PAGE: usize = 1024;
-/// How much larger each next one is, up to what a source sends.
-const GROWTH: usize = 16;
-/// Frames of label sets that wait for their turn.
+/// Number of names or values in the first page, which is small so that it arrives quickly.
+const FIRST_PAGE_SIZE: usize = 1024;
+/// Factor by which each page is larger than the previous one, up to the sources' page size limit.
+const PAGE_GROWTH_FACTOR: usize = 16;
+/// Maximum number of buffered frames of label sets.
 const FRAMES_AHEAD: usize = 4;
-/// Memory of a string or label set besides its bytes.
-const EACH: usize = 64;
+/// Memory overhead of a string or label set, in addition to its content.
+const BYTES_PER_ENTRY: usize = 64;
 
-/// No selector means every series.
-fn each(selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
+/// Returns the selectors to read. An empty list selects all series.
+fn selectors_or_all(selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
     if selectors.is_empty() { vec![Vec::new()] } else { selectors.to_vec() }
 }
 
@@ -43,42 +43,44 @@ fn at_most(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
 
-fn gone<T>(_: mpsc::error::SendError<T>) -> Error {
-    Error::new(ErrorKind::Canceled, "nobody waits for the answer any more")
+fn receiver_gone<T>(_: mpsc::error::SendError<T>) -> Error {
+    Error::new(ErrorKind::Canceled, "the client is no longer waiting for the response")
 }
 
 impl Session {
-    /// The label sets of series that fit any of the selectors, each once, in no
-    /// particular order, at most `limit` of them (0 = all).
+    /// Sends the label sets of the series that match any of the selectors to the channel `to`. Each
+    /// label set is sent once, in no particular order. At most `limit` label sets are sent, where 0
+    /// means no limit.
     pub async fn series(
         self: &Arc<Self>,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: usize,
-        to: &Taker<Labels>,
+        to: &ResultSender<Labels>,
     ) -> Result<(), Error> {
         let (budget, limit): (Arc<dyn MemoryBudget>, _) = (self.budget(), at_most(limit));
-        let (mut seen, mut remembered) = (Seen::default(), Reservation::new(&budget, 0)?);
-        for selector in each(selectors) {
+        let (mut seen, mut remembered) = (LabelHashSet::default(), Reservation::new(&budget, 0)?);
+        for selector in selectors_or_all(selectors) {
             let (send, mut frames) = mpsc::channel(FRAMES_AHEAD);
-            let reading = self.gather(range, &selector, series(&selector, limit, &budget, send));
+            let reading =
+                self.gather(range, &selector, series_call(&selector, limit, &budget, send));
             let passing = async {
                 while let Some((frame, _charge)) = frames.recv().await {
                     let (mut fresh, mut bytes) = (Vec::new(), 0);
                     for labels in frame {
                         if seen.len() < limit && seen.insert(&labels) {
-                            bytes += labels.len() + EACH;
+                            bytes += labels.len() + BYTES_PER_ENTRY;
                             fresh.push(labels);
                         }
                     }
                     if fresh.is_empty() {
                         continue;
                     }
-                    remembered.grow(fresh.len() * Seen::EACH)?;
+                    remembered.grow(fresh.len() * LabelHashSet::BYTES_PER_ENTRY)?;
                     let reserved = Reservation::new(&budget, bytes)?;
                     let fresh: Result<Vec<Labels>, _> =
                         fresh.iter().map(|l| convert::read_labels(l)).collect();
-                    to.send((fresh?, reserved)).await.map_err(gone)?;
+                    to.send((fresh?, reserved)).await.map_err(receiver_gone)?;
                     if seen.len() >= limit {
                         break;
                     }
@@ -90,14 +92,14 @@ impl Session {
                     read?;
                     passing.await?;
                 }
-                // There are enough: the others need not be read.
+                // The limit is reached, so the remaining reads are dropped.
                 Either::Right((passed, _reading)) => return passed,
             }
         }
         Ok(())
     }
 
-    /// How many series match, each counted once.
+    /// Returns the number of distinct series that match.
     pub(crate) async fn count(
         self: &Arc<Self>,
         matchers: Vec<Matcher>,
@@ -117,46 +119,48 @@ impl Session {
         read.map(|()| count)
     }
 
-    /// Label names in use, sorted, at most `limit` (0 = all).
+    /// Sends the sorted label names of the matching series to the channel `to`. At most `limit`
+    /// names are sent, where 0 means no limit.
     pub async fn label_names(
         self: &Arc<Self>,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: usize,
-        to: &Taker<String>,
+        to: &ResultSender<String>,
     ) -> Result<(), Error> {
         self.pages(None, selectors, range, limit, to).await
     }
 
-    /// Values in use of one label, sorted, at most `limit` (0 = all).
+    /// Sends the sorted values that the matching series have for label `name` to the channel `to`.
+    /// At most `limit` values are sent, where 0 means no limit.
     pub async fn label_values(
         self: &Arc<Self>,
         name: &str,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: usize,
-        to: &Taker<String>,
+        to: &ResultSender<String>,
     ) -> Result<(), Error> {
         self.pages(Some(name), selectors, range, limit, to).await
     }
 
-    /// The values of a label, or all names.
+    /// Sends the values of label `name` page by page, or the label names if `name` is `None`.
     async fn pages(
         self: &Arc<Self>,
         name: Option<&str>,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: usize,
-        to: &Taker<String>,
+        to: &ResultSender<String>,
     ) -> Result<(), Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
-        let (mut after, mut left, mut count) = (String::new(), at_most(limit), FIRST_PAGE);
+        let (mut after, mut left, mut count) = (String::new(), at_most(limit), FIRST_PAGE_SIZE);
         loop {
             let limit = count.min(left) as u64;
             let mut page = varve_store_rpc::lists::page(&after, limit);
-            for selector in each(selectors) {
-                let ask = strings(name, &selector, &after, limit, &budget);
-                for (part, _charge) in self.gather(range, &selector, ask).await? {
+            for selector in selectors_or_all(selectors) {
+                let call = labels_call(name, &selector, &after, limit, &budget);
+                for (part, _charge) in self.gather(range, &selector, call).await? {
                     page.merge(&part);
                 }
             }
@@ -164,66 +168,69 @@ impl Session {
             match values.last() {
                 Some(last) => after.clone_from(last),
                 None if more => {
-                    let text = format!("a page after {after:?} is empty and not the last");
+                    let text = format!(
+                        "invalid paginated response: the page after {after:?} is empty but is not \
+                         marked as the last page"
+                    );
                     return Err(Error::new(ErrorKind::Corrupt, text));
                 }
                 None => return Ok(()),
             }
             left -= values.len();
             let reserved = Reservation::new(&budget, memory(&values))?;
-            to.send((values, reserved)).await.map_err(gone)?;
+            to.send((values, reserved)).await.map_err(receiver_gone)?;
             if !more || left == 0 {
                 return Ok(());
             }
-            count = count.saturating_mul(GROWTH);
+            count = count.saturating_mul(PAGE_GROWTH_FACTOR);
         }
     }
 }
 
 fn memory(values: &[String]) -> usize {
-    values.iter().map(|value| value.len() + EACH).sum()
+    values.iter().map(|value| value.len() + BYTES_PER_ENTRY).sum()
 }
 
 fn released(header: Option<v1::SelectHeader>) -> u64 {
     header.map_or(0, |h| h.released_at)
 }
 
-/// Asks for label sets and passes them on as they come.
-fn series(
+/// Returns the call that requests label sets and forwards them to `to` as they arrive.
+fn series_call(
     selector: &[Matcher],
     limit: usize,
     budget: &Arc<dyn MemoryBudget>,
     to: mpsc::Sender<(Vec<Bytes>, Reservation)>,
-) -> Ask<()> {
-    // Without a limit of ours there is none for others.
+) -> SourceCall<()> {
+    // On the wire, 0 means no limit.
     let limit = if limit == usize::MAX { 0 } else { limit as u64 };
     let (matchers, budget) = (convert::matchers(selector), Arc::clone(budget));
-    Arc::new(move |Peer { mut client, patience, .. }, scope| {
+    Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
         let request = v1::SeriesRequest { scope: Some(scope), matchers: matchers.clone(), limit };
         let (budget, to) = (Arc::clone(&budget), to.clone());
         Box::pin(async move {
             let failed = |s| varve_wire::status::error("series", &s);
-            let answer = patience.wait(client.series(request).map_err(failed)).await?;
-            let (mut frames, mut released_at) = (answer.into_inner(), 0);
-            while let Some(frame) = patience.wait(frames.message().map_err(failed)).await? {
+            let response = call_timeout.wait(client.series(request).map_err(failed)).await?;
+            let (mut frames, mut released_at) = (response.into_inner(), 0);
+            while let Some(frame) = call_timeout.wait(frames.message().map_err(failed)).await? {
                 released_at = released_at.max(released(frame.header));
-                let bytes = frame.labels.iter().map(|l| l.len() + EACH).sum();
+                let bytes = frame.labels.iter().map(|l| l.len() + BYTES_PER_ENTRY).sum();
                 let reserved = Reservation::new(&budget, bytes)?;
-                to.send((frame.labels, reserved)).await.map_err(gone)?;
+                to.send((frame.labels, reserved)).await.map_err(receiver_gone)?;
             }
-            Ok(Part { released_at, value: () })
+            Ok(SourceResponse { released_at, value: () })
         })
     })
 }
 
-/// Asks for a page of the values of a label, or of all names.
-fn strings(
+/// Returns the call that requests one page of the values of label `name`, or of label names.
+fn labels_call(
     name: Option<&str>,
     selector: &[Matcher],
     after: &str,
     limit: u64,
     budget: &Arc<dyn MemoryBudget>,
-) -> Ask<(Page, Reservation)> {
+) -> SourceCall<(Page, Reservation)> {
     let (matchers, budget) = (convert::matchers(selector), Arc::clone(budget));
     let (name, after) = (name.map(str::to_owned), after.to_owned());
     Arc::new(move |peer, scope| {
@@ -243,9 +250,12 @@ fn strings(
                 }),
             };
             let v1::LabelsResponse { header, values, more } =
-                peer.patience.wait(peer.labels(request)).await?;
+                peer.call_timeout.wait(peer.labels(request)).await?;
             let reserved = Reservation::new(&budget, memory(&values))?;
-            Ok(Part { released_at: released(header), value: (Page { values, more }, reserved) })
+            Ok(SourceResponse {
+                released_at: released(header),
+                value: (Page { values, more }, reserved),
+            })
         })
     })
 }

@@ -1,25 +1,28 @@
-//! Series with late samples: those that came when a rollup of their time had been
-//! made. Only such series are read raw there, until there is a new rollup.
+//! Tracks the series with late samples. A late sample arrived after the rollup for its time range
+//! was built. Until the rollup is rebuilt, these series are read from raw blocks in that range,
+//! while all other series use the rollup.
 
 use varve_block::EncodedSeries;
 use varve_model::{TimeRange, TimeRanges};
 
 use crate::resolution_plan::{ResolutionPlan, whole_rows};
 
-/// Of more series the raw samples of all are read: what is sent should be short.
+/// Maximum number of series hashes in a request. With more late series, the raw samples of all
+/// series are read instead.
 const MAX_HASHES: usize = 1 << 14;
 
 /// The series that have late samples.
 #[derive(Debug, Default)]
 pub(crate) struct LateSeries {
-    /// Their hashes, sorted.
+    /// The series hashes, sorted.
     hashes: Vec<u64>,
-    /// When they are read raw: the two hours of every late sample of any of them.
+    /// The time ranges in which these series are read from raw blocks: every two-hour window in
+    /// which any of them has a late sample.
     pub(crate) times: TimeRanges,
 }
 
 impl LateSeries {
-    /// Those among raw series that lie where rollups answer.
+    /// Finds the series that have raw samples at times for which the plan uses rollups.
     pub(crate) fn find<'a>(
         series: impl Iterator<Item = &'a EncodedSeries>,
         plan: &ResolutionPlan,
@@ -32,7 +35,7 @@ impl LateSeries {
             times.extend(spans.filter(|span| replaced.overlaps(*span)).map(whole_rows));
             if times.len() > before {
                 hashes.push(one.labels.hash64());
-                // Most of them have the same few rows.
+                // Most series share the same few windows, so merge the duplicates.
                 if times.len() > 1024 {
                     times = times.into_iter().collect::<TimeRanges>().as_slice().to_vec();
                 }
@@ -40,20 +43,21 @@ impl LateSeries {
         }
         hashes.sort_unstable();
         hashes.dedup();
-        Self { hashes, times: times.into_iter().collect::<TimeRanges>().and(replaced) }
+        Self { hashes, times: times.into_iter().collect::<TimeRanges>().intersection(replaced) }
     }
 
-    /// Whether there are none.
+    /// Returns whether no series has late samples.
     pub(crate) fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
-    /// Whether a series is one of them.
+    /// Returns whether the series with this hash has late samples.
     pub(crate) fn has(&self, hash: u64) -> bool {
         self.hashes.binary_search(&hash).is_ok()
     }
 
-    /// The hashes by which they are asked for; none stands for all series.
+    /// Returns the hashes to send in the request for raw samples. An empty slice selects all
+    /// series.
     pub(crate) fn hashes(&self) -> &[u64] {
         if self.hashes.len() > MAX_HASHES { &[] } else { &self.hashes }
     }

@@ -1,10 +1,11 @@
-//! Finding who leads each group of replicas: the one that has all that was acknowledged
-//! before it was asked.
+//! Finds the leader of each replica group. The leader has every write that was acknowledged before
+//! the request.
 //!
-//! A reader hears a majority of each group that it knows. If a partition has a newer group
-//! that has acknowledged anything, one of them names a newer topology (rule T-6), and the
-//! reader asks again when it has that. Where a partition has no group, nobody would tell, so
-//! the reader asks the bucket (rule T-7).
+//! A reader needs responses from a majority of each group in its topology. If a partition has moved
+//! to a newer group that has acknowledged a write, one of these responses reports a newer topology
+//! (rule T-6). The reader then retries with that topology. If a partition has no group in the
+//! reader's topology, no replica can report a newer one, so the reader checks the bucket instead
+//! (rule T-7).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,49 +20,55 @@ use varve_wire::v1;
 use crate::Session;
 
 /// How long a read waits for groups that are electing a leader.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long an ingester may take to say what it leads.
-const ANSWER: Duration = Duration::from_secs(2);
-/// The pause before all are asked again.
-const PAUSE: Duration = Duration::from_millis(50);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for an ingester's `Replicas` call.
+const REPLICAS_CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between polls of all ingesters.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The ingesters to ask, each with the replicas that are to answer; none = all of its.
+/// The ingesters to query, each with the IDs of the replicas to read. An empty list of IDs selects
+/// all replicas on that ingester.
 pub(crate) type Leaders = Vec<(Address, Vec<u64>)>;
 
-/// What the ingesters have said.
+/// The accumulated `Replicas` responses of the ingesters.
 #[derive(Default)]
-struct Answers {
-    answered: BTreeSet<Address>,
-    /// By group, the replica that leads it.
+struct LeaderPoll {
+    responded: BTreeSet<Address>,
+    /// The leader's address and replica ID, by group.
     leaders: BTreeMap<u64, (Address, u64)>,
-    /// Groups that have a replica which does not lead.
-    followed: BTreeSet<u64>,
-    /// The newest version of the topology that one of them follows.
+    /// The groups for which a follower has responded.
+    with_follower: BTreeSet<u64>,
+    /// The newest topology version that any ingester reported.
     version: u64,
 }
 
-impl Answers {
-    fn add(&mut self, address: &Address, answer: v1::ReplicasResponse, topology: &Topology) {
-        self.answered.insert(address.clone());
-        self.version = self.version.max(answer.version);
-        for v1::ReplicaStatus { replica, group, has_all } in answer.replicas {
-            // Its ingester may not know the group yet, or not that it is dissolved.
+impl LeaderPoll {
+    fn add(&mut self, address: &Address, response: v1::ReplicasResponse, topology: &Topology) {
+        self.responded.insert(address.clone());
+        self.version = self.version.max(response.version);
+        for v1::ReplicaStatus { replica, group, up_to_date } in response.replicas {
+            // Prefer the group from the reader's topology. The ingester may not know about the
+            // group yet, or may not know that the group was dissolved.
             let group = topology.group_of(replica).map_or(group, |group| group.number());
-            if has_all {
+            if up_to_date {
                 self.leaders.insert(group, (address.clone(), replica));
             } else {
-                self.followed.insert(group);
+                self.with_follower.insert(group);
             }
         }
     }
 
-    /// What cannot be read yet, for people; `None` when the leaders have everything that
-    /// is in no block of a version of the catalog which was found after `first` was
-    /// known.
+    /// Returns the reason why the read cannot proceed yet, or `None` if the leaders of all required
+    /// groups are known. `first` is the topology that the session had before it read the catalog.
+    /// Groups that had fully shipped in `first` are not required, because their samples are in
+    /// blocks.
     fn missing(&self, topology: &Topology, first: &Topology) -> Option<String> {
         let is_led = |group: &u64| self.leaders.contains_key(group);
         if self.version > topology.version() {
-            return Some(format!("version {} of the cluster table", self.version));
+            return Some(format!(
+                "this process does not have cluster table version {} yet",
+                self.version
+            ));
         }
         let has_shipped = |replica| first.group_of(replica).is_some_and(|group| group.has_shipped);
         for group in topology.groups() {
@@ -69,17 +76,24 @@ impl Answers {
             if has_shipped(number) {
                 continue;
             }
-            let silent = group.members.iter().filter(|m| !self.answered.contains(&m.address));
-            let silent: Vec<String> = silent.map(|member| member.address.to_string()).collect();
-            // What a majority has not heard of was never acknowledged, or has shipped.
-            let is_known = silent.len() * 2 < group.members.len();
-            if !is_known || self.followed.contains(&number) && !is_led(&number) {
-                let silent = silent.join(", ");
-                let who = if silent.is_empty() { "no leader".to_owned() } else { silent };
-                return Some(format!("partition {} ({who})", group.partition));
+            let unreachable = group.members.iter().filter(|m| !self.responded.contains(&m.address));
+            let unreachable: Vec<String> =
+                unreachable.map(|member| member.address.to_string()).collect();
+            // A majority of the group must respond. If none of the responding ingesters has a
+            // replica of the group, no leader is needed: the group's writes were either never
+            // acknowledged or have shipped.
+            let is_known = unreachable.len() * 2 < group.members.len();
+            if !is_known || self.with_follower.contains(&number) && !is_led(&number) {
+                let unreachable = unreachable.join(", ");
+                let cause = if unreachable.is_empty() {
+                    "no leader".to_owned()
+                } else {
+                    format!("no response from {unreachable}")
+                };
+                return Some(format!("partition {} is unavailable ({cause})", group.partition));
             }
         }
-        self.answered.is_empty().then(|| "no ingester answers".to_owned())
+        self.responded.is_empty().then(|| "no ingester is reachable".to_owned())
     }
 
     fn into_leaders(self) -> Leaders {
@@ -92,10 +106,12 @@ impl Answers {
 }
 
 impl Session {
-    /// Who leads what. Asked once a session, unless one of them goes.
+    /// Returns the leaders of all groups. They are looked up once per session, and again if one of
+    /// them fails.
     ///
     /// # Errors
-    /// When some partition has no leader for long; says which ingesters do not answer.
+    /// Fails if a partition has no leader within the timeout. The error names the unreachable
+    /// ingesters.
     pub(crate) async fn leaders(&self) -> Result<Arc<Leaders>, Error> {
         let mut known = self.leaders.lock().await;
         if let Some(known) = &*known {
@@ -114,53 +130,61 @@ impl Session {
         let mut topology = self.reader.topology();
         loop {
             let ingesters = topology.ingesters();
-            let answers = if self.may_lack_a_group(&topology).await? {
-                Answers { version: topology.version() + 1, ..Answers::default() }
+            let poll = if self.is_topology_outdated(&topology).await? {
+                LeaderPoll { version: topology.version() + 1, ..LeaderPoll::default() }
             } else if ingesters.iter().all(|address| pool.is_own(address)) {
                 return Ok(ingesters.iter().map(|address| (address.clone(), Vec::new())).collect());
             } else {
-                self.ask_who_leads(&topology).await
+                self.poll_replicas(&topology).await
             };
-            let Some(missing) = answers.missing(&topology, &self.topology) else {
-                return Ok(answers.into_leaders());
+            let Some(missing) = poll.missing(&topology, &self.topology) else {
+                return Ok(poll.into_leaders());
             };
-            if begun.elapsed() >= PATIENCE {
-                let text = format!("recent samples cannot be read: {missing}");
+            if begun.elapsed() >= LEADER_TIMEOUT {
+                let text = format!("failed to read recent samples: {missing}");
                 return Err(Error::new(ErrorKind::Unavailable, text));
             }
-            if answers.version <= topology.version() {
-                sleep(PAUSE).await;
+            if poll.version <= topology.version() {
+                sleep(POLL_INTERVAL).await;
             }
-            topology = pool.catch_up(&self.reader.topology, answers.version).await;
+            topology = pool.catch_up(&self.reader.topology, poll.version).await;
         }
     }
 
-    /// Whether a partition that has no group by `topology` may have one by now.
-    async fn may_lack_a_group(&self, topology: &Topology) -> Result<bool, Error> {
+    /// Returns whether `topology` has a partition without a group and the bucket has a newer
+    /// version.
+    async fn is_topology_outdated(&self, topology: &Topology) -> Result<bool, Error> {
         let unknown = |error: Error| {
-            let text = format!("recent samples cannot be read: the cluster table: {error}");
+            let text = format!(
+                "failed to read recent samples: cannot check for a newer cluster table: {error}"
+            );
             Error::new(ErrorKind::Unavailable, text)
         };
-        Ok(topology.has_vacancy()
+        Ok(topology.has_unassigned_partition()
             && self.reader.pool.is_outdated(topology).await.map_err(unknown)?)
     }
 
-    /// Asks all ingesters, until the leaders of all groups are known, or a newer topology.
-    async fn ask_who_leads(&self, topology: &Topology) -> Answers {
-        let ask = |address| async move {
+    /// Polls all ingesters until the leaders of all groups are known or a newer topology is
+    /// reported.
+    async fn poll_replicas(&self, topology: &Topology) -> LeaderPoll {
+        let call = |address| async move {
             let mut client = self.client(address).ok()?;
-            let answer = timeout(ANSWER, client.replicas(v1::ReplicasRequest::default())).await;
-            Some((address, answer.ok()?.ok()?.into_inner()))
+            let response =
+                timeout(REPLICAS_CALL_TIMEOUT, client.replicas(v1::ReplicasRequest::default()))
+                    .await;
+            Some((address, response.ok()?.ok()?.into_inner()))
         };
-        let mut asked: FuturesUnordered<_> = topology.ingesters().iter().map(ask).collect();
-        let mut answers = Answers::default();
-        while answers.version <= topology.version()
-            && answers.missing(topology, &self.topology).is_some()
-            && let Some(answer) = asked.next().await
+        let mut calls: FuturesUnordered<_> = topology.ingesters().iter().map(call).collect();
+        let mut poll = LeaderPoll::default();
+        while poll.version <= topology.version()
+            && poll.missing(topology, &self.topology).is_some()
+            && let Some(response) = calls.next().await
         {
-            answer.into_iter().for_each(|(address, answer)| answers.add(address, answer, topology));
+            response
+                .into_iter()
+                .for_each(|(address, response)| poll.add(address, response, topology));
         }
-        answers
+        poll
     }
 }
 
@@ -172,68 +196,75 @@ mod tests {
         Address::Remote(format!("{name}:1"))
     }
 
-    /// Three ingesters with one group of all, whose lowest number is returned, too.
-    fn three() -> (Topology, u64) {
+    /// Returns a topology with one group on three ingesters, and the group's ID.
+    fn three_replica_group() -> (Topology, u64) {
         let all = ["a", "b", "c"].map(address);
         let topology = Topology::fixed(all.map(|address| (address, vec![0])), []);
-        let group = topology.group(0).expect("there is one");
+        let group = topology.group(0).expect("partition 0 has a group");
         let number = group.members[0].replica;
         (topology, number)
     }
 
-    fn says(version: u64, replicas: &[(u64, u64, bool)]) -> v1::ReplicasResponse {
-        let status = |(replica, group, has_all): &(u64, u64, bool)| v1::ReplicaStatus {
+    fn replicas_response(version: u64, replicas: &[(u64, u64, bool)]) -> v1::ReplicasResponse {
+        let status = |(replica, group, up_to_date): &(u64, u64, bool)| v1::ReplicaStatus {
             replica: *replica,
             group: *group,
-            has_all: *has_all,
+            up_to_date: *up_to_date,
         };
         v1::ReplicasResponse { version, replicas: replicas.iter().map(status).collect() }
     }
 
     #[test]
-    fn followers_are_not_enough() {
-        let (topology, group) = three();
-        let mut answers = Answers::default();
-        assert!(answers.missing(&topology, &topology).is_some());
-        answers.add(&address("b"), says(1, &[(group + 1, group, false)]), &topology);
-        answers.add(&address("c"), says(1, &[(group + 2, group, false)]), &topology);
-        assert_eq!(answers.missing(&topology, &topology).as_deref(), Some("partition 0 (a:1)"));
-        answers.add(&address("c"), says(1, &[(group + 2, group, true)]), &topology);
-        assert_eq!(answers.missing(&topology, &topology), None);
-        assert_eq!(answers.into_leaders(), [(address("c"), vec![group + 2])]);
+    fn read_requires_the_leader() {
+        let (topology, group) = three_replica_group();
+        let mut poll = LeaderPoll::default();
+        assert!(poll.missing(&topology, &topology).is_some());
+        poll.add(&address("b"), replicas_response(1, &[(group + 1, group, false)]), &topology);
+        poll.add(&address("c"), replicas_response(1, &[(group + 2, group, false)]), &topology);
+        assert_eq!(
+            poll.missing(&topology, &topology).as_deref(),
+            Some("partition 0 is unavailable (no response from a:1)")
+        );
+        poll.add(&address("c"), replicas_response(1, &[(group + 2, group, true)]), &topology);
+        assert_eq!(poll.missing(&topology, &topology), None);
+        assert_eq!(poll.into_leaders(), [(address("c"), vec![group + 2])]);
     }
 
     #[test]
-    fn nothing_is_missing_of_a_partition_that_a_majority_does_not_know() {
-        let (topology, group) = three();
-        let mut answers = Answers::default();
-        answers.add(&address("a"), says(1, &[]), &topology);
-        assert!(answers.missing(&topology, &topology).is_some());
-        answers.add(&address("b"), says(1, &[]), &topology);
-        assert_eq!(answers.missing(&topology, &topology), None);
-        answers.add(&address("c"), says(1, &[(group + 2, group, false)]), &topology);
-        assert!(answers.missing(&topology, &topology).is_some(), "it is electing a leader");
+    fn group_unknown_to_a_majority_has_no_data() {
+        let (topology, group) = three_replica_group();
+        let mut poll = LeaderPoll::default();
+        poll.add(&address("a"), replicas_response(1, &[]), &topology);
+        assert!(poll.missing(&topology, &topology).is_some());
+        poll.add(&address("b"), replicas_response(1, &[]), &topology);
+        assert_eq!(poll.missing(&topology, &topology), None);
+        poll.add(&address("c"), replicas_response(1, &[(group + 2, group, false)]), &topology);
+        assert!(poll.missing(&topology, &topology).is_some(), "the group is electing a leader");
     }
 
     #[test]
-    fn a_replica_counts_for_the_group_that_the_reader_knows() {
-        let (topology, group) = three();
-        let mut answers = Answers::default();
-        answers.add(&address("a"), says(1, &[]), &topology);
-        answers.add(&address("b"), says(1, &[(group + 1, 0, false)]), &topology);
-        assert_eq!(answers.missing(&topology, &topology).as_deref(), Some("partition 0 (c:1)"));
+    fn replica_group_is_taken_from_the_readers_topology() {
+        let (topology, group) = three_replica_group();
+        let mut poll = LeaderPoll::default();
+        poll.add(&address("a"), replicas_response(1, &[]), &topology);
+        poll.add(&address("b"), replicas_response(1, &[(group + 1, 0, false)]), &topology);
+        assert_eq!(
+            poll.missing(&topology, &topology).as_deref(),
+            Some("partition 0 is unavailable (no response from c:1)")
+        );
     }
 
-    /// A partition has moved, and its former leader has not heard of it.
+    /// After a partition moves, its former leader may not know about the move yet. Responses from a
+    /// majority reveal the newer topology.
     #[test]
-    fn a_majority_is_heard_of_which_one_knows_of_a_move() {
-        let (topology, group) = three();
-        let mut answers = Answers::default();
-        answers.add(&address("a"), says(1, &[(group, group, true)]), &topology);
-        let missing = |answers: &Answers| answers.missing(&topology, &topology).unwrap();
-        assert_eq!(missing(&answers), "partition 0 (b:1, c:1)");
-        answers.add(&address("b"), says(2, &[(group + 1, group, false)]), &topology);
-        answers.add(&address("c"), says(2, &[(group + 2, group, false)]), &topology);
-        assert_eq!(missing(&answers), "version 2 of the cluster table");
+    fn majority_response_reveals_a_partition_move() {
+        let (topology, group) = three_replica_group();
+        let mut poll = LeaderPoll::default();
+        poll.add(&address("a"), replicas_response(1, &[(group, group, true)]), &topology);
+        let missing = |poll: &LeaderPoll| poll.missing(&topology, &topology).unwrap();
+        assert_eq!(missing(&poll), "partition 0 is unavailable (no response from b:1, c:1)");
+        poll.add(&address("b"), replicas_response(2, &[(group + 1, group, false)]), &topology);
+        poll.add(&address("c"), replicas_response(2, &[(group + 2, group, false)]), &topology);
+        assert_eq!(missing(&poll), "this process does not have cluster table version 2 yet");
     }
 }

@@ -1,20 +1,21 @@
-//! Distributed reads: one tenant's series out of heads and blocks, wherever
-//! they are.
+//! Distributed reads: fetches one tenant's series from the heads and blocks of the whole cluster.
 //!
 //! ```text
 //!            ┌─ pin the catalog's newest version
 //! Session ───┤─ Select ─▶ ingesters (heads)          ─┐
 //!            └─ Select ─▶ store-gateways (blocks)     ─┴─▶ merge ─▶ Series
-//!                 ▲  a head released data to a newer version: pin anew, redo
+//!                 ▲  if a head dropped data that is only in a newer version: pin it, read again
 //! ```
 //!
-//! [`Reader`] knows the cluster; a [`Session`] is one request of one tenant
-//! and is what the engine reads from. [`seam`] holds the rule that makes heads
-//! and blocks add up, `varve_store_rpc` what processes exchange.
+//! A [`Reader`] holds the state that all requests of a process share. A [`Session`] serves one
+//! request of one tenant and is the PromQL engine's source of series. The [`seam`] module ensures
+//! that no sample is missed while it moves from a head to a block. The response formats are defined
+//! in `varve_store_rpc`.
 
 pub mod seam;
 
 mod budget;
+mod cache_key;
 mod cardinality;
 mod config;
 mod coverage;
@@ -33,21 +34,20 @@ mod resolution_plan;
 mod select;
 mod select_result;
 mod session;
-mod settled;
+mod shared_reads;
 mod source;
 mod stores;
 mod usage;
-mod wide;
 
 pub use varve_block::{BlockEntry, Estimate};
 
 pub use budget::{Budgets, QueryBudget};
+pub use cache_key::ShippedDataKey;
 pub use config::QueryConfig;
 pub use coverage::Coverage;
-pub use labels::Taker;
+pub use labels::ResultSender;
 pub use metrics::Metrics;
 pub use session::{Reader, Session};
-pub use settled::Settled;
 pub use usage::Usage;
 
 #[cfg(test)]

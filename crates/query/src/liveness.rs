@@ -1,5 +1,6 @@
-//! Liveness of sources: one that stands still is given up within seconds where another can
-//! answer, and a store-gateway that has failed is asked last until it is there again.
+//! Liveness checks of sources. A call to a hung source is abandoned within seconds if another
+//! source can take over. A store-gateway that has failed gets the lowest priority until it
+//! recovers.
 
 use std::time::Duration;
 
@@ -10,29 +11,30 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
 
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 use crate::{Reader, Session};
 
-/// How often a source that has not answered yet is asked whether it is there. It may take twice
-/// as long to say so.
-const PROBE: Duration = Duration::from_secs(1);
-/// How often a store-gateway that has failed is asked that.
-const AVOIDED: Duration = Duration::from_secs(60);
+/// Interval between liveness probes of a source with a pending call. A probe times out after twice
+/// this interval.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between liveness probes of a store-gateway that has failed.
+const RECOVERY_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Session {
-    /// Asks one source; one that `has_others` beside it only as long as it is there.
-    pub(crate) async fn ask_watched<T>(
+    /// Calls one source. `has_others` indicates that another source could take over. In that case,
+    /// the call fails as soon as the source fails a liveness probe.
+    pub(crate) async fn call_with_liveness<T>(
         &self,
         (kind, address): (&'static str, &Address),
         scope: v1::Scope,
-        ask: &Ask<T>,
+        call: &SourceCall<T>,
         has_others: bool,
-    ) -> Result<Part<T>, Error> {
+    ) -> Result<SourceResponse<T>, Error> {
         tokio::select! {
             biased;
-            answer = self.ask_one((kind, address), scope, ask) => answer,
-            () = self.reader.silence(address), if has_others => {
-                let text = format!("{} {address} does not answer any more", kind.replace('_', "-"));
+            response = self.call_source((kind, address), scope, call) => response,
+            () = self.reader.wait_until_dead(address), if has_others => {
+                let text = format!("{} {address} stopped responding", kind.replace('_', "-"));
                 Err(Error::new(ErrorKind::Unavailable, text))
             }
         }
@@ -40,35 +42,39 @@ impl Session {
 }
 
 impl Reader {
-    /// Has a store-gateway asked last from now on.
-    pub(crate) fn avoid(&self, gateway: &Address) {
-        if !self.avoided.lock().insert(gateway.to_string()) {
+    /// Gives a store-gateway the lowest priority until it passes a liveness probe.
+    pub(crate) fn deprioritize(&self, gateway: &Address) {
+        if !self.deprioritized.lock().insert(gateway.to_string()) {
             return;
         }
         let (reader, gateway) = (self.clone(), gateway.clone());
         tokio::spawn(async move {
             let is_listed = || reader.topology().store_gateways().contains(&gateway);
-            sleep(AVOIDED).await;
-            while is_listed() && !reader.is_there(&gateway).await {
-                sleep(AVOIDED).await;
+            sleep(RECOVERY_PROBE_INTERVAL).await;
+            while is_listed() && !reader.is_alive(&gateway).await {
+                sleep(RECOVERY_PROBE_INTERVAL).await;
             }
-            reader.avoided.lock().remove(&gateway.to_string());
+            reader.deprioritized.lock().remove(&gateway.to_string());
         });
     }
 
-    /// Returns when a process no longer says that it is there.
-    async fn silence(&self, address: &Address) {
-        sleep(PROBE).await;
-        while self.is_there(address).await {
-            sleep(PROBE).await;
+    /// Returns once a process fails a liveness probe.
+    async fn wait_until_dead(&self, address: &Address) {
+        sleep(PROBE_INTERVAL).await;
+        while self.is_alive(address).await {
+            sleep(PROBE_INTERVAL).await;
         }
     }
 
-    async fn is_there(&self, address: &Address) -> bool {
+    async fn is_alive(&self, address: &Address) -> bool {
         let Ok(channel) = self.pool.channel(address) else { return false };
         let request = v1::ReplicasRequest { version: 0, only_version: true };
-        let answer = timeout(2 * PROBE, StoreClient::new(channel).replicas(request)).await;
-        // A process that is no ingester says that.
-        answer.is_ok_and(|said| said.err().is_none_or(|no| no.code() == Code::Unimplemented))
+        let response =
+            timeout(2 * PROBE_INTERVAL, StoreClient::new(channel).replicas(request)).await;
+        // A process that is not an ingester returns UNIMPLEMENTED, which also proves that it is
+        // alive.
+        response.is_ok_and(|result| {
+            result.err().is_none_or(|status| status.code() == Code::Unimplemented)
+        })
     }
 }

@@ -1,5 +1,5 @@
-//! Blocks, exemplars and metadata: each is asked of every source and joined
-//! here.
+//! Lookups of blocks, exemplars and metric metadata. Exemplars and metadata are requested from
+//! every source and merged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_wire::{convert, v1};
 
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 use crate::{Coverage, Session, error};
 
-/// Memory of a block's entry, about.
+/// Approximate memory size of a block entry.
 const ENTRY_BYTES: usize = 2048;
 
 fn released(header: Option<v1::SelectHeader>) -> u64 {
@@ -22,28 +22,28 @@ fn released(header: Option<v1::SelectHeader>) -> u64 {
 }
 
 impl Session {
-    /// The blocks of the newest version of the catalog, charged to the budget.
+    /// Returns all blocks in the session's catalog version, together with their memory reservation.
     pub async fn blocks(self: &Arc<Self>) -> Result<(Vec<BlockEntry>, Reservation), Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
         let snapshot = self.pin().await?;
         let entries = usize::try_from(snapshot.block_count()).unwrap_or(usize::MAX);
         let reserved = Reservation::new(&budget, entries.saturating_mul(ENTRY_BYTES))?;
         let blocks = snapshot.all_blocks().await.map_err(error::catalog)?;
-        self.note_set_aside(&blocks);
-        self.cover(Coverage::answered);
+        self.note_quarantined(&blocks);
+        self.update_coverage(Coverage::update_complete);
         Ok((blocks, reserved))
     }
 
-    /// Up to when raw samples have expired, in milliseconds since the epoch.
+    /// Returns the time up to which raw samples have expired, in milliseconds since the epoch.
     ///
     /// # Errors
-    /// When the catalog cannot be read.
+    /// Fails if the catalog cannot be read.
     pub async fn raw_horizon(self: &Arc<Self>) -> Result<i64, Error> {
         Ok(self.pin().await?.raw_horizon())
     }
 
-    /// Exemplars of series that fit any of the selectors, by series, in order
-    /// of time, each once.
+    /// Returns the exemplars of the series that match any of the selectors. They are grouped by
+    /// series, sorted by time and deduplicated.
     pub async fn exemplars(
         self: &Arc<Self>,
         selectors: &[Vec<Matcher>],
@@ -51,20 +51,23 @@ impl Session {
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
         let sets: Vec<v1::MatcherSet> =
             selectors.iter().map(|s| v1::MatcherSet { matchers: convert::matchers(s) }).collect();
-        let ask: Ask<Vec<v1::SeriesExemplars>> =
-            Arc::new(move |Peer { mut client, patience, .. }, scope| {
+        let call: SourceCall<Vec<v1::SeriesExemplars>> =
+            Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
                 let request = v1::ExemplarsRequest { scope: Some(scope), selectors: sets.clone() };
                 Box::pin(async move {
                     let failed = |s| varve_wire::status::error("exemplars", &s);
-                    let answer = client.exemplars(request).map_err(failed);
-                    let answer = patience.wait(answer).await?.into_inner();
-                    Ok(Part { released_at: released(answer.header), value: answer.series })
+                    let response = client.exemplars(request).map_err(failed);
+                    let response = call_timeout.wait(response).await?.into_inner();
+                    Ok(SourceResponse {
+                        released_at: released(response.header),
+                        value: response.series,
+                    })
                 })
             });
         let budget: Arc<dyn MemoryBudget> = self.budget();
         let mut reserved = Reservation::new(&budget, 0)?;
         let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for series in self.gather(range, &[], ask).await?.into_iter().flatten() {
+        for series in self.gather(range, &[], call).await?.into_iter().flatten() {
             let into = all.entry(convert::read_labels(&series.labels)?).or_default();
             for e in &series.exemplars {
                 reserved.grow(e.labels.len() + 64)?;
@@ -82,25 +85,29 @@ impl Session {
         Ok(all.into_iter().collect())
     }
 
-    /// What metric families say of themselves: each distinct statement once.
+    /// Returns the distinct metadata (type, help and unit) of each metric family, or only of
+    /// `metric`.
     pub async fn metadata(
         self: &Arc<Self>,
         metric: Option<&str>,
     ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Error> {
         let metric = metric.unwrap_or_default().to_owned();
-        let ask: Ask<Vec<v1::MetricMetadata>> =
-            Arc::new(move |Peer { mut client, patience, .. }, scope| {
+        let call: SourceCall<Vec<v1::MetricMetadata>> =
+            Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
                 let (scope, metric) = (Some(scope), metric.clone());
                 let request = v1::MetadataRequest { scope, metric, limit: 0 };
                 Box::pin(async move {
                     let failed = |s| varve_wire::status::error("metadata", &s);
-                    let answer = client.metadata(request).map_err(failed);
-                    let answer = patience.wait(answer).await?.into_inner();
-                    Ok(Part { released_at: released(answer.header), value: answer.metadata })
+                    let response = client.metadata(request).map_err(failed);
+                    let response = call_timeout.wait(response).await?.into_inner();
+                    Ok(SourceResponse {
+                        released_at: released(response.header),
+                        value: response.metadata,
+                    })
                 })
             });
         let mut all: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-        for m in self.gather(TimeRange::ALL, &[], ask).await?.into_iter().flatten() {
+        for m in self.gather(TimeRange::ALL, &[], call).await?.into_iter().flatten() {
             let (name, metadata) = convert::read_metadata(m);
             all.entry(name).or_default().insert(metadata);
         }

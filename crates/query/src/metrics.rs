@@ -1,49 +1,60 @@
-//! Metrics of reads.
+//! Metrics for distributed reads.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-/// Metrics of distributed reads.
+/// Metrics for distributed reads.
 #[derive(Clone)]
 pub struct Metrics {
-    /// Calls to sources by kind (`ingester`, `store_gateway`) and outcome.
+    /// Calls to sources, by kind (`ingester`, `store_gateway`) and outcome.
     pub calls: IntCounterVec,
-    /// Times that a read had to pin the catalog anew.
+    /// Number of times that a read had to pin a newer catalog version.
     pub repins: IntCounter,
-    /// Series gathered from all sources, before the merge.
+    /// Series fetched from all sources, before merging.
     pub series: IntCounter,
-    /// Bytes of coded chunks gathered.
+    /// Bytes of encoded chunks fetched.
     pub chunk_bytes: IntCounter,
-    /// Bytes that queries hold now.
+    /// Bytes that queries currently hold.
     pub memory: IntGauge,
-    /// Seconds until the last source of a select had answered.
+    /// Time until the last source of a select responded, in seconds.
     pub gather_seconds: Histogram,
 }
 
 impl Metrics {
-    /// Registers them.
+    /// Creates the metrics and registers them in `registry`.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// Fails if they are already registered.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let metrics = Self {
             calls: IntCounterVec::new(
-                Opts::new("varve_query_calls_total", "Calls to sources of series."),
+                Opts::new(
+                    "varve_query_calls_total",
+                    "Number of read calls by source (ingester or store_gateway) and outcome (ok \
+                     or error).",
+                ),
                 &["source", "outcome"],
             )?,
             repins: IntCounter::new(
                 "varve_query_repins_total",
-                "Reads that pinned the catalog anew because a head had released data.",
+                "Number of times that a read pinned a newer catalog version because an ingester \
+                 had already dropped data that it shipped.",
             )?,
-            series: IntCounter::new("varve_query_series_total", "Series read from sources.")?,
+            series: IntCounter::new(
+                "varve_query_series_total",
+                "Number of series read from ingesters and store-gateways, before merging.",
+            )?,
             chunk_bytes: IntCounter::new(
                 "varve_query_chunk_bytes_total",
-                "Bytes of coded chunks read from sources.",
+                "Bytes of encoded chunks read from ingesters and store-gateways.",
             )?,
-            memory: IntGauge::new("varve_query_memory_bytes", "Memory that queries hold now.")?,
+            memory: IntGauge::new(
+                "varve_query_memory_bytes",
+                "Bytes of memory that running queries currently hold.",
+            )?,
             gather_seconds: Histogram::with_opts(
                 HistogramOpts::new(
-                    "varve_query_gather_seconds",
-                    "Time until every source of a select has answered.",
+                    "varve_query_fetch_duration_seconds",
+                    "Time until all ingesters and store-gateways have responded to a read.",
                 )
                 .buckets(prometheus::exponential_buckets(0.001, 2.5, 12)?),
             )?,

@@ -1,5 +1,4 @@
-//! A source of series: an ingester or a store-gateway, in another process or in
-//! this one.
+//! A source of series: an ingester or a store-gateway, in this process or another one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,57 +13,57 @@ use varve_wire::v1::store_client::StoreClient;
 use varve_store_rpc::frames::read_frame;
 use varve_store_rpc::in_process::{InProcessSource, LabelsRequest, SelectPart};
 
-/// Whom a question goes to.
+/// The ingester or store-gateway that a call is sent to.
 pub(crate) struct Peer {
-    /// Its calls.
+    /// The gRPC client.
     pub client: StoreClient<Channel>,
-    /// What it holds, when that is in this process.
-    pub near: Option<Arc<dyn InProcessSource>>,
-    /// How long it is waited for.
-    pub patience: CallTimeout,
+    /// Direct access to the source, if it runs in this process.
+    pub in_process: Option<Arc<dyn InProcessSource>>,
+    /// The timeout for each response or frame.
+    pub call_timeout: CallTimeout,
 }
 
-/// How long a call may leave its reader waiting: for the answer, or for the
-/// next frame of one. What the reader does meanwhile does not count.
+/// The timeout for a call's response, or for the next frame of a streamed response. The time that
+/// the reader spends between frames does not count.
 #[derive(Clone, Copy)]
 pub(crate) struct CallTimeout(pub Duration);
 
 impl CallTimeout {
-    /// Waits.
+    /// Awaits `response`. Fails with `Unavailable` on timeout.
     pub(crate) async fn wait<T>(
         self,
-        answer: impl Future<Output = Result<T, Error>>,
+        response: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        tokio::time::timeout(self.0, answer).await.unwrap_or_else(|_| {
+        tokio::time::timeout(self.0, response).await.unwrap_or_else(|_| {
             let text =
-                format!("no answer within {:?} (setting querier.reads.call_timeout)", self.0);
+                format!("no response within {:?} (setting querier.reads.call_timeout)", self.0);
             Err(Error::new(ErrorKind::Unavailable, text))
         })
     }
 }
 
 impl Peer {
-    /// Asks for a page of label names or values.
+    /// Requests one page of label names or values.
     pub(crate) async fn labels(
         mut self,
         request: LabelsRequest,
     ) -> Result<v1::LabelsResponse, Error> {
-        let answer = match (self.near, request) {
-            (Some(near), request) => near.labels(request).await,
+        let response = match (self.in_process, request) {
+            (Some(in_process), request) => in_process.labels(request).await,
             (None, LabelsRequest::Names(request)) => self.client.label_names(request).await,
             (None, LabelsRequest::Values(request)) => self.client.label_values(request).await,
         };
-        Ok(answer.map_err(|s| varve_wire::status::error("labels", &s))?.into_inner())
+        Ok(response.map_err(|s| varve_wire::status::error("labels", &s))?.into_inner())
     }
 
-    /// Streams the answer to a select.
+    /// Starts a select and returns the response as a stream of `SelectPart`s.
     pub(crate) async fn select(
         mut self,
         request: v1::SelectRequest,
     ) -> Result<BoxStream<'static, Result<SelectPart, Error>>, Error> {
         let failed = |s: Status| varve_wire::status::error("select", &s);
-        if let Some(near) = self.near {
-            let parts = near.select(request).await.map_err(failed)?;
+        if let Some(in_process) = self.in_process {
+            let parts = in_process.select(request).await.map_err(failed)?;
             return Ok(parts.map_err(failed).boxed());
         }
         let frames = self.client.select(request).await.map_err(failed)?.into_inner();

@@ -1,123 +1,126 @@
-//! Selects: every source is asked for series with coded chunks, and for windows of
-//! rollups where these may answer.
+//! Selects: fetches series with encoded chunks from every source, and rollup windows where the
+//! query allows them.
 
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use varve_model::rollup::Needs;
-use varve_model::{Error, Matcher, Renaming, TimeRange};
-use varve_promql::source::{MemoryBudget, Reads, Reservation, Rollups, Selection, SeriesBatch};
+use varve_model::rollup::RollupNeeds;
+use varve_model::{Error, LabelRewriter, Matcher, TimeRange};
+use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Rollups, Selection, SeriesBatch};
 use varve_store_rpc::in_process::SelectPart;
 use varve_wire::{convert, v1};
 
-use crate::fan_out::{Ask, Gathered, Part};
+use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
-use crate::select_result::{Answers, Extent, Order, SelectResult};
+use crate::select_result::{Extent, Order, SelectResponses, SelectResult};
 use crate::{Session, error};
 
-/// How often a select is made anew because blocks were collected meanwhile.
-const ATTEMPTS: usize = 3;
+/// Maximum number of attempts when blocks are garbage collected during a select.
+const MAX_ATTEMPTS: usize = 3;
 
-/// Who pays for a select, and where it is counted.
+/// The memory budget and the read statistics to which a select is charged.
 #[derive(Clone)]
 struct Account {
     budget: Arc<dyn MemoryBudget>,
-    reads: Arc<Reads>,
+    reads: Arc<ReadStats>,
 }
 
 impl Session {
-    /// Streams the series that fit any of the selectors, sorted by labels, one
-    /// a batch: their raw samples, and where these have expired those that rollups
-    /// keep. What `renamed` makes of their labels is what they are called and sorted by.
+    /// Streams the series that match any of the selectors, sorted by labels, one series per batch.
+    ///
+    /// Returns raw samples, or the samples retained by rollups where raw samples have expired. If
+    /// `renamed` is set, it rewrites each label set before sorting.
     ///
     /// # Errors
-    /// When a source does not answer.
+    /// Fails if a source fails.
     pub async fn sorted(
         self: &Arc<Self>,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-        renamed: Option<Renaming>,
+        renamed: Option<LabelRewriter>,
     ) -> Result<BoxStream<'static, SeriesBatch>, Error> {
         let account = Account { budget: self.budget(), reads: Arc::default() };
-        let needs = Needs { samples: true, ..Needs::default() };
-        let mut all = Answers::default();
+        let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
+        let mut all = SelectResponses::default();
         for matchers in selectors {
             let rollups = Rollups { needs, ..Rollups::default() };
             let selection = Selection::new(matchers.clone().into(), range, rollups);
-            // A series that several of them take comes several times, and is
-            // one when it has been put together.
-            all.merge(self.answers(&selection, &account).await?)?;
+            // A series that matches several selectors is fetched several times, and is merged into
+            // one later.
+            all.merge(self.fetch(&selection, &account).await?)?;
         }
         let order = renamed.map_or(Order::Labels, Order::Renamed);
         let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
         Ok(stream::iter(Arc::new(result).batches(range, 1, account.budget)).boxed())
     }
 
-    /// Reads the series that match, still coded.
-    pub(crate) async fn coded(
+    /// Fetches the matching series without decoding their chunks.
+    pub(crate) async fn select_encoded(
         self: &Arc<Self>,
         selection: &Selection,
         order: Order,
         budget: &Arc<dyn MemoryBudget>,
-        reads: &Arc<Reads>,
+        reads: &Arc<ReadStats>,
     ) -> Result<SelectResult, Error> {
         let account = Account { budget: Arc::clone(budget), reads: Arc::clone(reads) };
-        let answers = self.answers(selection, &account).await?;
-        SelectResult::new(answers, selection.range, Extent::Windows, order, budget).await
+        let responses = self.fetch(selection, &account).await?;
+        SelectResult::new(responses, selection.range, Extent::Windows, order, budget).await
     }
 
-    /// The answers of all sources, with the memory reserved for them.
-    async fn answers(
+    /// Fetches the responses of all sources and reserves memory for them. Also fetches the raw
+    /// samples of series with late samples.
+    async fn fetch(
         self: &Arc<Self>,
         selection: &Selection,
         account: &Account,
-    ) -> Result<Answers, Error> {
+    ) -> Result<SelectResponses, Error> {
         let Selection { matchers, range, rollups, .. } = selection;
         let range = with_start(*range);
         let mut attempt = 1;
-        let answers = loop {
-            let ask = select(selection, &[], account);
-            let Gathered { parts, blocks, .. } =
-                self.gather_rolled(range, matchers, rollups, ask).await?;
-            let mut answers = Answers::new(parts, blocks.resolutions.clone());
+        let responses = loop {
+            let call = select_call(selection, &[], account);
+            let FanOutResult { parts, blocks, .. } =
+                self.gather_with_rollups(range, matchers, rollups, call).await?;
+            let mut responses = SelectResponses::new(parts, blocks.resolutions.clone());
             if blocks.resolutions.is_raw() {
-                break answers;
+                break responses;
             }
-            let late = LateSeries::find(answers.raw(), &blocks.resolutions);
+            let late = LateSeries::find(responses.raw(), &blocks.resolutions);
             if late.is_empty() {
-                break answers;
+                break responses;
             }
-            let ask = select(selection, late.hashes(), account);
-            match self.ask_planned(blocks.replaced(&late.times), &ask).await {
+            let call = select_call(selection, late.hashes(), account);
+            match self.query_planned(blocks.replaced(&late.times), &call).await {
                 Ok(read) => {
-                    answers.add_late(read.parts.into_iter().map(|part| part.value), late);
-                    break answers;
+                    responses.add_late(read.parts.into_iter().map(|part| part.value), late);
+                    break responses;
                 }
-                Err(e) if error::is_gone(&e) && attempt < ATTEMPTS => attempt += 1,
+                Err(e) if error::is_gone(&e) && attempt < MAX_ATTEMPTS => attempt += 1,
                 Err(e) => return Err(e),
             }
-            self.pin_anew(self.coverage().catalog_version + 1).await?;
+            self.repin(self.coverage().catalog_version + 1).await?;
         };
         let metrics = &self.reader.metrics;
-        metrics.series.inc_by(answers.series());
-        metrics.chunk_bytes.inc_by(answers.value_bytes());
-        Ok(answers)
+        metrics.series.inc_by(responses.series());
+        metrics.chunk_bytes.inc_by(responses.value_bytes());
+        Ok(responses)
     }
 }
 
-/// What is read for a range. A sample right at its excluded beginning tells whether the
-/// histogram after it was reset, also where a block ends between the two.
+/// Extends the left-open `range` to include its start timestamp. A sample at that timestamp is
+/// needed to detect whether the next histogram is a counter reset, even if the two samples are in
+/// different blocks.
 pub(crate) fn with_start(range: TimeRange) -> TimeRange {
     TimeRange::new(range.start.saturating_sub(1), range.end)
 }
 
-/// Asks for series with their samples and rollups; of all where there are no
-/// hashes.
-fn select(
+/// Returns the call that requests the samples and rollups of the series with the given `hashes`, or
+/// of all matching series if `hashes` is empty.
+fn select_call(
     selection: &Selection,
     hashes: &[u64],
     account: &Account,
-) -> Ask<(Vec<SelectPart>, Reservation)> {
+) -> SourceCall<(Vec<SelectPart>, Reservation)> {
     let (matchers, hashes) = (convert::matchers(&selection.matchers), hashes.to_vec());
     let (newest_only, account) = (selection.newest_only, account.clone());
     Arc::new(move |peer, scope| {
@@ -129,21 +132,21 @@ fn select(
         };
         let Account { budget, reads } = account.clone();
         Box::pin(async move {
-            reads.request();
-            let patience = peer.patience;
-            let mut parts = patience.wait(peer.select(request)).await?;
+            reads.record_request();
+            let call_timeout = peer.call_timeout;
+            let mut parts = call_timeout.wait(peer.select(request)).await?;
             let mut reserved = Reservation::new(&budget, 0)?;
             let (mut all, mut released_at) = (Vec::new(), 0);
-            while let Some(part) = patience.wait(parts.try_next()).await? {
-                // Parts may come faster than they are read.
+            while let Some(part) = call_timeout.wait(parts.try_next()).await? {
+                // Yield, because parts may arrive so fast that this loop never waits.
                 tokio::task::yield_now().await;
                 released_at = part.released_at.max(released_at);
                 let bytes = part.memory();
-                reads.came(bytes);
+                reads.record_bytes(bytes);
                 reserved.grow(bytes)?;
                 all.push(part);
             }
-            Ok(Part { released_at, value: (all, reserved) })
+            Ok(SourceResponse { released_at, value: (all, reserved) })
         })
     })
 }

@@ -1,15 +1,14 @@
-//! A session: the reads of one request of one tenant, with their pinned catalog
-//! version, memory budget and coverage.
+//! Sessions, which hold the state of one request of one tenant: the pinned catalog version, the
+//! memory budget and the coverage.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use varve_bucket::catalog::{LastKnown, Latest, RefreshAhead};
+use varve_bucket::catalog::{LastKnown, LatestSnapshot, RefreshAhead};
 use varve_bucket::{Catalog, Snapshot};
 use varve_cluster::{Pool, Topology};
 use varve_model::{Error, ErrorKind, TenantId};
@@ -19,7 +18,7 @@ use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;
 use crate::{Coverage, Metrics, QueryConfig, error};
 
-/// Reads the cluster's series. One a process.
+/// The entry point for reading the cluster's series. Each process has one.
 #[derive(Clone)]
 pub struct Reader {
     pub(crate) config: QueryConfig,
@@ -27,17 +26,17 @@ pub struct Reader {
     pub(crate) pool: Arc<Pool>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) metrics: Metrics,
-    pub(crate) near: Option<Arc<dyn InProcessSource>>,
-    /// The addresses of store-gateways that are asked last.
-    pub(crate) avoided: Arc<Mutex<BTreeSet<String>>>,
+    pub(crate) in_process: Option<Arc<dyn InProcessSource>>,
+    /// The addresses of failed store-gateways, which have the lowest priority.
+    pub(crate) deprioritized: Arc<Mutex<BTreeSet<String>>>,
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
 }
 
 impl Reader {
-    /// A reader of the cluster that `topology` describes; each session keeps
-    /// the version with which it began.
+    /// Creates a reader for the cluster that `topology` describes. Each session keeps the topology
+    /// version with which it started.
     pub fn new(
         config: QueryConfig,
         topology: watch::Receiver<Arc<Topology>>,
@@ -47,24 +46,36 @@ impl Reader {
     ) -> Self {
         let budgets = Arc::new(Budgets::new(&config, metrics.memory.clone()));
         let ahead = RefreshAhead::new(Catalog::clone(&catalog), config.refresh_ahead.0);
-        let (near, avoided, last_known) = Default::default();
-        Self { config, topology, pool, catalog, metrics, near, avoided, last_known, ahead, budgets }
+        let (in_process, deprioritized, last_known) = Default::default();
+        Self {
+            config,
+            topology,
+            pool,
+            catalog,
+            metrics,
+            in_process,
+            deprioritized,
+            last_known,
+            ahead,
+            budgets,
+        }
     }
 
-    /// A reader that takes what this process itself holds from `near`.
+    /// Makes the reader access this process's own ingester and store-gateway directly through
+    /// `in_process`.
     #[must_use]
-    pub fn with_in_process(self, near: Arc<dyn InProcessSource>) -> Self {
-        Self { near: Some(near), ..self }
+    pub fn with_in_process(self, in_process: Arc<dyn InProcessSource>) -> Self {
+        Self { in_process: Some(in_process), ..self }
     }
 
-    /// A reader that keeps the last known catalog versions in `folder`, and answers with
-    /// them while the bucket cannot be reached.
+    /// Makes the reader save the last known catalog versions in `dir`, and use them while the
+    /// bucket is unavailable.
     #[must_use]
-    pub fn with_last_known(self, folder: PathBuf) -> Self {
-        Self { last_known: Some(LastKnown::open(Catalog::clone(&self.catalog), folder)), ..self }
+    pub fn with_last_known(self, dir: PathBuf) -> Self {
+        Self { last_known: Some(LastKnown::open(Catalog::clone(&self.catalog), dir)), ..self }
     }
 
-    /// Begins a request of a tenant.
+    /// Starts a session for one request of a tenant.
     pub fn session(&self, tenant: TenantId) -> Arc<Session> {
         let budget = self.budgets.query(&tenant);
         Arc::new(Session {
@@ -72,53 +83,53 @@ impl Reader {
             reader: self.clone(),
             tenant,
             budget,
-            begun: Instant::now(),
+            started: Instant::now(),
             pinned: tokio::sync::Mutex::default(),
             leaders: tokio::sync::Mutex::default(),
             coverage: Mutex::default(),
         })
     }
 
-    /// The newest topology.
+    /// Returns the newest topology.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.borrow())
     }
 
-    /// Bytes that all requests hold now.
+    /// Returns the number of bytes that all sessions currently hold.
     pub fn memory_used(&self) -> usize {
         self.budgets.used()
     }
 }
 
-/// One request of one tenant. All its reads share a topology, a pinned catalog
-/// version (raised when the seam demands it) and a memory budget.
+/// One request of one tenant. All its reads share a topology, a memory budget and a pinned catalog
+/// version, which advances only if the [`seam`](crate::seam) requires it.
 pub struct Session {
     pub(crate) topology: Arc<Topology>,
     pub(crate) reader: Reader,
     pub(crate) tenant: TenantId,
     pub(crate) budget: Arc<QueryBudget>,
-    begun: Instant,
+    started: Instant,
     pinned: tokio::sync::Mutex<Option<Arc<Snapshot>>>,
     pub(crate) leaders: tokio::sync::Mutex<Option<Arc<Leaders>>>,
     coverage: Mutex<Coverage>,
 }
 
 impl Session {
-    /// The request's memory.
+    /// Returns the request's memory budget.
     pub fn budget(&self) -> Arc<QueryBudget> {
         Arc::clone(&self.budget)
     }
 
-    /// What has been read so far.
+    /// Returns the coverage of the reads so far.
     pub fn coverage(&self) -> Coverage {
         self.coverage.lock().clone()
     }
 
-    pub(crate) fn cover(&self, update: impl FnOnce(&mut Coverage)) {
+    pub(crate) fn update_coverage(&self, update: impl FnOnce(&mut Coverage)) {
         update(&mut self.coverage.lock());
     }
 
-    /// The pinned snapshot, pinned on first use.
+    /// Returns the pinned catalog snapshot. The first call pins it.
     pub(crate) async fn pin(&self) -> Result<Arc<Snapshot>, Error> {
         let mut pinned = self.pinned.lock().await;
         if let Some(snapshot) = &*pinned {
@@ -128,8 +139,8 @@ impl Session {
         let newest = match self.reader.last_known.as_ref().zip(self.topology.epoch()) {
             Some((known, epoch)) => {
                 let latest = known.latest(&self.tenant, epoch).await;
-                let Latest { snapshot, is_confirmed } = latest.map_err(error::catalog)?;
-                self.cover(|c| c.without_bucket = !is_confirmed);
+                let LatestSnapshot { snapshot, is_confirmed } = latest.map_err(error::catalog)?;
+                self.update_coverage(|c| c.without_bucket = !is_confirmed);
                 snapshot
             }
             None => self.reader.catalog.newest(&self.tenant).await.map_err(error::catalog)?,
@@ -137,38 +148,42 @@ impl Session {
         Ok(self.remember(&mut pinned, newest))
     }
 
-    /// Checks that the heads that were asked can tell all that has shipped since the pinned
-    /// version (invariant Q-4).
+    /// Checks that no partition has moved if the session uses a cached catalog version (invariant
+    /// Q-4). Only then can the queried heads report all samples that have shipped since that
+    /// version.
     ///
     /// # Errors
-    /// When that version may be old, and partitions have moved.
+    /// Fails if the pinned version may be outdated and partitions have moved.
     pub(crate) fn check_epoch(&self) -> Result<(), Error> {
         let is_old = self.coverage.lock().without_bucket;
         if is_old && self.reader.topology().epoch() != self.topology.epoch() {
-            let text = "read catalog: partitions have moved, and the bucket cannot be reached";
+            let text = "failed to read catalog: the bucket cannot be reached, and partitions have \
+                        moved since the cached catalog version was read";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         Ok(())
     }
 
-    /// The version that has what groups released which no longer tell of it: one whose partition
-    /// has moved does so for as long as a pin lives (invariant C-7). 0 within that time.
-    pub(crate) async fn released_unheard(&self) -> Result<u64, Error> {
+    /// Returns a catalog version that contains all samples shipped by former replica groups that no
+    /// longer exist. A former group keeps reporting its `released_at` for
+    /// `catalog.max_pin_duration` (invariant C-7). A session younger than that needs no such
+    /// version, so the method returns 0.
+    pub(crate) async fn released_by_expired_groups(&self) -> Result<u64, Error> {
         let catalog = &self.reader.catalog;
-        if self.begun.elapsed() < Duration::from_millis(catalog.config().pin_ms.unsigned_abs()) {
+        if self.started.elapsed() < catalog.config().max_pin_duration.0 {
             return Ok(0);
         }
         Ok(catalog.newest(&self.tenant).await.map_err(error::catalog)?.version())
     }
 
-    /// Pins a version that is at least `version`.
-    pub(crate) async fn pin_anew(&self, version: u64) -> Result<Arc<Snapshot>, Error> {
+    /// Pins `version` or a later one.
+    pub(crate) async fn repin(&self, version: u64) -> Result<Arc<Snapshot>, Error> {
         let mut pinned = self.pinned.lock().await;
         if let Some(snapshot) = pinned.as_ref().filter(|s| s.version() >= version) {
             return Ok(Arc::clone(snapshot));
         }
         self.reader.metrics.repins.inc();
-        self.cover(|c| c.repins += 1);
+        self.update_coverage(|c| c.repins += 1);
         let newest =
             self.reader.catalog.at_least(&self.tenant, version).await.map_err(error::catalog)?;
         Ok(self.remember(&mut pinned, newest))
@@ -179,7 +194,7 @@ impl Session {
         pinned: &mut Option<Arc<Snapshot>>,
         snapshot: Arc<Snapshot>,
     ) -> Arc<Snapshot> {
-        self.cover(|c| c.catalog_version = snapshot.version());
+        self.update_coverage(|c| c.catalog_version = snapshot.version());
         Arc::clone(pinned.insert(snapshot))
     }
 }

@@ -1,6 +1,5 @@
-//! A session as the engine's source: what several selectors of a query ask for
-//! is read once, and what a later one asks for is read while an earlier one is
-//! evaluated.
+//! Implements the engine's [`SeriesSource`] for a session. Identical selectors in a query share one
+//! read, and the series of later selectors are prefetched while earlier ones are evaluated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,48 +15,51 @@ use varve_promql::source::{
 
 use crate::Session;
 use crate::select_result::{Order, SelectResult};
-use crate::wide::WideRead;
+use crate::shared_reads::SharedRead;
 
-/// The share of a query's memory that a read ahead may take. One that needs
-/// more ends there, and is made again when its turn comes.
-const AHEAD: u64 = 16;
+/// Divisor applied to the query's memory limit to get the memory limit of a prefetch. A prefetch
+/// that needs more memory is aborted, and the read is repeated when its result is needed.
+const PREFETCH_BUDGET_DIVISOR: u64 = 16;
 
-/// What a read brings.
-pub(crate) type Read = Result<Arc<SelectResult>, Error>;
+/// The result of one read.
+pub(crate) type ReadResult = Result<Arc<SelectResult>, Error>;
 
 impl Session {
-    /// The session as the engine's source.
+    /// Returns the session as a series source for the engine.
     pub fn source(self: &Arc<Self>) -> Arc<dyn SeriesSource> {
         self.source_for(Vec::new())
     }
 
-    /// The same for several queries, which will select this. What some of them select of the same
-    /// series is read once.
+    /// Returns a series source for several queries that will make the given selects. Selects of the
+    /// same series share one read, even across queries.
     pub fn source_for(self: &Arc<Self>, selections: Vec<Selection>) -> Arc<dyn SeriesSource> {
-        let wide = Mutex::new(WideRead::of(selections));
-        Arc::new(Source { session: Arc::clone(self), shared: Mutex::default(), wide })
+        let cross_query = Mutex::new(SharedRead::of(selections));
+        Arc::new(Source { session: Arc::clone(self), shared: Mutex::default(), cross_query })
     }
 }
 
 struct Source {
     session: Arc<Session>,
-    /// What several selectors ask for, or one that has not come yet.
-    shared: Mutex<Vec<Sharing>>,
-    /// What several queries ask for.
-    wide: Mutex<Vec<WideRead>>,
+    /// Reads that several selectors share, or that were prefetched for a later selector.
+    shared: Mutex<Vec<PendingRead>>,
+    /// Reads that several queries share.
+    cross_query: Mutex<Vec<SharedRead>>,
 }
 
-/// A read that serves several selects.
-struct Sharing {
+/// A read whose result is kept for selects that have not been made yet.
+struct PendingRead {
     selection: Selection,
-    /// Selects that have not come yet.
+    /// Number of selects that have not used the result yet.
     left: usize,
-    gathered: Shared<BoxFuture<'static, Read>>,
+    gathered: Shared<BoxFuture<'static, ReadResult>>,
 }
 
-impl Sharing {
-    /// For the selects that ask for the same as one.
-    fn new(request: &SelectRequest, read: impl Future<Output = Read> + Send + 'static) -> Self {
+impl PendingRead {
+    /// Wraps `read` for use by all selects that are identical to `request`.
+    fn new(
+        request: &SelectRequest,
+        read: impl Future<Output = ReadResult> + Send + 'static,
+    ) -> Self {
         let (selection, left) = (request.selection.clone(), request.uses.max(1));
         Self { selection, left, gathered: read.boxed().shared() }
     }
@@ -68,25 +70,25 @@ impl Sharing {
 }
 
 impl Source {
-    /// Reads what is asked for.
+    /// Returns a new, unshared read for `request`.
     fn read(
         &self,
         request: &SelectRequest,
         budget: Arc<dyn MemoryBudget>,
-    ) -> impl Future<Output = Read> + Send + use<> {
+    ) -> impl Future<Output = ReadResult> + Send + use<> {
         let (selection, reads) = (request.selection.clone(), Arc::clone(&request.reads));
         let session = Arc::clone(&self.session);
         let order = if request.in_any_order { Order::Any } else { Order::Labels };
-        async move { session.coded(&selection, order, &budget, &reads).await.map(Arc::new) }
+        async move { session.select_encoded(&selection, order, &budget, &reads).await.map(Arc::new) }
     }
 
-    /// What is read for a select; for the same selects only once.
-    fn gathered(&self, request: &SelectRequest) -> BoxFuture<'static, Read> {
-        let Some(wide) = self.wide(request) else { return self.shared(request) };
+    /// Returns the read for a select, sharing it with other selects where possible.
+    fn gathered(&self, request: &SelectRequest) -> BoxFuture<'static, ReadResult> {
+        let Some(cross_query) = self.cross_query(request) else { return self.shared(request) };
         let own = self.read(request, Arc::clone(&request.budget));
         async move {
-            match wide.await {
-                // Rollups are chosen for the range that they are to answer.
+            match cross_query.await {
+                // Rollups are chosen for a specific range, so only raw results can be shared.
                 Ok(gathered) if gathered.is_raw() => Ok(gathered),
                 _ => own.await,
             }
@@ -94,35 +96,35 @@ impl Source {
         .boxed()
     }
 
-    /// What is read for selects of several queries, if this is one of them.
-    fn wide(&self, request: &SelectRequest) -> Option<BoxFuture<'static, Read>> {
-        let mut all = self.wide.lock();
-        let place = all.iter().position(|read| read.serves(&request.selection))?;
-        let (gathered, is_last) = all[place].take(&self.session);
+    /// Returns the read that this select shares with other queries, if there is one.
+    fn cross_query(&self, request: &SelectRequest) -> Option<BoxFuture<'static, ReadResult>> {
+        let mut all = self.cross_query.lock();
+        let index = all.iter().position(|read| read.serves(&request.selection))?;
+        let (gathered, is_last) = all[index].take(&self.session);
         if is_last {
-            all.swap_remove(place);
+            all.swap_remove(index);
         }
         Some(gathered)
     }
 
-    /// What is read for the same selects of a query.
-    fn shared(&self, request: &SelectRequest) -> BoxFuture<'static, Read> {
+    /// Returns the read that this select shares with identical selects of the same query.
+    fn shared(&self, request: &SelectRequest) -> BoxFuture<'static, ReadResult> {
         let mut shared = self.shared.lock();
-        let place = match shared.iter().position(|s| s.is_for(request)) {
-            Some(place) => place,
+        let index = match shared.iter().position(|s| s.is_for(request)) {
+            Some(index) => index,
             None => {
                 let read = self.read(request, Arc::clone(&request.budget));
                 if request.uses < 2 {
                     return read.boxed();
                 }
-                shared.push(Sharing::new(request, read));
+                shared.push(PendingRead::new(request, read));
                 shared.len() - 1
             }
         };
-        shared[place].left = shared[place].left.saturating_sub(1);
-        match shared[place].left {
-            0 => shared.swap_remove(place).gathered.boxed(),
-            _ => shared[place].gathered.clone().boxed(),
+        shared[index].left = shared[index].left.saturating_sub(1);
+        match shared[index].left {
+            0 => shared.swap_remove(index).gathered.boxed(),
+            _ => shared[index].gathered.clone().boxed(),
         }
     }
 }
@@ -139,32 +141,32 @@ impl SeriesSource for Source {
         stream::once(read).try_flatten().boxed()
     }
 
-    fn ahead(&self, request: SelectRequest) {
-        if self.wide.lock().iter().any(|read| read.serves(&request.selection)) {
+    fn prefetch(&self, request: SelectRequest) {
+        if self.cross_query.lock().iter().any(|read| read.serves(&request.selection)) {
             return;
         }
         let mut shared = self.shared.lock();
         if shared.iter().any(|s| s.is_for(&request)) {
             return;
         }
-        let limit = self.session.reader.config.max_memory_per_query.0 / AHEAD;
-        let bounded = Bounded {
+        let limit = self.session.reader.config.max_memory_per_query.0 / PREFETCH_BUDGET_DIVISOR;
+        let bounded = PrefetchBudget {
             whole: Arc::clone(&request.budget),
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
             used: AtomicUsize::new(0),
         };
-        // Ends when nobody waits for it any more.
+        // Dropping the `JoinSet` cancels the prefetch.
         let mut early = JoinSet::new();
         early.spawn(self.read(&request, Arc::new(bounded)));
         let late = self.read(&request, Arc::clone(&request.budget));
         let read = async move {
             match early.join_next().await {
                 Some(Ok(Ok(gathered))) => Ok(gathered),
-                // It was too much to be read ahead, or had bad luck.
+                // The prefetch exceeded its memory limit or failed, so read again.
                 _ => late.await,
             }
         };
-        shared.push(Sharing::new(&request, read));
+        shared.push(PendingRead::new(&request, read));
     }
 
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {
@@ -178,19 +180,26 @@ impl SeriesSource for Source {
     }
 }
 
-/// What a read ahead may take of a query's budget.
-struct Bounded {
+/// The part of a query's memory budget that a prefetch may use.
+struct PrefetchBudget {
     whole: Arc<dyn MemoryBudget>,
     limit: usize,
     used: AtomicUsize,
 }
 
-impl MemoryBudget for Bounded {
+impl MemoryBudget for PrefetchBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
         let used = self.used.fetch_add(bytes, Ordering::Relaxed);
         let taken = if used.saturating_add(bytes) > self.limit {
             let (scope, setting) = ("query", "querier.reads.max_memory_per_query");
-            Err(OverBudget { scope, limit: self.limit, used, asked: bytes, setting, largest: None })
+            Err(OverBudget {
+                scope,
+                limit: self.limit,
+                used,
+                requested: bytes,
+                setting,
+                largest: None,
+            })
         } else {
             self.whole.reserve(bytes)
         };

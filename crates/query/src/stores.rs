@@ -1,8 +1,8 @@
-//! Asking the store-gateways: every block once.
+//! Queries the store-gateways, reading each block once.
 //!
-//! Any gateway can read any block. Rendezvous hashing only decides whose
-//! cache is likely to have it; when that gateway does not answer, the next in
-//! order is asked ([`liveness`](crate::liveness)).
+//! Any gateway can read any block. Rendezvous hashing only picks the gateway that is most likely to
+//! have the block cached. If that gateway fails, the next one in order is tried
+//! ([`liveness`](crate::liveness)).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use varve_model::{Deletion, Error, ErrorKind, Matcher, TimeRange, TimeRanges};
 use varve_promql::source::Rollups;
 use varve_wire::{convert, v1};
 
-use crate::fan_out::{Ask, Gathered, Part};
+use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
 
-/// The blocks that may have an answer.
+/// The blocks that may hold data for a request, and how to read them.
 pub(crate) struct BlockPlan {
-    /// What is asked for of them.
+    /// The requested time range.
     range: TimeRange,
     blocks: Vec<BlockEntry>,
-    /// When each is asked, in their order, which may be never; empty when all are
-    /// for the whole range.
+    /// The time ranges to read from each block, in the order of `blocks`. A block with no ranges is
+    /// skipped. If the list itself is empty, the whole `range` is read from every block.
     times: Vec<TimeRanges>,
-    /// When raw blocks answer, and when rollups do.
+    /// The resolution chosen for each time range.
     pub(crate) resolutions: ResolutionPlan,
-    /// What is deleted of some of them, and may concern the series that are asked for.
+    /// The active deletions that may affect the requested series.
     deletions: Vec<Deletion>,
 }
 
@@ -44,7 +44,8 @@ impl BlockPlan {
         allowed: &Rollups,
     ) -> Self {
         let resolutions = ResolutionPlan::new(&blocks, &deletions, raw_horizon, range, allowed);
-        // They would be most of what is sent of a block of weeks, and tell a reader nothing.
+        // Clear each block's list of source blocks. Gateways do not need it, and it would dominate
+        // the request size for blocks that span weeks.
         blocks.iter_mut().for_each(|block| block.sources.clear());
         let mut times = Vec::new();
         if resolutions.is_raw() {
@@ -56,42 +57,42 @@ impl BlockPlan {
         Self { range, blocks, times, resolutions, deletions }
     }
 
-    /// The raw blocks for which rollups stand at some of these times, to be read
-    /// then.
+    /// Returns a plan that reads the raw blocks that this plan skips in favor of rollups. The new
+    /// plan is restricted to the time ranges in `at`.
     pub(crate) fn replaced(&self, at: &TimeRanges) -> Self {
-        let wanted = |b: &&BlockEntry| self.resolutions.stands_for(b) && at.overlaps(b.span());
+        let wanted = |b: &&BlockEntry| self.resolutions.is_replaced(b) && at.overlaps(b.span());
         let blocks: Vec<BlockEntry> = self.blocks.iter().filter(wanted).cloned().collect();
         let times = vec![at.clone(); blocks.len()];
         let (resolutions, deletions) = (ResolutionPlan::default(), self.deletions.clone());
         Self { range: self.range, blocks, times, resolutions, deletions }
     }
 
-    /// The places of the blocks that are asked.
-    fn asked(&self) -> impl Iterator<Item = usize> {
+    /// Returns the indexes of the blocks to read.
+    fn selected(&self) -> impl Iterator<Item = usize> {
         (0..self.blocks.len()).filter(|at| self.times.get(*at).is_none_or(|t| !t.is_empty()))
     }
 
-    /// The resolutions of the blocks that are asked.
+    /// Returns the resolutions of the blocks to read.
     pub(crate) fn resolutions(&self) -> Resolutions {
-        let all = self.asked().filter_map(|at| Resolution::from_ms(self.blocks[at].resolution));
-        all.fold(Resolutions::default(), |all, resolution| all.and(resolution.into()))
+        let all = self.selected().filter_map(|at| Resolution::from_ms(self.blocks[at].resolution));
+        all.fold(Resolutions::default(), |all, resolution| all.union(resolution.into()))
     }
 }
 
 impl Session {
-    pub(crate) async fn ask_blocks<T>(
+    pub(crate) async fn query_blocks<T>(
         self: &Arc<Self>,
         snapshot: &Snapshot,
         range: TimeRange,
         matchers: &[Matcher],
         allowed: &Rollups,
-        ask: &Ask<T>,
-    ) -> Result<Gathered<Part<T>>, Error> {
+        call: &SourceCall<T>,
+    ) -> Result<FanOutResult<SourceResponse<T>>, Error> {
         let planned = self.plan_blocks(snapshot, range, matchers, allowed).await?;
-        self.ask_planned(planned, ask).await
+        self.query_planned(planned, call).await
     }
 
-    /// The blocks that may have an answer.
+    /// Selects the blocks to read, and records them and any quarantined blocks in the coverage.
     pub(crate) async fn plan_blocks(
         &self,
         snapshot: &Snapshot,
@@ -100,46 +101,50 @@ impl Session {
         allowed: &Rollups,
     ) -> Result<BlockPlan, Error> {
         let mut blocks = snapshot.blocks(range).await.map_err(error::catalog)?;
-        let set_aside = blocks.extract_if(.., |b| b.set_aside.is_some());
-        let mut set_aside: Vec<BlockEntry> = set_aside.collect();
+        let quarantined = blocks.extract_if(.., |b| b.quarantine_reason.is_some());
+        let mut quarantined: Vec<BlockEntry> = quarantined.collect();
         let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
-        let deletions = deletions.filter(|d| d.may_concern(matchers)).cloned().collect();
+        let deletions = deletions.filter(|d| d.may_match(matchers)).cloned().collect();
         let horizon = snapshot.raw_horizon();
         let plan = BlockPlan::new(blocks, deletions, horizon, (range, matchers), allowed);
-        // Raw samples answer for rollups that cannot be read, and the other way round.
-        set_aside.retain(|b| {
+        // Report only the quarantined blocks whose data is really missing. Raw samples can
+        // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
+        // block.
+        quarantined.retain(|b| {
             let is_missing = match b.resolution {
                 0 => !plan.resolutions.times(b, range).is_empty(),
                 _ => b.min_time <= horizon,
             };
             is_missing && b.may_match(matchers, &range)
         });
-        self.note_set_aside(&set_aside);
-        self.cover(|c| {
-            c.blocks = c.blocks.max(plan.asked().count() as u64);
-            c.resolutions = c.resolutions.and(plan.resolutions());
+        self.note_quarantined(&quarantined);
+        self.update_coverage(|c| {
+            c.blocks = c.blocks.max(plan.selected().count() as u64);
+            c.resolutions = c.resolutions.union(plan.resolutions());
         });
         Ok(plan)
     }
 
-    /// Notes which of the blocks are set aside.
-    pub(crate) fn note_set_aside(&self, blocks: &[BlockEntry]) {
-        for (block, reason) in blocks.iter().filter_map(|b| Some((b, b.set_aside.as_ref()?))) {
-            self.cover(|c| c.leave_out(block, reason));
+    /// Records the quarantined blocks among `blocks` in the coverage.
+    pub(crate) fn note_quarantined(&self, blocks: &[BlockEntry]) {
+        for (block, reason) in
+            blocks.iter().filter_map(|b| Some((b, b.quarantine_reason.as_ref()?)))
+        {
+            self.update_coverage(|c| c.add_quarantined(block, reason));
         }
     }
 
-    /// Asks for what these blocks have.
-    pub(crate) async fn ask_planned<T>(
+    /// Reads the blocks of a plan from the store-gateways. Retries on other gateways if one fails.
+    pub(crate) async fn query_planned<T>(
         self: &Arc<Self>,
         plan: BlockPlan,
-        ask: &Ask<T>,
-    ) -> Result<Gathered<Part<T>>, Error> {
+        call: &SourceCall<T>,
+    ) -> Result<FanOutResult<SourceResponse<T>>, Error> {
         let gateways = self.topology.store_gateways();
         let names: Vec<String> = gateways.iter().map(Address::to_string).collect();
-        let avoided = self.reader.avoided.lock().clone();
+        let deprioritized = self.reader.deprioritized.lock().clone();
 
-        let mut left: Vec<usize> = plan.asked().collect();
+        let mut left: Vec<usize> = plan.selected().collect();
         let mut parts = Vec::new();
         let mut failed = None;
         for preference in 0..gateways.len() {
@@ -150,7 +155,7 @@ impl Session {
             for block in left.drain(..) {
                 let id = plan.blocks[block].id.to_bytes();
                 let mut order = rendezvous(&id, &names);
-                order.sort_by_key(|name| avoided.contains(*name));
+                order.sort_by_key(|name| deprioritized.contains(*name));
                 let choice = order[preference];
                 let at = names.iter().position(|n| n == choice).unwrap_or(0);
                 groups.entry(at).or_default().push(block);
@@ -158,17 +163,17 @@ impl Session {
             let (plan, has_others) = (&plan, preference + 1 < gateways.len());
             let calls = groups.into_iter().map(|(at, blocks)| async move {
                 let gateway = ("store_gateway", &gateways[at]);
-                let answer = match self.scope_of(plan, &blocks) {
-                    Ok(scope) => self.ask_watched(gateway, scope, ask, has_others).await,
+                let response = match self.scope_of(plan, &blocks) {
+                    Ok(scope) => self.call_with_liveness(gateway, scope, call, has_others).await,
                     Err(e) => Err(e),
                 };
-                (at, blocks, answer)
+                (at, blocks, response)
             });
-            for (at, blocks, answer) in future::join_all(calls).await {
-                match answer {
+            for (at, blocks, response) in future::join_all(calls).await {
+                match response {
                     Ok(part) => parts.push(part),
                     Err(e) if e.kind.is_retryable() => {
-                        self.reader.avoid(&gateways[at]);
+                        self.reader.deprioritize(&gateways[at]);
                         left.extend(blocks);
                         failed = Some(e);
                     }
@@ -178,21 +183,21 @@ impl Session {
         }
         match failed.filter(|_| !left.is_empty()) {
             Some(e) => Err(e),
-            None => Ok(Gathered { parts, heads: 0, blocks: plan }),
+            None => Ok(FanOutResult { parts, heads: 0, blocks: plan }),
         }
     }
 
-    /// The scope that names some blocks of a plan.
+    /// Builds the request scope for the plan's blocks at the given indexes.
     fn scope_of(&self, plan: &BlockPlan, some: &[usize]) -> Result<v1::Scope, Error> {
         let entry = |at: &usize| {
-            serde_json::to_vec(&plan.blocks[*at])
-                .map(Bytes::from)
-                .map_err(|e| Error::new(ErrorKind::Internal, format!("name block: {e}")))
+            serde_json::to_vec(&plan.blocks[*at]).map(Bytes::from).map_err(|e| {
+                Error::new(ErrorKind::Internal, format!("failed to encode block entry: {e}"))
+            })
         };
         let blocks = some.iter().map(entry).collect::<Result<_, _>>()?;
         let times = some.iter().filter_map(|at| plan.times.get(*at)).map(convert::times).collect();
         let needs = (!plan.resolutions.is_raw()).then(|| convert::needs(plan.resolutions.needs));
-        let applies = |d: &&Deletion| some.iter().any(|at| plan.blocks[*at].may_lose(d));
+        let applies = |d: &&Deletion| some.iter().any(|at| plan.blocks[*at].may_be_affected_by(d));
         let deletions = plan.deletions.iter().filter(applies).map(convert::deletion).collect();
         Ok(v1::Scope { blocks, times, needs, deletions, ..self.scope(plan.range) })
     }

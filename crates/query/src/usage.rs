@@ -1,9 +1,10 @@
-//! What is stored of series in a range of time, by the values of one label.
+//! Storage usage of series in a time range, grouped by the values of one label.
 //!
-//! Every source tells the hashes of its series, so that one counts once however many
-//! blocks have it. What is told of samples and bytes is added up: a sample lies in one
-//! place, in blocks or in a head. Only when a head lets go of samples meanwhile, so that
-//! blocks are read anew, those of another may count twice.
+//! Every source returns the hashes of its series, so that a series is counted once even if several
+//! blocks hold it. Sample and byte counts are summed, because each sample is either in a block or
+//! in a head. There is one exception. If a head drops shipped samples during the read, the blocks
+//! are read again at a newer catalog version. Samples that another head has already returned may
+//! then be counted twice.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,20 +12,20 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use parking_lot::Mutex;
 use varve_block::Estimate;
-use varve_model::{Error, Matcher, Seen, TimeRange};
+use varve_model::{Error, LabelHashSet, Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, OverBudget, Reservation};
 use varve_wire::{convert, v1};
 
 use crate::Session;
-use crate::fan_out::{Ask, Part};
+use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 
-/// Memory of an entry besides its value.
-const EACH: usize = 96;
+/// Memory overhead of an entry, in addition to its label value.
+const BYTES_PER_ENTRY: usize = 96;
 
-/// What is stored, by the values of a label; those without it have an empty one.
+/// Storage usage by label value. Series without the label are listed under the empty value.
 pub struct Usage {
-    /// About what there is.
+    /// The approximate numbers of series, samples and bytes for each label value.
     pub by_value: HashMap<String, Estimate>,
     _charge: Reservation,
 }
@@ -39,25 +40,25 @@ impl Usage {
             *known += more;
             return Ok(());
         }
-        self._charge.grow(value.len() + EACH)?;
+        self._charge.grow(value.len() + BYTES_PER_ENTRY)?;
         self.by_value.insert(value, more);
         Ok(())
     }
 }
 
-/// The series that any source has told of.
-struct Series {
-    seen: Seen,
+/// The hashes of the series that any source has returned.
+struct SeenSeries {
+    seen: LabelHashSet,
     charge: Reservation,
 }
 
-impl Series {
-    /// How many of them are new.
+impl SeenSeries {
+    /// Adds the hashes and returns how many of them are new.
     fn add(&mut self, hashes: &[u64]) -> Result<u64, OverBudget> {
         let before = self.seen.len();
         for hash in hashes {
             if self.seen.insert(&hash.to_le_bytes()) {
-                self.charge.grow(Seen::EACH)?;
+                self.charge.grow(LabelHashSet::BYTES_PER_ENTRY)?;
             }
         }
         Ok((self.seen.len() - before) as u64)
@@ -65,11 +66,11 @@ impl Series {
 }
 
 impl Session {
-    /// What is stored of the series that match and have samples in a range, by the
-    /// values of a label.
+    /// Returns the storage usage of the matching series that have samples in `range`, grouped by
+    /// the values of label `by`.
     ///
     /// # Errors
-    /// When a source does not answer, or there are more series than fit the budget.
+    /// Fails if a source fails or the series do not fit in the memory budget.
     pub async fn usage(
         self: &Arc<Self>,
         matchers: &[Matcher],
@@ -77,12 +78,13 @@ impl Session {
         by: &str,
     ) -> Result<Usage, Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
-        let series = Series { seen: Seen::default(), charge: Reservation::new(&budget, 0)? };
-        // Of each value its series, whichever source told of them first. What is asked
-        // again is known then.
+        let series =
+            SeenSeries { seen: LabelHashSet::default(), charge: Reservation::new(&budget, 0)? };
+        // Series are counted in shared state, when a source first returns them. Reading the blocks
+        // again therefore does not count them twice.
         let counted = Arc::new(Mutex::new((series, Usage::new(&budget)?)));
-        let ask = ask(matchers, by, &budget, &counted);
-        let parts = self.gather(range, matchers, ask).await?;
+        let call = usage_call(matchers, by, &budget, &counted);
+        let parts = self.gather(range, matchers, call).await?;
         let mut all = Usage::new(&budget)?;
         std::mem::swap(&mut all, &mut counted.lock().1);
         for part in parts {
@@ -94,27 +96,28 @@ impl Session {
     }
 }
 
-/// Asks for samples and bytes, and counts series meanwhile.
-fn ask(
+/// Returns the call that requests sample and byte counts. It adds the series counts to `counted`.
+fn usage_call(
     matchers: &[Matcher],
     by: &str,
     budget: &Arc<dyn MemoryBudget>,
-    counted: &Arc<Mutex<(Series, Usage)>>,
-) -> Ask<Usage> {
+    counted: &Arc<Mutex<(SeenSeries, Usage)>>,
+) -> SourceCall<Usage> {
     let (matchers, by) = (convert::matchers(matchers), by.to_owned());
     let (budget, counted) = (Arc::clone(budget), Arc::clone(counted));
-    Arc::new(move |Peer { mut client, patience, .. }, scope| {
+    Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
         let (scope, matchers, by) = (Some(scope), matchers.clone(), by.clone());
         let request = v1::UsageRequest { scope, matchers, by };
         let (budget, counted) = (Arc::clone(&budget), Arc::clone(&counted));
         Box::pin(async move {
             let failed = |s| varve_wire::status::error("usage", &s);
-            let answer = patience.wait(client.usage(request).map_err(failed)).await?;
-            let (mut frames, mut released_at) = (answer.into_inner(), 0);
+            let response = call_timeout.wait(client.usage(request).map_err(failed)).await?;
+            let (mut frames, mut released_at) = (response.into_inner(), 0);
             let mut found = Usage::new(&budget)?;
-            while let Some(frame) = patience.wait(frames.message().map_err(failed)).await? {
+            while let Some(frame) = call_timeout.wait(frames.message().map_err(failed)).await? {
                 released_at = released_at.max(frame.header.map_or(0, |h| h.released_at));
-                let size = |v: &v1::ValueUsage| EACH + v.value.len() + 8 * v.series.len();
+                let size =
+                    |v: &v1::ValueUsage| BYTES_PER_ENTRY + v.value.len() + 8 * v.series.len();
                 let _held = Reservation::new(&budget, frame.values.iter().map(size).sum())?;
                 for v1::ValueUsage { value, series, samples, bytes } in frame.values {
                     let (known, by_value) = &mut *counted.lock();
@@ -123,7 +126,7 @@ fn ask(
                     found.add(value, Estimate { series: 0, samples, bytes })?;
                 }
             }
-            Ok(Part { released_at, value: found })
+            Ok(SourceResponse { released_at, value: found })
         })
     })
 }

@@ -16,17 +16,21 @@ use crate::raft::{Raft, Role};
 
 impl Raft {
     /// Asks for votes; with `pre`, whether it would get them.
-    pub(crate) async fn campaign(&mut self, pre: bool, appointed: bool) -> Result<(), LogError> {
+    pub(crate) async fn campaign(
+        &mut self,
+        pre: bool,
+        leadership_transfer: bool,
+    ) -> Result<(), LogError> {
         self.heard = Instant::now();
         self.attempts += 1;
         let (term, own) = (self.term + 1, self.base.config.own);
         if !pre && !self.enter(term, own).await? {
             return Ok(());
         }
-        self.base.log.lead_in(0);
+        self.base.log.set_leader_term(0);
         self.role = Role::Candidate { pre, votes: BTreeSet::from([own]) };
         let Position { term: last_term, index: last_index } = self.base.log.end();
-        let request = VoteRequest { last_term, last_index, pre, appointed };
+        let request = VoteRequest { last_term, last_index, pre, leadership_transfer };
         for other in self.base.others() {
             self.base.send(other, term, Content::VoteRequest(request));
         }
@@ -62,7 +66,7 @@ impl Raft {
             }
             Role::Candidate { .. } => false,
         };
-        if hears_leader && !request.appointed {
+        if hears_leader && !request.leadership_transfer {
             return Ok(());
         }
         let VoteRequest { last_term, last_index, pre, .. } = request;

@@ -135,7 +135,7 @@ impl PartitionLog for Group {
     }
 
     async fn purge(&self, index: u64) -> Result<(), LogError> {
-        let index = index.min(self.log.all_but(self.retained.load(Ordering::Relaxed)));
+        let index = index.min(self.log.purge_index_keeping(self.retained.load(Ordering::Relaxed)));
         if index > self.log.purged().index {
             self.log.purge(index).await?;
         }

@@ -131,7 +131,7 @@ impl Raft {
         });
         // Before the disk has its turn.
         self.beat();
-        self.base.log.lead_in(self.term);
+        self.base.log.set_leader_term(self.term);
         let first = self.base.log.append_in(self.term, EntryKind::Blank, Bytes::new()).await;
         if let (Ok(first), Role::Leader(leader)) = (&first, &mut self.role) {
             leader.begun = first.index;
@@ -289,7 +289,7 @@ impl Raft {
     fn appoint(&mut self, id: u64) {
         let Role::Leader(leader) = &mut self.role else { return };
         leader.successor = Some(Successor { id, since: Instant::now(), told: false });
-        self.base.log.lead_in(0);
+        self.base.log.set_leader_term(0);
     }
 
     fn hand_over(&mut self) {
@@ -299,7 +299,7 @@ impl Raft {
         let has_all = leader.followers.iter().any(|f| f.id == successor.id && f.matched == end);
         if successor.since.elapsed() >= SUCCESSION {
             leader.successor = None;
-            self.base.log.lead_in(self.term);
+            self.base.log.set_leader_term(self.term);
         } else if has_all && !successor.told {
             successor.told = true;
             self.base.send(successor.id, self.term, Content::Takeover(Takeover {}));

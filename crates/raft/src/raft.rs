@@ -121,7 +121,7 @@ impl Raft {
                     Event::Barrier(reader) => self.ask_to_read(reader),
                     Event::Abdicate => self.look_for_successor(),
                     Event::Close => {
-                        self.base.log.lead_in(0);
+                        self.base.log.set_leader_term(0);
                         return Ok(());
                     }
                 }
@@ -210,7 +210,7 @@ impl Raft {
 
     /// Follows a leader from here on, or waits for one.
     pub(crate) fn step_down(&mut self, leader: u64) {
-        self.base.log.lead_in(0);
+        self.base.log.set_leader_term(0);
         self.role = Role::Follower { leader };
     }
 

@@ -1,12 +1,13 @@
-//! Applying rules to labels.
+//! Applies relabeling rules to a label set.
 
 use md5::{Digest, Md5};
 use varve_model::{Labels, LabelsBuilder, expand};
 
 use crate::{Action, Rule};
 
-/// The labels that rules make of others, one rule after the other; `None` when the series
-/// is left out. Labels that begin with `__` are changed as all others.
+/// Applies `rules` in order and returns the new labels, or `None` if a rule drops the series.
+///
+/// Labels that start with `__` get no special treatment.
 pub fn relabel(labels: &Labels, rules: &[Rule]) -> Option<Labels> {
     if rules.is_empty() {
         return Some(labels.clone());
@@ -16,7 +17,7 @@ pub fn relabel(labels: &Labels, rules: &[Rule]) -> Option<Labels> {
     kept.then(|| builder.build())
 }
 
-/// Applies one rule; whether the series is kept.
+/// Applies one rule and returns whether the series is kept.
 fn apply(labels: &mut LabelsBuilder, rule: &Rule) -> bool {
     let config = &rule.config;
     let values: Vec<&str> = config.source_labels.iter().map(|name| labels.get(name)).collect();
@@ -28,9 +29,9 @@ fn apply(labels: &mut LabelsBuilder, rule: &Rule) -> bool {
         Action::KeepEqual => return labels.get(target) == source,
         Action::DropEqual => return labels.get(target) != source,
         Action::Replace => {
-            if let Some(found) = rule.regex.captures(source.as_bytes()) {
-                let name = expand(target, &rule.regex, &found);
-                let value = expand(&config.replacement, &rule.regex, &found);
+            if let Some(captures) = rule.regex.captures(source.as_bytes()) {
+                let name = expand(target, &rule.regex, &captures);
+                let value = expand(&config.replacement, &rule.regex, &captures);
                 if !name.is_empty() {
                     labels.set(&name, &value);
                 }
@@ -45,8 +46,8 @@ fn apply(labels: &mut LabelsBuilder, rule: &Rule) -> bool {
         }
         Action::LabelMap => {
             for (name, value) in &labels.build() {
-                if let Some(found) = rule.regex.captures(name.as_bytes()) {
-                    labels.set(&expand(&config.replacement, &rule.regex, &found), value);
+                if let Some(captures) = rule.regex.captures(name.as_bytes()) {
+                    labels.set(&expand(&config.replacement, &rule.regex, &captures), value);
                 }
             }
         }
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_change_labels_as_in_prometheus() {
+    fn relabeling_matches_prometheus() {
         let labels = Labels::from_pairs([("a", "foo"), ("b", "bar"), ("c", "baz")]).unwrap();
         let cases = [
             (
@@ -108,13 +109,13 @@ mod tests {
             (r#"[{"target_label":"a","replacement":""}]"#, Some(r#"{b="bar", c="baz"}"#)),
         ];
         for (json, expected) in cases {
-            let made = relabel(&labels, &rules(json)).map(|labels| labels.to_string());
-            assert_eq!(made.as_deref(), expected, "{json}");
+            let result = relabel(&labels, &rules(json)).map(|labels| labels.to_string());
+            assert_eq!(result.as_deref(), expected, "{json}");
         }
     }
 
     #[test]
-    fn rules_that_cannot_be_applied_are_refused() {
+    fn invalid_rules_are_rejected() {
         for json in [
             r#"{"action":"replace"}"#,
             r#"{"action":"hashmod","target_label":"a"}"#,

@@ -1,27 +1,27 @@
-//! One rule as it is written, and as it is applied.
+//! Relabeling rules, as configured and as compiled.
 
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 use varve_model::compile_regex;
 
-/// What a rule does.
+/// The action of a relabeling rule. The *source* is the joined value of the rule's `source_labels`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
-    /// Sets the target label to the replacement where the source matches.
+    /// Sets the target label to the replacement if the source matches.
     #[default]
     Replace,
-    /// Leaves out series whose source does not match.
+    /// Drops series whose source does not match.
     Keep,
-    /// Leaves out series whose source matches.
+    /// Drops series whose source matches.
     Drop,
-    /// Leaves out series whose source is not the target label's value.
+    /// Drops series whose source differs from the value of the target label.
     KeepEqual,
-    /// Leaves out series whose source is the target label's value.
+    /// Drops series whose source equals the value of the target label.
     DropEqual,
-    /// Sets the target label to the source's hash modulo a number.
+    /// Sets the target label to the hash of the source modulo `modulus`.
     HashMod,
-    /// Copies labels whose names match to the names that the replacement makes.
+    /// Copies each label whose name matches to the name given by the replacement.
     LabelMap,
     /// Removes labels whose names match.
     LabelDrop,
@@ -33,24 +33,24 @@ pub enum Action {
     Uppercase,
 }
 
-/// A rule of relabelling, as in Prometheus.
+/// A relabeling rule in the Prometheus format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RelabelConfig {
-    /// Labels whose values, joined by the separator, are the source.
+    /// Labels whose values are joined with `separator` to form the source value.
     pub source_labels: Vec<String>,
-    /// What stands between them.
+    /// Separator between the values of `source_labels`.
     pub separator: String,
-    /// A regular expression that all of the source has to match.
+    /// Regular expression that must match the whole source value.
     pub regex: String,
-    /// The divisor of `hashmod`.
+    /// Modulus of the `hashmod` action.
     pub modulus: u64,
-    /// The label that is set; most actions need one.
+    /// Label that receives the result. Required by most actions.
     pub target_label: String,
-    /// Its value, with `$1` for what a group has taken.
+    /// Value written to `target_label`. `$1` refers to the first capture group of `regex`.
     pub replacement: String,
-    /// What is done: `replace`, `keep`, `drop`, `keepequal`, `dropequal`, `hashmod`, `labelmap`,
-    /// `labeldrop`, `labelkeep`, `lowercase` or `uppercase`.
+    /// Action to perform: `replace`, `keep`, `drop`, `keepequal`, `dropequal`, `hashmod`,
+    /// `labelmap`, `labeldrop`, `labelkeep`, `lowercase` or `uppercase`.
     pub action: Action,
 }
 
@@ -68,7 +68,7 @@ impl Default for RelabelConfig {
     }
 }
 
-/// A rule that can be applied.
+/// A validated relabeling rule with its compiled regular expression.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "RelabelConfig", into = "RelabelConfig")]
 pub struct Rule {
@@ -85,12 +85,13 @@ impl TryFrom<RelabelConfig> for Rule {
             Action::Keep | Action::Drop | Action::LabelMap | Action::LabelDrop | Action::LabelKeep
         );
         if needs_target && config.target_label.is_empty() {
-            return Err(format!("relabelling with action {:?} needs target_label", config.action));
+            return Err(format!("relabel action {:?} requires target_label", config.action));
         }
         if config.action == Action::HashMod && config.modulus == 0 {
-            return Err("relabelling with action HashMod needs a modulus above 0".to_owned());
+            return Err("relabel action HashMod requires a modulus greater than 0".to_owned());
         }
-        let regex = compile_regex(&config.regex).map_err(|e| format!("relabelling: {e}"))?;
+        let regex =
+            compile_regex(&config.regex).map_err(|e| format!("invalid relabel regex: {e}"))?;
         Ok(Self { config, regex })
     }
 }

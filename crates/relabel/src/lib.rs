@@ -1,5 +1,5 @@
-//! Relabelling: rules by which labels are changed and series left out, as Prometheus'
-//! `relabel_configs` have them.
+//! Relabeling: rules that rewrite labels and drop series, compatible with Prometheus'
+//! `relabel_configs`.
 
 mod apply;
 mod config;

@@ -1,4 +1,4 @@
-//! Work that may block: file work, and codecs that take long.
+//! Helpers for blocking work, such as file I/O and CPU-intensive encoding.
 
 use std::cell::Cell;
 
@@ -6,44 +6,48 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 thread_local! {
-    /// Whether this thread runs one future of [`spawn_alone`].
-    static IS_ALONE: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is running a future spawned by [`spawn_on_own_thread`].
+    static HAS_OWN_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs work on a thread that may block, as tokio's function of this name
-/// does. In a simulation (see `Steps`) the caller's thread waits for it.
+/// Runs `work` on a thread where blocking is acceptable, like [`tokio::task::spawn_blocking`].
+///
+/// In a simulation (see `SimScheduler`), the calling thread waits until the work is done.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    // Boxing compiles Tokio's task machinery once per result type instead of once per closure.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     #[cfg(feature = "failpoints")]
-    if let Some(steps) = crate::steps::Steps::of_this_thread() {
-        return steps.spawn_blocking(work);
+    if let Some(scheduler) = crate::simulation::SimScheduler::current() {
+        return scheduler.spawn_blocking(work);
     }
     tokio::task::spawn_blocking(work)
 }
 
-/// Runs a future on a thread that it has to itself, so that it [`may_block`].
-pub fn spawn_alone<T: Send + 'static>(
+/// Runs a future on a dedicated thread. [`may_block`] returns `true` inside that future.
+pub fn spawn_on_own_thread<T: Send + 'static>(
     work: impl AsyncFnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    /// Ends the mark, also after a panic: the thread goes on to other work.
-    struct Alone;
-    impl Drop for Alone {
+    /// Clears the thread's flag on drop, including after a panic, because the thread is reused.
+    struct FlagGuard;
+    impl Drop for FlagGuard {
         fn drop(&mut self) {
-            IS_ALONE.set(false);
+            HAS_OWN_THREAD.set(false);
         }
     }
     tokio::task::spawn_blocking(|| {
-        let _alone = Alone;
-        IS_ALONE.set(true);
+        let _guard = FlagGuard;
+        HAS_OWN_THREAD.set(true);
         Handle::current().block_on(work())
     })
 }
 
-/// Whether the caller holds up no other task by blocking. It then saves two changes of
-/// threads by doing such work itself.
+/// Returns whether the caller can block without delaying other tasks.
+///
+/// Such a caller can do blocking work inline, which saves two context switches.
 pub fn may_block() -> bool {
-    IS_ALONE.get()
+    HAS_OWN_THREAD.get()
 }
 
 #[cfg(test)]
@@ -51,9 +55,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn only_a_future_with_a_thread_of_its_own_may_block() {
+    async fn only_a_future_on_its_own_thread_may_block() {
         let both = async || (may_block(), tokio::spawn(async { may_block() }).await.unwrap());
-        assert_eq!(spawn_alone(both).await.unwrap(), (true, false));
+        assert_eq!(spawn_on_own_thread(both).await.unwrap(), (true, false));
         assert!(!may_block() && !spawn_blocking(may_block).await.unwrap());
     }
 }

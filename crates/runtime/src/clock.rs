@@ -1,22 +1,25 @@
-//! The clock, passed in wherever time matters.
+//! The clock abstraction, which is passed to all code that depends on time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Tells the time.
+/// A source of wall-clock and monotonic time.
 pub trait Clock: Send + Sync {
-    /// Wall-clock time in milliseconds since the Unix epoch.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch.
     fn now_ms(&self) -> i64;
-    /// A moment for measuring how long something took; never goes back.
+    /// Returns a monotonic instant for measuring elapsed time.
     fn monotonic(&self) -> Instant;
 }
 
-/// The machine's clock.
+/// The system clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the one place that reads it")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the only place that reads the wall clock"
+    )]
     fn now_ms(&self) -> i64 {
         match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
@@ -29,7 +32,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that moves only when told to.
+/// A clock for tests that advances only when it is set explicitly.
 #[derive(Debug)]
 pub struct ManualClock {
     now_ms: AtomicI64,
@@ -38,17 +41,17 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// A clock that shows `now_ms`.
+    /// Creates a clock that is set to `now_ms`.
     pub fn new(now_ms: i64) -> Self {
         Self { now_ms: AtomicI64::new(now_ms), start_ms: now_ms, origin: Instant::now() }
     }
 
-    /// Shows `now_ms` from here on.
+    /// Sets the time to `now_ms`.
     pub fn set(&self, now_ms: i64) {
         self.now_ms.store(now_ms, Ordering::SeqCst);
     }
 
-    /// Moves forward.
+    /// Advances the time by the given duration.
     pub fn advance(&self, by: Duration) {
         let ms = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         self.now_ms.fetch_add(ms, Ordering::SeqCst);

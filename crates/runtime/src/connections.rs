@@ -1,6 +1,7 @@
-//! A bound on the connections of a listener. To the system each is an open
-//! file, of which a process has so many; what is on disk must go on when many
-//! clients come.
+//! A limit on the open connections of a listener.
+//!
+//! Each connection uses a file descriptor. The limit keeps descriptors available for disk I/O when
+//! many clients connect.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,35 +10,39 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::RateLimitedLog;
 
-/// Places for the connections of one listener.
+/// The connection slots of one listener.
 #[derive(Debug)]
 pub struct Connections {
     listener: &'static str,
-    most: usize,
+    max: usize,
     free: Arc<Semaphore>,
-    told: RateLimitedLog,
+    refusal_log: RateLimitedLog,
 }
 
 impl Connections {
-    /// At most so many.
-    pub fn new(listener: &'static str, most: usize) -> Arc<Self> {
-        let most = most.min(Semaphore::MAX_PERMITS);
-        let (free, told) = (Semaphore::new(most), RateLimitedLog::new(Duration::from_secs(10)));
-        Arc::new(Self { listener, most, free: Arc::new(free), told })
+    /// Creates a limit of `max` connections. `listener` is the name of the listener's setting, for
+    /// error messages.
+    pub fn new(listener: &'static str, max: usize) -> Arc<Self> {
+        let max = max.min(Semaphore::MAX_PERMITS);
+        let (free, refusal_log) =
+            (Semaphore::new(max), RateLimitedLog::new(Duration::from_secs(10)));
+        Arc::new(Self { listener, max, free: Arc::new(free), refusal_log })
     }
 
-    /// A place for one more, for as long as it is held.
+    /// Acquires a connection slot, which is released when the permit is dropped.
     ///
     /// # Errors
-    /// When none is free: what to tell the client. The log tells it, too.
+    /// Returns a message for the client if no slot is free. The message is also logged, at most
+    /// once every ten seconds.
     pub fn acquire(&self) -> Result<OwnedSemaphorePermit, String> {
         Arc::clone(&self.free).try_acquire_owned().map_err(|_| {
-            let Self { listener, most, .. } = self;
+            let Self { listener, max, .. } = self;
             let refusal = format!(
-                "{most} connections are open, which is the limit of {listener}: it follows from the files that the process may have open (ulimit -n)"
+                "too many open connections: the limit for {listener} is {max}, which is derived \
+                 from the open file limit (ulimit -n)"
             );
-            if let Some(more) = self.told.pass(Instant::now()) {
-                tracing::warn!(more, "connection refused: {refusal}");
+            if let Some(suppressed) = self.refusal_log.pass(Instant::now()) {
+                tracing::warn!(suppressed, "connection refused: {refusal}");
             }
             refusal
         })

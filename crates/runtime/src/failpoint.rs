@@ -1,14 +1,16 @@
-//! Named places at which a test can stop, delay, fail or kill the process.
+//! Failpoints: named places in the code where a test can pause, delay, fail or kill the process.
 //!
-//! They do nothing unless the crate is built with its `failpoints` feature
-//! (tests are; releases are not). A test in the process configures them with
-//! the `fail` crate; a test of the binary through `VARVE_FAILPOINTS`, for
-//! example `ship.before-commit=panic;seal.after-manifest=1*sleep(100)`.
+//! Failpoints do nothing unless this crate is built with the `failpoints` feature, which test
+//! builds enable and release builds do not. In-process tests configure them with the `fail` crate.
+//! Tests of the binary set `VARVE_FAILPOINTS`, for example to
+//! `ship.before-commit=panic;seal.after-manifest=1*sleep(100)`.
 
 pub use ::fail;
 
-/// Passes a named place. `failpoint!("x")` can stop, delay or kill;
-/// `failpoint!("x", |_| Err(e))` can also make the function return.
+/// Declares a failpoint.
+///
+/// `failpoint!("x")` can pause, delay or kill the process. `failpoint!("x", |_| Err(e))` can also
+/// return early from the enclosing function.
 #[macro_export]
 macro_rules! failpoint {
     ($name:expr) => {
@@ -19,26 +21,26 @@ macro_rules! failpoint {
     };
 }
 
-/// Takes the failpoints named by the environment variable `VARVE_FAILPOINTS`.
+/// Configures the failpoints listed in the `VARVE_FAILPOINTS` environment variable.
 ///
 /// # Errors
-/// When the variable does not parse, or names any in a build without them.
-#[expect(clippy::disallowed_methods, reason = "this crate reads the environment for all")]
+/// Fails if the variable is malformed, or if it is set in a build without failpoints.
+#[expect(clippy::disallowed_methods, reason = "only this crate reads environment variables")]
 pub fn configure_failpoints_from_env() -> Result<(), String> {
     let Ok(points) = std::env::var("VARVE_FAILPOINTS") else { return Ok(()) };
     if !fail::has_failpoints() {
         return Err("VARVE_FAILPOINTS is set, but this build has no failpoints".to_owned());
     }
     for point in points.split(';').filter(|p| !p.trim().is_empty()) {
-        let (name, actions) = point
-            .split_once('=')
-            .ok_or_else(|| format!("VARVE_FAILPOINTS entry {point:?} is not name=actions"))?;
+        let (name, actions) = point.split_once('=').ok_or_else(|| {
+            format!("invalid VARVE_FAILPOINTS entry {point:?}: expected name=actions")
+        })?;
         if actions.trim() == "exit" {
             fail::cfg_callback(name.trim(), || std::process::exit(137))
         } else {
             fail::cfg(name.trim(), actions.trim())
         }
-        .map_err(|e| format!("VARVE_FAILPOINTS entry {point:?}: {e}"))?;
+        .map_err(|e| format!("invalid VARVE_FAILPOINTS entry {point:?}: {e}"))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Values that are made of files, and made anew when one of these changes: limits that
-//! somebody edits, certificates that are renewed.
+//! Values that are loaded from files and reloaded when the files change, such as tenant limits and
+//! TLS certificates.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,71 +8,77 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// How often files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Interval between checks for changed files.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The files that a value is made of, as they were read.
+/// A file reader that records the contents it returns, so that later changes can be detected.
 #[derive(Debug, Default)]
 pub struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
-    /// The content of a file.
+    /// Reads a file and records its content.
     ///
     /// # Errors
-    /// When it cannot be read; names it.
+    /// Fails if the file cannot be read. The message includes the path.
     pub fn read(&mut self, path: &Path) -> Result<Vec<u8>, String> {
         let content = std::fs::read(path);
         self.0.insert(path.to_owned(), content.as_ref().ok().cloned());
-        content.map_err(|e| format!("read {}: {e}", path.display()))
+        content.map_err(|e| format!("failed to read {}: {e}", path.display()))
     }
 
-    /// The content of a text file.
+    /// Reads a text file and records its content.
     ///
     /// # Errors
-    /// When it cannot be read, or is no UTF-8; names it.
+    /// Fails if the file cannot be read or is not valid UTF-8. The message includes the path.
     pub fn read_text(&mut self, path: &Path) -> Result<String, String> {
-        String::from_utf8(self.read(path)?).map_err(|e| format!("read {}: {e}", path.display()))
+        String::from_utf8(self.read(path)?)
+            .map_err(|e| format!("failed to read {}: {e}", path.display()))
     }
 
-    /// Whether one has another content by now. Times say nothing where a folder is
-    /// exchanged as a whole, as Kubernetes does it.
-    fn have_changed(&self) -> bool {
+    /// Returns whether any recorded file now has different content.
+    ///
+    /// Modification times are unreliable when a whole directory is swapped, as Kubernetes does for
+    /// mounted volumes.
+    fn any_changed(&self) -> bool {
         self.0.iter().any(|(path, content)| std::fs::read(path).ok() != *content)
     }
 }
 
-/// Makes a value of files, and another one within seconds of each change, as long as somebody
-/// has a receiver. While no value can be made of them the last one stays, and the log says why.
+/// Loads a value from files and reloads it within seconds whenever one of the files changes.
+///
+/// Reloading continues while a receiver exists. If a reload fails, the error is logged and the
+/// previous value stays in effect. `name` identifies the value in log lines.
 ///
 /// # Errors
-/// When the first value cannot be made.
-pub fn follow_files<T: Send + Sync + 'static>(
-    what: &'static str,
-    make: impl Fn(&mut Files) -> Result<T, String> + Send + 'static,
+/// Fails if the initial load fails.
+pub fn watch_files<T: Send + Sync + 'static>(
+    name: &'static str,
+    load: impl Fn(&mut Files) -> Result<T, String> + Send + 'static,
 ) -> Result<watch::Receiver<Arc<T>>, String> {
     let mut files = Files::default();
-    let (sender, receiver) = watch::channel(Arc::new(make(&mut files)?));
+    let (sender, receiver) = watch::channel(Arc::new(load(&mut files)?));
     if files.0.is_empty() {
         return Ok(receiver);
     }
     tokio::spawn(async move {
-        let mut told = String::new();
-        while tokio::time::timeout(LOOK_EVERY, sender.closed()).await.is_err() {
-            if !files.have_changed() {
+        let mut last_error = String::new();
+        while tokio::time::timeout(POLL_INTERVAL, sender.closed()).await.is_err() {
+            if !files.any_changed() {
                 continue;
             }
             let mut read = Files::default();
-            match make(&mut read) {
+            match load(&mut read) {
                 Ok(value) => {
-                    tracing::info!("{what} reloaded");
+                    tracing::info!("reloaded {name}");
                     sender.send_replace(Arc::new(value));
                     files = read;
-                    told.clear();
+                    last_error.clear();
                 }
-                // It is tried again, as other files may be what is wrong.
-                Err(error) if error != told => {
-                    tracing::error!(error, "{what} keep their last values");
-                    told = error;
+                // Log each error only once, but retry the load at every poll. The error may come
+                // from a new file that is not being watched yet.
+                Err(error) if error != last_error => {
+                    tracing::error!(error, "failed to reload {name}, keeping the previous values");
+                    last_error = error;
                 }
                 Err(_) => {}
             }
@@ -86,23 +92,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_value_follows_its_files() {
+    async fn value_is_reloaded_when_its_files_change() {
         let dir = tempfile::tempdir().unwrap();
         let [first, second] = ["first", "second"].map(|name| dir.path().join(name));
         let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
-        // The first file names the second.
+        // The first file contains the name of the second.
         write(&first, "second");
         write(&second, "1");
-        let folder = dir.path().to_owned();
-        let make = move |files: &mut Files| {
-            let name = files.read_text(&folder.join("first"))?;
-            files.read_text(&folder.join(name))?.parse::<u32>().map_err(|e| e.to_string())
+        let root = dir.path().to_owned();
+        let load = move |files: &mut Files| {
+            let name = files.read_text(&root.join("first"))?;
+            files.read_text(&root.join(name))?.parse::<u32>().map_err(|e| e.to_string())
         };
-        let mut value = follow_files("numbers", make).unwrap();
+        let mut value = watch_files("numbers", load).unwrap();
         assert_eq!(**value.borrow(), 1);
         write(&second, "none");
-        tokio::time::sleep(3 * LOOK_EVERY).await;
-        assert_eq!(**value.borrow(), 1, "what cannot be read changes nothing");
+        tokio::time::sleep(3 * POLL_INTERVAL).await;
+        assert_eq!(**value.borrow(), 1, "an invalid file leaves the value unchanged");
         write(&second, "2");
         value.changed().await.unwrap();
         assert_eq!(**value.borrow_and_update(), 2);
@@ -110,6 +116,6 @@ mod tests {
         write(&first, "third");
         value.changed().await.unwrap();
         assert_eq!(**value.borrow(), 3);
-        assert!(follow_files("numbers", |files| files.read(Path::new("/none"))).is_err());
+        assert!(watch_files("numbers", |files| files.read(Path::new("/none"))).is_err());
     }
 }

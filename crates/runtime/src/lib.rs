@@ -1,34 +1,36 @@
-//! The outside of a process, replaceable by a test: clock, shutdown,
-//! configuration, telemetry, failpoints. No network.
+//! The process environment, behind interfaces that tests can replace: clock, randomness, shutdown,
+//! configuration, logging and failpoints. This crate opens no network connections.
 //!
-//! Only this crate reads the wall clock and the environment.
+//! Only this crate reads the wall clock and environment variables.
 
 pub mod config;
 
+mod backoff;
 mod blocking;
 mod clock;
 mod connections;
 mod failpoint;
+mod fair_semaphore;
 mod files;
 mod memory_budget;
 mod memory_limit;
 mod random;
 mod shutdown;
 #[cfg(feature = "failpoints")]
-mod steps;
+mod simulation;
 mod telemetry;
-mod turns;
 
-pub use blocking::{may_block, spawn_alone, spawn_blocking};
+pub use backoff::Backoff;
+pub use blocking::{may_block, spawn_blocking, spawn_on_own_thread};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use connections::Connections;
 pub use failpoint::{configure_failpoints_from_env, fail};
-pub use files::{Files, follow_files};
+pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
+pub use files::{Files, watch_files};
 pub use memory_budget::{MemoryBudget, OverBudget, Reservation};
 pub use memory_limit::memory_limit;
-pub use random::{random_bytes, random_share};
+pub use random::{random_bytes, random_fraction};
 pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]
-pub use steps::Steps;
-pub use telemetry::{LogFormat, RateLimitedLog, init_tracing};
-pub use turns::{Outstanding, Turn, Turns};
+pub use simulation::SimScheduler;
+pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};

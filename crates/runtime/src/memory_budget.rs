@@ -1,34 +1,34 @@
-//! A budget for the memory of requests under way, shared fairly by tenants.
+//! A memory budget for in-flight requests that is shared fairly between owners (tenants).
 //!
-//! Memory is reserved before it is allocated and released when it is freed; a
-//! request over budget is refused at once and may be tried again later. An owner
-//! may hold at most three times as much as is free afterwards, so that one
-//! that asks without end still leaves a quarter to those who ask for little
-//! (dynamic thresholds: Choudhury and Hahne, IEEE/ACM Transactions on
-//! Networking 6(2), 1998).
+//! Callers reserve memory before allocating it and release the reservation after freeing it. A
+//! reservation that exceeds the budget fails immediately and can be retried later.
+//!
+//! An owner may hold at most three times as much memory as is still free. A single owner can
+//! therefore use at most three quarters of the budget. This is the dynamic threshold scheme of
+//! Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// How much more an owner may hold than what is free.
+/// Maximum ratio of one owner's reserved memory to the free memory.
 const ALPHA: u64 = 3;
 
-/// Bytes that may be reserved at once.
+/// A limit on the total number of bytes reserved at the same time.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: u64,
-    held: Mutex<Held>,
+    held: Mutex<Usage>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
-    all: u64,
-    by: HashMap<Arc<str>, u64>,
+struct Usage {
+    total: u64,
+    per_owner: HashMap<Arc<str>, u64>,
 }
 
-/// Bytes reserved for one piece of work, released on drop.
+/// Memory reserved for one request. It is released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<MemoryBudget>,
@@ -36,63 +36,64 @@ pub struct Reservation {
     bytes: u64,
 }
 
-/// The budget has not so many bytes free for this owner now.
+/// The error returned when the budget has too little free memory for an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverBudget {
-    /// Bytes held by all.
+    /// Bytes reserved by all owners.
     pub held: u64,
-    /// Bytes held by the owner who asked.
+    /// Bytes reserved by the requesting owner.
     pub by_owner: u64,
-    /// Bytes that may be held at once.
+    /// Size of the budget in bytes.
     pub limit: u64,
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self { limit, held: Mutex::default() })
     }
 
-    /// An empty reservation of an owner.
+    /// Returns an empty reservation for `owner`.
     pub fn reservation(self: &Arc<Self>, owner: &str) -> Reservation {
         Reservation { budget: Arc::clone(self), owner: owner.into(), bytes: 0 }
     }
 
-    /// Reserves bytes for one piece of work.
+    /// Reserves `bytes` for `owner`.
     ///
     /// # Errors
-    /// As for [`Reservation::grow`].
+    /// Fails under the same conditions as [`Reservation::grow`].
     pub fn reserve(self: &Arc<Self>, owner: &str, bytes: u64) -> Result<Reservation, OverBudget> {
         let mut reservation = self.reservation(owner);
         reservation.grow(bytes)?;
         Ok(reservation)
     }
 
-    /// Bytes held by all.
+    /// Returns the number of bytes reserved by all owners.
     pub fn held(&self) -> u64 {
-        self.held.lock().all
+        self.held.lock().total
     }
 }
 
 impl Reservation {
-    /// Reserves more. What is alone always gets it, so that a limit below one
-    /// piece's size stops nothing for ever.
+    /// Adds `bytes` to the reservation.
+    ///
+    /// This always succeeds if no other memory is reserved, so a request larger than the whole
+    /// budget can still make progress.
     ///
     /// # Errors
-    /// When the budget or the owner's part of it is used up; the reservation
-    /// stays as it was.
+    /// Fails if the budget or the owner's share of it is exhausted. The reservation is unchanged.
     pub fn grow(&mut self, bytes: u64) -> Result<(), OverBudget> {
         let limit = self.budget.limit;
         let mut held = self.budget.held.lock();
-        let by_owner = held.by.get(&self.owner).copied().unwrap_or(0);
-        let (all, own) = (held.all.saturating_add(bytes), by_owner.saturating_add(bytes));
-        let alone = held.all == self.bytes;
+        let by_owner = held.per_owner.get(&self.owner).copied().unwrap_or(0);
+        let (all, own) = (held.total.saturating_add(bytes), by_owner.saturating_add(bytes));
+        let alone = held.total == self.bytes;
         let fits = limit.checked_sub(all).is_some_and(|free| own <= free.saturating_mul(ALPHA));
         if !(alone || fits) {
-            return Err(OverBudget { held: held.all, by_owner, limit });
+            return Err(OverBudget { held: held.total, by_owner, limit });
         }
-        held.all = all;
-        held.by.insert(Arc::clone(&self.owner), own);
+        held.total = all;
+        held.per_owner.insert(Arc::clone(&self.owner), own);
         drop(held);
         self.bytes = self.bytes.saturating_add(bytes);
         Ok(())
@@ -105,11 +106,11 @@ impl Drop for Reservation {
             return;
         }
         let mut held = self.budget.held.lock();
-        held.all = held.all.saturating_sub(self.bytes);
-        if let Some(own) = held.by.get_mut(&self.owner) {
+        held.total = held.total.saturating_sub(self.bytes);
+        if let Some(own) = held.per_owner.get_mut(&self.owner) {
             *own = own.saturating_sub(self.bytes);
             if *own == 0 {
-                held.by.remove(&self.owner);
+                held.per_owner.remove(&self.owner);
             }
         }
     }
@@ -120,22 +121,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_bounded_and_comes_back() {
+    fn reservations_are_limited_and_released_on_drop() {
         let budget = MemoryBudget::new(100);
-        let large = budget.reserve("a", 1000).expect("is alone");
-        let refused = budget.reserve("b", 1).expect_err("is full");
+        let large = budget.reserve("a", 1000).expect("the only reservation may exceed the limit");
+        let refused = budget.reserve("b", 1).expect_err("the budget is exhausted");
         assert_eq!(refused, OverBudget { held: 1000, by_owner: 0, limit: 100 });
         drop(large);
         assert_eq!(budget.held(), 0);
         let mut grown = budget.reserve("a", 10).expect("fits");
-        grown.grow(50).expect("is alone");
+        grown.grow(50).expect("the only reservation can grow");
         assert_eq!(budget.held(), 60);
         drop(grown);
-        assert!(budget.held.lock().by.is_empty());
+        assert!(budget.held.lock().per_owner.is_empty());
     }
 
     #[test]
-    fn who_asks_without_end_leaves_room_for_others() {
+    fn greedy_owner_leaves_capacity_for_others() {
         let budget = MemoryBudget::new(1000);
         let fill = |owner: &str| {
             let mut all = Vec::new();
@@ -147,10 +148,11 @@ mod tests {
         let first = fill("first");
         assert_eq!(budget.held(), 750);
         let second = fill("second");
-        assert_eq!(second.len(), 18, "three quarters of what the first left");
-        let calm: Vec<_> = (0..4).map(|_| budget.reserve("calm", 10).expect("is little")).collect();
+        assert_eq!(second.len(), 18, "the second owner gets three quarters of the remainder");
+        let modest: Vec<_> =
+            (0..4).map(|_| budget.reserve("calm", 10).expect("small reservations fit")).collect();
         assert!(budget.held() <= 1000);
-        drop((first, second, calm));
+        drop((first, second, modest));
         assert_eq!(budget.held(), 0);
     }
 }

@@ -1,28 +1,32 @@
-//! How much memory this process may take: what its container allows, or what the machine has.
+//! Detection of the memory available to this process: the container limit, or else the machine's
+//! memory.
 
 use std::path::Path;
 use std::sync::OnceLock;
 
 use crate::config::ByteSize;
 
-/// A machine with more is taken to have other work, too. What a container allows is taken as it
-/// is.
-const SHARED: u64 = 8 << 30;
-/// What a process takes for itself and some series, before there is any work.
-const REST: u64 = 192 << 20;
+/// Maximum memory assumed to be available without a container limit. A larger machine probably runs
+/// other workloads too.
+const MAX_WITHOUT_LIMIT: u64 = 8 << 30;
+/// Memory that an idle process with a few series uses.
+const BASELINE: u64 = 192 << 20;
 
-/// The memory that this process may take, in bytes.
+/// Returns the memory that this process may use, in bytes.
 pub fn memory_limit() -> u64 {
     static LIMIT: OnceLock<u64> = OnceLock::new();
     *LIMIT.get_or_init(|| limit(|path| std::fs::read_to_string(path).ok()))
 }
 
 impl ByteSize {
-    /// So many parts of 125 of the memory that this process has for its work: a default that
-    /// fits small containers and large ones. Of 8 GiB one part is 64 MiB.
-    pub fn of_memory(parts: u64) -> Self {
+    /// Returns the fraction `parts / 125` of the usable memory, which is the memory limit minus the
+    /// memory of an idle process, but at least a quarter of the limit.
+    ///
+    /// Default sizes use this function so that they scale with the container. With a memory limit
+    /// of 8 GiB, one part is 64 MiB.
+    pub fn memory_share(parts: u64) -> Self {
         let limit = memory_limit();
-        Self(limit.saturating_sub(REST).max(limit / 4) / 125 * parts)
+        Self(limit.saturating_sub(BASELINE).max(limit / 4) / 125 * parts)
     }
 }
 
@@ -31,9 +35,9 @@ fn limit(read: impl Fn(&str) -> Option<String>) -> u64 {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().trim_end_matches(" kB").parse::<u64>().ok().map(|kib| kib * 1024)
     });
-    let total = total.unwrap_or(SHARED);
+    let total = total.unwrap_or(MAX_WITHOUT_LIMIT);
     let groups = read("/proc/self/cgroup").unwrap_or_default();
-    // NUMBER:CONTROLLERS:PATH, where version 2 of control groups names no controllers.
+    // Each line is ID:CONTROLLERS:PATH. The controller list is empty in cgroup v2.
     let files = groups.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         match controllers {
@@ -42,8 +46,9 @@ fn limit(read: impl Fn(&str) -> Option<String>) -> u64 {
             _ => None,
         }
     });
-    // Each group above may allow less. Within a container the path may be that of its machine,
-    // of which only the end is there.
+    // Check all ancestor cgroups, because any of them may set a lower limit. This also covers
+    // containers, where the listed path may be the host's path although only the container's own
+    // cgroup is mounted.
     let allowed = files.flat_map(|(root, path, file)| {
         let groups = Path::new(path).ancestors();
         groups.map(move |group| {
@@ -51,7 +56,7 @@ fn limit(read: impl Fn(&str) -> Option<String>) -> u64 {
         })
     });
     let allowed = allowed.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min();
-    allowed.filter(|allowed| *allowed < total).unwrap_or(total.min(SHARED))
+    allowed.filter(|allowed| *allowed < total).unwrap_or(total.min(MAX_WITHOUT_LIMIT))
 }
 
 #[cfg(test)]
@@ -59,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_smallest_limit_counts() {
+    fn smallest_cgroup_limit_applies() {
         const GIB: u64 = 1 << 30;
         let check = |files: &[(&str, &str)], want: u64| {
             let read = |path: &str| {
@@ -78,7 +83,7 @@ mod tests {
         check(&[large, new, pod], 8 * GIB);
         check(&[large, new, pod, kube], 16 * GIB);
         check(&[small, new, pod, kube], 4 * GIB);
-        // As a container sees its own group.
+        // Inside a container, the container's own cgroup is mounted at the root.
         let own = ("/sys/fs/cgroup/memory.max", "536870912\n");
         check(&[large, ("/proc/self/cgroup", "0::/\n"), own], GIB / 2);
         let old = ("/proc/self/cgroup", "5:cpu:/\n4:memory:/docker/1\n0::/docker/1\n");

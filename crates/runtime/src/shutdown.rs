@@ -1,8 +1,8 @@
-//! Ordered shutdown: components register by name and stage, wait for their
-//! stage, clean up, and complete; later stages wait for earlier ones.
+//! Staged graceful shutdown.
 //!
-//! Stage 0 stops first (the listeners), higher stages later (what they fed).
-//! Every five seconds the log names who is still pending.
+//! Each component registers with a name and a stage, waits until its stage is canceled, cleans up
+//! and drops its token. Stage 0 (the listeners) stops first, and each later stage waits for all
+//! earlier ones. Components that are still pending are logged every five seconds.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The process' shutdown, held by the binary.
+/// The shutdown coordinator of a process. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Shutdown {
     inner: Arc<Inner>,
@@ -33,7 +33,7 @@ struct Stage {
     pending: Vec<&'static str>,
 }
 
-/// One component's part in the shutdown; dropping it completes the part.
+/// One component's shutdown registration. Dropping the token marks the component as stopped.
 pub struct ShutdownToken {
     inner: Arc<Inner>,
     stage: u8,
@@ -42,12 +42,12 @@ pub struct ShutdownToken {
 }
 
 impl Shutdown {
-    /// A shutdown that nobody has asked for.
+    /// Creates a coordinator with no registered components.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Registers a component. Its token is cancelled once all lower stages have completed.
+    /// Registers a component. Its token is canceled once all lower stages have completed.
     pub fn register(&self, stage: u8, name: &'static str) -> ShutdownToken {
         let mut stages = self.inner.stages.lock();
         let entry = stages.entry(stage).or_default();
@@ -56,29 +56,29 @@ impl Shutdown {
         ShutdownToken { inner: Arc::clone(&self.inner), stage, name, token }
     }
 
-    /// Asks for the shutdown, from anywhere (such as for a signal).
+    /// Requests a shutdown, for example in response to a signal.
     pub fn request(&self) {
         self.inner.requested.cancel();
     }
 
-    /// Asks for it because the process cannot go on.
-    pub fn fail(&self, why: impl Display) {
-        self.inner.fail(&why);
+    /// Requests a shutdown because of a fatal error.
+    pub fn fail(&self, cause: impl Display) {
+        self.inner.fail(&cause);
     }
 
-    /// Why the process could not go on; `None` when it could.
+    /// Returns the fatal error that caused the shutdown, if any.
     pub fn failure(&self) -> Option<&str> {
         self.inner.failure.get().map(String::as_str)
     }
 
-    /// Waits until somebody asks for the shutdown.
+    /// Waits until a shutdown is requested.
     pub async fn requested(&self) {
         self.inner.requested.cancelled().await;
     }
 
-    /// Stops stage after stage; gives up after `deadline`.
+    /// Stops all stages in order, waiting at most `deadline` in total.
     ///
-    /// Returns the names of those who were still pending, none when all is done.
+    /// Returns the names of the components that did not stop in time.
     pub async fn run(&self, deadline: Duration) -> Vec<&'static str> {
         self.request();
         let numbers: Vec<u8> = self.inner.stages.lock().keys().copied().collect();
@@ -103,7 +103,7 @@ impl Shutdown {
                 return;
             }
             if tokio::time::timeout(Duration::from_secs(5), completed).await.is_err() {
-                tracing::info!(stage, ?pending, "shutdown waits");
+                tracing::info!(stage, ?pending, "waiting for components to stop");
             }
         }
     }
@@ -114,31 +114,31 @@ impl Shutdown {
 }
 
 impl ShutdownToken {
-    /// Waits until it is this component's turn to stop.
+    /// Waits until this component should stop.
     pub async fn cancelled(&self) {
         self.token.cancelled().await;
     }
 
-    /// Whether it is this component's turn to stop.
+    /// Returns whether this component should stop.
     pub fn is_cancelled(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// A plain token for the tasks below this component.
+    /// Returns a cancellation token for this component's own tasks.
     pub fn token(&self) -> CancellationToken {
         self.token.clone()
     }
 
-    /// Asks for the shutdown of the whole process, which cannot go on.
-    pub fn fail(&self, why: impl Display) {
-        self.inner.fail(&why);
+    /// Requests a shutdown of the whole process because of a fatal error.
+    pub fn fail(&self, cause: impl Display) {
+        self.inner.fail(&cause);
     }
 }
 
 impl Inner {
-    /// Of several failures the first is kept: others follow from it.
-    fn fail(&self, why: &dyn Display) {
-        let _ = self.failure.set(why.to_string());
+    /// Records only the first failure, because later ones are usually its consequences.
+    fn fail(&self, cause: &dyn Display) {
+        let _ = self.failure.set(cause.to_string());
         self.requested.cancel();
     }
 }
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn stages_stop_in_order_and_laggards_are_named() {
+    async fn stages_stop_in_order_and_stuck_components_are_reported() {
         let shutdown = Shutdown::new();
         let order = Arc::new(Mutex::new(Vec::new()));
         for (stage, name) in [(1, "second"), (0, "first")] {

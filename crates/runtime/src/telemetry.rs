@@ -1,5 +1,5 @@
-//! Logs: structured, to standard error, as text or JSON; and a gate for
-//! messages that bad input could otherwise repeat a million times.
+//! Structured logging to standard error, and rate limiting for messages that bad input can trigger
+//! repeatedly.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,31 +9,42 @@ use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// One readable line an event.
+    /// One human-readable line per event.
     #[default]
     Text,
-    /// One JSON object an event.
+    /// One JSON object per event.
     Json,
 }
 
-/// Starts logging. `filter` is in `tracing`'s syntax (`info`, `warn,varve_head=debug`).
+/// Parses a log filter, such as `info` or `warn,varve_head=debug`.
 ///
 /// # Errors
-/// When the filter does not parse, or logging was started before.
-pub fn init_tracing(filter: &str, format: LogFormat) -> Result<(), String> {
-    // A lone word is a module to `tracing`, and a typing error here: it would
-    // silence all others.
-    let lone = |part: &&str| !part.contains(['=', '[']) && part.parse::<LevelFilter>().is_err();
-    if let Some(word) = filter.split(',').map(str::trim).find(lone) {
+/// Fails if the filter is malformed or names an unknown level.
+pub fn parse_log_filter(filter: &str) -> Result<EnvFilter, String> {
+    // `tracing` treats a bare word as a module name. A misspelled level would therefore silence all
+    // other modules, so it is rejected.
+    let is_bare_word =
+        |part: &&str| !part.contains(['=', '[']) && part.parse::<LevelFilter>().is_err();
+    if let Some(word) = filter.split(',').map(str::trim).find(is_bare_word) {
         return Err(format!(
-            "log filter {filter:?}: {word:?} is no level (off, error, warn, info, debug, trace); a module has one behind it, as in varve_head=debug"
+            "invalid log filter {filter:?}: {word:?} is not a level (off, error, warn, info, \
+             debug, trace); to filter by module, use module=level, as in varve_head=debug"
         ));
     }
-    let filter = EnvFilter::try_new(filter).map_err(|e| format!("log filter {filter:?}: {e}"))?;
+    EnvFilter::try_new(filter).map_err(|e| format!("invalid log filter {filter:?}: {e}"))
+}
+
+/// Initializes logging. `filter` uses the syntax of `tracing`, such as `info` or
+/// `warn,varve_head=debug`.
+///
+/// # Errors
+/// Fails if the filter is invalid or logging is already initialized.
+pub fn init_tracing(filter: &str, format: LogFormat) -> Result<(), String> {
+    let filter = parse_log_filter(filter)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
@@ -42,27 +53,28 @@ pub fn init_tracing(filter: &str, format: LogFormat) -> Result<(), String> {
         LogFormat::Text => builder.try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     }
-    .map_err(|e| format!("start logging: {e}"))
+    .map_err(|e| format!("failed to initialize logging: {e}"))
 }
 
-/// Lets one message through per interval and counts the rest.
+/// A rate limiter for a log message. It allows one message per interval and counts the rest.
 #[derive(Debug)]
 pub struct RateLimitedLog {
-    every: Duration,
+    interval: Duration,
     last: Mutex<Option<Instant>>,
     suppressed: AtomicU64,
 }
 
 impl RateLimitedLog {
-    /// A gate that opens once every `every`.
-    pub const fn new(every: Duration) -> Self {
-        Self { every, last: Mutex::new(None), suppressed: AtomicU64::new(0) }
+    /// Creates a limiter that allows one message per `interval`.
+    pub const fn new(interval: Duration) -> Self {
+        Self { interval, last: Mutex::new(None), suppressed: AtomicU64::new(0) }
     }
 
-    /// Whether to log now; if so, how many messages were held back since.
+    /// Returns `Some` if a message may be logged now, with the number of messages suppressed since
+    /// the previous one.
     pub fn pass(&self, now: Instant) -> Option<u64> {
         let mut last = self.last.lock();
-        if last.is_some_and(|l| now.saturating_duration_since(l) < self.every) {
+        if last.is_some_and(|l| now.saturating_duration_since(l) < self.interval) {
             self.suppressed.fetch_add(1, Ordering::Relaxed);
             return None;
         }

@@ -1,5 +1,5 @@
-//! Frames of `Store.Select`: parts of an answer on the wire, with a dictionary
-//! of the timestamp vectors that the chunks of one frame share.
+//! The wire encoding of `Store.Select` responses. Each frame carries one [`SelectPart`] and a
+//! dictionary of the timestamp vectors that its chunks share.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tonic::Status;
 use varve_block::{
-    ChunkKind, EncodedChunk, EncodedRollup, EncodedSeries, EncodedWindows, Integers,
+    ChunkKind, EncodedChunk, EncodedRollup, EncodedSeries, EncodedWindows, IntegerSlice,
 };
 use varve_model::rollup::Resolution;
 use varve_model::{Error, Labels};
@@ -15,14 +15,14 @@ use varve_wire::{convert, v1};
 
 use crate::in_process::{PartStream, SelectPart};
 
-/// The parts of an answer as frames, each made when it is asked for.
-pub fn written(parts: PartStream) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
+/// Converts a stream of parts to a stream of frames. Each frame is encoded when it is polled.
+pub fn write_frames(parts: PartStream) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
     parts.map_ok(write_frame).boxed()
 }
 
-/// The frame of a part.
+/// Encodes one part as a frame.
 pub fn write_frame(part: SelectPart) -> v1::SelectFrame {
-    let mut times = Times::default();
+    let mut times = TimesDictionary::default();
     let series = part.series.into_iter().map(|series| v1::SeriesChunks {
         labels: convert::labels(&series.labels),
         chunks: series.chunks.into_iter().map(|c| write_chunk(c, &mut times)).collect(),
@@ -34,11 +34,11 @@ pub fn write_frame(part: SelectPart) -> v1::SelectFrame {
     v1::SelectFrame { header, times: times.all, series, rollups }
 }
 
-fn write_rollup(rollup: EncodedRollup, times: &mut Times) -> v1::SeriesRollup {
+fn write_rollup(rollup: EncodedRollup, times: &mut TimesDictionary) -> v1::SeriesRollup {
     let EncodedRollup { labels, resolution, needs, chunks, windows, deleted } = rollup;
     let chunks = chunks.into_iter().map(|c| write_chunk(c, times)).collect();
-    let mut integers = |Integers { coded, first, count }| {
-        let vector = times.place(coded);
+    let mut integers = |IntegerSlice { encoded, first, count }| {
+        let vector = times.intern(encoded);
         Some(v1::Integers { vector, first: first as u32, count: count as u32 })
     };
     let windows = windows.into_iter().map(|w| v1::Windows {
@@ -57,7 +57,7 @@ fn write_rollup(rollup: EncodedRollup, times: &mut Times) -> v1::SeriesRollup {
     }
 }
 
-fn write_chunk(c: EncodedChunk, times: &mut Times) -> v1::Chunk {
+fn write_chunk(c: EncodedChunk, times: &mut TimesDictionary) -> v1::Chunk {
     let c = c.into_stored();
     let kind = match c.kind {
         ChunkKind::Float | ChunkKind::Stream => v1::chunk::Kind::Float,
@@ -67,30 +67,30 @@ fn write_chunk(c: EncodedChunk, times: &mut Times) -> v1::Chunk {
         kind: kind.into(),
         min_time: c.min_time,
         max_time: c.max_time,
-        times: times.place(c.times),
-        picked: c.picked,
+        times: times.intern(c.times),
+        time_mask: c.time_mask,
         values: c.values,
         starts: c.starts,
         count: c.count,
     }
 }
 
-/// The timestamp vectors of a frame, each once.
+/// The deduplicated timestamp vectors of a frame.
 #[derive(Default)]
-struct Times {
+struct TimesDictionary {
     all: Vec<Bytes>,
-    known: HashMap<Bytes, u32, foldhash::fast::RandomState>,
-    /// The vector that was asked for last: neighbours often share theirs.
+    indexes: HashMap<Bytes, u32, foldhash::fast::RandomState>,
+    /// The most recently used vector and its index. Adjacent chunks often share a vector.
     last: Option<(Bytes, u32)>,
 }
 
-impl Times {
-    fn place(&mut self, times: Bytes) -> u32 {
+impl TimesDictionary {
+    fn intern(&mut self, times: Bytes) -> u32 {
         let same = |t: &Bytes| t.as_ptr() == times.as_ptr() && t.len() == times.len();
         if let Some((_, at)) = self.last.as_ref().filter(|(last, _)| same(last)) {
             return *at;
         }
-        let at = *self.known.entry(times.clone()).or_insert_with_key(|times| {
+        let at = *self.indexes.entry(times.clone()).or_insert_with_key(|times| {
             self.all.push(times.clone());
             self.all.len() as u32 - 1
         });
@@ -99,12 +99,12 @@ impl Times {
     }
 }
 
-/// The part of a frame.
+/// Decodes a frame.
 ///
 /// # Errors
-/// When labels are not canonical, or a chunk refers to times that are not there.
+/// Fails if a label set is not canonically encoded or a chunk refers to a missing vector.
 pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
-    let corrupt = |what: String| Error::new(varve_model::ErrorKind::Corrupt, what);
+    let corrupt = |message: String| Error::new(varve_model::ErrorKind::Corrupt, message);
     let released_at = frame.header.map_or(0, |h| h.released_at);
     let times = frame.times;
     let read_chunk = |c: v1::Chunk| {
@@ -119,9 +119,9 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
             max_time: c.max_time,
             count: c.count,
             times: times.ok_or_else(|| {
-                corrupt(format!("frame has no timestamp vector {} for a chunk", c.times))
+                corrupt(format!("chunk references missing timestamp vector {}", c.times))
             })?,
-            picked: c.picked,
+            time_mask: c.time_mask,
             values: c.values,
             starts: c.starts,
         })
@@ -133,13 +133,13 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
     };
     let read_integers = |i: Option<v1::Integers>| {
         let v1::Integers { vector, first, count } = i.unwrap_or_default();
-        let coded = times.get(vector as usize).cloned();
-        let missing = || corrupt(format!("frame has no vector {vector} for windows"));
-        let coded = coded.ok_or_else(missing)?;
-        Ok::<_, Error>(Integers { coded, first: first as usize, count: count as usize })
+        let encoded = times.get(vector as usize).cloned();
+        let missing = || corrupt(format!("rollup windows reference missing vector {vector}"));
+        let encoded = encoded.ok_or_else(missing)?;
+        Ok::<_, Error>(IntegerSlice { encoded, first: first as usize, count: count as usize })
     };
     let read_windows = |w: v1::Windows| {
-        let columns = |_| corrupt("frame has windows that lack columns".to_owned());
+        let columns = |_| corrupt("frame has rollup windows with missing columns".to_owned());
         Ok::<_, Error>(EncodedWindows {
             windows: read_integers(w.windows)?,
             ages: read_integers(w.ages)?,
@@ -149,7 +149,7 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
     };
     let read_rollup = |s: v1::SeriesRollup| {
         let resolution = Resolution::from_ms(s.resolution.into()).ok_or_else(|| {
-            corrupt(format!("frame has rollups of {} ms, which is no resolution", s.resolution))
+            corrupt(format!("frame has rollups with unknown resolution {} ms", s.resolution))
         })?;
         let labels: Labels = convert::read_labels(&s.labels)?;
         let chunks = s.chunks.into_iter().map(read_chunk).collect::<Result<_, Error>>()?;
@@ -166,11 +166,11 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use varve_model::rollup::Needs;
+    use varve_model::rollup::RollupNeeds;
     use varve_model::{FloatSamples, HistogramSamples, TimeRange};
 
     #[test]
-    fn series_survive_frames_and_share_their_times() {
+    fn frames_round_trip_and_deduplicate_timestamps() {
         let series: Vec<EncodedSeries> = (0..5)
             .map(|i| {
                 let labels = Labels::from_pairs([("a", i.to_string())]).expect("valid");
@@ -180,12 +180,12 @@ mod tests {
             })
             .collect();
         let chunks = series[0].chunks.clone();
-        let integers = Integers { coded: chunks[0].times.clone(), first: 3, count: 6 };
+        let integers = IntegerSlice { encoded: chunks[0].times.clone(), first: 3, count: 6 };
         let windows = EncodedWindows { windows: integers, ..EncodedWindows::default() };
         let rollups = vec![EncodedRollup {
             labels: series[0].labels.clone(),
             resolution: Resolution::FiveMinutes,
-            needs: Needs { sum: true, ..Needs::default() },
+            needs: RollupNeeds { sum: true, ..RollupNeeds::default() },
             chunks,
             windows: vec![windows],
             deleted: TimeRange::new(3, 5).into(),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_without_its_times_is_refused() {
+    fn chunk_with_missing_timestamp_vector_is_rejected() {
         let chunk = v1::Chunk { times: 1, ..Default::default() };
         let series = vec![v1::SeriesChunks { labels: Bytes::new(), chunks: vec![chunk] }];
         let frame = v1::SelectFrame { series, times: vec![Bytes::new()], ..Default::default() };

@@ -1,6 +1,6 @@
-//! The in-process source: the ingester and store-gateway of the querier's own
-//! process, whose series are taken as they are, without a wire between
-//! (decision 12). Other processes answer in [`frames`].
+//! Direct reads from an ingester or store-gateway that runs in the querier's own process. Series
+//! are passed by value, without protobuf encoding (design decision 12). Sources in other processes
+//! send [`frames`] instead.
 //!
 //! [`frames`]: crate::frames
 
@@ -10,14 +10,15 @@ use varve_block::{EncodedRollup, EncodedSeries};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 
-/// About how many bytes a part may hold before the next one is begun. One
-/// series is never split, so a part can be larger by one series.
+/// Target size of a `SelectPart`, in bytes. A series is never split, so a part can exceed the
+/// target by the size of one series.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// A part of the answer to a select: whole series, still coded.
+/// One part of a select response: whole series, with their chunks still encoded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SelectPart {
-    /// Of a head: the version to which it last released data; otherwise 0.
+    /// The catalog version that contains all samples that the head has dropped after shipping. 0 if
+    /// the source is not a head.
     pub released_at: u64,
     /// Series with raw samples.
     pub series: Vec<EncodedSeries>,
@@ -26,49 +27,50 @@ pub struct SelectPart {
 }
 
 impl SelectPart {
-    /// Whether it has no series.
+    /// Returns whether the part has no series.
     pub fn is_empty(&self) -> bool {
         self.series.is_empty() && self.rollups.is_empty()
     }
 
-    /// Bytes of memory behind its series.
+    /// Returns the memory used by the part's series, in bytes.
     pub fn memory(&self) -> usize {
         let series = self.series.iter().map(EncodedSeries::memory).sum::<usize>();
         series + self.rollups.iter().map(EncodedRollup::memory).sum::<usize>()
     }
 }
 
-/// The answer to a select.
+/// The response to a select, as a stream of parts.
 pub type PartStream = BoxStream<'static, Result<SelectPart, Status>>;
 
 /// A source of series within this process.
 #[async_trait]
 pub trait InProcessSource: InProcessLabels {
-    /// What the call `Store.Select` answers; of a head at least one part, which
-    /// says what was released.
+    /// Runs the equivalent of `Store.Select`. A head always returns at least one part, which
+    /// carries its `released_at`.
     ///
     /// # Errors
-    /// As the call: here when the read cannot begin, in place of a part when
-    /// it cannot go on.
+    /// The same errors as the gRPC call. They are returned directly if the read cannot start, and
+    /// as a stream item if it fails later.
     async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status>;
 }
 
-/// A question for label names or values.
+/// A request for label names or label values.
 #[derive(Debug)]
 pub enum LabelsRequest {
-    /// That of `Store.LabelNames`.
+    /// A `Store.LabelNames` request.
     Names(v1::LabelNamesRequest),
-    /// That of `Store.LabelValues`.
+    /// A `Store.LabelValues` request.
     Values(v1::LabelValuesRequest),
 }
 
-/// A source of label names and values within this process: any `Store`, called directly.
+/// A source of label names and values within this process. Every `Store` implements it with a
+/// direct call.
 #[async_trait]
 pub trait InProcessLabels: Send + Sync {
-    /// What the call answers.
+    /// Returns one page of label names or values.
     ///
     /// # Errors
-    /// As the call.
+    /// The same errors as the gRPC call.
     async fn labels(&self, request: LabelsRequest) -> Result<Response<v1::LabelsResponse>, Status>;
 }
 
@@ -82,36 +84,37 @@ impl<T: Store> InProcessLabels for T {
     }
 }
 
-/// Gathers series into parts of about [`PART_BYTES`].
+/// Collects series into parts of about [`PART_BYTES`].
 #[derive(Debug)]
 pub struct PartBuilder {
     part: SelectPart,
     bytes: usize,
-    /// No part was given out yet.
+    /// Whether no part has been returned yet.
     first: bool,
 }
 
 impl PartBuilder {
-    /// A builder of parts that all say so.
+    /// Creates a builder whose parts all carry `released_at`.
     pub fn new(released_at: u64) -> Self {
         Self { part: SelectPart { released_at, ..SelectPart::default() }, bytes: 0, first: true }
     }
 
-    /// Adds one series; returns a part when it is full.
+    /// Adds one series. Returns the current part if it is now full.
     pub fn push(&mut self, series: EncodedSeries) -> Option<SelectPart> {
         self.bytes += series.memory();
         self.part.series.push(series);
         (self.bytes >= PART_BYTES).then(|| self.flush())
     }
 
-    /// Adds the rollups of one series; returns a part when it is full.
+    /// Adds the rollups of one series. Returns the current part if it is now full.
     pub fn push_rollup(&mut self, series: EncodedRollup) -> Option<SelectPart> {
         self.bytes += series.memory();
         self.part.rollups.push(series);
         (self.bytes >= PART_BYTES).then(|| self.flush())
     }
 
-    /// The last part; also when there was no series at all.
+    /// Returns the remaining series as the last part. If no series was ever added, returns one
+    /// empty part.
     pub fn finish(mut self) -> Option<SelectPart> {
         (self.first || !self.part.is_empty()).then(|| self.flush())
     }
@@ -131,19 +134,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_bounded_and_an_empty_answer_still_has_one() {
+    fn parts_are_bounded_and_empty_response_has_one_part() {
         let mut builder = PartBuilder::new(3);
         let labels = Labels::from_pairs([("a", "x".repeat(1000))]).expect("valid");
         let one = || EncodedSeries { labels: labels.clone(), chunks: Vec::new() };
         let all: Vec<SelectPart> = (0..3000).filter_map(|_| builder.push(one())).collect();
-        let last = builder.finish().expect("is the rest");
+        let last = builder.finish().expect("the remaining series form a last part");
         assert!(all.len() >= 2 && all.iter().chain([&last]).all(|p| p.released_at == 3));
         let bytes = |p: &SelectPart| p.series.iter().map(EncodedSeries::memory).sum::<usize>();
         assert!(all.iter().all(|p| (PART_BYTES..PART_BYTES + 2000).contains(&bytes(p))));
         let count: usize = all.iter().chain([&last]).map(|p| p.series.len()).sum();
         assert_eq!(count, 3000);
 
-        let empty = PartBuilder::new(4).finish().expect("says what was released");
+        let empty = PartBuilder::new(4).finish().expect("an empty part still carries released_at");
         assert_eq!(empty, SelectPart { released_at: 4, ..SelectPart::default() });
     }
 }

@@ -1,6 +1,11 @@
-//! Answers of the `Store` service, which ingesters and store-gateways give and
-//! queriers read: parts of a select, their [`frames`] on the wire, [`lists`] in
-//! pages, the [`usage`] of storage, and the [`in_process`] way that has no wire.
+//! Responses of the `Store` gRPC service, which ingesters and store-gateways produce and queriers
+//! consume.
+//!
+//! - [`frames`]: the wire encoding of select results.
+//! - [`in_process`]: select results that are passed within a process, without encoding.
+//! - [`lists`]: paginated label names, label values and label sets.
+//! - [`stream`]: response streams that cannot be truncated silently.
+//! - [`usage`]: storage usage by label value.
 
 pub mod frames;
 pub mod in_process;

@@ -1,4 +1,4 @@
-//! Frames in which a source tells what is stored by the values of a label.
+//! Builds the frames of a `Store.Usage` response, which reports stored data by label value.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use varve_block::Estimate;
 use varve_model::Labels;
 use varve_wire::v1;
 
-/// Bytes of one frame, about.
+/// Approximate maximum size of one frame, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// The frames of some series, each with what it has.
+/// Groups the estimates of `all` series by the value of label `by`, and splits the result into
+/// frames. Always returns at least one frame.
 pub fn frames(
     by: &str,
     released_at: u64,

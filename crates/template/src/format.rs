@@ -1,10 +1,10 @@
-//! Go's `Printf` and `Sprint`.
+//! Implementations of Go's `fmt.Sprintf` and `fmt.Sprint`.
 
 use varve_promql::number::{general, general_digits};
 
 use crate::value::Value;
 
-/// What a verb says beside its letter: `%-8.2f`.
+/// The flags, width and precision of a formatting verb such as `%-8.2f`.
 #[derive(Default)]
 struct Verb {
     left: bool,
@@ -16,10 +16,10 @@ struct Verb {
     precision: Option<usize>,
 }
 
-/// The widest field, and the most digits, that are made.
+/// Maximum width and precision. Larger values are clamped.
 const MAX_WIDTH: usize = 1_000;
 
-/// `Sprintf`.
+/// Formats `values` like Go's `Sprintf`.
 pub(crate) fn printf(format: &str, values: &[Value]) -> String {
     let mut out = String::new();
     let (mut rest, mut values) = (format, values.iter());
@@ -37,7 +37,7 @@ pub(crate) fn printf(format: &str, values: &[Value]) -> String {
         }
         match values.next() {
             None => out.push_str(&format!("%!{letter}(MISSING)")),
-            Some(value) => out.push_str(&verb.padded(verb.show(letter, value), value)),
+            Some(value) => out.push_str(&verb.padded(verb.format_value(letter, value), value)),
         }
     }
     out.push_str(rest);
@@ -48,7 +48,8 @@ pub(crate) fn printf(format: &str, values: &[Value]) -> String {
     out
 }
 
-/// `Sprint`: spaces only between values of which neither is a text.
+/// Formats `values` like Go's `Sprint`, which adds a space between two values if neither is a
+/// string.
 pub(crate) fn print(values: &[Value]) -> String {
     let mut out = String::new();
     let mut after_text = true;
@@ -88,8 +89,8 @@ impl Verb {
         (verb, after)
     }
 
-    fn show(&self, letter: char, value: &Value) -> String {
-        let cut = |text: &str| match self.precision {
+    fn format_value(&self, letter: char, value: &Value) -> String {
+        let truncate = |text: &str| match self.precision {
             Some(n) => text.chars().take(n).collect(),
             None => text.to_owned(),
         };
@@ -109,14 +110,14 @@ impl Verb {
                 .unwrap_or('\u{fffd}')
                 .to_string(),
             ('t', Value::Bool(on)) => on.to_string(),
-            ('s' | 'v', Value::Text(text)) if letter == 's' || !self.sharp => cut(text),
+            ('s' | 'v', Value::Text(text)) if letter == 's' || !self.sharp => truncate(text),
             ('q' | 'v', Value::Text(text)) => varve_promql::parse::quote(text),
             ('x', Value::Text(text)) => text.bytes().map(|b| format!("{b:02x}")).collect(),
             ('v', _) => value.to_string(),
-            ('s', Value::Int(_) | Value::Float(_) | Value::Bool(_)) => wrong(letter, value),
+            ('s', Value::Int(_) | Value::Float(_) | Value::Bool(_)) => bad_verb(letter, value),
             ('s', _) => value.to_string(),
             ('d', Value::Span(span)) => span.0.to_string(),
-            _ => wrong(letter, value),
+            _ => bad_verb(letter, value),
         }
     }
 
@@ -138,7 +139,7 @@ impl Verb {
         if letter.is_ascii_uppercase() { text.to_uppercase() } else { text }
     }
 
-    /// With the sign that a flag asks for.
+    /// Adds the sign that the `+` or space flag requests.
     fn signed(&self, has_sign: bool, text: String) -> String {
         match (has_sign || text.starts_with('+'), self.plus, self.space) {
             (false, true, _) => format!("+{text}"),
@@ -165,8 +166,8 @@ impl Verb {
     }
 }
 
-/// What Go writes where a verb does not fit.
-fn wrong(letter: char, value: &Value) -> String {
+/// Returns Go's output for a verb that does not apply to the value's type.
+fn bad_verb(letter: char, value: &Value) -> String {
     format!("%!{letter}({}={value})", value.type_name())
 }
 

@@ -1,15 +1,15 @@
-//! Templates of alerts: the language of Go's `text/template` with the functions that
-//! Prometheus adds, as labels and annotations of alerting rules are written in.
+//! Templates for the labels and annotations of alerting rules: Go's `text/template` language with
+//! the functions that Prometheus adds.
 //!
-//! A [`Template`] is parsed once and expanded for each alert. What it costs is bounded:
-//! nesting, steps and the length of what it makes.
+//! A [`Template`] is parsed once and expanded for each alert. Nesting depth, execution steps and
+//! output length are bounded.
 
 pub use functions::query_escape;
 
+mod exec;
 mod format;
 mod functions;
 mod parse;
-mod run;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -22,38 +22,38 @@ use std::collections::HashMap;
 use varve_model::Labels;
 use varve_promql::value::{InstantSample, Value as Number};
 
-/// A template that has been parsed.
+/// A parsed template.
 #[derive(Clone, Debug)]
 pub struct Template {
     main: Vec<tree::Node>,
-    /// By `define` and `block`.
+    /// The templates declared with `define` and `block`.
     named: HashMap<String, Vec<tree::Node>>,
 }
 
-/// Why a template makes no text.
+/// An error in parsing or executing a template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It is none.
+    /// The template is not valid.
     #[error("error parsing template: {0}")]
     Parse(String),
-    /// It fails for this alert.
+    /// Execution failed for the given data.
     #[error("error executing template: {0}")]
-    Run(String),
+    Execute(String),
 }
 
-/// What a template is expanded for.
+/// The data with which a template is expanded.
 pub struct Data<'a> {
-    /// `$labels`: those of the series, its name among them.
+    /// `$labels`: the labels of the series, including its metric name.
     pub labels: &'a Labels,
-    /// `$externalLabels`
+    /// `$externalLabels`: the labels in `ruler.external_labels`.
     pub external_labels: &'a Labels,
-    /// `$externalURL`
+    /// `$externalURL`: the URL under which users reach Varve.
     pub external_url: &'a str,
-    /// `$value`
+    /// `$value`: the value of the sample.
     pub value: &'a Number,
-    /// `now`, in milliseconds since the epoch.
+    /// The result of the `now` function, in milliseconds since the epoch.
     pub now_ms: i64,
-    /// Answers `query`: the samples of an instant query, or why there are none.
+    /// The implementation of the `query` function, which evaluates an instant query.
     pub query: &'a dyn Fn(&str) -> Result<Vec<InstantSample>, String>,
 }
 
@@ -61,22 +61,22 @@ impl Template {
     /// Parses a template.
     ///
     /// # Errors
-    /// When it is none; also when it names a function or a variable that is not there.
+    /// Fails on a syntax error, or if the template uses an undefined function or variable.
     pub fn parse(text: &str) -> Result<Self, Error> {
         parse::parse(text).map_err(Error::Parse)
     }
 
-    /// Whether it may ask the storage, which takes time.
+    /// Returns whether expanding the template may run a query.
     pub fn has_queries(&self) -> bool {
         let nodes = self.main.iter().chain(self.named.values().flatten());
         nodes.into_iter().any(tree::Node::has_queries)
     }
 
-    /// The text that it makes.
+    /// Expands the template with `data`.
     ///
     /// # Errors
-    /// When a function fails, or it takes too many steps or makes too long a text.
+    /// Fails if a function fails, or if the step, depth or output limit is exceeded.
     pub fn expand(&self, data: &Data<'_>) -> Result<String, Error> {
-        run::expand(self, data).map_err(Error::Run)
+        exec::expand(self, data).map_err(Error::Execute)
     }
 }

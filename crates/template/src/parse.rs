@@ -1,4 +1,4 @@
-//! From text to the syntax tree.
+//! The template parser.
 
 use std::collections::HashMap;
 
@@ -8,60 +8,60 @@ use crate::scan::Scanner;
 use crate::tree::{Branch, Command, Node, Operand, Pipeline};
 use crate::value::Value;
 
-/// How deeply actions and parentheses may nest.
+/// Maximum nesting depth of actions and parentheses.
 const MAX_DEPTH: usize = 64;
-/// Variables that are set before a template begins.
-pub(crate) const GIVEN: [(&str, &str); 4] = [
+/// The predefined variables, and the fields of the alert that they refer to.
+pub(crate) const PREDEFINED_VARIABLES: [(&str, &str); 4] = [
     ("$labels", "Labels"),
     ("$externalLabels", "ExternalLabels"),
     ("$externalURL", "ExternalURL"),
     ("$value", "Value"),
 ];
 
-type Parsed<T> = Result<T, String>;
+type ParseResult<T> = Result<T, String>;
 
 struct Parser<'a> {
     scan: Scanner<'a>,
-    /// Names that are known here.
+    /// The variables that are in scope.
     variables: Vec<String>,
     named: HashMap<String, Vec<Node>>,
     depth: usize,
     loops: usize,
 }
 
-/// How a list of nodes ended.
+/// The token that ended a list of nodes.
 enum End {
-    Text,
-    /// `end`.
+    Eof,
+    /// An `end` action.
     Block,
-    /// `else`, with the scanner behind it.
+    /// An `else` action. The scanner is positioned after the keyword.
     Else,
 }
 
-pub(crate) fn parse(text: &str) -> Parsed<Template> {
-    let variables = std::iter::once("$").chain(GIVEN.map(|(name, _)| name));
+pub(crate) fn parse(text: &str) -> ParseResult<Template> {
+    let variables = std::iter::once("$").chain(PREDEFINED_VARIABLES.map(|(name, _)| name));
     let variables = variables.map(str::to_owned).collect();
     let scan = Scanner { rest: text };
     let mut parser = Parser { scan, variables, named: HashMap::new(), depth: 0, loops: 0 };
     match parser.nodes()? {
-        (main, End::Text) => Ok(Template { main, named: parser.named }),
+        (main, End::Eof) => Ok(Template { main, named: parser.named }),
         (_, End::Block) => Err("unexpected {{end}}".to_owned()),
         (_, End::Else) => Err("unexpected {{else}}".to_owned()),
     }
 }
 
 impl Parser<'_> {
-    fn deeper(&mut self) -> Parsed<()> {
+    fn enter_nested(&mut self) -> ParseResult<()> {
         self.depth += 1;
         match self.depth > MAX_DEPTH {
-            true => Err(format!("it nests deeper than {MAX_DEPTH} levels")),
+            true => Err(format!("exceeded maximum nesting depth ({MAX_DEPTH})")),
             false => Ok(()),
         }
     }
 
-    /// Nodes up to the end of the text, or of the action that they stand in.
-    fn nodes(&mut self) -> Parsed<(Vec<Node>, End)> {
-        self.deeper()?;
+    /// Parses nodes up to the end of the input or the next `end` or `else`.
+    fn nodes(&mut self) -> ParseResult<(Vec<Node>, End)> {
+        self.enter_nested()?;
         let mut nodes = Vec::new();
         let end = loop {
             let (text, rest) = match self.scan.rest.split_once("{{") {
@@ -77,7 +77,7 @@ impl Parser<'_> {
             }
             let Some(rest) = rest else {
                 self.scan.rest = "";
-                break End::Text;
+                break End::Eof;
             };
             self.scan.rest = if trims { &rest[1..] } else { rest };
             self.scan.spaces();
@@ -96,10 +96,10 @@ impl Parser<'_> {
         Ok((nodes, end))
     }
 
-    /// One action behind its braces; the end of the list when it is one.
-    fn action(&mut self, nodes: &mut Vec<Node>) -> Parsed<Option<End>> {
+    /// Parses one action after its `{{`. Returns `Some` if the action ends the current list.
+    fn action(&mut self, nodes: &mut Vec<Node>) -> ParseResult<Option<End>> {
         let before = self.scan.rest;
-        let known = self.variables.len();
+        let scope_len = self.variables.len();
         let node = match self.scan.name() {
             "end" => {
                 self.close()?;
@@ -145,30 +145,30 @@ impl Parser<'_> {
                 let pipeline = self.pipeline()?;
                 self.close()?;
                 nodes.push(Node::Print(pipeline));
-                // Variables stay until the list ends.
+                // Declared variables stay in scope until the list ends.
                 return Ok(None);
             }
         };
-        self.variables.truncate(known);
+        self.variables.truncate(scope_len);
         nodes.push(node);
         Ok(None)
     }
 
-    /// The rest of `if`, `with` or `range`.
-    fn branch(&mut self) -> Parsed<Branch> {
-        self.deeper()?;
-        let known = self.variables.len();
+    /// Parses the rest of an `if`, `with` or `range` after its keyword.
+    fn branch(&mut self) -> ParseResult<Branch> {
+        self.enter_nested()?;
+        let scope_len = self.variables.len();
         let pipeline = self.pipeline()?;
         self.close()?;
         let (then, end) = self.nodes()?;
         let otherwise = match end {
             End::Block => Vec::new(),
-            End::Text => return Err("unexpected EOF".to_owned()),
+            End::Eof => return Err("unexpected EOF".to_owned()),
             End::Else => {
                 let spaced = self.scan.spaces();
                 let before = self.scan.rest;
                 match self.scan.name() {
-                    // Both end with one `end`.
+                    // A chained `else if` or `else with` shares the `end` of the outer branch.
                     "if" if spaced => vec![Node::If(self.branch()?)],
                     "with" if spaced => vec![Node::With(self.branch()?)],
                     _ => {
@@ -177,18 +177,18 @@ impl Parser<'_> {
                         match self.nodes()? {
                             (nodes, End::Block) => nodes,
                             (_, End::Else) => return Err("unexpected {{else}}".to_owned()),
-                            (_, End::Text) => return Err("unexpected EOF".to_owned()),
+                            (_, End::Eof) => return Err("unexpected EOF".to_owned()),
                         }
                     }
                 }
             }
         };
-        self.variables.truncate(known);
+        self.variables.truncate(scope_len);
         self.depth -= 1;
         Ok(Branch { pipeline, then, otherwise })
     }
 
-    fn define(&mut self, name: String) -> Parsed<()> {
+    fn define(&mut self, name: String) -> ParseResult<()> {
         let outside = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let loops = std::mem::take(&mut self.loops);
         let (nodes, End::Block) = self.nodes()? else {
@@ -200,22 +200,22 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn quoted_name(&mut self) -> Parsed<String> {
+    fn quoted_name(&mut self) -> ParseResult<String> {
         self.scan.spaces();
         match self.scan.peek() {
             Some('"' | '`') => self.scan.string(),
-            _ => Err("a template's name stands in quotes".to_owned()),
+            _ => Err("template name must be a quoted string".to_owned()),
         }
     }
 
-    /// Whether the action ends here.
+    /// Skips whitespace and returns whether the action ends here.
     fn at_end(&mut self) -> bool {
         self.scan.spaces();
         self.scan.rest.starts_with("}}") || self.scan.rest.starts_with("-}}")
     }
 
-    /// The braces that end an action.
-    fn close(&mut self) -> Parsed<()> {
+    /// Consumes the braces that close an action.
+    fn close(&mut self) -> ParseResult<()> {
         self.scan.spaces();
         if self.scan.eat("-}}") {
             self.scan.rest = self.scan.rest.trim_start();
@@ -230,7 +230,7 @@ impl Parser<'_> {
         }
     }
 
-    fn pipeline(&mut self) -> Parsed<Pipeline> {
+    fn pipeline(&mut self) -> ParseResult<Pipeline> {
         let mut pipeline = self.declaration()?;
         loop {
             self.scan.spaces();
@@ -246,8 +246,8 @@ impl Parser<'_> {
         Ok(pipeline)
     }
 
-    /// `$a, $b :=` or `$a =`, where it stands there.
-    fn declaration(&mut self) -> Parsed<Pipeline> {
+    /// Parses an optional `$a, $b :=` or `$a =` at the start of a pipeline.
+    fn declaration(&mut self) -> ParseResult<Pipeline> {
         self.scan.spaces();
         let before = self.scan.rest;
         let mut variables = Vec::new();
@@ -271,7 +271,7 @@ impl Parser<'_> {
         Ok(Pipeline { variables, assigns, commands: Vec::new() })
     }
 
-    fn command(&mut self) -> Parsed<Command> {
+    fn command(&mut self) -> ParseResult<Command> {
         let operand = self.operand()?;
         let mut arguments = Vec::new();
         while self.scan.spaces() && !self.at_end() && !self.scan.rest.starts_with(['|', ')']) {
@@ -284,13 +284,13 @@ impl Parser<'_> {
         Ok(Command { operand, arguments })
     }
 
-    /// One operand with the fields that follow it.
-    fn operand(&mut self) -> Parsed<Operand> {
+    /// Parses one operand and any field accesses that follow it.
+    fn operand(&mut self) -> ParseResult<Operand> {
         let operand = match self.scan.peek() {
             None => return Err("unclosed action".to_owned()),
             Some('(') => {
                 self.scan.eat("(");
-                self.deeper()?;
+                self.enter_nested()?;
                 let pipeline = self.pipeline()?;
                 self.depth -= 1;
                 self.scan.spaces();
@@ -333,7 +333,7 @@ impl Parser<'_> {
         self.fields(operand)
     }
 
-    fn fields(&mut self, of: Operand) -> Parsed<Operand> {
+    fn fields(&mut self, base: Operand) -> ParseResult<Operand> {
         let mut names = Vec::new();
         while self.scan.eat(".") {
             match self.scan.name() {
@@ -341,6 +341,6 @@ impl Parser<'_> {
                 name => names.push(name.to_owned()),
             }
         }
-        Ok(if names.is_empty() { of } else { Operand::Fields(Box::new(of), names) })
+        Ok(if names.is_empty() { base } else { Operand::Fields(Box::new(base), names) })
     }
 }

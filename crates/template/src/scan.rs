@@ -1,8 +1,8 @@
-//! Reading the characters of a template: names, numbers and strings.
+//! The lexer for names, numbers and strings in templates.
 
 use crate::value::Value;
 
-/// A place in a text.
+/// A cursor over the remaining input.
 pub(crate) struct Scanner<'a> {
     pub(crate) rest: &'a str,
 }
@@ -18,15 +18,15 @@ impl<'a> Scanner<'a> {
         rest.is_some()
     }
 
-    /// Takes characters as long as they are such.
-    pub(crate) fn take_while(&mut self, takes: impl Fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|c| !takes(c)).unwrap_or(self.rest.len());
+    /// Consumes and returns the longest prefix whose characters satisfy `predicate`.
+    pub(crate) fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
+        let end = self.rest.find(|c| !predicate(c)).unwrap_or(self.rest.len());
         let (taken, rest) = self.rest.split_at(end);
         self.rest = rest;
         taken
     }
 
-    /// Whether there were spaces, which are gone now.
+    /// Skips whitespace and returns whether there was any.
     pub(crate) fn spaces(&mut self) -> bool {
         !self.take_while(|c| matches!(c, ' ' | '\t' | '\r' | '\n')).is_empty()
     }
@@ -35,7 +35,7 @@ impl<'a> Scanner<'a> {
         self.take_while(|c| c.is_alphanumeric() || c == '_')
     }
 
-    /// `5`, `0x1F`, `1_000`, `1e3`, `-0.5`.
+    /// Parses a number such as `5`, `0x1F`, `1_000`, `1e3` or `-0.5`.
     pub(crate) fn number(&mut self) -> Result<Value, String> {
         let mut before = ' ';
         let taken = self.rest.find(|c: char| {
@@ -67,7 +67,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// What stands in quotes, with escapes in those of two strokes.
+    /// Parses a raw string in backquotes, or a string with escapes in double quotes.
     pub(crate) fn string(&mut self) -> Result<String, String> {
         if self.eat("`") {
             let (raw, rest) = self.rest.split_once('`').ok_or("unterminated raw quoted string")?;
@@ -88,17 +88,17 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A character in single quotes: its number.
+    /// Parses a character constant in single quotes into its code point.
     pub(crate) fn quoted_character(&mut self) -> Result<Value, String> {
         self.rest = &self.rest[1..];
-        let found = self.character()?;
+        let c = self.character()?;
         match self.eat("'") {
-            true => Ok(Value::Int(i64::from(u32::from(found)))),
+            true => Ok(Value::Int(i64::from(u32::from(c)))),
             false => Err("malformed character constant".to_owned()),
         }
     }
 
-    /// One character, or the escape that stands for one.
+    /// Parses one character or escape sequence.
     fn character(&mut self) -> Result<char, String> {
         let mut characters = self.rest.chars();
         let first = characters.next().ok_or("unterminated character constant")?;
@@ -122,7 +122,7 @@ impl<'a> Scanner<'a> {
             '\\' | '"' | '\'' => return Ok(escape),
             _ => return Err(format!("unknown escape \\{escape}")),
         };
-        let taken = self.rest.get(..digits).ok_or("escape is cut short")?;
+        let taken = self.rest.get(..digits).ok_or("truncated escape sequence")?;
         let code = u32::from_str_radix(taken, 16).ok().and_then(char::from_u32);
         self.rest = &self.rest[digits..];
         code.ok_or_else(|| format!("bad escape \\{escape}{taken}"))

@@ -1,4 +1,4 @@
-//! Templates and what Prometheus 3.16 made of them.
+//! Tests that compare template output with the output of Prometheus 3.16.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ fn labels(text: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(text.iter().copied()).unwrap()
 }
 
-/// The answers of the queries that the table has.
-fn answer(query: &str) -> Result<Vec<InstantSample>, String> {
+/// Returns fixed results for the queries that the test cases use.
+fn fake_query(query: &str) -> Result<Vec<InstantSample>, String> {
     let sample = |pairs: &[(&str, &str)], value: f64| InstantSample {
         labels: labels(pairs),
         time_ms: 0,
@@ -56,26 +56,24 @@ fn answer(query: &str) -> Result<Vec<InstantSample>, String> {
     })
 }
 
-fn expand(template: &str, of: &Labels, value: f64) -> Result<String, String> {
+fn expand(template: &str, series: &Labels, value: f64) -> Result<String, String> {
     let template = Template::parse(template).map_err(|e| e.to_string())?;
     let data = Data {
-        labels: of,
+        labels: series,
         external_labels: &labels(&[("region", "eu")]),
         external_url: "http://prom.example:9090/sub",
         value: &Value::Float(value),
         now_ms: 1_800_000_000_500,
-        query: &answer,
+        query: &fake_query,
     };
     template.expand(&data).map_err(|e| e.to_string())
 }
 
-/// The table lies beside the repository, where it was recorded.
+/// Each line of the file is a template and the output that Prometheus 3.16 produced for it.
 #[test]
 fn templates_expand_as_in_prometheus() {
-    let Some(folder) = std::env::var_os("VARVE_EXPECTED_DIR") else { return };
-    let path = std::path::Path::new(&folder).join("template-cases.jsonl");
-    let cases = std::fs::read_to_string(path).unwrap();
-    let mut wrong = Vec::new();
+    let cases = include_str!("../testdata/template-cases.jsonl");
+    let mut mismatches = Vec::new();
     for line in cases.lines() {
         let case: Json = serde_json::from_str(line).unwrap();
         let text = |name: &str| case[name].as_str().unwrap_or_default().to_owned();
@@ -85,15 +83,15 @@ fn templates_expand_as_in_prometheus() {
             Json::String(text) => text.parse().unwrap(),
             number => number.as_f64().unwrap(),
         };
-        let made = expand(&text("template"), &Labels::from_pairs(pairs).unwrap(), value);
-        let as_expected = match (&made, text("error").is_empty()) {
-            (Ok(made), true) => *made == text("output"),
+        let output = expand(&text("template"), &Labels::from_pairs(pairs).unwrap(), value);
+        let as_expected = match (&output, text("error").is_empty()) {
+            (Ok(output), true) => *output == text("output"),
             (Err(_), false) => true,
             _ => false,
         };
         if !as_expected {
-            wrong.push(format!(
-                "{} -> {made:?}, not {}{}",
+            mismatches.push(format!(
+                "{} -> {output:?}, not {}{}",
                 text("template"),
                 text("output"),
                 text("error")
@@ -101,17 +99,17 @@ fn templates_expand_as_in_prometheus() {
         }
     }
     assert!(
-        wrong.is_empty(),
+        mismatches.is_empty(),
         "{} of {}:\n{}",
-        wrong.len(),
+        mismatches.len(),
         cases.lines().count(),
-        wrong.join("\n")
+        mismatches.join("\n")
     );
 }
 
 #[test]
-fn the_templates_of_stock_rules_expand() {
-    let of = labels(&[("instance", "web-1:9100"), ("job", "node"), ("namespace", "shop")]);
+fn common_alert_templates_expand() {
+    let series = labels(&[("instance", "web-1:9100"), ("job", "node"), ("namespace", "shop")]);
     let cases = [
         (
             "Pod {{ $labels.namespace }}/{{ $labels.pod }} is crash looping ({{ printf \"%.2f\" $value }} / 10 minutes).",
@@ -132,13 +130,13 @@ fn the_templates_of_stock_rules_expand() {
         ),
     ];
     for (template, expected) in cases {
-        assert_eq!(expand(template, &of, 0.968).as_deref(), Ok(expected), "{template}");
+        assert_eq!(expand(template, &series, 0.968).as_deref(), Ok(expected), "{template}");
     }
 }
 
 #[test]
-fn no_template_takes_for_ever_or_all_memory() {
-    let of = labels(&[]);
+fn execution_time_and_memory_are_bounded() {
+    let series = labels(&[]);
     let cases = [
         "{{ range 10000000000 }}{{ end }}".to_owned(),
         "{{ range 1000000 }}{{ printf \"%999d\" 1 }}{{ end }}".to_owned(),
@@ -148,6 +146,6 @@ fn no_template_takes_for_ever_or_all_memory() {
         "{{ if true }}{{ else if true }}".repeat(50_000),
     ];
     for template in cases {
-        assert!(expand(&template, &of, 1.0).is_err(), "{}", &template[..30]);
+        assert!(expand(&template, &series, 1.0).is_err(), "{}", &template[..30]);
     }
 }

@@ -1,8 +1,8 @@
-//! Times and durations, with the methods that templates call.
+//! Go's time and duration types, with the methods that templates can call.
 
 use std::fmt;
 
-use varve_model::date::Civil;
+use varve_model::date::CivilTime;
 
 use crate::value::Value;
 
@@ -24,17 +24,17 @@ const MONTHS: [&str; 12] = [
 const DAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// A moment in UTC, in nanoseconds since the epoch.
+/// A time in UTC, in nanoseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Time(pub(crate) i64);
 
-/// A length of time, in nanoseconds.
+/// A duration in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span(pub(crate) i64);
 
 impl Time {
-    fn civil(self) -> Civil {
-        Civil::from_unix(self.0.div_euclid(SECOND))
+    fn civil(self) -> CivilTime {
+        CivilTime::from_unix(self.0.div_euclid(SECOND))
     }
 
     pub(crate) fn method(self, name: &str, arguments: &[Value]) -> Result<Value, String> {
@@ -61,13 +61,13 @@ impl Time {
         })
     }
 
-    /// As Go formats a time: the layout shows how 2006-01-02 15:04:05 would look.
+    /// Formats the time like Go. `layout` shows how 2006-01-02 15:04:05 would be formatted.
     fn format(self, layout: &str) -> String {
         let t = self.civil();
         let twelve = (t.hour + 11) % 12 + 1;
         let half = if t.hour < 12 { "AM" } else { "PM" };
         let (month, day) = (MONTHS[t.month as usize - 1], DAYS[t.weekday as usize]);
-        // The longest that fits comes first.
+        // Longer patterns come first, so that the longest match wins.
         let parts: [(&str, String); 31] = [
             ("January", month.to_owned()),
             ("Monday", day.to_owned()),
@@ -103,17 +103,19 @@ impl Time {
         ];
         let (mut out, mut rest) = (String::new(), layout);
         while let Some(first) = rest.chars().next() {
-            let Some((part, shown)) = parts.iter().find(|(part, _)| rest.starts_with(part)) else {
+            let Some((part, formatted)) = parts.iter().find(|(part, _)| rest.starts_with(part))
+            else {
                 out.push(first);
                 rest = &rest[first.len_utf8()..];
                 continue;
             };
             if !matches!(first, '.' | ',') {
-                out.push_str(shown);
+                out.push_str(formatted);
                 rest = &rest[part.len()..];
                 continue;
             }
-            // A fraction of a second, as long as its zeros or at most its nines.
+            // Format fractional seconds. A layout such as `.000` prints exactly that many digits,
+            // and `.999` omits trailing zeros.
             let digit = &part[1..];
             let digits = rest[1..].chars().take_while(|c| digit.starts_with(*c)).count();
             let fraction = format!("{:09}", self.0.rem_euclid(SECOND));
@@ -137,16 +139,16 @@ impl fmt::Display for Time {
 
 impl Span {
     pub(crate) fn method(self, name: &str, arguments: &[Value]) -> Result<Value, String> {
-        let of = |unit: i64| Value::Float(self.0 as f64 / unit as f64);
+        let in_unit = |unit: i64| Value::Float(self.0 as f64 / unit as f64);
         Ok(match (name, arguments) {
-            ("Hours", []) => of(3_600 * SECOND),
-            ("Minutes", []) => of(60 * SECOND),
-            ("Seconds", []) => of(SECOND),
+            ("Hours", []) => in_unit(3_600 * SECOND),
+            ("Minutes", []) => in_unit(60 * SECOND),
+            ("Seconds", []) => in_unit(SECOND),
             ("Milliseconds", []) => Value::Int(self.0 / 1_000_000),
             ("Round", [Value::Int(unit) | Value::Span(Self(unit))]) if *unit > 0 => {
                 let (rest, half) = (self.0 % unit, unit - unit / 2);
-                let away = if rest.abs() >= half { unit * rest.signum() } else { 0 };
-                Value::Span(Self(self.0 - rest + away))
+                let round_up = if rest.abs() >= half { unit * rest.signum() } else { 0 };
+                Value::Span(Self(self.0 - rest + round_up))
             }
             ("Truncate", [Value::Int(unit) | Value::Span(Self(unit))]) if *unit > 0 => {
                 Value::Span(Self(self.0 - self.0 % unit))
@@ -157,13 +159,13 @@ impl Span {
     }
 }
 
-/// `25h1m1.5s`, `1µs`, `0s`.
+/// Formats like Go: `25h1m1.5s`, `1µs`, `0s`.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ns = self.0.unsigned_abs();
         let sign = if self.0 < 0 { "-" } else { "" };
-        // Digits behind the point, without zeros at the end.
-        let shown = |ns: u64, unit: u64| {
+        // Formats `ns` in `unit`s, without trailing zeros.
+        let formatted = |ns: u64, unit: u64| {
             let digits = unit.ilog10() as usize;
             let text = format!("{}.{:0digits$}", ns / unit, ns % unit);
             if unit == 1 {
@@ -175,11 +177,11 @@ impl fmt::Display for Span {
         match ns {
             0 => f.write_str("0s"),
             1..1_000 => write!(f, "{sign}{ns}ns"),
-            1_000..1_000_000 => write!(f, "{sign}{}µs", shown(ns, 1_000)),
-            1_000_000..1_000_000_000 => write!(f, "{sign}{}ms", shown(ns, 1_000_000)),
+            1_000..1_000_000 => write!(f, "{sign}{}µs", formatted(ns, 1_000)),
+            1_000_000..1_000_000_000 => write!(f, "{sign}{}ms", formatted(ns, 1_000_000)),
             _ => {
                 let (hours, minutes) = (ns / 3_600_000_000_000, ns / 60_000_000_000 % 60);
-                let seconds = shown(ns % 60_000_000_000, 1_000_000_000);
+                let seconds = formatted(ns % 60_000_000_000, 1_000_000_000);
                 f.write_str(sign)?;
                 if hours > 0 {
                     write!(f, "{hours}h")?;
@@ -193,7 +195,7 @@ impl fmt::Display for Span {
     }
 }
 
-fn no_method(of: &str, name: &str, arguments: &[Value]) -> String {
-    let given: Vec<_> = arguments.iter().map(Value::type_name).collect();
-    format!("a {of} has no method {name}({})", given.join(", "))
+fn no_method(type_name: &str, name: &str, arguments: &[Value]) -> String {
+    let types: Vec<_> = arguments.iter().map(Value::type_name).collect();
+    format!("{type_name} has no method {name}({})", types.join(", "))
 }

@@ -3,11 +3,11 @@
 use crate::functions::Function;
 use crate::value::Value;
 
-/// What stands between the actions of a template, and the actions.
+/// Literal text or an action.
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
     Text(String),
-    /// Prints its value, unless it sets variables.
+    /// A pipeline whose value is printed, unless the pipeline sets variables.
     Print(Pipeline),
     If(Branch),
     With(Branch),
@@ -20,7 +20,7 @@ pub(crate) enum Node {
     Continue,
 }
 
-/// `if`, `with` or `range` and their `else`.
+/// The condition, body and `else` body of an `if`, `with` or `range`.
 #[derive(Clone, Debug)]
 pub(crate) struct Branch {
     pub(crate) pipeline: Pipeline,
@@ -28,12 +28,12 @@ pub(crate) struct Branch {
     pub(crate) otherwise: Vec<Node>,
 }
 
-/// `$x := a b | c`
+/// A pipeline such as `$x := a b | c`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pipeline {
-    /// The variables that it sets.
+    /// The variables that receive the pipeline's value.
     pub(crate) variables: Vec<String>,
-    /// Whether they are there already.
+    /// Whether the variables are assigned (`=`) rather than declared (`:=`).
     pub(crate) assigns: bool,
     pub(crate) commands: Vec<Command>,
 }
@@ -53,7 +53,7 @@ pub(crate) enum Operand {
     Variable(String),
     Function(&'static Function),
     Pipeline(Box<Pipeline>),
-    /// `x.Name`, for each name.
+    /// A chain of field accesses, such as `x.A.B`.
     Fields(Box<Operand>, Vec<String>),
 }
 
@@ -83,7 +83,7 @@ impl Operand {
         match self {
             Self::Function(function) => function.name == "query",
             Self::Pipeline(pipeline) => pipeline.has_queries(),
-            Self::Fields(of, _) => of.has_queries(),
+            Self::Fields(base, _) => base.has_queries(),
             Self::Dot | Self::Nil | Self::Value(_) | Self::Variable(_) => false,
         }
     }

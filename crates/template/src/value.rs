@@ -1,4 +1,4 @@
-//! Values of templates, and how they are printed.
+//! Template values and their formatting.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,10 +10,10 @@ use varve_promql::value::{InstantSample, Value as Number};
 
 use crate::time::{Span, Time};
 
-/// A value. Each is one of Go's types, whose name errors tell.
+/// A template value. Each variant corresponds to a Go type, whose name appears in errors.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
-    /// A key that `args` does not have.
+    /// The result of looking up a missing key.
     Missing,
     Bool(bool),
     Int(i64),
@@ -29,7 +29,7 @@ pub(crate) enum Value {
     Alert(Arc<Alert>),
 }
 
-/// What a template is expanded for, as its dot has it.
+/// The alert data, which is the initial value of `.` (dot) in a template.
 #[derive(Clone, Debug)]
 pub(crate) struct Alert {
     pub(crate) labels: Labels,
@@ -43,7 +43,7 @@ impl Value {
         Self::Text(text.into())
     }
 
-    /// Go's name of its type.
+    /// Returns the name of the corresponding Go type.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Missing => "<nil>",
@@ -62,7 +62,7 @@ impl Value {
         }
     }
 
-    /// Whether `if` takes it for true: all but zeros and what is empty.
+    /// Returns whether `if` treats the value as true. Only zero and empty values are false.
     pub(crate) fn is_true(&self) -> bool {
         match self {
             Self::Missing => false,
@@ -78,12 +78,12 @@ impl Value {
         }
     }
 
-    /// `x.name`, with arguments where it is a method.
+    /// Returns the field `name`, or calls the method `name` with `arguments`.
     ///
     /// # Errors
-    /// When there is no such field.
+    /// Fails if the value has no such field or method.
     pub(crate) fn field(&self, name: &str, arguments: &[Self]) -> Result<Self, String> {
-        let found = match (self, name) {
+        let value_of_field = match (self, name) {
             (Self::Labels(labels), _) => Some(Self::text(labels.get(name))),
             (Self::Args(args), _) => Some(args.get(name).cloned().unwrap_or(Self::Missing)),
             (Self::Alert(alert), "Labels") => Some(Self::Labels(alert.labels.clone())),
@@ -100,7 +100,7 @@ impl Value {
             (Self::Span(span), _) => return span.method(name, arguments),
             _ => None,
         };
-        match found {
+        match value_of_field {
             Some(_) if !arguments.is_empty() => {
                 Err(format!("{name} is not a method but has arguments"))
             }
@@ -119,7 +119,7 @@ impl From<&Number> for Value {
     }
 }
 
-/// As Go's `%v`.
+/// Formats like Go's `%v`.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

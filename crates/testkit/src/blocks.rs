@@ -1,8 +1,7 @@
-//! Sample blocks of Prometheus and Thanos, and what is in them.
+//! Sample blocks written by Prometheus and Thanos, and their expected contents.
 //!
-//! `VARVE_BLOCKS_DIR` names a folder of folders; in each lie blocks, and
-//! beside each block its dump, one JSON object a sample, made by the program
-//! that wrote the block.
+//! `testdata/blocks/README.md` describes the blocks. Each block has a dump with one JSON object per
+//! sample, produced by the program that wrote the block.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,54 +10,51 @@ use std::sync::Arc;
 use serde_json::Value;
 use varve_model::{Counts, Histogram, Labels, ResetHint, Series, Span, stale_nan};
 
-/// A block and its contents.
+/// A sample block and its dump.
 pub struct SampleBlock {
-    /// The folder of the block.
+    /// The block's directory.
     pub path: PathBuf,
-    /// The name of the folder that it lies in, such as `deletions`.
+    /// Name of the parent directory, such as `deletions`.
     pub kind: String,
 }
 
-/// The sample blocks, in order of kind and id; none, and a word on standard
-/// error, where the variable is not set.
-#[allow(clippy::print_stderr, reason = "a test that is skipped says so")]
-#[allow(clippy::disallowed_methods, reason = "the environment of tests")]
+/// Returns the sample blocks, ordered by kind and ID.
 pub fn sample_blocks() -> Vec<SampleBlock> {
-    let Ok(folder) = std::env::var("VARVE_BLOCKS_DIR") else {
-        eprintln!("SKIPPED: VARVE_BLOCKS_DIR does not name a folder of sample blocks");
-        return Vec::new();
-    };
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/blocks");
     let mut blocks = Vec::new();
-    for kind in folders(Path::new(&folder)) {
-        for path in folders(&kind) {
+    for kind in subdirs(&root) {
+        for path in subdirs(&kind) {
             let kind = kind.file_name().unwrap_or_default().to_string_lossy().into_owned();
             blocks.push(SampleBlock { path, kind });
         }
     }
-    assert!(!blocks.is_empty(), "{folder} holds no sample blocks");
+    assert!(!blocks.is_empty(), "{} contains no sample blocks", root.display());
     blocks
 }
 
-fn folders(of: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(of).unwrap_or_else(|e| panic!("{}: {e}", of.display()));
-    let mut all: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+fn subdirs(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
+    let mut all: Vec<PathBuf> =
+        entries.map(|entry| entry.expect("directory entry is readable").path()).collect();
     all.retain(|path| path.is_dir());
     all.sort();
     all
 }
 
 impl SampleBlock {
-    /// The lines of its dump.
+    /// Returns the parsed lines of the block's dump.
     pub fn lines(&self) -> Vec<Value> {
         let path = self.path.with_extension("jsonl.gz");
         let file = std::fs::File::open(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         let mut text = String::new();
-        flate2::read::GzDecoder::new(file).read_to_string(&mut text).expect("a dump in gzip");
-        text.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
+        flate2::read::GzDecoder::new(file).read_to_string(&mut text).expect("dump is valid gzip");
+        text.lines()
+            .map(|line| serde_json::from_str(line).expect("dump line is valid JSON"))
+            .collect()
     }
 
-    /// Its series with all samples, in the order of its index. Not for
-    /// downsampled blocks.
+    /// Returns the block's series with all samples, in index order. Does not support downsampled
+    /// blocks.
     pub fn series(&self) -> Vec<Series> {
         let mut all: Vec<Series> = Vec::new();
         for line in self.lines() {
@@ -66,8 +62,8 @@ impl SampleBlock {
             if all.last().is_none_or(|series| series.labels != labels) {
                 all.push(Series { labels, ..Series::default() });
             }
-            let series = all.last_mut().expect("was pushed");
-            let time = line["t"].as_i64().expect("a time");
+            let series = all.last_mut().expect("a series was just pushed");
+            let time = line["t"].as_i64().expect("timestamp is an integer");
             let start = line["st"].as_i64().unwrap_or(0);
             match line.get("h") {
                 Some(h) => series.histograms.push(time, Arc::new(histogram(h)), start),
@@ -79,25 +75,25 @@ impl SampleBlock {
 }
 
 fn labels(value: &Value) -> Labels {
-    let pairs = value.as_object().expect("an object of labels");
-    let text = |v: &Value| v.as_str().expect("a label's value").to_owned();
-    Labels::from_pairs(pairs.iter().map(|(n, v)| (n, text(v)))).expect("a label set")
+    let pairs = value.as_object().expect("labels are a JSON object");
+    let text = |v: &Value| v.as_str().expect("label value is a string").to_owned();
+    Labels::from_pairs(pairs.iter().map(|(n, v)| (n, text(v)))).expect("label set is valid")
 }
 
-/// A number as the dumps write it.
+/// Parses a float as the dumps encode it.
 pub fn float(value: &Value) -> f64 {
-    match value.as_str().expect("a number as text") {
+    match value.as_str().expect("float is encoded as a string") {
         "stale" => stale_nan(),
-        // The bits of Go's NaN.
+        // Use the same bit pattern as Go's NaN.
         "NaN" => f64::from_bits(0x7ff8_0000_0000_0001),
-        text => text.parse().expect("a number"),
+        text => text.parse().expect("float is valid"),
     }
 }
 
 fn histogram(h: &Value) -> Histogram {
     let is_int = h["kind"] == "int";
     let texts = |name: &str| h[name].as_array().cloned().unwrap_or_default();
-    let int = |v: &Value| v.as_str().map_or(0, |text| text.parse().expect("a count"));
+    let int = |v: &Value| v.as_str().map_or(0, |text| text.parse().expect("count is an integer"));
     let number = |v: &Value| if v.is_null() { 0.0 } else { float(v) };
     let counts = if is_int {
         Counts::Int {
@@ -115,8 +111,8 @@ fn histogram(h: &Value) -> Histogram {
         }
     };
     let span = |v: &Value| Span {
-        offset: v[0].as_i64().expect("an offset") as i32,
-        length: v[1].as_u64().expect("a length") as u32,
+        offset: v[0].as_i64().expect("span offset is an integer") as i32,
+        length: v[1].as_u64().expect("span length is an integer") as u32,
     };
     let spans = |name: &str| texts(name).iter().map(span).collect();
     Histogram {

@@ -1,5 +1,5 @@
-//! An object store with toxics: failures, delays, answers that get lost,
-//! outages, and gates that hold a request back until a test lets it go.
+//! An object store wrapper that injects faults: failures, delays, lost responses and outages. Gates
+//! let a test pause individual requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -15,45 +15,46 @@ use object_store::{
 };
 use tokio::sync::{Semaphore, oneshot};
 
-/// Wraps a store. Clones share the toxics and the store.
+/// An object store that injects faults into another store. Clones share the store and the fault
+/// settings.
 #[derive(Clone)]
 pub struct FaultyStore {
     inner: Arc<dyn ObjectStore>,
-    state: Arc<std::sync::Mutex<Toxics>>,
+    state: Arc<std::sync::Mutex<FaultState>>,
 }
 
 #[derive(Default)]
-struct Toxics {
+struct FaultState {
     calls: u64,
     writes: u64,
     fail_every: u64,
     lose_every: u64,
     delay: Duration,
     outage: bool,
-    gates: VecDeque<Held>,
+    gates: VecDeque<PendingGate>,
     log: Vec<String>,
     counts: BTreeMap<String, u64>,
 }
 
-/// A gate that waits for its request.
-struct Held {
-    what: What,
+/// A gate that is waiting for a matching request.
+struct PendingGate {
+    trigger: GateTrigger,
     arrived: oneshot::Sender<()>,
     open: Arc<Semaphore>,
 }
 
-/// The request that a gate waits for.
-enum What {
-    /// A write to a path that contains this.
+/// Selects the request that a gate pauses.
+enum GateTrigger {
+    /// A write to a path that contains this string.
     Write(String),
-    /// A call whose `operation path` contains this.
+    /// A call whose `operation path` description contains this string.
     Call(String),
-    /// The one after so many others.
+    /// The call that follows this many other calls.
     After(u64),
 }
 
-impl What {
-    fn is(&mut self, call: &str, path: &str, write: bool) -> bool {
+impl GateTrigger {
+    fn matches(&mut self, call: &str, path: &str, write: bool) -> bool {
         match self {
             Self::Write(part) => write && path.contains(part.as_str()),
             Self::Call(part) => call.contains(part.as_str()),
@@ -66,21 +67,21 @@ impl What {
     }
 }
 
-/// Holds the first request that it is for, before it happens.
+/// Pauses the first matching request before it executes. Dropping the gate releases the request.
 pub struct Gate {
     arrived: Option<oneshot::Receiver<()>>,
     open: Arc<Semaphore>,
 }
 
 impl Gate {
-    /// Waits until the write stands at the gate.
+    /// Waits until the request is paused at the gate.
     pub async fn arrived(&mut self) {
         if let Some(arrived) = self.arrived.take() {
             let _ = arrived.await;
         }
     }
 
-    /// Lets the write happen.
+    /// Lets the request proceed.
     pub fn open(&self) {
         self.open.add_permits(1);
     }
@@ -92,109 +93,109 @@ impl Drop for Gate {
     }
 }
 
-/// What a call has to suffer.
-enum Fate {
+/// The fault injected into one call.
+enum Injection {
     Pass,
-    /// Nothing happens and an error is told.
+    /// The call has no effect and returns an error.
     Fail,
-    /// It happens and an error is told.
-    Lose,
+    /// The call takes effect but returns an error.
+    LoseResponse,
 }
 
 impl FaultyStore {
-    /// A store without any toxic yet.
+    /// Wraps `inner`, with no faults enabled.
     pub fn new(inner: Arc<dyn ObjectStore>) -> Self {
         Self { inner, state: Arc::default() }
     }
 
-    /// Lets every `n`-th call fail without effect; 0 = none.
+    /// Makes every `n`th call fail without effect. 0 disables this fault.
     pub fn fail_every(&self, n: u64) {
-        self.toxics().fail_every = n;
+        self.faults().fail_every = n;
     }
 
-    /// Lets every `n`-th write happen, but report a failure; 0 = none.
+    /// Makes every `n`th write take effect but return an error. 0 disables this fault.
     pub fn lose_every(&self, n: u64) {
-        self.toxics().lose_every = n;
+        self.faults().lose_every = n;
     }
 
-    /// Delays every call.
+    /// Delays every call by `delay`.
     pub fn delay(&self, delay: Duration) {
-        self.toxics().delay = delay;
+        self.faults().delay = delay;
     }
 
-    /// Lets every call fail until it is switched off.
+    /// Starts or ends an outage, during which every call fails.
     pub fn outage(&self, on: bool) {
-        self.toxics().outage = on;
+        self.faults().outage = on;
     }
 
-    /// Holds the next write to a path that contains `part`.
+    /// Pauses the next write to a path that contains `part`.
     pub fn hold(&self, part: &str) -> Gate {
-        self.gate(What::Write(part.to_owned()))
+        self.gate(GateTrigger::Write(part.to_owned()))
     }
 
-    /// Holds the next call whose `operation path` contains `part`.
+    /// Pauses the next call whose `operation path` description contains `part`.
     pub fn hold_call(&self, part: &str) -> Gate {
-        self.gate(What::Call(part.to_owned()))
+        self.gate(GateTrigger::Call(part.to_owned()))
     }
 
-    /// Holds the `n`-th call from now on, counted from 1.
+    /// Pauses the `n`th call from now (1 is the next).
     pub fn hold_nth(&self, n: u64) -> Gate {
-        self.gate(What::After(n.saturating_sub(1)))
+        self.gate(GateTrigger::After(n.saturating_sub(1)))
     }
 
-    fn gate(&self, what: What) -> Gate {
+    fn gate(&self, trigger: GateTrigger) -> Gate {
         let (arrived, receiver) = oneshot::channel();
         let open = Arc::new(Semaphore::new(0));
-        let held = Held { what, arrived, open: open.clone() };
-        self.toxics().gates.push_back(held);
+        let pending = PendingGate { trigger, arrived, open: open.clone() };
+        self.faults().gates.push_back(pending);
         Gate { arrived: Some(receiver), open }
     }
 
-    /// How many calls of each operation there were since the last time. A
-    /// `put` is any write of an object, whether it may overwrite or not.
+    /// Returns and resets the number of calls per operation. `put` counts both conditional and
+    /// unconditional writes.
     pub fn take_counts(&self) -> BTreeMap<String, u64> {
-        std::mem::take(&mut self.toxics().counts)
+        std::mem::take(&mut self.faults().counts)
     }
 
-    /// The calls since the last time, each as `operation path`.
+    /// Returns and clears the list of calls, each formatted as `operation path`.
     pub fn take_log(&self) -> Vec<String> {
-        std::mem::take(&mut self.toxics().log)
+        std::mem::take(&mut self.faults().log)
     }
 
-    fn toxics(&self) -> std::sync::MutexGuard<'_, Toxics> {
+    fn faults(&self) -> std::sync::MutexGuard<'_, FaultState> {
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    async fn suffer(&self, operation: &str, path: &str, write: bool) -> Result<Fate> {
-        let (fate, delay, gate) = {
-            let mut toxics = self.toxics();
-            toxics.log.push(format!("{operation} {path}"));
-            *toxics.counts.entry(operation.to_owned()).or_default() += 1;
-            toxics.calls += 1;
-            toxics.writes += u64::from(write);
+    async fn inject(&self, operation: &str, path: &str, write: bool) -> Result<Injection> {
+        let (injection, delay, gate) = {
+            let mut faults = self.faults();
+            faults.log.push(format!("{operation} {path}"));
+            *faults.counts.entry(operation.to_owned()).or_default() += 1;
+            faults.calls += 1;
+            faults.writes += u64::from(write);
             let nth = |n: u64, count: u64| n > 0 && count.is_multiple_of(n);
-            let fate = if toxics.outage || nth(toxics.fail_every, toxics.calls) {
-                Fate::Fail
-            } else if write && nth(toxics.lose_every, toxics.writes) {
-                Fate::Lose
+            let injection = if faults.outage || nth(faults.fail_every, faults.calls) {
+                Injection::Fail
+            } else if write && nth(faults.lose_every, faults.writes) {
+                Injection::LoseResponse
             } else {
-                Fate::Pass
+                Injection::Pass
             };
             let call = format!("{operation} {path}");
-            let at = toxics.gates.iter_mut().position(|g| g.what.is(&call, path, write));
-            let gate = at.and_then(|at| toxics.gates.remove(at));
-            (fate, toxics.delay, gate)
+            let at = faults.gates.iter_mut().position(|g| g.trigger.matches(&call, path, write));
+            let gate = at.and_then(|at| faults.gates.remove(at));
+            (injection, faults.delay, gate)
         };
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         if let Some(gate) = gate {
             let _ = gate.arrived.send(());
-            // The gate's owner never closes the semaphore.
+            // The semaphore is never closed.
             let _ = gate.open.acquire().await;
         }
-        match fate {
-            Fate::Fail => Err(fault(operation, path)),
+        match injection {
+            Injection::Fail => Err(fault(operation, path)),
             other => Ok(other),
         }
     }
@@ -204,10 +205,15 @@ fn fault(operation: &str, path: &str) -> Error {
     Error::Generic { store: "faulty", source: format!("fault at {operation} {path}").into() }
 }
 
-/// The outcome of a write that happened, unless it got lost.
-fn told<T>(fate: &Fate, result: Result<T>, operation: &str, path: &Path) -> Result<T> {
-    match fate {
-        Fate::Lose => Err(fault(operation, path.as_ref())),
+/// Returns the result of a completed write, or an error if its response is to be lost.
+fn finish_write<T>(
+    injection: &Injection,
+    result: Result<T>,
+    operation: &str,
+    path: &Path,
+) -> Result<T> {
+    match injection {
+        Injection::LoseResponse => Err(fault(operation, path.as_ref())),
         _ => result,
     }
 }
@@ -220,8 +226,13 @@ impl ObjectStore for FaultyStore {
         payload: PutPayload,
         opts: PutOptions,
     ) -> Result<PutResult> {
-        let fate = self.suffer("put", location.as_ref(), true).await?;
-        told(&fate, self.inner.put_opts(location, payload, opts).await, "put", location)
+        let injection = self.inject("put", location.as_ref(), true).await?;
+        finish_write(
+            &injection,
+            self.inner.put_opts(location, payload, opts).await,
+            "put",
+            location,
+        )
     }
 
     async fn put_multipart_opts(
@@ -229,13 +240,13 @@ impl ObjectStore for FaultyStore {
         location: &Path,
         opts: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.suffer("upload", location.as_ref(), false).await?;
+        self.inject("upload", location.as_ref(), false).await?;
         self.inner.put_multipart_opts(location, opts).await
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let operation = if options.head { "head" } else { "get" };
-        self.suffer(operation, location.as_ref(), false).await?;
+        self.inject(operation, location.as_ref(), false).await?;
         self.inner.get_opts(location, options).await
     }
 
@@ -250,9 +261,9 @@ impl ObjectStore for FaultyStore {
                 async move {
                     use object_store::ObjectStoreExt;
                     let location = location?;
-                    let fate = store.suffer("delete", location.as_ref(), true).await?;
+                    let injection = store.inject("delete", location.as_ref(), true).await?;
                     let done = store.inner.delete(&location).await;
-                    told(&fate, done, "delete", &location)?;
+                    finish_write(&injection, done, "delete", &location)?;
                     Ok(location)
                 }
             })
@@ -263,7 +274,7 @@ impl ObjectStore for FaultyStore {
         let (store, owned) = (self.clone(), prefix.cloned());
         futures::stream::once(async move {
             let path = owned.as_ref().map_or("", |p| p.as_ref());
-            match store.suffer("list", path, false).await {
+            match store.inject("list", path, false).await {
                 Ok(_) => store.inner.list(owned.as_ref()),
                 Err(error) => futures::stream::once(async { Err(error) }).boxed(),
             }
@@ -273,13 +284,13 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.suffer("list", prefix.map_or("", |p| p.as_ref()), false).await?;
+        self.inject("list", prefix.map_or("", |p| p.as_ref()), false).await?;
         self.inner.list_with_delimiter(prefix).await
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        let fate = self.suffer("copy", to.as_ref(), true).await?;
-        told(&fate, self.inner.copy_opts(from, to, options).await, "copy", to)
+        let injection = self.inject("copy", to.as_ref(), true).await?;
+        finish_write(&injection, self.inner.copy_opts(from, to, options).await, "copy", to)
     }
 }
 

@@ -1,8 +1,8 @@
-//! A Google Cloud Storage in memory: as much of its XML API as `object_store`
-//! uses, conditional puts included.
+//! An in-memory Google Cloud Storage server. It implements the parts of the XML API that
+//! `object_store` uses, including conditional puts.
 //!
-//! Objects are at `/bucket/key`, where the key is one percent-encoded segment.
-//! Facts: <https://cloud.google.com/storage/docs/xml-api/reference-methods>.
+//! Objects are served at `/bucket/key`, where the key is one percent-encoded path segment. API
+//! reference: <https://cloud.google.com/storage/docs/xml-api/reference-methods>.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
@@ -17,12 +17,12 @@ use axum::http::{HeaderMap, Method, Response, StatusCode, Uri};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
-use varve_model::date::Civil;
+use varve_model::date::CivilTime;
 
-/// Objects in one page of a listing: few, so that tests see several pages.
+/// Number of objects per listing page. Small, so that tests exercise pagination.
 const PAGE: usize = 50;
 
-/// A running fake; dropping it ends the server and forgets the objects.
+/// A running fake GCS server. Dropping it stops the server and discards its objects.
 pub struct FakeGcs {
     url: String,
     requests: Arc<AtomicU64>,
@@ -51,7 +51,7 @@ struct Shared {
 }
 
 impl FakeGcs {
-    /// Starts one on a free port of this machine. Buckets need no creation.
+    /// Starts a server on a free local port. Buckets do not have to be created.
     pub async fn start() -> std::io::Result<Self> {
         let shared = Shared::default();
         let (requests, read_only) = (shared.requests.clone(), shared.read_only.clone());
@@ -60,19 +60,18 @@ impl FakeGcs {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
         let server = tokio::spawn(async move {
-            // It ends when the task is aborted.
+            // The server runs until the task is aborted.
             let _ = axum::serve(listener, app).await;
         });
         Ok(Self { url, requests, read_only, server })
     }
 
-    /// Its address, as `http://127.0.0.1:<port>`.
+    /// Returns the server's URL, `http://127.0.0.1:<port>`.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The value of `google_service_account_key` that leads to it, without a
-    /// token from anywhere.
+    /// Returns a `google_service_account_key` value that points to this server and disables OAuth.
     pub fn service_account_key(&self) -> String {
         format!(
             r#"{{"gcs_base_url":"{}","disable_oauth":true,"client_email":"","private_key":"","private_key_id":""}}"#,
@@ -80,12 +79,12 @@ impl FakeGcs {
         )
     }
 
-    /// Whether its key may read only, from here on.
-    pub fn set_read_only(&self, is: bool) {
-        self.read_only.store(is, Ordering::Relaxed);
+    /// Sets whether the server rejects writes with 403, as it would for a read-only key.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.read_only.store(read_only, Ordering::Relaxed);
     }
 
-    /// Number of requests so far.
+    /// Returns the number of requests received so far.
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
@@ -176,9 +175,9 @@ fn write(
             None => body,
         },
     };
-    let wanted = headers.get("x-goog-if-generation-match").and_then(|v| v.to_str().ok());
-    let found = store.objects.get(&key).map_or(0, |o| o.generation);
-    if wanted.is_some_and(|wanted| wanted != found.to_string()) {
+    let expected = headers.get("x-goog-if-generation-match").and_then(|v| v.to_str().ok());
+    let current = store.objects.get(&key).map_or(0, |o| o.generation);
+    if expected.is_some_and(|expected| expected != current.to_string()) {
         return status(StatusCode::PRECONDITION_FAILED);
     }
     store.generation += 1;
@@ -237,17 +236,17 @@ fn list(store: &Store, bucket: &str, query: &HashMap<String, String>) -> Respons
         let Some(key) = key.strip_prefix(bucket) else { break };
         let Some(rest) = key.strip_prefix(prefix) else { continue };
         let common = if delimiter.is_empty() { None } else { rest.find(delimiter) };
-        let shown = common.map_or(key, |at| &key[..prefix.len() + at + delimiter.len()]);
-        if shown <= after || prefixes.last() == Some(&shown) {
+        let listed = common.map_or(key, |at| &key[..prefix.len() + at + delimiter.len()]);
+        if listed <= after || prefixes.last() == Some(&listed) {
             continue;
         }
         if count == PAGE {
             next = last;
             break;
         }
-        (count, last) = (count + 1, shown);
+        (count, last) = (count + 1, listed);
         if common.is_some() {
-            prefixes.push(shown);
+            prefixes.push(listed);
             continue;
         }
         let (size, generation) = (object.bytes.len(), object.generation);
@@ -275,7 +274,7 @@ fn status(code: StatusCode) -> Response<Body> {
 }
 
 fn respond(builder: axum::http::response::Builder, body: impl Into<Body>) -> Response<Body> {
-    builder.body(body.into()).expect("the headers of the fake are valid")
+    builder.body(body.into()).expect("response headers are valid")
 }
 
 fn parse_query(query: &str) -> HashMap<String, String> {
@@ -318,15 +317,15 @@ fn http_date(seconds: u64) -> String {
     const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let Civil { year, month, day, hour, minute, second, weekday, .. } =
-        Civil::from_unix(seconds.cast_signed());
+    let CivilTime { year, month, day, hour, minute, second, weekday, .. } =
+        CivilTime::from_unix(seconds.cast_signed());
     let (weekday, month) = (DAYS[weekday as usize], MONTHS[month as usize - 1]);
     format!("{weekday}, {day:02} {month} {year} {hour:02}:{minute:02}:{second:02} GMT")
 }
 
 fn iso_date(seconds: u64) -> String {
-    let Civil { year, month, day, hour, minute, second, .. } =
-        Civil::from_unix(seconds.cast_signed());
+    let CivilTime { year, month, day, hour, minute, second, .. } =
+        CivilTime::from_unix(seconds.cast_signed());
     format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.000Z")
 }
 
@@ -335,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_are_formatted_and_keys_are_percent_decoded() {
         assert_eq!(http_date(784_111_777), "Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(iso_date(951_782_400), "2000-02-29T00:00:00.000Z");
         assert_eq!(decode("a%2Fb%20c%zz%4"), "a/b c%zz%");

@@ -1,16 +1,26 @@
-//! Test doubles and generators shared by every crate's tests.
+//! Test doubles, test data and helpers shared by the tests of all crates.
 //!
-//! [`FakeGcs`] is Google's object store in memory, [`FaultyStore`] any object
-//! store with toxics, [`servers`] start the real parts that registries have
-//! (moto for S3, azurite for Azure) and end them when dropped. [`blocks`] finds
-//! blocks of Prometheus and Thanos with dumps of their contents.
+//! - [`FakeGcs`] is an in-memory Google Cloud Storage server, and [`FaultyStore`] injects faults
+//!   into any object store.
+//! - [`servers`] starts the S3 and Azure emulators.
+//! - [`blocks`] and [`conformance`] provide test data produced by Prometheus and Thanos.
+//! - [`dependency`] locates external programs and reports skipped tests.
+//! - [`cases`] and [`by_tier`] size a test for the quick or the long tier.
 
 pub mod blocks;
-mod cases;
+pub mod conformance;
+pub mod dependency;
 mod faulty;
 mod gcs;
 pub mod servers;
+mod tier;
 
-pub use cases::cases;
 pub use faulty::{FaultyStore, Gate};
 pub use gcs::FakeGcs;
+pub use tier::{by_tier, cases};
+
+/// Returns the value of an environment variable, or `None` if it is unset or empty.
+#[expect(clippy::disallowed_methods, reason = "tests are configured through the environment")]
+fn env(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}

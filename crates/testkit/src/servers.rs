@@ -1,77 +1,29 @@
-//! Real servers as child processes: moto (S3) and azurite (Azure Blob).
+//! Runs object storage emulators as child processes: moto (S3) and Azurite (Azure Blob Storage).
 //!
-//! Each listens on a free port of this machine and is ended by its process id
-//! when dropped. `tests/install-parts.sh` installs them; on a machine without
-//! them a test is left out, loudly, and fails where `CI` is set.
+//! Each server listens on a free local port and is killed when dropped. `tests/install-deps.sh`
+//! installs them. If one is missing, its tests are reported as skipped, or fail if `CI` is set.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// How long a server may take until it answers.
-const START: Duration = Duration::from_secs(60);
+use crate::dependency::{require, require_python};
 
-/// The name and key of Azurite's account; they are the same everywhere, see
+/// Timeout for a server to start accepting connections.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The name of Azurite's well-known development account. See
 /// <https://learn.microsoft.com/azure/storage/common/storage-use-azurite>.
 pub const AZURITE_ACCOUNT: &str = "devstoreaccount1";
-/// See [`AZURITE_ACCOUNT`].
+/// The well-known key of [`AZURITE_ACCOUNT`].
 pub const AZURITE_KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// The part's program, or `None` with a loud note when this machine does not
-/// have it.
-///
-/// # Panics
-/// When it is missing and the environment variable `CI` is set.
-pub fn require(part: &str) -> Option<PathBuf> {
-    noted(part, find(part))
-}
-
-/// Python with a module, or `None` as [`require`].
-fn require_python(module: &str) -> Option<PathBuf> {
-    let python = require("python3")?;
-    let probe = Command::new(&python).args(["-c", &format!("import {module}")]).output();
-    noted(module, probe.is_ok_and(|o| o.status.success()).then_some(python))
-}
-
-#[expect(clippy::print_stderr, reason = "a test that is left out must say so")]
-fn noted(part: &str, found: Option<PathBuf>) -> Option<PathBuf> {
-    if found.is_none() {
-        assert!(!is_set("CI"), "{part} is missing; run tests/install-parts.sh");
-        eprintln!("SKIPPED: {part} is not installed; run tests/install-parts.sh");
-    }
-    found
-}
-
-#[expect(clippy::disallowed_methods, reason = "tests find their parts through the environment")]
-fn env(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|v| !v.is_empty())
-}
-
-fn is_set(name: &str) -> bool {
-    env(name).is_some()
-}
-
-fn find(part: &str) -> Option<PathBuf> {
-    // VARVE_AZURITE for azurite-blob, VARVE_PYTHON3 for python3, and so on.
-    let short = part.split(['-', '_']).next().unwrap_or(part).to_uppercase();
-    if let Some(path) = env(&format!("VARVE_{short}")) {
-        return Some(PathBuf::from(path));
-    }
-    let on_path = env("PATH").unwrap_or_default();
-    let tools = env("VARVE_TOOLS")
-        .or_else(|| env("HOME").map(|home| format!("{home}/.cache/varve-tools")))
-        .unwrap_or_default();
-    let folders = on_path.split(':').map(PathBuf::from);
-    let own = [Path::new(&tools).join("node_modules/.bin"), Path::new(&tools).join("bin")];
-    folders.chain(own).map(|folder| folder.join(part)).find(|path| path.is_file())
-}
-
-/// A server in a process of its own, ended when dropped.
+/// A server in a child process, killed when dropped.
 pub struct Server {
     child: Child,
     port: u16,
@@ -79,24 +31,24 @@ pub struct Server {
 }
 
 impl Server {
-    /// The port of 127.0.0.1 that it listens on.
+    /// Returns the port that the server listens on at 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its address, as `http://127.0.0.1:<port>`.
+    /// Returns the server's URL, `http://127.0.0.1:<port>`.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Starts `program` with the arguments made from a free port and an empty
-    /// folder, and waits until it accepts connections.
+    /// Starts `program` and waits until it accepts connections. `arguments` builds its command line
+    /// from a free port and an empty directory.
     fn start(
         program: &Path,
         arguments: impl Fn(u16, &Path) -> Vec<String>,
     ) -> std::io::Result<Self> {
-        // A port that is free now may be taken by somebody else a moment later;
-        // then the server ends and another port is tried.
+        // Another process may take the free port first. The server then exits, and the next attempt
+        // uses another port.
         let mut last = std::io::Error::other("server was not started");
         for _ in 0..5 {
             let dir = TempDir::new()?;
@@ -119,32 +71,32 @@ impl Server {
 
     fn wait(&mut self) -> std::io::Result<()> {
         let address = SocketAddr::from(([127, 0, 0, 1], self.port));
-        let until = Instant::now() + START;
+        let until = Instant::now() + START_TIMEOUT;
         while Instant::now() < until {
             if let Some(status) = self.child.try_wait()? {
-                return Err(std::io::Error::other(format!("server ended with {status}")));
+                return Err(std::io::Error::other(format!("server exited with {status}")));
             }
             if TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok() {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        Err(std::io::Error::other("server accepts no connection"))
+        Err(std::io::Error::other("timed out waiting for the server to accept connections"))
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // By its own handle only: other tests have servers of the same name.
+        // Kill only this child: other tests run servers with the same name.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Starts moto and makes an S3 bucket in it. `None` when moto is missing.
+/// Starts moto and creates an S3 bucket. Returns `None` if moto is not installed.
 pub fn moto(bucket: &str) -> Option<std::io::Result<Server>> {
-    // Its threads look whether an object is there and then write it, so that of
-    // two that create one both may be told that they have. S3 does it in one.
+    // moto's conditional put is not atomic, so two concurrent creates can both succeed. Serialize
+    // puts to match S3.
     const SCRIPT: &str = r#"
 import threading
 from moto.s3.responses import S3Response
@@ -163,14 +115,13 @@ main()
             ["-c", SCRIPT, "-H", "127.0.0.1", "-p", &port].map(str::to_owned).to_vec()
         };
         let server = Server::start(&python, arguments)?;
-        let answer = request(server.port, "PUT", &format!("/{bucket}"), &[])?;
-        expect_ok(&answer)?;
+        let response = request(server.port, "PUT", &format!("/{bucket}"), &[])?;
+        expect_ok(&response)?;
         Ok(server)
     })())
 }
 
-/// Starts azurite and makes a container in it. `None` when azurite, or the
-/// node that it runs on, is missing.
+/// Starts Azurite and creates a container. Returns `None` if Azurite or Node.js is not installed.
 pub fn azurite(container: &str) -> Option<std::io::Result<Server>> {
     let program = require("azurite-blob")?;
     let node = require("node")?;
@@ -189,8 +140,8 @@ pub fn azurite(container: &str) -> Option<std::io::Result<Server>> {
     })())
 }
 
-/// Creates a container. The request must be signed with HMAC-SHA256; node has
-/// that, and azurite needs node anyhow.
+/// Creates a container. The request needs an HMAC-SHA256 signature, so it is sent with Node.js,
+/// which Azurite requires anyway.
 fn make_container(node: &Path, port: u16, container: &str) -> std::io::Result<()> {
     const SCRIPT: &str = r#"
 const [account, key, port, container] = process.argv.slice(1);
@@ -204,7 +155,7 @@ require('http').request({ host: '127.0.0.1', port, method: 'PUT',
   path: `/${account}/${container}?restype=container`,
   headers: { 'x-ms-date': date, 'x-ms-version': version, 'content-length': 0,
     authorization: `SharedKey ${account}:${signature}` } },
-  (answer) => process.exit(answer.statusCode === 201 ? 0 : 1)).end();
+  (response) => process.exit(response.statusCode === 201 ? 0 : 1)).end();
 "#;
     let status = Command::new(node)
         .args(["-e", SCRIPT, AZURITE_ACCOUNT, AZURITE_KEY, &port.to_string(), container])
@@ -212,13 +163,13 @@ require('http').request({ host: '127.0.0.1', port, method: 'PUT',
     if status.success() {
         return Ok(());
     }
-    Err(std::io::Error::other(format!("container {container:?} was not created: {status}")))
+    Err(std::io::Error::other(format!("failed to create container {container:?}: {status}")))
 }
 
-/// Makes one HTTP/1.1 request to 127.0.0.1 and returns the whole answer.
+/// Sends one HTTP/1.1 request to 127.0.0.1 and returns the entire response.
 fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(START))?;
+    stream.set_read_timeout(Some(START_TIMEOUT))?;
     let length = body.len();
     write!(
         stream,
@@ -226,15 +177,15 @@ fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<
          content-length: {length}\r\n\r\n"
     )?;
     stream.write_all(body)?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-fn expect_ok(answer: &str) -> std::io::Result<()> {
-    if answer.split(' ').nth(1) == Some("200") {
+fn expect_ok(response: &str) -> std::io::Result<()> {
+    if response.split(' ').nth(1) == Some("200") {
         return Ok(());
     }
-    let first = answer.lines().next().unwrap_or_default();
-    Err(std::io::Error::other(format!("unexpected answer {first:?}")))
+    let first = response.lines().next().unwrap_or_default();
+    Err(std::io::Error::other(format!("unexpected response {first:?}")))
 }

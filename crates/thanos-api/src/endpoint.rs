@@ -1,52 +1,52 @@
-//! What all services share: whose series are asked for, and which.
+//! Logic shared by all services: tenant mapping, matcher translation and time ranges.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tonic::service::Routes;
 use tonic::{Request, Status};
-use varve_api::{Querier, Rules};
 use varve_federation::{Config, ConfigError, SourceLabel};
 use varve_model::{Error, Matcher, TenantId, TimeRange};
+use varve_service::{Querier, Rules};
 use varve_wire::status::status;
 use varve_wire::thanos::exemplars_server::ExemplarsServer;
 use varve_wire::thanos::info::info_server::InfoServer;
 use varve_wire::thanos::metadata_server::MetadataServer;
 use varve_wire::thanos::rules_server::RulesServer;
 use varve_wire::thanos::store_server::StoreServer;
-use varve_wire::thanos::{CLUSTER, LabelMatcher, TENANT};
+use varve_wire::thanos::{CLUSTER_LABEL, LabelMatcher, TENANT_HEADER};
 
-/// What Thanos calls a tenant that nobody has named.
+/// The tenant name that Thanos uses when none is specified.
 const DEFAULT_TENANT: &str = "default-tenant";
 
-/// This cluster as an endpoint of Thanos' querier.
+/// The gRPC endpoint that Thanos Query connects to.
 #[derive(Clone)]
 pub struct Endpoint {
     pub(crate) querier: Arc<dyn Querier>,
     pub(crate) rules: Arc<dyn Rules>,
-    /// What all series have there, as those of other clusters have theirs.
+    /// The external label that identifies this cluster. It is added to every series.
     pub(crate) label: SourceLabel,
-    /// By Thanos' names.
+    /// Varve tenants by Thanos tenant name.
     pub(crate) tenants: Arc<BTreeMap<String, TenantId>>,
 }
 
 impl Endpoint {
-    /// An endpoint that answers from a querier's own series.
+    /// Creates an endpoint that serves the local series of `querier`.
     ///
     /// # Errors
-    /// When a tenant of the table has no valid name.
+    /// Fails if the tenant mapping contains an invalid tenant ID.
     pub fn new(
         querier: Arc<dyn Querier>,
         rules: Arc<dyn Rules>,
         config: &Config,
     ) -> Result<Self, ConfigError> {
-        let querier = querier.own_data().unwrap_or(querier);
-        let label = SourceLabel::replacing(&config.label, &config.value);
+        let querier = querier.local_querier().unwrap_or(querier);
+        let label = SourceLabel::replacing(&config.label, &config.label_value);
         let tenants = config.store_api.tenant_table()?;
         Ok(Self { querier, rules, label, tenants: Arc::new(tenants) })
     }
 
-    /// Its services.
+    /// Returns the routes of the gRPC services.
     pub fn routes(self) -> Routes {
         let mut routes = Routes::builder();
         routes.add_service(InfoServer::new(self.clone()));
@@ -57,48 +57,57 @@ impl Endpoint {
         routes.routes()
     }
 
-    /// The tenant whose series a call is about.
+    /// Returns the Varve tenant that the request's Thanos tenant maps to.
     pub(crate) fn tenant<T>(&self, request: &Request<T>) -> Result<TenantId, Status> {
-        let named =
-            request.metadata().get(TENANT).map_or(DEFAULT_TENANT.as_bytes(), |v| v.as_bytes());
-        let named = String::from_utf8_lossy(named);
-        self.tenants.get(&*named).cloned().ok_or_else(|| {
+        let name = request
+            .metadata()
+            .get(TENANT_HEADER)
+            .map_or(DEFAULT_TENANT.as_bytes(), |v| v.as_bytes());
+        let name = String::from_utf8_lossy(name);
+        self.tenants.get(&*name).cloned().ok_or_else(|| {
             let text = format!(
-                "no tenant is read for {TENANT} {named:?} (setting federation.store_api.tenants)"
+                "{TENANT_HEADER} {name:?} is not mapped to a tenant in \
+                 federation.store_api.tenants"
             );
             Status::permission_denied(text)
         })
     }
 
-    /// What a selector asks of the own series; `None` when none can match.
-    pub(crate) fn own(&self, matchers: &[LabelMatcher]) -> Result<Option<Vec<Matcher>>, Status> {
+    /// Converts Thanos matchers to matchers for local series, or `None` if no series can match.
+    pub(crate) fn convert_matchers(
+        &self,
+        matchers: &[LabelMatcher],
+    ) -> Result<Option<Vec<Matcher>>, Status> {
         let matchers = matchers.iter().map(Matcher::try_from).collect::<Result<Vec<_>, _>>();
-        Ok(self.own_matchers(matchers.map_err(refused)?))
+        Ok(self.local_matchers(matchers.map_err(to_status)?))
     }
 
-    /// The same for matchers that are ours already.
-    pub(crate) fn own_matchers(&self, mut matchers: Vec<Matcher>) -> Option<Vec<Matcher>> {
-        let mut about_cluster = matchers.extract_if(.., |matcher| matcher.name() == CLUSTER);
-        if about_cluster.any(|matcher| !matcher.matches(self.label.value())) {
-            // Who asks by way of Thanos reads this cluster directly.
+    /// Removes the matchers on this cluster's external labels. Returns `None` if those matchers
+    /// exclude this cluster.
+    pub(crate) fn local_matchers(&self, mut matchers: Vec<Matcher>) -> Option<Vec<Matcher>> {
+        let mut cluster_matchers =
+            matchers.extract_if(.., |matcher| matcher.name() == CLUSTER_LABEL);
+        if cluster_matchers.any(|matcher| !matcher.matches(self.label.value())) {
+            // Another Varve cluster that queries through Thanos uses such a matcher to exclude the
+            // clusters that it reads directly.
             return None;
         }
-        drop(about_cluster);
-        self.label.ask(&matchers).map(|asked| asked.matchers)
+        drop(cluster_matchers);
+        self.label.rewrite(&matchers).map(|local| local.matchers)
     }
 
-    /// The time of which a tenant has all raw samples, of what is asked for. Before it
-    /// there may be rollups, which Thanos would take for samples.
-    pub(crate) async fn raw(
+    /// Clamps an inclusive time range to the period for which the tenant has all raw samples.
+    /// Earlier data may be rollups, which Thanos would mistake for samples.
+    pub(crate) async fn raw_range(
         &self,
         tenant: &TenantId,
         (first, last): (i64, i64),
     ) -> Result<TimeRange, Status> {
-        let horizon = self.querier.raw_horizon(tenant.clone()).await.map_err(refused)?;
+        let horizon = self.querier.raw_horizon(tenant.clone()).await.map_err(to_status)?;
         Ok(TimeRange::new(first.saturating_sub(1).max(horizon), last))
     }
 }
 
-pub(crate) fn refused(error: Error) -> Status {
+pub(crate) fn to_status(error: Error) -> Status {
     status(error.kind, error.message)
 }

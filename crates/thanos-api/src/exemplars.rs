@@ -1,18 +1,18 @@
-//! `Exemplars`: those of the series that an expression selects.
+//! The `Exemplars` service: exemplars of the series that an expression selects.
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
-use varve_api::SeriesExemplars;
 use varve_model::{Exemplar, Labels};
 use varve_promql::parse::parse_expr;
+use varve_service::SeriesExemplars;
 use varve_wire::thanos::exemplars_response::Result as Frame;
 use varve_wire::thanos::exemplars_server::Exemplars;
 use varve_wire::thanos::{
-    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, put_labels,
+    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, to_thanos_labels,
 };
 
 use crate::Endpoint;
-use crate::endpoint::refused;
+use crate::endpoint::to_status;
 
 type Frames = BoxStream<'static, Result<ExemplarsResponse, Status>>;
 
@@ -30,28 +30,28 @@ impl Exemplars for Endpoint {
         let expr = expr.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let selectors = expr.selectors().into_iter();
         let selectors: Vec<_> =
-            selectors.filter_map(|one| self.own_matchers(one.matchers.clone())).collect();
+            selectors.filter_map(|one| self.local_matchers(one.matchers.clone())).collect();
         if selectors.is_empty() {
             return Ok(Response::new(stream::empty().boxed()));
         }
-        let range = self.raw(&tenant, (start, end)).await?;
-        let found = self.querier.exemplars(tenant, selectors, range, Default::default());
-        let found = found.await.map_err(refused)?;
-        let warnings = found.warnings.into_iter().map(Frame::Warning);
-        let labels = |labels: &Labels| Some(LabelSet { labels: put_labels(labels) });
+        let range = self.raw_range(&tenant, (start, end)).await?;
+        let response = self.querier.exemplars(tenant, selectors, range, Default::default());
+        let response = response.await.map_err(to_status)?;
+        let warnings = response.warnings.into_iter().map(Frame::Warning);
+        let labels = |labels: &Labels| Some(LabelSet { labels: to_thanos_labels(labels) });
         let exemplar = |one: &Exemplar| thanos::Exemplar {
             labels: labels(&one.labels),
             value: one.value,
             ts: one.timestamp,
         };
-        let data = |of: &SeriesExemplars| {
-            let exemplars = of.exemplars.iter().map(exemplar).collect();
+        let data = |series: &SeriesExemplars| {
+            let exemplars = series.exemplars.iter().map(exemplar).collect();
             Frame::Data(ExemplarData {
-                series_labels: labels(&self.label.add(&of.labels)),
+                series_labels: labels(&self.label.add(&series.labels)),
                 exemplars,
             })
         };
-        let frames = warnings.chain(found.value.iter().map(data));
+        let frames = warnings.chain(response.value.iter().map(data));
         let frames: Vec<_> =
             frames.map(|frame| Ok(ExemplarsResponse { result: Some(frame) })).collect();
         Ok(Response::new(stream::iter(frames).boxed()))

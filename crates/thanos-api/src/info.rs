@@ -1,4 +1,4 @@
-//! `Info`: what there is, and from when.
+//! The `Info` service: supported APIs, external labels and the available time range.
 
 use tonic::{Request, Response, Status};
 use varve_model::Labels;
@@ -6,22 +6,23 @@ use varve_wire::thanos::info::info_server::Info;
 use varve_wire::thanos::info::{
     ExemplarsInfo, InfoRequest, InfoResponse, MetricMetadataInfo, RulesInfo, StoreInfo, TsdbInfo,
 };
-use varve_wire::thanos::{LabelSet, TIMES, put_labels};
+use varve_wire::thanos::{LabelSet, TIME_BOUNDS, to_thanos_labels};
 
 use crate::Endpoint;
 
 #[tonic::async_trait]
 impl Info for Endpoint {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
-        // It is the same for all tenants, as nobody says for which one they ask.
-        let (mut min_time, max_time) = (i64::MAX, TIMES.1);
+        // Info requests carry no tenant, so report the union of all tenants' time ranges.
+        let (mut min_time, max_time) = (i64::MAX, TIME_BOUNDS.1);
         for tenant in self.tenants.values() {
-            // One that cannot tell now is not left out.
+            // If the tenant's raw horizon cannot be read, assume that the tenant has raw samples
+            // for all time.
             let horizon = self.querier.raw_horizon(tenant.clone()).await.unwrap_or(i64::MIN);
             min_time = min_time.min(horizon.saturating_add(1));
         }
-        let min_time = min_time.clamp(TIMES.0, TIMES.1);
-        let labels = LabelSet { labels: put_labels(&self.label.add(&Labels::empty())) };
+        let min_time = min_time.clamp(TIME_BOUNDS.0, TIME_BOUNDS.1);
+        let labels = LabelSet { labels: to_thanos_labels(&self.label.add(&Labels::empty())) };
         let tsdb = TsdbInfo { labels: Some(labels.clone()), min_time, max_time };
         Ok(Response::new(InfoResponse {
             label_sets: vec![labels],

@@ -1,14 +1,16 @@
-//! Thanos' StoreAPI: its queriers read this cluster as they read a sidecar.
+//! The Thanos StoreAPI, through which Thanos Query reads this cluster like a sidecar.
 //!
 //! ```text
-//! Thanos' querier ──▶ Info        every few seconds: what there is, and from when
-//!                 ──▶ Store       series with chunks, names and values of labels
-//!                 ──▶ Exemplars, Metadata, Rules
+//! Thanos Query ──▶ Info        every few seconds: supported APIs, labels and time range
+//!              ──▶ Store       series with chunks, label names and label values
+//!              ──▶ Exemplars, Metadata, Rules
 //! ```
 //!
-//! [`Endpoint`] answers all five from the cluster's own series, never from those of other
-//! clusters, so that a querier of Thanos and a Varve may name each other. There is no
-//! `Query` service: with it, Thanos would add up what a sidecar and Varve both have.
+//! [`Endpoint`] serves all five services from local series only, so Thanos and Varve can federate
+//! each other without a loop.
+//!
+//! The `Query` service is deliberately not implemented. With that service, Thanos would count data
+//! twice if both a sidecar and Varve have it.
 
 mod endpoint;
 mod exemplars;

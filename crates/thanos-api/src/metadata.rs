@@ -1,8 +1,8 @@
-//! `Metadata`: what metric families say of themselves.
+//! The `Metadata` service: type, help text and unit of metric families.
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
-use varve_api::MetadataQuery;
+use varve_service::MetadataQuery;
 use varve_wire::thanos::metadata_server::Metadata;
 use varve_wire::thanos::metric_metadata_response::Result as Frame;
 use varve_wire::thanos::{
@@ -10,7 +10,7 @@ use varve_wire::thanos::{
 };
 
 use crate::Endpoint;
-use crate::endpoint::refused;
+use crate::endpoint::to_status;
 
 type Frames = BoxStream<'static, Result<MetricMetadataResponse, Status>>;
 
@@ -29,21 +29,21 @@ impl Metadata for Endpoint {
         }
         let query = MetadataQuery {
             metric: Some(metric).filter(|metric| !metric.is_empty()),
-            // Below 0 there is none.
+            // A negative limit means no limit.
             limit: usize::try_from(limit).unwrap_or(0),
             ..MetadataQuery::default()
         };
-        let found = self.querier.metadata(tenant, query).await.map_err(refused)?;
+        let response = self.querier.metadata(tenant, query).await.map_err(to_status)?;
         let meta = |one: &varve_model::Metadata| Meta {
             r#type: one.kind.as_str().to_owned(),
             help: one.help.to_string(),
             unit: one.unit.to_string(),
         };
-        let entry = |(family, said): (String, Vec<varve_model::Metadata>)| {
-            (family, MetricMetadataEntry { metas: said.iter().map(meta).collect() })
+        let entry = |(family, entries): (String, Vec<varve_model::Metadata>)| {
+            (family, MetricMetadataEntry { metas: entries.iter().map(meta).collect() })
         };
-        let metadata = MetricMetadata { metadata: found.value.into_iter().map(entry).collect() };
-        let frames = found.warnings.into_iter().map(Frame::Warning);
+        let metadata = MetricMetadata { metadata: response.value.into_iter().map(entry).collect() };
+        let frames = response.warnings.into_iter().map(Frame::Warning);
         let frames = frames.chain([Frame::Metadata(metadata)]);
         let frames: Vec<_> =
             frames.map(|frame| Ok(MetricMetadataResponse { result: Some(frame) })).collect();

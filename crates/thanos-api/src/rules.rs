@@ -1,4 +1,4 @@
-//! `Rules`: the rules of a tenant, and their alerts.
+//! The `Rules` service: a tenant's rules and alerts.
 
 use std::collections::HashMap;
 
@@ -10,12 +10,12 @@ use varve_wire::thanos::rules_request::Kind;
 use varve_wire::thanos::rules_server::Rules;
 use varve_wire::thanos::{
     Alert, AlertingRule, LabelSet, RecordingRule, Rule, RuleGroup, RulesRequest, RulesResponse,
-    Time, put_labels, rule,
+    Time, rule, to_thanos_labels,
 };
 use varve_wire::v1;
 
 use crate::Endpoint;
-use crate::endpoint::refused;
+use crate::endpoint::to_status;
 
 type Frames = BoxStream<'static, Result<RulesResponse, Status>>;
 
@@ -25,18 +25,23 @@ impl Rules for Endpoint {
 
     async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<Frames>, Status> {
         let (tenant, kind) = (self.tenant(&request)?, request.get_ref().kind());
-        let is_wanted =
+        let has_requested_kind =
             |rule: &v1::Rule| kind == Kind::All || rule.alerting == (kind == Kind::Alerting);
         let group = |group: v1::RuleGroup| RuleGroup {
             name: group.name,
             file: group.file,
-            rules: group.rules.into_iter().filter(is_wanted).map(|rule| self.rule(rule)).collect(),
+            rules: group
+                .rules
+                .into_iter()
+                .filter(has_requested_kind)
+                .map(|rule| self.rule(rule))
+                .collect(),
             interval: group.interval,
             evaluation_time: group.evaluation_time,
             last_evaluation: time(group.last_evaluation_ms),
             limit: group.limit,
         };
-        let groups = self.rules.groups(tenant).await.map_err(refused)?.into_iter().map(group);
+        let groups = self.rules.groups(tenant).await.map_err(to_status)?.into_iter().map(group);
         let frames: Vec<_> = groups.map(|group| Ok(RulesResponse { group: Some(group) })).collect();
         Ok(Response::new(stream::iter(frames).boxed()))
     }
@@ -91,17 +96,20 @@ impl Endpoint {
         }
     }
 
-    /// With that of the cluster, by which Thanos tells equal rules of several apart.
+    /// Converts labels and adds the cluster label, which lets Thanos distinguish identical rules of
+    /// different clusters.
     fn labels(&self, pairs: &HashMap<String, String>) -> Option<LabelSet> {
-        Some(LabelSet { labels: put_labels(&self.label.add(&Labels::from_pairs(pairs).ok()?)) })
+        Some(LabelSet {
+            labels: to_thanos_labels(&self.label.add(&Labels::from_pairs(pairs).ok()?)),
+        })
     }
 }
 
 fn annotations(pairs: &HashMap<String, String>) -> Option<LabelSet> {
-    Some(LabelSet { labels: put_labels(&Labels::from_pairs(pairs).ok()?) })
+    Some(LabelSet { labels: to_thanos_labels(&Labels::from_pairs(pairs).ok()?) })
 }
 
-/// A time in milliseconds since the epoch; 0 = never.
+/// Converts milliseconds since the epoch to a Thanos time. 0 means never.
 fn time(ms: i64) -> Option<Time> {
     (ms > 0).then_some(Time { seconds: ms / 1000, nanos: (ms % 1000) as i32 * 1_000_000 })
 }

@@ -1,4 +1,4 @@
-//! The server's end of encrypted connections.
+//! The server side of TLS connections.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,38 +9,37 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use varve_runtime::{Files, follow_files};
+use varve_runtime::{Files, watch_files};
 
 use crate::{ListenerTls, Stream};
 
-/// How long a client may take to agree on keys.
-const GREETING: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Accepts encrypted connections, with the certificates that its files have by then.
+/// An acceptor of TLS connections that always uses the latest certificates from its files.
 #[derive(Clone, Debug)]
 pub struct Acceptor(watch::Receiver<Arc<ServerConfig>>);
 
 impl Acceptor {
-    /// Of settings that `read` gives; relative paths begin at `folder`. `protocols` are those
-    /// that clients may choose from (ALPN), the best first.
+    /// Creates an acceptor from the settings that `read` returns. Relative paths are resolved
+    /// against `base_dir`. `protocols` lists the ALPN protocols in order of preference.
     ///
     /// # Errors
-    /// When there are no certificates as the settings say; names the file.
+    /// Fails, naming the file, if a certificate or key cannot be loaded.
     pub fn new(
-        folder: &Path,
+        base_dir: &Path,
         protocols: &'static [&'static str],
         read: impl Fn(&mut Files) -> Result<ListenerTls, String> + Send + 'static,
     ) -> Result<Self, String> {
-        let folder = folder.to_owned();
-        let make = move |files: &mut Files| read(files)?.server(files, &folder, protocols);
-        follow_files("certificates", make).map(Self)
+        let base_dir = base_dir.to_owned();
+        let make = move |files: &mut Files| read(files)?.server(files, &base_dir, protocols);
+        watch_files("certificates", make).map(Self)
     }
 
-    /// Accepts one. Keys are agreed on when it is first read or written.
+    /// Wraps an accepted TCP connection. The handshake runs on the first read or write.
     pub fn accept(&self, stream: TcpStream) -> Stream {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.0.borrow()));
-        Stream::greeting(async move {
-            let accepted = timeout(GREETING, acceptor.accept(stream)).await;
+        Stream::handshaking(async move {
+            let accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
             accepted.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?
         })
     }

@@ -1,4 +1,4 @@
-//! How a listener is encrypted.
+//! TLS settings for a listener.
 
 use std::path::{Path, PathBuf};
 
@@ -9,99 +9,100 @@ use varve_runtime::Files;
 
 use crate::pem::{Identity, provider, roots};
 
-/// How a listener is encrypted, as the section `tls_server_config` of Prometheus' web
-/// configuration says it. Without `cert_file` it is not.
+/// TLS settings for a listener, compatible with `tls_server_config` in the Prometheus web
+/// configuration. TLS is disabled if no key is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ListenerTls {
-    /// Its certificate (PEM), followed by those that lead to its root.
+    /// Path of the server certificate (PEM), followed by any intermediate certificates.
     pub cert_file: PathBuf,
-    /// The certificate's private key (PEM).
+    /// Path of the private key of the server certificate (PEM).
     pub key_file: PathBuf,
-    /// Whether clients have certificates: `NoClientCert`, `VerifyClientCertIfGiven` or
+    /// Policy for client certificates: `NoClientCert`, `VerifyClientCertIfGiven` or
     /// `RequireAndVerifyClientCert`.
     pub client_auth_type: ClientAuth,
-    /// Authorities (PEM) that sign those of clients.
+    /// Path of the CA certificates (PEM) used to verify client certificates.
     pub client_ca_file: PathBuf,
-    /// The oldest version that is spoken: `TLS12` or `TLS13`.
+    /// Minimum TLS version: `TLS12` or `TLS13`.
     pub min_version: Version,
-    /// The newest version that is spoken; empty = 1.3.
+    /// Maximum TLS version. Defaults to `TLS13`.
     pub max_version: Option<Version>,
 }
 
-/// Whether clients have certificates, in the words of Go's library.
+/// The policy for client certificates, with the names of Go's `crypto/tls`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientAuth {
-    /// They are not asked for any.
+    /// No client certificate is requested.
     #[default]
     NoClientCert,
-    /// They may have one, which must be valid.
+    /// A client certificate is optional, but must be valid if presented.
     VerifyClientCertIfGiven,
-    /// They must have a valid one.
+    /// A valid client certificate is required.
     RequireAndVerifyClientCert,
 }
 
-/// A version of TLS.
+/// A TLS protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Version {
-    /// 1.2
+    /// TLS 1.2.
     #[default]
     TLS12,
-    /// 1.3
+    /// TLS 1.3.
     TLS13,
 }
 
 impl ListenerTls {
-    /// Whether it is encrypted at all.
-    pub fn is_on(&self) -> bool {
+    /// Returns whether TLS is enabled.
+    pub fn is_enabled(&self) -> bool {
         *self != Self::default()
     }
 
-    /// The configuration of a server; relative paths begin at `folder`. `protocols` are those
-    /// that clients may choose from (ALPN), the best first.
+    /// Builds the rustls server configuration. Relative paths are resolved against `base_dir`.
+    /// `protocols` lists the ALPN protocols in order of preference.
     ///
     /// # Errors
-    /// When a file has not what it should have; names it.
+    /// Fails if the settings are inconsistent or a certificate or key cannot be loaded.
     pub(crate) fn server(
         &self,
         files: &mut Files,
-        folder: &Path,
+        base_dir: &Path,
         protocols: &[&str],
     ) -> Result<ServerConfig, String> {
-        let newest = self.max_version.unwrap_or(Version::TLS13);
+        let max_version = self.max_version.unwrap_or(Version::TLS13);
         let versions: Vec<&SupportedProtocolVersion> =
             [(Version::TLS12, &version::TLS12), (Version::TLS13, &version::TLS13)]
                 .into_iter()
-                .filter(|(version, _)| (self.min_version..=newest).contains(version))
+                .filter(|(version, _)| (self.min_version..=max_version).contains(version))
                 .map(|(_, version)| version)
                 .collect();
         let text = |e: &dyn std::fmt::Display| e.to_string();
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)
-            .map_err(|e| format!("min_version, max_version: {e}"))?;
-        let has_authority = !self.client_ca_file.as_os_str().is_empty();
+            .map_err(|e| format!("invalid min_version or max_version: {e}"))?;
+        let has_ca = !self.client_ca_file.as_os_str().is_empty();
         let builder = match self.client_auth_type {
-            ClientAuth::NoClientCert if has_authority => {
-                return Err("client_ca_file needs a client_auth_type".to_owned());
+            ClientAuth::NoClientCert if has_ca => {
+                return Err("client_ca_file requires client_auth_type to be set".to_owned());
             }
             ClientAuth::NoClientCert => builder.with_no_client_auth(),
-            asked => {
-                if !has_authority {
-                    return Err("client_auth_type needs a client_ca_file".to_owned());
+            policy => {
+                if !has_ca {
+                    return Err("client_auth_type requires client_ca_file to be set".to_owned());
                 }
-                let roots = roots(files, &folder.join(&self.client_ca_file))?;
+                let roots = roots(files, &base_dir.join(&self.client_ca_file))?;
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-                let verifier = match asked {
+                let verifier = match policy {
                     ClientAuth::VerifyClientCertIfGiven => verifier.allow_unauthenticated(),
                     _ => verifier,
                 };
                 builder.with_client_cert_verifier(verifier.build().map_err(|e| text(&e))?)
             }
         };
-        let [cert, key] = [&self.cert_file, &self.key_file].map(|file| folder.join(file));
+        let [cert, key] = [&self.cert_file, &self.key_file].map(|file| base_dir.join(file));
         let Identity { chain, key } = Identity::read(files, &cert, &key)?;
-        let mut server =
-            builder.with_single_cert(chain, key).map_err(|e| format!("{}: {e}", cert.display()))?;
+        let mut server = builder
+            .with_single_cert(chain, key)
+            .map_err(|e| format!("failed to load certificate {}: {e}", cert.display()))?;
         server.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(server)
     }

@@ -1,5 +1,4 @@
-//! Encryption between the processes of a cluster: each shows a certificate, and each checks
-//! that of the other.
+//! Mutual TLS between the processes of a cluster.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,39 +13,40 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use varve_runtime::follow_files;
+use varve_runtime::watch_files;
 
 use crate::pem::{Identity, provider, roots};
 use crate::{Acceptor, ClientAuth, ListenerTls};
 
-/// What gRPC speaks.
+/// The ALPN protocols offered on gRPC connections.
 const PROTOCOLS: &[&str] = &["h2"];
 
-/// How calls between processes are encrypted; without files they are not.
+/// Mutual TLS settings for RPCs between processes. TLS is disabled if no key is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PeerTls {
-    /// The authority (PEM) that signs the certificates of all processes, and of nobody else.
+    /// Path of the CA certificate (PEM) that signs the certificates of all Varve processes. Use a
+    /// dedicated CA, because any certificate that it signs is trusted.
     pub ca_file: PathBuf,
-    /// The certificate (PEM) of this process, for servers and clients.
+    /// Path of this process's certificate (PEM), used as both server and client certificate.
     pub cert_file: PathBuf,
-    /// The certificate's private key (PEM).
+    /// Path of the certificate's private key (PEM).
     pub key_file: PathBuf,
-    /// The name that all certificates have; empty = that of the address at which a process is
-    /// reached, which may be an IP address.
+    /// Server name to verify in the certificates of other processes. If empty, the host name or IP
+    /// address of the process is verified.
     pub server_name: String,
 }
 
 impl PeerTls {
-    /// Whether calls are encrypted.
-    pub fn is_on(&self) -> bool {
+    /// Returns whether TLS is enabled.
+    pub fn is_enabled(&self) -> bool {
         *self != Self::default()
     }
 
-    /// Takes the calls of others.
+    /// Returns an acceptor for connections from other processes.
     ///
     /// # Errors
-    /// When a file has not what it should have; names it.
+    /// Fails, naming the file, if a certificate or key cannot be loaded.
     pub fn acceptor(&self) -> Result<Acceptor, String> {
         let settings = ListenerTls {
             cert_file: self.cert_file.clone(),
@@ -58,17 +58,17 @@ impl PeerTls {
         Acceptor::new(Path::new(""), PROTOCOLS, move |_| Ok(settings.clone()))
     }
 
-    /// Calls others.
+    /// Returns a connector for connections to other processes.
     ///
     /// # Errors
-    /// As [`PeerTls::acceptor`].
+    /// Fails if `server_name` is invalid or a certificate or key cannot be loaded.
     pub fn connector(&self) -> Result<Connector, String> {
         let Self { ca_file, cert_file, key_file, server_name } = self.clone();
         let name = match server_name.as_str() {
             "" => None,
             name => Some(ServerName::try_from(name.to_owned()).map_err(|e| e.to_string())?),
         };
-        let client = follow_files("certificates", move |files| {
+        let client = watch_files("certificates", move |files| {
             let roots = roots(files, &ca_file)?;
             let Identity { chain, key } = Identity::read(files, &cert_file, &key_file)?;
             let mut client = ClientConfig::builder_with_provider(provider())
@@ -76,7 +76,7 @@ impl PeerTls {
                 .map_err(|e| e.to_string())?
                 .with_root_certificates(roots)
                 .with_client_auth_cert(chain, key)
-                .map_err(|e| format!("{}: {e}", cert_file.display()))?;
+                .map_err(|e| format!("failed to load certificate {}: {e}", cert_file.display()))?;
             client.alpn_protocols = PROTOCOLS.iter().map(|name| name.as_bytes().to_vec()).collect();
             Ok(client)
         })?;
@@ -84,7 +84,7 @@ impl PeerTls {
     }
 }
 
-/// Opens encrypted connections to other processes.
+/// The client side of mutual TLS connections to other processes.
 #[derive(Clone, Debug)]
 pub struct Connector {
     client: watch::Receiver<Arc<ClientConfig>>,
@@ -92,10 +92,10 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Connects to a host and port, such as `10.0.0.1:9095`.
+    /// Connects to `address`, a host and port such as `10.0.0.1:9095`.
     ///
     /// # Errors
-    /// When nobody is there within `limit`, or it is somebody else.
+    /// Fails if the handshake does not complete within `limit` or the certificate is not valid.
     pub async fn connect(
         &self,
         address: &str,

@@ -1,4 +1,4 @@
-//! Certificates and keys as text (PEM, RFC 7468).
+//! Loading of PEM certificates and keys (RFC 7468).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,27 +9,27 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use varve_runtime::Files;
 
-/// The cryptography of all connections.
+/// Returns the cryptography provider for all TLS connections.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// A certificate with those that lead to its root, and its key.
+/// A certificate chain and its private key.
 pub(crate) struct Identity {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
 impl Identity {
-    /// Reads both.
+    /// Reads the certificate chain and the private key.
     ///
     /// # Errors
-    /// When there is none; names the file.
+    /// Fails, naming the file, if either is missing or malformed.
     pub(crate) fn read(files: &mut Files, cert: &Path, key: &Path) -> Result<Self, String> {
         let chain = certificates(files, cert)?;
         let text = files.read(key)?;
         let key = PrivateKeyDer::from_pem_slice(&text)
-            .map_err(|e| format!("{} has no private key: {e}", key.display()))?;
+            .map_err(|e| format!("failed to read private key from {}: {e}", key.display()))?;
         Ok(Self { chain, key })
     }
 }
@@ -37,18 +37,21 @@ impl Identity {
 fn certificates(files: &mut Files, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = files.read(path)?;
     let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|e| format!("{}: {e}", path.display()))?;
+    let all =
+        all.map_err(|e| format!("failed to parse certificates in {}: {e}", path.display()))?;
     match all.is_empty() {
-        true => Err(format!("{} has no certificate", path.display())),
+        true => Err(format!("{} contains no certificate", path.display())),
         false => Ok(all),
     }
 }
 
-/// The authorities whose certificates are trusted.
+/// Reads the trusted CA certificates.
 pub(crate) fn roots(files: &mut Files, path: &Path) -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(files, path)? {
-        roots.add(certificate).map_err(|e| format!("{}: {e}", path.display()))?;
+        roots
+            .add(certificate)
+            .map_err(|e| format!("invalid CA certificate in {}: {e}", path.display()))?;
     }
     Ok(Arc::new(roots))
 }

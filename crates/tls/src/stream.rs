@@ -1,4 +1,4 @@
-//! A connection that may be encrypted.
+//! A connection type that covers both plain TCP and TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A connection that may be encrypted.
+/// A plain TCP or TLS connection.
 pub struct Stream(State);
 
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -17,34 +17,34 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 type Open = Box<dyn Duplex>;
 
 enum State {
-    /// Both ends agree on keys.
-    Greeting(Pin<Box<dyn Future<Output = io::Result<Open>> + Send>>),
+    /// The TLS handshake is in progress.
+    Handshaking(Pin<Box<dyn Future<Output = io::Result<Open>> + Send>>),
     Open(Open),
-    /// They did not agree.
+    /// The TLS handshake failed.
     Broken,
 }
 
 impl From<TcpStream> for Stream {
-    /// One that is not encrypted.
+    /// Wraps a connection without TLS.
     fn from(stream: TcpStream) -> Self {
         Self(State::Open(Box::new(stream)))
     }
 }
 
 impl Stream {
-    /// One that is open when `handshake` ends, which is polled when it is read or written.
-    pub(crate) fn greeting<T: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+    /// Creates a stream that drives `handshake` to completion on the first read or write.
+    pub(crate) fn handshaking<T: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         handshake: impl Future<Output = io::Result<T>> + Send + 'static,
     ) -> Self {
-        Self(State::Greeting(Box::pin(async { Ok(Box::new(handshake.await?) as Open) })))
+        Self(State::Handshaking(Box::pin(async { Ok(Box::new(handshake.await?) as Open) })))
     }
 
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
-        if let State::Greeting(handshake) = &mut self.0 {
-            let greeted = ready!(handshake.as_mut().poll(cx));
-            // Whoever has an error may ask again.
+        if let State::Handshaking(handshake) = &mut self.0 {
+            let result = ready!(handshake.as_mut().poll(cx));
+            // Leave a failed stream in a state that is safe to poll again.
             self.0 = State::Broken;
-            self.0 = State::Open(greeted?);
+            self.0 = State::Open(result?);
         }
         match &mut self.0 {
             State::Open(stream) => Poll::Ready(Ok(Pin::new(&mut **stream))),

@@ -1,41 +1,41 @@
-//! What Thanos keeps of samples that it has downsampled: five chunks in one.
+//! Thanos' aggregate chunks, which pack five chunks of downsampled data into one.
 
 use varve_model::varint::take_varint;
 
 use crate::{Chunk, ChunkError, Encoding, float};
 
-/// Aggregates of windows, each a chunk with one sample a window, at the end of
-/// it. Histograms have neither minimum nor maximum.
+/// The aggregates of a downsampled chunk. Each has one sample per window, at the end of the window.
+/// Histograms have no minimum or maximum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aggregates {
-    /// How many samples a window had.
+    /// The number of raw samples in each window.
     pub count: Option<Chunk>,
-    /// Their sum.
+    /// The sum of the raw samples in each window.
     pub sum: Option<Chunk>,
-    /// The least.
+    /// The minimum in each window.
     pub min: Option<Chunk>,
-    /// The greatest.
+    /// The maximum in each window.
     pub max: Option<Chunk>,
-    /// The last, with what was lost by resets added up since the chunk began.
-    /// Of floats see [`Aggregates::counter()`].
+    /// The last value in each window, adjusted for counter resets since the start of the chunk. For
+    /// floats, use [`Aggregates::counter()`].
     pub counter: Option<Chunk>,
 }
 
-/// The floats of a counter over the windows of a chunk.
+/// The decoded counter aggregate of a float chunk.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Counter {
-    /// The first sample as it was, then the last one of each window with what
-    /// was lost by resets since the first; times in milliseconds.
+    /// The first raw sample, followed by the last sample of each window adjusted for counter
+    /// resets. Times are in milliseconds.
     pub samples: Vec<(i64, f64)>,
-    /// The last sample as it was.
+    /// The value of the last raw sample, without adjustment.
     pub last: f64,
 }
 
 impl Aggregates {
-    /// Takes a chunk of [`Encoding::Aggregates`] apart.
+    /// Splits a chunk with [`Encoding::Aggregates`] into its aggregates.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the chunk is truncated or contains an unknown encoding.
     pub fn parse(chunk: &Chunk) -> Result<Self, ChunkError> {
         let mut rest = &chunk.data[..];
         let mut next = || -> Result<Option<Chunk>, ChunkError> {
@@ -43,7 +43,7 @@ impl Aggregates {
             if len == 0 {
                 return Ok(None);
             }
-            // The length does not count the encoding.
+            // The length excludes the encoding byte.
             let (&encoding, after) = rest.split_first().ok_or(ChunkError::Truncated)?;
             let len = usize::try_from(len).map_err(|_| ChunkError::Truncated)?;
             let (data, after) = after.split_at_checked(len).ok_or(ChunkError::Truncated)?;
@@ -55,12 +55,13 @@ impl Aggregates {
         Ok(Self { count: next()?, sum: next()?, min: next()?, max: next()?, counter: next()? })
     }
 
-    /// The counter of floats. Its chunk has two samples more than windows: the
-    /// first one as it was, and the last one as it was, at a time that is there
-    /// already.
+    /// Decodes the counter aggregate of a float chunk.
+    ///
+    /// The aggregate has one sample per window, plus the first and last raw samples. The last raw
+    /// sample repeats the timestamp of the sample before it.
     ///
     /// # Errors
-    /// When the chunk does not decode.
+    /// Fails if the chunk cannot be decoded.
     pub fn counter(&self) -> Result<Counter, ChunkError> {
         let Some(chunk) = &self.counter else { return Ok(Counter::default()) };
         let mut samples = float::Samples::open(&chunk.data)?.collect::<Result<Vec<_>, _>>()?;

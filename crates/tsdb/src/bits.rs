@@ -1,19 +1,19 @@
-//! A stream of bits, the most significant bit of each byte first.
+//! Bit streams in which the most significant bit of each byte comes first.
 
 use varve_model::varint::{unzigzag, zigzag};
 
 use crate::ChunkError;
 
-/// Appends bits to bytes; what is free of the last byte stays zero.
+/// Appends bits to a byte buffer. Unused bits of the last byte are zero.
 #[derive(Debug, Default)]
 pub(crate) struct BitWriter {
     bytes: Vec<u8>,
-    /// Bits of the last byte that are not used.
+    /// Number of unused bits in the last byte.
     free: u32,
 }
 
 impl BitWriter {
-    /// A stream that follows a header of whole bytes.
+    /// Creates a writer that appends to `header`.
     pub(crate) fn after(header: &[u8]) -> Self {
         Self { bytes: header.to_vec(), free: 0 }
     }
@@ -36,7 +36,7 @@ impl BitWriter {
         }
     }
 
-    /// Appends a LEB128 number.
+    /// Appends an unsigned LEB128 varint.
     pub(crate) fn uvarint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bits(value & 0x7f | 0x80, 8);
@@ -45,7 +45,7 @@ impl BitWriter {
         self.bits(value, 8);
     }
 
-    /// Appends the LEB128 number of a zigzag coded one.
+    /// Appends a zigzag-encoded LEB128 varint.
     pub(crate) fn varint(&mut self, value: i64) {
         self.uvarint(zigzag(value));
     }
@@ -55,7 +55,7 @@ impl BitWriter {
     }
 }
 
-/// Reads bits and never past the end.
+/// A bounds-checked reader of bits.
 #[derive(Clone, Debug)]
 pub(crate) struct BitReader<'a> {
     bytes: &'a [u8],
@@ -68,12 +68,12 @@ impl<'a> BitReader<'a> {
         Self { bytes, at: 0 }
     }
 
-    /// How many bits are left.
+    /// Returns the number of unread bits.
     pub(crate) fn left(&self) -> usize {
         self.bytes.len() * 8 - self.at
     }
 
-    /// The next `n` bits as a number; `n` is at most 64.
+    /// Reads `n` bits as an unsigned number. `n` is at most 64.
     pub(crate) fn bits(&mut self, n: u32) -> Result<u64, ChunkError> {
         if self.left() < n as usize {
             return Err(ChunkError::Truncated);
@@ -90,16 +90,17 @@ impl<'a> BitReader<'a> {
         Ok((window >> (128 - n)) as u64)
     }
 
-    /// How many ones come before the next zero, at most `most`; reads both.
-    pub(crate) fn ones(&mut self, most: u32) -> Result<u32, ChunkError> {
+    /// Reads a unary prefix and returns its number of one bits. The prefix ends after a zero bit or
+    /// after `max` one bits.
+    pub(crate) fn ones(&mut self, max: u32) -> Result<u32, ChunkError> {
         let mut n = 0;
-        while n < most && self.bits(1)? == 1 {
+        while n < max && self.bits(1)? == 1 {
             n += 1;
         }
         Ok(n)
     }
 
-    /// A LEB128 number.
+    /// Reads an unsigned LEB128 varint.
     pub(crate) fn uvarint(&mut self) -> Result<u64, ChunkError> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
@@ -115,7 +116,7 @@ impl<'a> BitReader<'a> {
         Err(ChunkError::Overlong)
     }
 
-    /// A zigzag coded LEB128 number.
+    /// Reads a zigzag-encoded LEB128 varint.
     pub(crate) fn varint(&mut self) -> Result<i64, ChunkError> {
         self.uvarint().map(unzigzag)
     }

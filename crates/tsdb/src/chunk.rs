@@ -1,31 +1,31 @@
-//! A chunk on its own: its encoding, its bounds, its bytes.
+//! A single chunk and its encodings.
 
 use varve_model::{FloatSamples, HistogramSamples};
 
 use crate::{ChunkError, float, histogram, xor2};
 
-/// How the bytes of a chunk are to be read; the numbers are Prometheus'.
+/// The encoding of a chunk. The numbers are those that Prometheus uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Encoding {
-    /// Floats.
+    /// Float samples.
     Xor = 1,
     /// Native histograms with integer counts.
     Histogram = 2,
     /// Native histograms with float counts.
     FloatHistogram = 3,
-    /// Floats with start timestamps.
+    /// Float samples with start timestamps.
     Xor2 = 4,
     /// Native histograms with integer counts and start timestamps.
     HistogramSt = 5,
     /// Native histograms with float counts and start timestamps.
     FloatHistogramSt = 6,
-    /// What Thanos keeps of windows of samples, see [`crate::Aggregates`].
+    /// Thanos' downsampled aggregates; see [`crate::Aggregates`].
     Aggregates = 255,
 }
 
 impl Encoding {
-    /// All that hold samples, in order of their numbers.
+    /// All encodings of raw samples, in numeric order.
     pub const ALL: [Self; 6] = [
         Self::Xor,
         Self::Histogram,
@@ -35,71 +35,74 @@ impl Encoding {
         Self::FloatHistogramSt,
     ];
 
-    /// Whether it holds native histograms.
+    /// Returns whether the encoding stores native histograms.
     pub fn is_histogram(self) -> bool {
         !matches!(self, Self::Xor | Self::Xor2 | Self::Aggregates)
     }
 
-    /// The encoding of this number, if it is one.
+    /// Returns the encoding with this number, or `None` if it is unknown.
     pub fn from_number(number: i32) -> Option<Self> {
         Self::ALL.into_iter().chain([Self::Aggregates]).find(|e| *e as i32 == number)
     }
 }
 
-/// Coded samples of one series.
+/// Encoded samples of one series.
 ///
-/// * at least one sample, times strictly increasing
-/// * `min_time` and `max_time` are those of the first and the last sample, in
-///   milliseconds since the epoch
+/// A chunk has at least one sample, and its timestamps are strictly increasing. Times are in
+/// milliseconds since the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// What the bytes are.
+    /// The encoding of `data`.
     pub encoding: Encoding,
     /// Time of the first sample.
     pub min_time: i64,
     /// Time of the last sample.
     pub max_time: i64,
-    /// The coded samples.
+    /// The encoded samples.
     pub data: Vec<u8>,
 }
 
-/// The samples of a chunk.
+/// The decoded samples of a chunk.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Decoded {
-    /// Of an XOR or XOR2 chunk.
+pub enum DecodedChunk {
+    /// The samples of an XOR or XOR2 chunk.
     Floats(FloatSamples),
-    /// Of a histogram chunk. The first sample of a counter has the hint
-    /// `Unknown`, all others `NotCounterReset`, those of a gauge `Gauge`; a
-    /// stale marker is a histogram without buckets.
+    /// The samples of a histogram chunk.
+    ///
+    /// In a counter chunk, the first sample has the reset hint `Unknown` and all others have
+    /// `NotCounterReset`. In a gauge chunk, all have `Gauge`. A staleness marker is a histogram
+    /// without buckets.
     Histograms(HistogramSamples),
 }
 
 impl Chunk {
-    /// How many samples its header says that there are.
+    /// Returns the sample count from the chunk's header.
     pub fn samples(&self) -> u16 {
         let count = self.data.first_chunk().map_or(0, |count| u16::from_be_bytes(*count));
         match self.encoding {
-            Encoding::HistogramSt | Encoding::FloatHistogramSt => count & histogram::STARTS_COUNT,
+            Encoding::HistogramSt | Encoding::FloatHistogramSt => {
+                count & histogram::COUNT_MASK_WITH_STARTS
+            }
             _ => count,
         }
     }
 
-    /// Reads the samples.
+    /// Decodes the samples.
     ///
     /// # Errors
-    /// When the bytes are not what the encoding says.
-    pub fn decode(&self) -> Result<Decoded, ChunkError> {
+    /// Fails if the data is invalid for the encoding, or if the chunk contains aggregates.
+    pub fn decode(&self) -> Result<DecodedChunk, ChunkError> {
         match self.encoding {
             Encoding::Aggregates => Err(ChunkError::Aggregated),
-            Encoding::Xor => float::decode(&self.data).map(Decoded::Floats),
-            Encoding::Xor2 => xor2::decode(&self.data).map(Decoded::Floats),
+            Encoding::Xor => float::decode(&self.data).map(DecodedChunk::Floats),
+            Encoding::Xor2 => xor2::decode(&self.data).map(DecodedChunk::Floats),
             Encoding::Histogram | Encoding::HistogramSt => {
                 let with_starts = self.encoding == Encoding::HistogramSt;
-                histogram::decode_int(&self.data, with_starts).map(Decoded::Histograms)
+                histogram::decode_int(&self.data, with_starts).map(DecodedChunk::Histograms)
             }
             Encoding::FloatHistogram | Encoding::FloatHistogramSt => {
                 let with_starts = self.encoding == Encoding::FloatHistogramSt;
-                histogram::decode_float(&self.data, with_starts).map(Decoded::Histograms)
+                histogram::decode_float(&self.data, with_starts).map(DecodedChunk::Histograms)
             }
         }
     }

@@ -1,50 +1,48 @@
-//! Cutting the samples of a series into chunks, in order of time.
+//! Cuts the samples of a series into chunks, in time order.
 //!
-//! A chunk holds one kind of sample. Histograms of one chunk share a layout
-//! (schema, zero threshold, bounds, spans), are all gauges or none, and show
-//! no counter reset after the first: readers take all but the first for known
-//! to follow without one.
+//! A chunk contains one sample type. The histograms of a chunk share a layout (schema, zero
+//! threshold, bounds and spans) and are either all gauges or all counters. Only the first histogram
+//! of a chunk may be a counter reset, because readers assume that the others are not.
 
 use varve_model::{Counts, FloatSamples, Histogram, HistogramSamples, ResetHint};
 
 use crate::histogram::{self, Sample};
 use crate::{Chunk, ChunkError, Encoding, float, xor2};
 
-/// Most samples of a chunk: what Prometheus cuts at.
+/// Maximum number of samples per chunk, as in Prometheus.
 pub const CHUNK_SAMPLES: usize = 120;
 
-/// Whether chunks have a place for start timestamps.
+/// Whether chunks are encoded with start timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StartTimestamps {
-    /// None: what every reader from Prometheus 2.40 on and Thanos understand.
+    /// Use encodings without start timestamps, which Thanos and Prometheus 2.40 and later can read.
     #[default]
     Dropped,
-    /// The encodings that only Prometheus 3.16 and later read.
+    /// Use encodings with start timestamps, which only Prometheus 3.16 and later can read.
     Kept,
 }
 
-/// Codes the samples of one series, whose times no sample shares with one of
-/// the other column.
+/// Encodes the samples of one series as chunks. A float and a histogram must not share a timestamp.
 ///
-/// A chunk is an error when a histogram's spans do not name its counts.
+/// Yields an error for a chunk in which a histogram's spans do not match its number of buckets.
 pub fn chunks<'a>(
     floats: &'a FloatSamples,
     histograms: &'a HistogramSamples,
     starts: StartTimestamps,
 ) -> impl Iterator<Item = Result<Chunk, ChunkError>> + 'a {
-    Cut { floats, histograms, starts, float: 0, histogram: 0 }
+    ChunkCutter { floats, histograms, starts, float: 0, histogram: 0 }
 }
 
-struct Cut<'a> {
+struct ChunkCutter<'a> {
     floats: &'a FloatSamples,
     histograms: &'a HistogramSamples,
     starts: StartTimestamps,
-    /// What comes next of each column.
+    /// The index of the next float sample to encode.
     float: usize,
     histogram: usize,
 }
 
-impl Iterator for Cut<'_> {
+impl Iterator for ChunkCutter<'_> {
     type Item = Result<Chunk, ChunkError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -58,8 +56,8 @@ impl Iterator for Cut<'_> {
     }
 }
 
-impl Cut<'_> {
-    /// A chunk of the floats before `until`.
+impl ChunkCutter<'_> {
+    /// Encodes the next chunk of floats, all earlier than `until`.
     fn floats(&mut self, until: Option<i64>) -> Chunk {
         let from = self.float;
         let times = &self.floats.times[from..];
@@ -77,15 +75,15 @@ impl Cut<'_> {
         Chunk { encoding, min_time: times[0], max_time: times[len - 1], data }
     }
 
-    /// A chunk of the histograms before `until`, as long as they go together.
+    /// Encodes the next chunk of compatible histograms, all earlier than `until`.
     fn histograms(&mut self, until: Option<i64>) -> Result<Chunk, ChunkError> {
         let column = self.histograms;
         let times = &column.times[self.histogram..];
         let values = &column.values[self.histogram..];
-        let most = until.map_or(times.len(), |until| times.partition_point(|t| *t < until));
-        let most = most.min(CHUNK_SAMPLES);
+        let max_len = until.map_or(times.len(), |until| times.partition_point(|t| *t < until));
+        let max_len = max_len.min(CHUNK_SAMPLES);
         let mut len = 1;
-        while len < most && follows(&values[0], &values[len - 1], &values[len]) {
+        while len < max_len && is_appendable(&values[0], &values[len - 1], &values[len]) {
             len += 1;
         }
         let from = self.histogram;
@@ -97,33 +95,34 @@ impl Cut<'_> {
     }
 }
 
-/// Whether `h` may stand behind `before` in a chunk that began with `first`.
-fn follows(first: &Histogram, before: &Histogram, h: &Histogram) -> bool {
+/// Returns whether `h` can be appended after `previous` in a chunk that starts with `first`.
+fn is_appendable(first: &Histogram, previous: &Histogram, h: &Histogram) -> bool {
     let gauge = |h: &Histogram| h.reset_hint == ResetHint::Gauge;
     let int = |h: &Histogram| matches!(h.counts, Counts::Int { .. });
     if gauge(first) != gauge(h) || int(first) != int(h) {
         return false;
     }
-    if h.is_stale() || before.is_stale() {
-        // A marker has no layout, so nothing but markers can follow it.
+    if h.is_stale() || previous.is_stale() {
+        // A staleness marker has no layout, so only markers can follow it.
         return h.is_stale();
     }
     let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
-    let same_layout = before.schema == h.schema
-        && before.zero_threshold.to_bits() == h.zero_threshold.to_bits()
-        && before.positive_spans == h.positive_spans
-        && before.negative_spans == h.negative_spans
-        && bits(&before.custom_bounds) == bits(&h.custom_bounds);
-    same_layout && (gauge(h) || (h.reset_hint != ResetHint::CounterReset && grew(before, h)))
+    let same_layout = previous.schema == h.schema
+        && previous.zero_threshold.to_bits() == h.zero_threshold.to_bits()
+        && previous.positive_spans == h.positive_spans
+        && previous.negative_spans == h.negative_spans
+        && bits(&previous.custom_bounds) == bits(&h.custom_bounds);
+    same_layout
+        && (gauge(h) || (h.reset_hint != ResetHint::CounterReset && is_monotonic(previous, h)))
 }
 
-/// Whether no count fell; the layouts are the same.
-fn grew(before: &Histogram, h: &Histogram) -> bool {
-    fn all<T: PartialOrd>(before: &[T], now: &[T]) -> bool {
-        // Not "less": what cannot be compared has not grown.
-        before.len() == now.len() && before.iter().zip(now).all(|(a, b)| a <= b)
+/// Returns whether no count has decreased. The layouts must be equal.
+fn is_monotonic(previous: &Histogram, h: &Histogram) -> bool {
+    fn all<T: PartialOrd>(previous: &[T], now: &[T]) -> bool {
+        // A NaN fails this comparison and therefore counts as a reset.
+        previous.len() == now.len() && previous.iter().zip(now).all(|(a, b)| a <= b)
     }
-    match (&before.counts, &h.counts) {
+    match (&previous.counts, &h.counts) {
         (
             Counts::Int { count: a, zero: az, positive: ap, negative: an },
             Counts::Int { count: b, zero: bz, positive: bp, negative: bn },

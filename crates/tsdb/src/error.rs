@@ -1,33 +1,37 @@
-//! Errors of chunks: bytes that are none, and samples that do not fit into one.
+//! Chunk encoding and decoding errors.
 
-/// What is wrong with a chunk.
+/// An error in encoding or decoding a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
-    /// The bytes end before the samples that the header promises.
-    #[error("chunk is cut short")]
+    /// The data contains fewer samples than the header specifies.
+    #[error("chunk is truncated")]
     Truncated,
-    /// A number takes more than 64 bits.
-    #[error("chunk has a number of more than 64 bits")]
+    /// A varint exceeds 64 bits.
+    #[error("varint in chunk exceeds 64 bits")]
     Overlong,
-    /// More significant bits than a float has, or none that were named before.
-    #[error("chunk has an impossible window of significant bits")]
+    /// An XOR value has more than 64 significant bits, or reuses a bit window before one was set.
+    #[error("chunk has an invalid XOR bit window")]
     Window,
-    /// A time that is not later than the one before.
-    #[error("chunk has times that do not increase")]
+    /// A timestamp is not later than the previous one.
+    #[error("chunk timestamps are not strictly increasing")]
     Times,
-    /// Aggregates, where samples are expected, or the other way round.
-    #[error("chunk holds aggregates of samples where samples are expected, or such within others")]
+    /// An aggregate chunk was decoded as raw samples, or one of its aggregates has an unknown
+    /// encoding.
+    #[error(
+        "chunk has downsampled aggregates instead of samples, or an aggregate with an unknown \
+         encoding"
+    )]
     Aggregated,
-    /// A schema that no reader knows.
-    #[error("chunk has the unknown histogram schema {0}")]
+    /// The histogram schema is unknown.
+    #[error("chunk has unknown histogram schema {0}")]
     Schema(i64),
-    /// A span or offset beyond 32 bits.
-    #[error("chunk has a bucket span beyond 32 bits")]
+    /// The length or offset of a bucket span exceeds 32 bits.
+    #[error("bucket span in chunk exceeds 32 bits")]
     Span,
-    /// Decoded histograms would take too much memory.
+    /// The decoded histograms would exceed this many bytes of memory.
     #[error("chunk decodes to more than {0} bytes of histograms")]
     TooLarge(usize),
-    /// A histogram whose spans name another number of buckets than it has.
-    #[error("histogram at time {0} has another number of counts than its spans name")]
-    Irregular(i64),
+    /// The spans of the histogram at this timestamp do not match its number of buckets.
+    #[error("histogram at time {0} has spans that do not match its number of buckets")]
+    SpanMismatch(i64),
 }

@@ -1,4 +1,4 @@
-//! The XOR chunk: floats, their times as differences of differences.
+//! The XOR chunk encoding: delta-of-delta timestamps and XOR-compressed float values.
 
 use varve_model::FloatSamples;
 
@@ -7,10 +7,10 @@ use crate::bits::{BitReader, BitWriter};
 use crate::varbit::{extend, fits};
 use crate::xor::Xor;
 
-/// Bits of a difference of differences, after one, two or three ones.
+/// Bit widths of a delta-of-delta with the prefix `10`, `110` and `1110`, respectively.
 const WIDTHS: [u32; 3] = [14, 17, 20];
 
-/// Codes floats; `times` is as long as `values` and shorter than 65,536.
+/// Encodes float samples. `times` and `values` must have the same length, below 65,536.
 pub(crate) fn encode(times: &[i64], values: &[f64]) -> Vec<u8> {
     let mut out = BitWriter::after(&(times.len() as u16).to_be_bytes());
     let mut samples = times.iter().zip(values);
@@ -58,11 +58,11 @@ fn dod(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
     })
 }
 
-/// The samples of a chunk, one after the other, whatever their times are.
+/// An iterator over the samples of a chunk. The iterator does not check the order of timestamps.
 pub(crate) struct Samples<'a> {
     bits: BitReader<'a>,
     left: u16,
-    /// Time and value of the last one, and the step to it.
+    /// The timestamp and value of the previous sample.
     last: Option<(i64, Xor)>,
     step: Option<i64>,
 }
@@ -102,7 +102,7 @@ impl Iterator for Samples<'_> {
     }
 }
 
-/// Reads floats back.
+/// Decodes a chunk, checking that its timestamps increase.
 pub(crate) fn decode(data: &[u8]) -> Result<FloatSamples, ChunkError> {
     let mut out = FloatSamples::default();
     for sample in Samples::open(data)? {

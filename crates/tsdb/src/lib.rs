@@ -1,10 +1,9 @@
-//! Prometheus' own formats: chunks, and the blocks that hold them.
+//! The Prometheus TSDB chunk and block formats, used for remote read, import and export.
 //!
-//! [`chunks`] cuts the samples of a series into [`Chunk`]s, [`Chunk::decode`]
-//! reads one back; [`block`] has the files around them. What Varve keeps in its
-//! bucket is coded otherwise (see `varve-block`): these bytes are for remote
-//! read, and for history that comes in or goes out. The layouts are drawn in
-//! docs/formats/tsdb-chunk.md and docs/formats/tsdb-block.md.
+//! [`chunks`] encodes the samples of a series as [`Chunk`]s, and [`Chunk::decode`] decodes one.
+//! [`block`] reads and writes whole blocks. Varve's own blocks use a different format; see
+//! `varve-block`. The layouts are specified in docs/formats/tsdb-chunk.md and
+//! docs/formats/tsdb-block.md.
 
 pub mod block;
 
@@ -24,6 +23,6 @@ mod xor2;
 mod tests;
 
 pub use aggregates::{Aggregates, Counter};
-pub use chunk::{Chunk, Decoded, Encoding};
+pub use chunk::{Chunk, DecodedChunk, Encoding};
 pub use cut::{CHUNK_SAMPLES, StartTimestamps, chunks};
 pub use error::ChunkError;

@@ -1,21 +1,23 @@
-//! Start timestamps of a chunk's samples, each coded behind its sample.
+//! The encoding of start timestamps. In a chunk, each start timestamp is stored after its sample.
 //!
-//! What is stored is a distance: of the first sample, from its own time; of
-//! later ones, from the time of the sample before. A byte of the header says
-//! whether the first sample has a start, and from which sample on each one has
-//! an entry: it takes no room as long as all have the same.
+//! A start timestamp is stored as a difference. For the first sample, it is relative to the
+//! sample's own timestamp. For later samples, it is relative to the previous sample's timestamp.
+//!
+//! A header byte records whether the first sample has a start timestamp. It also records the index
+//! from which every sample stores its own start timestamp. The samples in between reuse the first
+//! start timestamp and take no space.
 
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 use crate::varbit;
 
-/// Bit of the header that says that the first sample has a start.
+/// The header bit that is set if the first sample has a start timestamp.
 const FIRST_IS_KNOWN: u8 = 0x80;
-/// The sample from which on there is an entry at the latest: the header has no
-/// room for a later one.
+/// The largest sample index that fits in the header. From this index on, every sample stores its
+/// start timestamp, even if it has not changed.
 const LATEST_CHANGE: u8 = 0x7f;
 
-/// The column of start timestamps, as its last sample left it.
+/// The encoder or decoder state of the start timestamps.
 #[derive(Debug, Default)]
 pub(crate) struct Starts {
     header: u8,
@@ -25,25 +27,26 @@ pub(crate) struct Starts {
 }
 
 impl Starts {
-    /// A column to be read, of which this is the header.
+    /// Creates a decoder for a chunk with this header byte.
     pub(crate) fn with_header(header: u8) -> Self {
         Self { header, ..Self::default() }
     }
 
-    /// The byte for the chunk's header, when all samples were written.
+    /// Returns the header byte, which is final once all samples are written.
     pub(crate) fn header(&self) -> u8 {
         self.header
     }
 
-    /// The first sample that has an entry; 0 when none has.
+    /// Returns the index from which every sample stores its start timestamp, or 0 if there is no
+    /// such index.
     fn change(&self) -> u16 {
         u16::from(self.header & LATEST_CHANGE)
     }
 
-    /// Writes the start of a sample; 0 = none. `before` is the time of the
-    /// sample before.
-    pub(crate) fn put(&mut self, out: &mut BitWriter, before: i64, time: i64, start: i64) {
-        let distance = before.wrapping_sub(start);
+    /// Writes a sample's start timestamp (0 if none). `previous` is the timestamp of the previous
+    /// sample.
+    pub(crate) fn put(&mut self, out: &mut BitWriter, previous: i64, time: i64, start: i64) {
+        let distance = previous.wrapping_sub(start);
         if self.samples == 0 {
             if start != 0 {
                 out.varint(time.wrapping_sub(start));
@@ -59,11 +62,11 @@ impl Starts {
         (self.start, self.distance) = (start, distance);
     }
 
-    /// Reads the start of the next sample.
+    /// Reads the start timestamp of the next sample.
     pub(crate) fn read(
         &mut self,
         bits: &mut BitReader<'_>,
-        before: i64,
+        previous: i64,
         time: i64,
     ) -> Result<i64, ChunkError> {
         if self.samples == 0 {
@@ -71,10 +74,10 @@ impl Starts {
                 self.start = time.wrapping_sub(bits.varint()?);
             }
         } else if self.change() > 0 && self.samples >= self.change() {
-            let coded = varbit::int(bits)?;
+            let encoded = varbit::int(bits)?;
             let first = self.samples == self.change();
-            self.distance = if first { coded } else { self.distance.wrapping_add(coded) };
-            self.start = before.wrapping_sub(self.distance);
+            self.distance = if first { encoded } else { self.distance.wrapping_add(encoded) };
+            self.start = previous.wrapping_sub(self.distance);
         }
         self.samples = self.samples.saturating_add(1);
         Ok(self.start)

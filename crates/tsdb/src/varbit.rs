@@ -1,25 +1,25 @@
-//! Numbers of varying width: ones and a zero choose how many bits follow.
+//! Prometheus' varbit integers, in which a unary prefix selects the bit width.
 //!
 //! ```text
 //! 0 → 0 │ 10 → 3 bits │ 110 → 6 │ 1110 → 9 │ 11110 → 12 │ 111110 → 18
 //!       │ 1111110 → 25 │ 11111110 → 56 │ 11111111 → 64
 //! ```
 //!
-//! A signed number of n bits is between −2ⁿ⁻¹ + 1 and 2ⁿ⁻¹, both included.
+//! A signed number of n bits ranges from −2ⁿ⁻¹ + 1 to 2ⁿ⁻¹, inclusive.
 
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 
-/// Bits of the number after so many ones.
+/// Bit widths, indexed by the number of ones in the prefix.
 const WIDTHS: [u32; 9] = [0, 3, 6, 9, 12, 18, 25, 56, 64];
 
-/// Whether a signed number fits `bits` bits.
+/// Returns whether a signed number fits in `bits` bits.
 pub(crate) fn fits(value: i64, bits: u32) -> bool {
     let half = 1_i64 << (bits - 1);
     -half < value && value <= half
 }
 
-/// Undoes the cut to `bits` bits.
+/// Sign-extends a value that was truncated to `bits` bits.
 pub(crate) fn extend(value: u64, bits: u32) -> i64 {
     let wide = value as i64;
     if wide > 1 << (bits - 1) { wide - (1 << bits) } else { wide }

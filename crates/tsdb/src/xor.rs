@@ -1,19 +1,21 @@
-//! Floats as the difference of their bits to those of the float before: of
-//! equal floats one bit, else the window of bits that differ.
+//! Gorilla XOR compression of floats.
+//!
+//! An unchanged value takes one bit. For a changed value, only the *bit window* is stored: a range
+//! that contains all bits that differ from the previous value.
 
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 
-/// One column of floats, as its last value left it.
+/// The XOR state of one float column.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Xor {
     bits: u64,
-    /// Zeros before and behind the window that was named last.
+    /// The leading and trailing zeros of the current bit window.
     window: Option<(u32, u32)>,
 }
 
 impl Xor {
-    /// A column that begins with this value, written in full.
+    /// Starts a column with a value that is stored uncompressed.
     pub(crate) fn first(value: f64) -> Self {
         Self { bits: value.to_bits(), window: None }
     }
@@ -30,7 +32,7 @@ impl Xor {
             out.bits(0, 1);
             return;
         }
-        // Five bits say how many zeros lead.
+        // The number of leading zeros must fit in five bits.
         let leading = delta.leading_zeros().min(31);
         let trailing = delta.trailing_zeros();
         if let Some((l, t)) = self.window
@@ -45,7 +47,7 @@ impl Xor {
         let significant = 64 - leading - trailing;
         out.bits(0b11, 2);
         out.bits(leading.into(), 5);
-        // 64 does not fit six bits and is written as 0.
+        // A length of 64 does not fit in six bits and is written as 0.
         out.bits(significant.into(), 6);
         out.bits(delta >> trailing, significant);
     }

@@ -1,17 +1,15 @@
-//! The XOR2 chunk: floats with start timestamps.
+//! The XOR2 chunk encoding: floats with start timestamps.
 //!
-//! From the third sample on one prefix says how the step of time changed and
-//! whether the value did:
+//! From the third sample on, one prefix encodes both the timestamp's delta-of-delta (dod) and
+//! whether the value changed:
 //!
 //! ```text
-//! 0     same step, same value          1110  change of 20 bits, then the value
-//! 10    same step, another value       11110 change of 64 bits, then the value
-//! 110   change of 13 bits, then the    11111 same step, stale marker
-//!       value
+//! 0     dod 0, same value              1110  20-bit dod, then the value
+//! 10    dod 0, changed value           11110 64-bit dod, then the value
+//! 110   13-bit dod, then the value     11111 dod 0, staleness marker
 //! ```
 //!
-//! A stale marker has no bits of a value, and is not what the next value is
-//! compared with.
+//! A staleness marker has no value bits and does not become the base of the next XOR.
 
 use varve_model::{FloatSamples, is_stale, stale_nan};
 
@@ -19,29 +17,29 @@ use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 use crate::starts::Starts;
 
-/// Where the header of the start timestamps is.
+/// Offset of the start timestamp header byte.
 const STARTS_AT: usize = 2;
-/// Bits that say that another window of significant bits follows, where the
-/// value has a prefix of its own, and where it shares that of the time.
+/// Length in bits of the prefix that starts a new bit window, for a value that has its own prefix.
+/// `JOINT_PREFIX` is the length for a value that shares the timestamp's prefix.
 const OWN_PREFIX: u32 = 2;
 const JOINT_PREFIX: u32 = 1;
 
-/// The column of values, as its last one left it; markers leave it alone.
+/// The XOR state of the values. Staleness markers do not change it.
 #[derive(Default)]
 struct Values {
     bits: u64,
-    /// Zeros before and behind the window that was named last.
+    /// The leading and trailing zeros of the current bit window.
     window: Option<(u32, u32)>,
 }
 
 impl Values {
-    fn keep(&mut self, value: f64) {
+    fn set_base(&mut self, value: f64) {
         if !is_stale(value) {
             self.bits = value.to_bits();
         }
     }
 
-    /// The value behind a change of the step.
+    /// Writes a value with its own prefix. This form is used after a nonzero delta-of-delta.
     fn put(&mut self, out: &mut BitWriter, value: f64) {
         let delta = value.to_bits() ^ self.bits;
         if is_stale(value) {
@@ -52,13 +50,13 @@ impl Values {
             out.bits(1, 1);
             self.put_delta(out, delta, OWN_PREFIX);
         }
-        self.keep(value);
+        self.set_base(value);
     }
 
-    /// Bits that differ: 0 and those within the window named last, or a prefix
-    /// and another window. One that is a little too wide is kept, as it costs
-    /// bits to name a new one; one that is too narrow is widened rather than
-    /// moved.
+    /// Writes a nonzero XOR, either within the current bit window or with a new window.
+    ///
+    /// Starting a new window costs extra bits. The current window is therefore reused if it is only
+    /// slightly too wide. If it is too narrow, it is preferably widened rather than moved.
     fn put_delta(&mut self, out: &mut BitWriter, delta: u64, prefix: u32) {
         let cost = prefix + 10;
         let (mut leading, mut trailing) = (delta.leading_zeros().min(31), delta.trailing_zeros());
@@ -77,12 +75,12 @@ impl Values {
         let significant = 64 - leading - trailing;
         out.bits(1 << (prefix - 1), prefix);
         out.bits(leading.into(), 5);
-        // 64 does not fit six bits and is written as 0.
+        // A length of 64 does not fit in six bits and is written as 0.
         out.bits(significant.into(), 6);
         out.bits(delta >> trailing, significant);
     }
 
-    /// The value behind a change of the step.
+    /// Reads a value that has its own prefix.
     fn read(&mut self, bits: &mut BitReader<'_>) -> Result<f64, ChunkError> {
         if bits.bits(1)? == 0 {
             return Ok(f64::from_bits(self.bits));
@@ -93,7 +91,7 @@ impl Values {
         if bits.bits(1)? == 0 { self.read_with_window(bits) } else { Ok(stale_nan()) }
     }
 
-    /// A value of which is known that it is another one.
+    /// Reads a value that is known to have changed.
     fn read_delta(&mut self, bits: &mut BitReader<'_>) -> Result<f64, ChunkError> {
         if bits.bits(1)? == 0 { self.read_in_window(bits) } else { self.read_with_window(bits) }
     }
@@ -116,25 +114,25 @@ impl Values {
     }
 }
 
-/// Whether a change of the step fits two's complement of so many bits.
-fn fits(change: i64, width: u32) -> bool {
+/// Returns whether a delta-of-delta fits in `width` bits of two's complement.
+fn fits(dod: i64, width: u32) -> bool {
     let half = 1_i64 << (width - 1);
-    (-half..half).contains(&change)
+    (-half..half).contains(&dod)
 }
 
-/// Codes floats; `starts` is empty, or as long as the others.
+/// Encodes float samples. `starts` is either empty or as long as `times` and `values`.
 pub(crate) fn encode(times: &[i64], values: &[f64], starts: &[i64]) -> Vec<u8> {
     let count = (times.len() as u16).to_be_bytes();
     let mut out = BitWriter::after(&[count[0], count[1], 0]);
     let (mut column, mut start_column) = (Values::default(), Starts::default());
-    let (mut before, mut step) = (0_i64, 0_i64);
+    let (mut previous, mut step) = (0_i64, 0_i64);
     for (i, (&time, &value)) in times.iter().zip(values).enumerate() {
-        let next = time.wrapping_sub(before);
+        let next = time.wrapping_sub(previous);
         match i {
             0 => {
                 out.varint(time);
                 out.bits(value.to_bits(), 64);
-                column.keep(value);
+                column.set_base(value);
             }
             1 => {
                 out.uvarint(next as u64);
@@ -142,16 +140,16 @@ pub(crate) fn encode(times: &[i64], values: &[f64], starts: &[i64]) -> Vec<u8> {
             }
             _ => put_joint(&mut out, next.wrapping_sub(step), &mut column, value),
         }
-        start_column.put(&mut out, before, time, starts.get(i).copied().unwrap_or(0));
-        (before, step) = (time, next);
+        start_column.put(&mut out, previous, time, starts.get(i).copied().unwrap_or(0));
+        (previous, step) = (time, next);
     }
     let mut data = out.finish();
     data[STARTS_AT] = start_column.header();
     data
 }
 
-fn put_joint(out: &mut BitWriter, change: i64, column: &mut Values, value: f64) {
-    match change {
+fn put_joint(out: &mut BitWriter, dod: i64, column: &mut Values, value: f64) {
+    match dod {
         0 if is_stale(value) => return out.bits(0b11111, 5),
         0 => {
             let delta = value.to_bits() ^ column.bits;
@@ -160,25 +158,25 @@ fn put_joint(out: &mut BitWriter, change: i64, column: &mut Values, value: f64) 
             }
             out.bits(0b10, 2);
             column.put_delta(out, delta, JOINT_PREFIX);
-            return column.keep(value);
+            return column.set_base(value);
         }
-        _ if fits(change, 13) => {
+        _ if fits(dod, 13) => {
             out.bits(0b110, 3);
-            out.bits(change as u64, 13);
+            out.bits(dod as u64, 13);
         }
-        _ if fits(change, 20) => {
+        _ if fits(dod, 20) => {
             out.bits(0b1110, 4);
-            out.bits(change as u64, 20);
+            out.bits(dod as u64, 20);
         }
         _ => {
             out.bits(0b11110, 5);
-            out.bits(change as u64, 64);
+            out.bits(dod as u64, 64);
         }
     }
     column.put(out, value);
 }
 
-/// Reads floats back.
+/// Decodes a chunk, checking that its timestamps increase.
 pub(crate) fn decode(data: &[u8]) -> Result<FloatSamples, ChunkError> {
     let (header, data) = data.split_first_chunk::<3>().ok_or(ChunkError::Truncated)?;
     let mut bits = BitReader::new(data);
@@ -187,12 +185,12 @@ pub(crate) fn decode(data: &[u8]) -> Result<FloatSamples, ChunkError> {
     let mut out = FloatSamples::default();
     let (mut time, mut step) = (0_i64, 0_i64);
     for i in 0..u16::from_be_bytes([header[0], header[1]]) {
-        let before = time;
+        let previous = time;
         let value = match i {
             0 => {
                 time = bits.varint()?;
                 let value = f64::from_bits(bits.bits(64)?);
-                column.keep(value);
+                column.set_base(value);
                 value
             }
             1 => {
@@ -202,12 +200,12 @@ pub(crate) fn decode(data: &[u8]) -> Result<FloatSamples, ChunkError> {
             _ => read_joint(&mut bits, &mut step, &mut column)?,
         };
         if i > 0 {
-            time = before.wrapping_add(step);
-            if time <= before {
+            time = previous.wrapping_add(step);
+            if time <= previous {
                 return Err(ChunkError::Times);
             }
         }
-        out.push(time, value, starts.read(&mut bits, before, time)?);
+        out.push(time, value, starts.read(&mut bits, previous, time)?);
     }
     Ok(out)
 }
@@ -225,8 +223,8 @@ fn read_joint(
         4 => 64,
         _ => return Ok(stale_nan()),
     };
-    // Two's complement: the sign is the highest bit.
-    let change = (bits.bits(width)? << (64 - width)) as i64 >> (64 - width);
-    *step = step.wrapping_add(change);
+    // Sign-extend the two's complement value.
+    let dod = (bits.bits(width)? << (64 - width)) as i64 >> (64 - width);
+    *step = step.wrapping_add(dod);
     column.read(bits)
 }

@@ -1,17 +1,17 @@
-//! Entries of a log: of one of a few kinds, at consecutive positions.
+//! WAL entries, their kinds and their positions.
 //!
-//! The numbers of the kinds are part of the format (docs/formats/log.md).
+//! The numeric values of the kinds are part of the on-disk format (docs/formats/wal.md).
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// Where an entry stands in its partition's log. Ordered as the log is.
+/// The position of an entry in its partition's log. Positions sort in log order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Of the leader that wrote it; always 1 in a log with one replica.
+    /// Term of the leader that wrote the entry. Always 1 in an unreplicated log.
     pub term: u64,
-    /// Consecutive from 1.
+    /// Index of the entry, consecutive from 1.
     pub index: u64,
 }
 
@@ -21,28 +21,29 @@ impl fmt::Display for Position {
     }
 }
 
-/// What an entry's payload is. The number is the byte on disk.
+/// The type of an entry's payload. The discriminant is the byte stored on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
     /// Samples: a `varve_wire::batch::WriteBatch`.
     Batch = 1,
-    /// Chunks up to here are cut to immutable files.
+    /// A seal: all chunks up to this entry are written to immutable files.
     Seal = 2,
-    /// A window is cut: samples for it after this belong to its next cut.
+    /// A cut of a window. Later samples for that window belong to its next cut.
     Cut = 3,
-    /// The blocks of a cut are committed to the catalog.
+    /// A marker that the blocks of a cut are committed to the catalog.
     Shipped = 4,
-    /// Configuration that apply depends on.
+    /// Configuration that affects how later entries are applied.
     Config = 5,
-    /// Nothing: a new leader's first entry, by which it learns how far others are.
+    /// An empty entry that a new leader appends first, to find out how much of the log its
+    /// followers have.
     Blank = 6,
-    /// No batch is applied after this.
+    /// A marker that the partition accepts no more writes. Later batches are not applied.
     End = 7,
 }
 
 impl EntryKind {
-    /// The kind with this number on disk.
+    /// Returns the kind for an on-disk byte, or `None` if it is unknown.
     pub fn from_u8(byte: u8) -> Option<Self> {
         Some(match byte {
             1 => Self::Batch,
@@ -57,23 +58,23 @@ impl EntryKind {
     }
 }
 
-/// One durable entry.
+/// A durable WAL entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The partition it belongs to.
+    /// The partition that the entry belongs to.
     pub partition: u32,
-    /// Term of the leader that wrote it.
+    /// Term of the leader that wrote the entry.
     pub term: u64,
     /// Position in the partition's log, consecutive from 1.
     pub index: u64,
-    /// What the payload is.
+    /// Type of the payload.
     pub kind: EntryKind,
-    /// The bytes as they were appended.
+    /// The payload, exactly as appended.
     pub payload: Bytes,
 }
 
 impl Entry {
-    /// Where the entry stands.
+    /// Returns the entry's term and index.
     pub fn position(&self) -> Position {
         Position { term: self.term, index: self.index }
     }

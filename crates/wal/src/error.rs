@@ -1,7 +1,6 @@
-//! Errors of the log.
+//! WAL errors.
 //!
-//! Errors are cheap to clone, because one failed sync fails every append that
-//! waited for it.
+//! Errors are cheap to clone, because one failed sync fails every append that was waiting for it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,98 +9,100 @@ use varve_model::ErrorKind;
 
 use crate::Position;
 
-/// An error of the log. [`LogError::kind`] says what to do about it.
+/// A WAL error. [`LogError::kind`] classifies it for callers.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
-    /// The disk has no room for another segment. Nothing was acknowledged;
-    /// the same append succeeds once there is room.
-    #[error("disk full in {}: cannot {doing}", path.display())]
+    /// The disk has no space for another segment. Nothing was acknowledged, and the append can be
+    /// retried once space is freed.
+    #[error("failed to {action} in {}: disk full", path.display())]
     Full {
-        /// The folder or file that could not grow.
+        /// The directory or file that could not grow.
         path: PathBuf,
-        /// What was attempted.
-        doing: &'static str,
+        /// The operation that failed.
+        action: &'static str,
     },
-    /// The process may open no more files. Nothing was acknowledged; the same
-    /// append succeeds once others are closed.
-    #[error("too many open files (ulimit -n): cannot {doing} in {}", path.display())]
+    /// The limit on open files is reached. Nothing was acknowledged, and the append can be retried
+    /// once other files are closed.
+    #[error("failed to {action} in {}: too many open files (ulimit -n)", path.display())]
     OpenFiles {
-        /// The folder.
+        /// The WAL directory.
         path: PathBuf,
-        /// What was attempted.
-        doing: &'static str,
+        /// The operation that failed.
+        action: &'static str,
     },
-    /// The log is closed: after a failed write or sync (the process should
-    /// exit and recover), or because it was shut down.
-    #[error("log is closed: {reason}")]
+    /// The WAL is closed, either by a shutdown or by a failed write or sync. After a failure the
+    /// process should exit and recover.
+    #[error("WAL is closed: {reason}")]
     Closed {
-        /// The first failure.
+        /// The first failure, or a note that the WAL was shut down.
         reason: Arc<str>,
     },
-    /// Bytes that were synced are not what was written.
-    #[error("log is corrupt: {} at offset {offset}: {detail}", path.display())]
+    /// Synced data does not match the data that was written.
+    #[error("WAL is corrupt: {} at offset {offset}: {detail}", path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in the file the first bad byte range starts.
+        /// File offset of the first corrupt byte range.
         offset: u64,
-        /// What is wrong there.
+        /// Description of the corruption.
         detail: String,
     },
-    /// The entries asked for were purged.
-    #[error("partition {partition}: entry {index} is purged, the log starts at {first}")]
+    /// The requested entries have been purged.
+    #[error(
+        "partition {partition}: entry {index} has been purged; the log starts at entry {first}"
+    )]
     Purged {
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The first entry that was asked for.
+        /// Index of the first requested entry.
         index: u64,
-        /// The first entry that there is.
+        /// Index of the first available entry.
         first: u64,
     },
-    /// Entries that a subscriber may have been given were taken back.
-    #[error("partition {partition}: the log was truncated under a subscription")]
+    /// The log was truncated, possibly removing entries that the subscriber has already received.
+    #[error("partition {partition}: the log was truncated during a subscription")]
     Truncated {
-        /// The partition.
+        /// The partition number.
         partition: u32,
     },
-    /// An entry that does not continue the log. Nothing was written.
+    /// The entry's position does not directly follow the end of the log. Nothing was written.
     #[error("partition {partition}: {given} cannot follow {last}")]
     Misplaced {
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// Where the entry was to stand.
+        /// The requested position.
         given: Position,
-        /// The end of the log.
+        /// The position of the last entry in the log.
         last: Position,
     },
-    /// Another replica leads the partition, or none does.
-    #[error("partition {partition} is led by another replica, or by none")]
+    /// This replica is not the partition's leader. There may be no leader at all.
+    #[error("this replica is not the leader of partition {partition}")]
     NotLeader {
-        /// The partition.
+        /// The partition number.
         partition: u32,
     },
-    /// A payload larger than a segment can hold.
-    #[error("entry of {size} bytes is larger than the limit of {limit} bytes")]
+    /// The payload is too large for a segment.
+    #[error("WAL entry of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
-        /// Bytes of the payload.
+        /// Payload size in bytes.
         size: usize,
-        /// Most bytes a payload may have.
+        /// Maximum payload size in bytes.
         limit: usize,
     },
-    /// A call to the operating system failed.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    /// A system call failed.
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was attempted.
-        doing: &'static str,
-        /// The file or folder.
+        /// The operation that failed.
+        action: &'static str,
+        /// The file or directory.
         path: PathBuf,
-        /// The operating system's error.
+        /// The underlying I/O error.
         source: Arc<std::io::Error>,
     },
 }
 
 impl LogError {
-    /// What a caller should do about it.
+    /// Returns the error's kind, which determines how callers handle it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Full { .. }
@@ -116,7 +117,7 @@ impl LogError {
         }
     }
 
-    pub(crate) fn io(doing: &'static str, path: &Path, source: std::io::Error) -> Self {
-        Self::Io { doing, path: path.to_owned(), source: Arc::new(source) }
+    pub(crate) fn io(action: &'static str, path: &Path, source: std::io::Error) -> Self {
+        Self::Io { action, path: path.to_owned(), source: Arc::new(source) }
     }
 }

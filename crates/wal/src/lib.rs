@@ -1,10 +1,9 @@
-//! The segment log of ingest partitions: writer thread, recovery, and the disk it stands on.
+//! The write-ahead log (WAL) of ingest partitions.
 //!
-//! A partition's truth is its log ([`PartitionLog`]); [`SegmentLog`] keeps the
-//! logs of all partitions of one disk in shared segment files
-//! (docs/formats/log.md), and [`Replica`] is what a consensus engine asks of
-//! one of them. Every file access goes through a [`Disk`](varve_disk::Disk), so
-//! that a seeded simulation can lose whatever was not synced.
+//! A partition's log ([`PartitionLog`]) is its source of truth. [`SegmentLog`] stores the logs of
+//! all partitions on one disk in shared segment files (docs/formats/wal.md). [`Replica`] exposes
+//! the operations that Raft needs on one partition's log. All file access goes through a
+//! [`Disk`](varve_disk::Disk), so that tests can simulate the loss of unsynced data.
 
 mod entry;
 mod error;

@@ -1,11 +1,11 @@
-//! Metrics of the log.
+//! WAL metrics.
 //!
-//! Entries per sync says how well group commit works; the sync latency is that
-//! of the disk; queue bytes near their bound mean that the disk is too slow.
+//! Entries per sync shows how effective group commit is. The sync duration measures disk latency. A
+//! queue size near its limit means that the disk is too slow.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, Registry};
 
-/// Metrics of the segment logs of one process. Clones share them.
+/// WAL metrics of one process. Clones share the same collectors.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     pub(crate) entries: IntCounter,
@@ -23,7 +23,8 @@ pub struct Metrics {
 impl Metrics {
     /// Creates the metrics and registers them.
     ///
-    /// Errors: one of the names is registered already.
+    /// # Errors
+    /// Fails if a metric with the same name is already registered.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
         let metrics = Self::build()?;
         let all: [Box<dyn prometheus::core::Collector>; 10] = [
@@ -44,39 +45,59 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Metrics that nobody collects.
+    /// Creates metrics that are not registered in any registry.
     pub fn unregistered() -> Self {
-        Self::build().expect("the names are valid")
+        Self::build().expect("metric names are valid")
     }
 
     fn build() -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| IntCounter::new(format!("varve_log_{name}"), help);
-        let gauge = |name: &str, help: &str| IntGauge::new(format!("varve_log_{name}"), help);
+        let counter = |name: &str, help: &str| IntCounter::new(name, help);
+        let gauge = |name: &str, help: &str| IntGauge::new(name, help);
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
-            Histogram::with_opts(
-                HistogramOpts::new(format!("varve_log_{name}"), help).buckets(buckets),
-            )
+            Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets))
         };
         let counts = prometheus::exponential_buckets(1.0, 2.0, 12)?;
         let seconds = prometheus::exponential_buckets(0.000_05, 2.0, 18)?;
         Ok(Self {
-            entries: counter("entries_total", "Entries made durable.")?,
-            bytes: counter("bytes_total", "Bytes written to segments, headers included.")?,
-            syncs: counter("syncs_total", "Times that fdatasync returned for a batch.")?,
+            entries: counter(
+                "varve_wal_entries_total",
+                "Total number of entries durably written to the WAL.",
+            )?,
+            bytes: counter(
+                "varve_wal_bytes_total",
+                "Total bytes written to WAL segments, including headers.",
+            )?,
+            syncs: counter(
+                "varve_wal_syncs_total",
+                "Total number of completed WAL fdatasync calls.",
+            )?,
             entries_per_sync: histogram(
-                "entries_per_sync",
-                "Entries that shared one sync.",
+                "varve_wal_entries_per_sync",
+                "Number of WAL entries made durable by one fdatasync call.",
                 counts,
             )?,
-            sync_seconds: histogram("sync_seconds", "Duration of fdatasync.", seconds)?,
-            queue_bytes: gauge("queue_bytes", "Payload bytes waiting for the disk.")?,
-            segments: gauge("segments", "Segment files that hold needed entries.")?,
-            free_segments: gauge("free_segments", "Segment files kept for reuse.")?,
-            refused_full: counter(
-                "refused_full_total",
-                "Entries refused because the disk is full.",
+            sync_seconds: histogram(
+                "varve_wal_sync_duration_seconds",
+                "Duration of WAL fdatasync calls in seconds.",
+                seconds,
             )?,
-            replayed: counter("read_entries_total", "Entries read back from segment files.")?,
+            queue_bytes: gauge(
+                "varve_wal_queue_bytes",
+                "Payload bytes queued for writing to the WAL.",
+            )?,
+            segments: gauge("varve_wal_segments", "Number of WAL segment files that are in use.")?,
+            free_segments: gauge(
+                "varve_wal_free_segments",
+                "Number of unused WAL segment files kept for reuse.",
+            )?,
+            refused_full: counter(
+                "varve_wal_refused_entries_total",
+                "Total number of WAL entries refused because the disk was full.",
+            )?,
+            replayed: counter(
+                "varve_wal_read_entries_total",
+                "Total number of entries read back from WAL segment files.",
+            )?,
         })
     }
 }

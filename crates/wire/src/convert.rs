@@ -1,11 +1,11 @@
-//! The model's values in the messages of `varve.v1`, and back.
+//! Conversions between model types and `varve.v1` messages.
 //!
-//! Functions named after a value make the message; those that begin with
-//! `read_` check one that came from outside.
+//! Functions named after a type build the message. Functions that start with `read_` validate a
+//! received message and convert it back.
 
 use bytes::Bytes;
 use tonic::Status;
-use varve_model::rollup::Needs;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{
     Deletion, Error, ErrorKind, Exemplar, Labels, LabelsError, MatchOp, Matcher, MatcherError,
     Metadata, MetricType, TenantError, TenantId, TimeRange, TimeRanges,
@@ -13,28 +13,28 @@ use varve_model::{
 
 use crate::{status, v1};
 
-/// Why a message does not hold what it should.
+/// An error from converting a received message.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ConvertError {
-    /// The request does not say what it is about.
-    #[error("request has no scope")]
+    /// The request has no `scope` field, which specifies the tenant and time range.
+    #[error("request is missing its scope field")]
     NoScope,
-    /// A tenant name that is none.
-    #[error("scope: {0}")]
+    /// The tenant ID is invalid.
+    #[error("invalid scope: {0}")]
     Tenant(#[from] TenantError),
-    /// A matcher that does not compile.
-    #[error("matcher: {0}")]
+    /// A matcher's regular expression does not compile.
+    #[error("invalid matcher: {0}")]
     Matcher(#[from] MatcherError),
-    /// A matcher operator of the future.
-    #[error("matcher of label {0:?} has the unknown operator {1}")]
+    /// A matcher has an unknown operator.
+    #[error("matcher for label {0:?} has unknown operator {1}")]
     Operator(String, i32),
-    /// Bytes that are no label set.
-    #[error("labels: {0}")]
+    /// A label set is not canonically encoded.
+    #[error("invalid labels: {0}")]
     Labels(#[from] LabelsError),
 }
 
 impl ConvertError {
-    /// What to do about it.
+    /// Returns the error kind, which is always [`ErrorKind::Invalid`].
     pub fn kind(&self) -> ErrorKind {
         ErrorKind::Invalid
     }
@@ -46,15 +46,16 @@ impl From<ConvertError> for Status {
     }
 }
 
-/// The error of an answer that cannot be read. One of a request goes back as a
-/// [`Status`].
+/// Converts an error found in a peer's response. An error found in a request is converted to a
+/// [`Status`] instead.
 impl From<ConvertError> for Error {
     fn from(e: ConvertError) -> Self {
-        Self::new(ErrorKind::Corrupt, format!("read answer: {e}"))
+        Self::new(ErrorKind::Corrupt, format!("failed to decode response: {e}"))
     }
 }
 
-/// What is asked of whom, without blocks.
+/// Builds the `Scope` message that restricts a request to a tenant and time range. Its list of
+/// blocks is empty.
 pub fn scope(tenant: &TenantId, range: TimeRange) -> v1::Scope {
     v1::Scope {
         tenant: tenant.as_str().to_owned(),
@@ -64,41 +65,42 @@ pub fn scope(tenant: &TenantId, range: TimeRange) -> v1::Scope {
     }
 }
 
-/// Moments.
+/// Converts time ranges to a message.
 pub fn times(times: &TimeRanges) -> v1::Times {
     let (starts, ends) = times.as_slice().iter().map(|range| (range.start, range.end)).unzip();
     v1::Times { starts, ends }
 }
 
-/// Moments, in whatever order they came.
+/// Converts a message to time ranges. The ranges may be in any order.
 pub fn read_times(times: &v1::Times) -> TimeRanges {
     let ranges = times.starts.iter().zip(&times.ends);
     ranges.map(|(start, end)| TimeRange::new(*start, *end)).collect()
 }
 
-/// What is needed of rollups.
-pub fn needs(needs: Needs) -> v1::Needs {
-    let Needs { samples, changes, falls, min, max, sum, squares, products } = needs;
-    v1::Needs { samples, changes, falls, min, max, sum, squares, products }
+/// Converts the set of rollup columns that a query needs to its protobuf message.
+pub fn needs(needs: RollupNeeds) -> v1::Needs {
+    let RollupNeeds { samples, changes, decreases, min, max, sum, squares, products } = needs;
+    v1::Needs { samples, changes, decreases, min, max, sum, squares, products }
 }
 
-/// What is needed of rollups; nothing when nobody says so.
-pub fn read_needs(needs: Option<v1::Needs>) -> Needs {
-    let v1::Needs { samples, changes, falls, min, max, sum, squares, products } =
+/// Converts a protobuf message to the set of rollup columns that a query needs. A missing message
+/// yields the empty set.
+pub fn read_needs(needs: Option<v1::Needs>) -> RollupNeeds {
+    let v1::Needs { samples, changes, decreases, min, max, sum, squares, products } =
         needs.unwrap_or_default();
-    Needs { samples, changes, falls, min, max, sum, squares, products }
+    RollupNeeds { samples, changes, decreases, min, max, sum, squares, products }
 }
 
-/// The tenant and range of a request.
+/// Returns the tenant and time range of a request.
 ///
 /// # Errors
-/// When there is no scope, or its tenant is not a name.
+/// Fails if the scope is missing or its tenant ID is invalid.
 pub fn read_scope(scope: Option<&v1::Scope>) -> Result<(TenantId, TimeRange), ConvertError> {
     let scope = scope.ok_or(ConvertError::NoScope)?;
     Ok((TenantId::new(&scope.tenant)?, TimeRange::new(scope.start, scope.end)))
 }
 
-/// One matcher.
+/// Converts a matcher to a message.
 pub fn matcher(m: &Matcher) -> v1::Matcher {
     let op = match m.op() {
         MatchOp::Equal => v1::matcher::Op::Equal,
@@ -109,15 +111,15 @@ pub fn matcher(m: &Matcher) -> v1::Matcher {
     v1::Matcher { op: op.into(), name: m.name().to_owned(), value: m.value().to_owned() }
 }
 
-/// A list of matchers.
+/// Converts matchers to messages.
 pub fn matchers(ms: &[Matcher]) -> Vec<v1::Matcher> {
     ms.iter().map(matcher).collect()
 }
 
-/// Checks and compiles one matcher.
+/// Validates and compiles a matcher.
 ///
 /// # Errors
-/// On an unknown operator or a pattern that does not compile.
+/// Fails if the operator is unknown or the pattern does not compile.
 pub fn read_matcher(m: &v1::Matcher) -> Result<Matcher, ConvertError> {
     let op = match v1::matcher::Op::try_from(m.op) {
         Ok(v1::matcher::Op::Equal) => MatchOp::Equal,
@@ -129,58 +131,58 @@ pub fn read_matcher(m: &v1::Matcher) -> Result<Matcher, ConvertError> {
     Ok(Matcher::new(op, &m.name, &m.value)?)
 }
 
-/// Checks and compiles a list of matchers.
+/// Validates and compiles a list of matchers.
 ///
 /// # Errors
-/// As [`read_matcher`].
+/// Fails if [`read_matcher`] fails for any of them.
 pub fn read_matchers(ms: &[v1::Matcher]) -> Result<Vec<Matcher>, ConvertError> {
     ms.iter().map(read_matcher).collect()
 }
 
-/// A deletion.
+/// Converts a deletion to a message.
 pub fn deletion(d: &Deletion) -> v1::Deletion {
     let set = |all: &Vec<Matcher>| v1::MatcherSet { matchers: matchers(all) };
     let selectors = d.selectors.iter().map(set).collect();
     v1::Deletion { version: d.version, selectors, start: d.range.start, end: d.range.end }
 }
 
-/// Checks a deletion.
+/// Converts a message to a deletion and compiles its selectors.
 ///
 /// # Errors
-/// As those of [`read_matcher`].
+/// Fails if [`read_matcher`] fails for any matcher.
 pub fn read_deletion(d: &v1::Deletion) -> Result<Deletion, ConvertError> {
     let selectors = d.selectors.iter().map(|set| read_matchers(&set.matchers));
     let selectors = selectors.collect::<Result<_, _>>()?;
     Ok(Deletion { version: d.version, selectors, range: TimeRange::new(d.start, d.end) })
 }
 
-/// A label set in its canonical bytes.
+/// Returns the canonical encoding of a label set.
 pub fn labels(l: &Labels) -> Bytes {
     Bytes::copy_from_slice(l.as_bytes())
 }
 
-/// Checks a label set.
+/// Validates and decodes a label set.
 ///
 /// # Errors
-/// On bytes that are not canonical.
+/// Fails if the bytes are not a canonical encoding.
 pub fn read_labels(bytes: &[u8]) -> Result<Labels, ConvertError> {
     Ok(Labels::from_bytes(bytes)?)
 }
 
-/// One exemplar.
+/// Converts an exemplar to a message.
 pub fn exemplar(e: &Exemplar) -> v1::Exemplar {
     v1::Exemplar { labels: labels(&e.labels), value: e.value, timestamp: e.timestamp }
 }
 
-/// Checks one exemplar.
+/// Converts a message to an exemplar.
 ///
 /// # Errors
-/// On labels that are not canonical.
+/// Fails if the labels are not canonically encoded.
 pub fn read_exemplar(e: &v1::Exemplar) -> Result<Exemplar, ConvertError> {
     Ok(Exemplar { labels: read_labels(&e.labels)?, value: e.value, timestamp: e.timestamp })
 }
 
-/// What one metric family says of itself.
+/// Converts the metadata of a metric family to a message.
 pub fn metadata(metric: &str, m: &Metadata) -> v1::MetricMetadata {
     v1::MetricMetadata {
         metric: metric.to_owned(),
@@ -190,7 +192,7 @@ pub fn metadata(metric: &str, m: &Metadata) -> v1::MetricMetadata {
     }
 }
 
-/// A metric family's name and what it says of itself.
+/// Converts a message to a metric family name and its metadata.
 pub fn read_metadata(m: v1::MetricMetadata) -> (String, Metadata) {
     let kind = MetricType::from_number(i32::try_from(m.r#type).unwrap_or_default());
     (m.metric, Metadata { kind, help: m.help.into(), unit: m.unit.into() })
@@ -201,18 +203,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matchers_survive_the_way() {
+    fn matchers_and_deletions_round_trip() {
         let ops = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let all: Vec<Matcher> =
             ops.into_iter().map(|op| Matcher::new(op, "job", "a|b.*").unwrap()).collect();
         assert_eq!(read_matchers(&matchers(&all)), Ok(all.clone()));
         let selectors = vec![all, Vec::new()];
-        let gone = Deletion { version: 3, selectors, range: TimeRange::new(-5, 7) };
-        assert_eq!(read_deletion(&deletion(&gone)), Ok(gone));
+        let original = Deletion { version: 3, selectors, range: TimeRange::new(-5, 7) };
+        assert_eq!(read_deletion(&deletion(&original)), Ok(original));
     }
 
     #[test]
-    fn what_is_not_ours_is_refused() {
+    fn invalid_messages_are_rejected() {
         assert_eq!(read_scope(None), Err(ConvertError::NoScope));
         let bad = v1::Scope { tenant: "a/b".to_owned(), ..Default::default() };
         assert!(matches!(read_scope(Some(&bad)), Err(ConvertError::Tenant(_))));
@@ -224,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn scopes_and_metadata_survive_the_way() {
+    fn scopes_metadata_time_ranges_and_rollup_needs_round_trip() {
         let (tenant, range) = (TenantId::anonymous(), TimeRange::new(-5, 9));
         assert_eq!(read_scope(Some(&scope(&tenant, range))), Ok((tenant, range)));
         let m = Metadata { kind: MetricType::Summary, help: "h".into(), unit: "s".into() };
         assert_eq!(read_metadata(metadata("a", &m)), ("a".to_owned(), m));
-        let some: TimeRanges = [range, TimeRange::new(20, 30)].into_iter().collect();
-        assert_eq!(read_times(&times(&some)), some);
-        let some = Needs { sum: true, products: true, ..Needs::default() };
-        assert_eq!(read_needs(Some(needs(some))), some);
+        let expected: TimeRanges = [range, TimeRange::new(20, 30)].into_iter().collect();
+        assert_eq!(read_times(&times(&expected)), expected);
+        let expected = RollupNeeds { sum: true, products: true, ..RollupNeeds::default() };
+        assert_eq!(read_needs(Some(needs(expected))), expected);
     }
 }

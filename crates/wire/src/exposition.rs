@@ -1,40 +1,40 @@
-//! Exposed metrics as delimited protobuf: a family is written metric by
-//! metric, so that only its bytes are held.
+//! An encoder for the delimited protobuf exposition format. Metrics are encoded one at a time, so
+//! only the encoded bytes of a family are kept in memory.
 
 use prost::Message;
 
 use crate::prompb::client::{Metric, MetricFamily, MetricType};
 use crate::reader::put_bytes;
 
-/// The message of one metric family, as far as it has been written.
+/// An incrementally encoded `MetricFamily` message.
 #[derive(Debug, Default)]
 pub struct Family(Vec<u8>);
 
 impl Family {
-    /// One without metrics.
+    /// Creates a family without metrics.
     pub fn new(name: &str, kind: MetricType) -> Self {
         let (name, r#type) = (Some(name.to_owned()), Some(kind.into()));
-        Self(MetricFamily { name, r#type, metric: Vec::new() }.encode_to_vec())
+        Self(MetricFamily { name, r#type, ..MetricFamily::default() }.encode_to_vec())
     }
 
-    /// Adds a metric.
+    /// Encodes and appends a metric.
     pub fn push(&mut self, metric: Metric) {
-        // Messages that follow each other are read as one.
+        // Protobuf decoders merge concatenated messages.
         let more = MetricFamily { metric: vec![metric], ..MetricFamily::default() };
         self.0.extend(more.encode_to_vec());
     }
 
-    /// Bytes so far.
+    /// Returns the current encoded length in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nothing has been written, not even a name.
+    /// Returns whether nothing has been encoded, not even the family name.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Appends the message behind its length.
+    /// Appends the message to `out` with a varint length prefix.
     pub fn put(&self, out: &mut Vec<u8>) {
         put_bytes(out, &self.0);
     }

@@ -1,10 +1,12 @@
-//! The protobuf contracts in Rust, and the only conversions between them and the model.
+//! Wire formats: the generated protobuf types and all conversions between them and the data model.
 //!
-//! [`v1`] is what Varve's processes say to each other (`proto/varve/v1`),
-//! [`batch`] the payload of appends and log entries, [`prompb`] what
-//! Prometheus senders say, [`remote_write`] how a server reads that without
-//! copying, [`remote_read`] what is said when Prometheus reads, [`exposition`]
-//! when it scrapes, and [`thanos`] what components of Thanos say to each other.
+//! * [`v1`]: the gRPC services between Varve processes (`proto/varve/v1`).
+//! * [`batch`]: the payload of append requests and log entries.
+//! * [`prompb`]: the generated Prometheus messages.
+//! * [`remote_write`]: zero-copy decoding of remote write requests.
+//! * [`remote_read`]: remote read requests and responses.
+//! * [`exposition`]: the protobuf exposition format for scrapes.
+//! * [`thanos`]: the gRPC services of Thanos.
 
 pub mod batch;
 pub mod convert;
@@ -16,11 +18,11 @@ pub mod remote_write;
 pub mod status;
 pub mod thanos;
 
-/// The header by which another cluster asks for this one's own series only, whatever
-/// others this one answers for.
-pub const OWN_DATA: &str = "x-varve-own-data";
+/// The HTTP header that restricts a query to this cluster's own series, excluding federated
+/// clusters.
+pub const OWN_DATA_HEADER: &str = "x-varve-own-data";
 
-/// The contracts between Varve's processes, generated from `proto/varve/v1`.
+/// The gRPC services and messages between Varve processes, generated from `proto/varve/v1`.
 #[allow(missing_docs, clippy::all)]
 pub mod v1 {
     tonic::include_proto!("varve.v1");

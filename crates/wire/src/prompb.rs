@@ -1,39 +1,39 @@
-//! Messages of Prometheus' senders, generated, with conversions from the model:
-//! for tests, load generators and forwarders.
+//! Generated Prometheus protobuf messages and conversions from the data model, for tests, load
+//! generators and forwarders.
 //!
-//! A server does not decode with these (see `remote_write`): they copy every
-//! label of every series.
+//! The write path does not decode requests with these types, because they copy every label of every
+//! series. See `remote_write` instead.
 
 use std::collections::HashMap;
 
 use varve_model::{Counts, Exemplar, Histogram, Labels, Metadata, Series};
 
-/// Remote write 1.0 (`proto/prometheus`).
+/// Remote write 1.0 messages (`proto/prometheus`).
 #[allow(missing_docs, clippy::all)]
 pub mod v1 {
     tonic::include_proto!("prometheus");
 }
 
-/// Remote write 2.0 (`proto/io/prometheus/write/v2`).
+/// Remote write 2.0 messages (`proto/io/prometheus/write/v2`).
 #[allow(missing_docs, clippy::all)]
 pub mod v2 {
     tonic::include_proto!("io.prometheus.write.v2");
 }
 
-/// Exposed metrics (`proto/io/prometheus/client`).
+/// Exposition format messages (`proto/io/prometheus/client`).
 #[allow(missing_docs, clippy::all)]
 pub mod client {
     tonic::include_proto!("io.prometheus.client");
 }
 
-/// The message of a request as one Snappy block, as it stands in a body.
+/// Encodes a message and compresses it as one Snappy block, for use as a request body.
 pub fn compress(message: &impl prost::Message) -> Vec<u8> {
     let plain = message.encode_to_vec();
-    // Only blocks of 4 GiB are refused, and no message encodes to one.
+    // Snappy fails only on inputs of 4 GiB or more, and no message is that large.
     snap::raw::Encoder::new().compress_vec(&plain).unwrap_or_default()
 }
 
-/// A 1.0 request; start timestamps are lost.
+/// Builds a remote write 1.0 request. Start timestamps are dropped.
 pub fn request_v1(series: &[Series]) -> v1::WriteRequest {
     v1::WriteRequest {
         timeseries: series.iter().map(|s| series_v1(s, &[])).collect(),
@@ -41,7 +41,7 @@ pub fn request_v1(series: &[Series]) -> v1::WriteRequest {
     }
 }
 
-/// One 1.0 series; start timestamps are lost.
+/// Builds a remote write 1.0 series. Start timestamps are dropped.
 pub fn series_v1(series: &Series, exemplars: &[Exemplar]) -> v1::TimeSeries {
     let floats = series.floats.times.iter().zip(&series.floats.values);
     let histograms = series.histograms.times.iter().zip(&series.histograms.values);
@@ -65,7 +65,7 @@ fn labels_v1(labels: &Labels) -> Vec<v1::Label> {
     labels.iter().map(label).collect()
 }
 
-/// What one family says of itself, for a 1.0 request.
+/// Builds the remote write 1.0 metadata of a metric family.
 pub fn metadata_v1(family: &str, m: &Metadata) -> v1::MetricMetadata {
     v1::MetricMetadata {
         r#type: m.kind as i32,
@@ -75,7 +75,7 @@ pub fn metadata_v1(family: &str, m: &Metadata) -> v1::MetricMetadata {
     }
 }
 
-/// One 1.0 histogram.
+/// Builds a remote write 1.0 histogram.
 pub fn histogram_v1(h: &Histogram, timestamp: i64) -> v1::Histogram {
     let span = |s: &varve_model::Span| v1::BucketSpan { offset: s.offset, length: s.length };
     let mut out = v1::Histogram {
@@ -111,7 +111,7 @@ fn deltas(counts: &[u64]) -> Vec<i64> {
     counts.iter().zip(before).map(|(c, b)| c.wrapping_sub(*b) as i64).collect()
 }
 
-/// Collects a 2.0 request; every string goes into it once.
+/// A builder for remote write 2.0 requests that interns each string in the symbol table.
 #[derive(Debug, Default)]
 pub struct RequestV2 {
     symbols: HashMap<String, u32>,
@@ -119,14 +119,15 @@ pub struct RequestV2 {
 }
 
 impl RequestV2 {
-    /// A request without series; its first symbol is empty, as it must be.
+    /// Creates an empty request. The first symbol is the empty string, as the specification
+    /// requires.
     pub fn new() -> Self {
         let mut new = Self::default();
         new.symbol("");
         new
     }
 
-    /// Adds one series with what is said of it.
+    /// Adds a series with its exemplars and metadata.
     pub fn push(&mut self, series: &Series, exemplars: &[Exemplar], metadata: Option<&Metadata>) {
         let labels_refs = self.labels(&series.labels);
         let floats = series.floats.times.iter().zip(&series.floats.values).enumerate();
@@ -161,7 +162,7 @@ impl RequestV2 {
         });
     }
 
-    /// The request.
+    /// Returns the finished request.
     pub fn finish(self) -> v2::Request {
         self.request
     }
@@ -171,8 +172,8 @@ impl RequestV2 {
     }
 
     fn symbol(&mut self, s: &str) -> u32 {
-        if let Some(&found) = self.symbols.get(s) {
-            return found;
+        if let Some(&existing) = self.symbols.get(s) {
+            return existing;
         }
         let reference = self.request.symbols.len() as u32;
         self.request.symbols.push(s.to_owned());
@@ -181,7 +182,7 @@ impl RequestV2 {
     }
 }
 
-/// One 2.0 histogram; `start` 0 means that it has no start timestamp.
+/// Builds a remote write 2.0 histogram. A `start` of 0 means no start timestamp.
 pub fn histogram_v2(h: &Histogram, timestamp: i64, start: i64) -> v2::Histogram {
     let span = |s: &varve_model::Span| v2::BucketSpan { offset: s.offset, length: s.length };
     let mut out = v2::Histogram {

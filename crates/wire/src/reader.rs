@@ -1,23 +1,23 @@
-//! Reading and writing of the values that both protobuf and the batch format are
-//! made of: varints, fixed words, and bytes behind their length.
+//! Primitives shared by protobuf and the batch format: varints, fixed-width words and
+//! length-prefixed bytes.
 //!
-//! The reader never looks past its slice and never allocates; positions in
-//! its errors count from the beginning of the outermost slice.
+//! The reader never reads past its slice and never allocates. Positions are relative to the start
+//! of the outermost slice.
 
 use varve_model::varint::{VarintError, put_varint, take_varint, unzigzag};
 
-/// Appends bytes behind their length.
+/// Appends `bytes` with a varint length prefix.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// Appends the eight bytes of a float, little endian.
+/// Appends a float as eight little-endian bytes.
 pub(crate) fn put_f64(out: &mut Vec<u8>, v: f64) {
     out.extend_from_slice(&v.to_bits().to_le_bytes());
 }
 
-/// Reads values off the front of a slice.
+/// A cursor that reads values from the front of a slice.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -25,12 +25,12 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of a slice that begins at position `base` of the outermost one.
+    /// Creates a reader for a slice that starts at offset `base` of the outermost slice.
     pub(crate) fn new(bytes: &'a [u8], base: usize) -> Self {
         Self { rest: bytes, end: base + bytes.len() }
     }
 
-    /// The position of the next byte in the outermost slice.
+    /// Returns the offset of the next byte in the outermost slice.
     pub(crate) fn position(&self) -> usize {
         self.end - self.rest.len()
     }
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
-    /// What is still to be read.
+    /// Returns the unread bytes.
     pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         Ok(f64::from_bits(u64::from_le_bytes(*word)))
     }
 
-    /// The next `n` bytes.
+    /// Reads the next `n` bytes.
     pub(crate) fn take(&mut self, n: u64) -> Result<&'a [u8], VarintError> {
         let n = usize::try_from(n).map_err(|_| VarintError::Truncated)?;
         let (head, rest) = self.rest.split_at_checked(n).ok_or(VarintError::Truncated)?;
@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// Bytes behind their length.
+    /// Reads bytes with a varint length prefix.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], VarintError> {
         let n = self.varint()?;
         self.take(n)
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cut_bytes_are_refused() {
+    fn truncated_bytes_are_rejected() {
         assert_eq!(Reader::new(&[5, 1], 0).bytes(), Err(VarintError::Truncated));
     }
 }

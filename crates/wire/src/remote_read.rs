@@ -1,9 +1,8 @@
-//! Remote read: reading a request, and the parts that answers are made of.
+//! Remote read request decoding and response encoding.
 //!
-//! A request is decoded by hand, because the generated decoder would make a
-//! gigabyte of queries out of 32 MiB of two bytes each. Answers are generated
-//! messages: [`Samples`] for `SAMPLES`, [`put_frame`] around each message of
-//! `STREAMED_XOR_CHUNKS`.
+//! Requests are decoded by hand to bound memory: the generated decoder would expand 32 MiB of
+//! two-byte queries to a gigabyte. Responses use the generated messages. [`Samples`] encodes
+//! `SAMPLES` responses, and [`put_frame`] frames each message of a `STREAMED_XOR_CHUNKS` response.
 
 use prost::Message;
 use varve_model::{MatchOp, Matcher, MatcherError, ResetHint, Series, TimeRange};
@@ -13,53 +12,54 @@ use crate::prompb::v1::read_request::ResponseType;
 use crate::remote_write::{DecodeError, Fields};
 use varve_model::varint::put_varint;
 
-/// Most queries of a request; senders known to us send one.
+/// The maximum number of queries in a request. Known clients send only one.
 pub const MAX_QUERIES: usize = 100;
-/// Most matchers of a request, of all its queries.
+/// The maximum number of matchers across all queries of a request.
 pub const MAX_MATCHERS: usize = 1000;
 
-/// What is asked, checked.
+/// A validated remote read request.
 #[derive(Clone, Debug)]
 pub struct ReadRequest {
-    /// The form of the answer: the first that was offered and is known.
+    /// The response type to use: the first supported one that the client accepts.
     pub response: ResponseType,
-    /// The queries, in order.
+    /// The queries in request order.
     pub queries: Vec<ReadQuery>,
 }
 
-/// Which samples.
+/// One query of a remote read request.
 #[derive(Clone, Debug)]
 pub struct ReadQuery {
-    /// When.
+    /// The time range to read.
     pub range: TimeRange,
-    /// All must hold; none = every series.
+    /// The matchers that select the series. A series must satisfy all of them, so an empty list
+    /// selects every series.
     pub matchers: Vec<Matcher>,
 }
 
-/// Why a request cannot be answered as it is.
+/// An error for an invalid remote read request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The body is damaged.
+    /// The body is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// More queries or matchers than allowed.
-    #[error("request has more than {limit} {what}")]
+    /// The request has too many queries or matchers.
+    #[error("request has more than {limit} {item}")]
     TooMany {
-        /// "queries" or "matchers".
-        what: &'static str,
-        /// How many are allowed.
+        /// The kind of item that exceeds its limit: "queries" or "matchers".
+        item: &'static str,
+        /// The maximum allowed number.
         limit: usize,
     },
-    /// Text that is not UTF-8.
-    #[error("a matcher's {0} is not UTF-8")]
+    /// A matcher's name or value is not valid UTF-8.
+    #[error("matcher {0} is not valid UTF-8")]
     NotUtf8(&'static str),
-    /// An operator of the future.
-    #[error("matcher of label {0:?} has the unknown type {1}")]
+    /// A matcher has an unknown type.
+    #[error("matcher for label {0:?} has unknown type {1}")]
     Operator(String, i32),
-    /// A pattern that does not compile.
-    #[error("matcher of label {0:?}: {1}")]
+    /// A matcher's regular expression does not compile.
+    #[error("invalid matcher for label {0:?}: {1}")]
     Matcher(String, MatcherError),
-    /// None of the offered forms is known.
+    /// None of the client's accepted response types is supported.
     #[error(
         "none of the accepted response types {0:?} is supported, use 0 (SAMPLES) or 1 (STREAMED_XOR_CHUNKS)"
     )]
@@ -67,10 +67,11 @@ pub enum RequestError {
 }
 
 impl ReadRequest {
-    /// Reads a decompressed body.
+    /// Decodes a decompressed request body.
     ///
     /// # Errors
-    /// When it is damaged, asks for too much at once, or for what is not known.
+    /// Fails if the body is malformed, exceeds [`MAX_QUERIES`] or [`MAX_MATCHERS`], has an invalid
+    /// matcher, or accepts no supported response type.
     pub fn decode(body: &[u8]) -> Result<Self, RequestError> {
         let (mut queries, mut matchers) = (Vec::new(), 0);
         let (mut response, mut offered) = (None, Vec::new());
@@ -81,12 +82,12 @@ impl ReadRequest {
                     let (bytes, base) = field.bytes()?;
                     queries.push(read_query(bytes, base, &mut matchers)?);
                     if queries.len() > MAX_QUERIES {
-                        return Err(RequestError::TooMany { what: "queries", limit: MAX_QUERIES });
+                        return Err(RequestError::TooMany { item: "queries", limit: MAX_QUERIES });
                     }
                 }
                 2 => field.varints(|v| {
                     response = response.or(ResponseType::try_from(v as i32).ok());
-                    // Some are enough to say what was offered.
+                    // A few values are enough for the error message.
                     if offered.len() < 8 {
                         offered.push(v as i32);
                     }
@@ -105,7 +106,7 @@ impl ReadRequest {
 }
 
 fn read_query(bytes: &[u8], base: usize, matchers: &mut usize) -> Result<ReadQuery, RequestError> {
-    let (mut start, mut end, mut found) = (0_i64, 0, Vec::new());
+    let (mut start, mut end, mut decoded) = (0_i64, 0, Vec::new());
     let mut fields = Fields::new(bytes, base, "read query");
     while let Some(field) = fields.next()? {
         match field.number {
@@ -114,21 +115,21 @@ fn read_query(bytes: &[u8], base: usize, matchers: &mut usize) -> Result<ReadQue
             3 => {
                 *matchers += 1;
                 if *matchers > MAX_MATCHERS {
-                    return Err(RequestError::TooMany { what: "matchers", limit: MAX_MATCHERS });
+                    return Err(RequestError::TooMany { item: "matchers", limit: MAX_MATCHERS });
                 }
                 let (bytes, base) = field.bytes()?;
-                found.push(read_matcher(bytes, base)?);
+                decoded.push(read_matcher(bytes, base)?);
             }
             _ => {}
         }
     }
-    // The range is left-open: start itself belongs to it.
-    Ok(ReadQuery { range: TimeRange::new(start.saturating_sub(1), end), matchers: found })
+    // The request's start is inclusive, but `TimeRange` is left-open.
+    Ok(ReadQuery { range: TimeRange::new(start.saturating_sub(1), end), matchers: decoded })
 }
 
 fn read_matcher(bytes: &[u8], base: usize) -> Result<Matcher, RequestError> {
     let (mut op, mut name, mut value) = (0, "", "");
-    let text = |bytes, what| std::str::from_utf8(bytes).map_err(|_| RequestError::NotUtf8(what));
+    let text = |bytes, item| std::str::from_utf8(bytes).map_err(|_| RequestError::NotUtf8(item));
     let mut fields = Fields::new(bytes, base, "label matcher");
     while let Some(field) = fields.next()? {
         match field.number {
@@ -148,16 +149,15 @@ fn read_matcher(bytes: &[u8], base: usize) -> Result<Matcher, RequestError> {
     Matcher::new(op, name, value).map_err(|e| RequestError::Matcher(name.to_owned(), e))
 }
 
-/// One series as it stands in a `QueryResult`.
+/// One series of a `QueryResult` in a `SAMPLES` response.
 #[derive(Debug)]
 pub struct Samples(prompb::v1::TimeSeries);
 
 impl Samples {
-    /// The message of a series.
+    /// Builds the message for a series.
     ///
-    /// A known counter reset is left for the reader to find again: it may
-    /// merge what it reads with other samples, and then the verdict no longer
-    /// holds.
+    /// Each `CounterReset` hint is changed to `Unknown`, so that the client detects resets itself.
+    /// The client may merge the series with other samples, which would invalidate the hint.
     pub fn new(series: &Series) -> Self {
         let mut message = prompb::series_v1(series, &[]);
         for h in &mut message.histograms {
@@ -168,48 +168,48 @@ impl Samples {
         Self(message)
     }
 
-    /// Bytes that [`Samples::put`] appends, at most.
+    /// Returns an upper bound on the number of bytes that [`Samples::put`] appends.
     pub fn max_len(&self) -> usize {
         self.0.encoded_len() + MAX_HEADER
     }
 
-    /// Appends the series to the bytes of a `QueryResult`.
+    /// Appends the series to an encoded `QueryResult`.
     pub fn put(&self, out: &mut Vec<u8>) {
         put_header(self.0.encoded_len(), out);
-        // A Vec takes all that is put into it.
+        // Encoding into a `Vec` cannot fail.
         let _ = self.0.encode(out);
     }
 }
 
-/// Bytes that [`compress`] makes of so many, at most.
+/// Returns an upper bound on the output size of [`compress`] for `plain` input bytes.
 pub fn max_compressed_len(plain: usize) -> usize {
     snap::raw::max_compress_len(plain)
 }
 
-/// One Snappy block.
+/// Compresses `plain` as one Snappy block.
 ///
 /// # Errors
-/// When there are 4 GiB or more.
+/// Fails if the input is 4 GiB or larger.
 pub fn compress(plain: &[u8]) -> Result<Vec<u8>, snap::Error> {
     snap::raw::Encoder::new().compress_vec(plain)
 }
 
-/// Bytes before a message within a message, at most.
+/// The maximum size in bytes of the tag and length that precede a nested message.
 pub const MAX_HEADER: usize = 11;
 
-/// Appends the bytes of a `QueryResult` to those of a `ReadResponse`.
+/// Appends an encoded `QueryResult` to an encoded `ReadResponse`.
 pub fn put_result(result: &[u8], out: &mut Vec<u8>) {
     put_header(result.len(), out);
     out.extend_from_slice(result);
 }
 
-/// The tag of field 1, a message of `len` bytes.
+/// Appends the tag of field 1 and the length of its nested message.
 fn put_header(len: usize, out: &mut Vec<u8>) {
     out.push(1 << 3 | 2);
     put_varint(out, len as u64);
 }
 
-/// Appends a frame: the length of the message, its CRC-32C, the message.
+/// Appends one frame of a streamed response: the message length, its CRC-32C and the message.
 pub fn put_frame(message: &prompb::v1::ChunkedReadResponse, out: &mut Vec<u8>) {
     let bytes = message.encode_to_vec();
     put_varint(out, bytes.len() as u64);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_read() {
+    fn decode_reads_queries_and_selects_the_response_type() {
         let matchers = vec![matcher(0, "a", "b"), matcher(3, "c", "d.*")];
         let read = ReadRequest::decode(&request(&[7, 1, 0], matchers)).expect("valid");
         assert_eq!(read.response, ResponseType::StreamedXorChunks);
@@ -247,13 +247,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_answered_is_named() {
+    fn invalid_requests_fail_with_descriptive_errors() {
         let many = (0..=MAX_MATCHERS).map(|_| matcher(0, "a", "b")).collect();
         let queries = vec![v1::Query::default(); MAX_QUERIES + 1];
         let queries = v1::ReadRequest { queries, ..Default::default() }.encode_to_vec();
         let cases = [
             (request(&[2, 9], Vec::new()), "none of the accepted response types [2, 9] is"),
-            (request(&[0], vec![matcher(4, "a", "b")]), "label \"a\" has the unknown type 4"),
+            (request(&[0], vec![matcher(4, "a", "b")]), "label \"a\" has unknown type 4"),
             (request(&[0], vec![matcher(2, "a", "(")]), "label \"a\": error parsing regexp"),
             (request(&[0], many), "more than 1000 matchers"),
             (queries, "more than 100 queries"),
@@ -267,7 +267,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_the_generated_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decode_agrees_with_the_generated_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(ours) = ReadRequest::decode(&bytes)
                 && let Ok(theirs) = v1::ReadRequest::decode(&*bytes)
             {

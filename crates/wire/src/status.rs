@@ -1,8 +1,7 @@
-//! The one place where [`ErrorKind`]s become gRPC statuses and back.
+//! The mapping between [`ErrorKind`] and gRPC status.
 //!
-//! gRPC has fewer words than we have kinds, so the kind also travels in the
-//! metadata key [`KIND_KEY`]; a status of another program, or of the
-//! transport, is read by its code.
+//! There are more error kinds than matching gRPC codes, so the kind is also sent in the metadata
+//! key [`KIND_KEY`]. Statuses from other programs or from the transport are mapped by their code.
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -11,7 +10,7 @@ use varve_model::{Error, ErrorKind};
 /// The metadata key that carries [`ErrorKind::as_str`].
 pub const KIND_KEY: &str = "varve-error-kind";
 
-/// Every kind, to find one by its name.
+/// All error kinds, for lookup by name.
 const ALL: [ErrorKind; 14] = [
     ErrorKind::Invalid,
     ErrorKind::Unauthenticated,
@@ -29,26 +28,28 @@ const ALL: [ErrorKind; 14] = [
     ErrorKind::Internal,
 ];
 
-/// The status of an error: its kind, and a message for people.
+/// Builds a gRPC status from an error kind and a human-readable message.
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
     let mut status = Status::new(code(kind), message);
     status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static(kind.as_str()));
     status
 }
 
-/// The kind of a status, by its metadata when it has some, else by its code:
-/// then it is the transport's, whose word for a connection that broke is
-/// `Unknown` or `Internal`, and `Cancelled` for one that closed before it had
-/// sent the call: a caller that gives up never reads a status.
+/// Returns the error kind of a status, from its metadata if present and otherwise from its code.
+///
+/// A status without the metadata is assumed to come from the transport. The transport reports a
+/// broken connection as `Unknown` or `Internal`. It reports a connection that closed before the
+/// request was sent as `Cancelled`. All three codes map to `Unavailable`. `Cancelled` cannot mean
+/// that the caller canceled, because such a caller never reads the status.
 pub fn kind(status: &Status) -> ErrorKind {
-    let named = status.metadata().get(KIND_KEY).and_then(|v| v.to_str().ok());
-    let found = named.and_then(|name| ALL.into_iter().find(|k| k.as_str() == name));
-    found.unwrap_or_else(|| kind_of_code(status.code()))
+    let kind_name = status.metadata().get(KIND_KEY).and_then(|v| v.to_str().ok());
+    let parsed = kind_name.and_then(|name| ALL.into_iter().find(|k| k.as_str() == name));
+    parsed.unwrap_or_else(|| kind_of_code(status.code()))
 }
 
-/// What a peer answered in place of data; `what` names it in the message.
-pub fn error(what: &str, status: &Status) -> Error {
-    Error::new(kind(status), format!("{what}: {}", status.message()))
+/// Converts a status returned by a peer to an error, with `context` as the message prefix.
+pub fn error(context: &str, status: &Status) -> Error {
+    Error::new(kind(status), format!("{context}: {}", status.message()))
 }
 
 fn code(kind: ErrorKind) -> Code {
@@ -91,14 +92,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_survive_the_way() {
+    fn error_kinds_round_trip_through_status() {
         for k in ALL {
             assert_eq!(kind(&status(k, "x")), k);
         }
     }
 
     #[test]
-    fn statuses_of_the_transport_are_read_by_code() {
+    fn transport_statuses_map_by_code() {
         assert_eq!(kind(&Status::unavailable("connection refused")), ErrorKind::Unavailable);
         assert_eq!(kind(&Status::deadline_exceeded("")), ErrorKind::Timeout);
         assert_eq!(kind(&Status::unknown("transport error")), ErrorKind::Unavailable);

@@ -1,5 +1,4 @@
-//! What components of Thanos say to each other (`proto/thanos`), and what of the model is
-//! said in it.
+//! The Thanos gRPC services and messages (`proto/thanos`), with conversions from the data model.
 
 use varve_model::{Error, Labels, LabelsError, MatchOp, Matcher};
 
@@ -15,18 +14,21 @@ mod generated {
     }
 }
 
-/// The header that names a tenant of Thanos.
-pub const TENANT: &str = "thanos-tenant";
+/// The header that carries the tenant ID in Thanos requests.
+pub const TENANT_HEADER: &str = "thanos-tenant";
 
-/// A label that no series has and any selector may ask about: where a Varve answers by the
-/// StoreAPI, it holds the cluster's own value of the label by which clusters are told
-/// apart. So a cluster that reads another one directly can have a querier of Thanos, which
-/// may know both, leave that one out.
-pub const CLUSTER: &str = "__varve_cluster__";
+/// A virtual label that selectors can use to include or exclude a Varve cluster.
+///
+/// No series has this label. In Varve's StoreAPI, it evaluates to the cluster's own value of the
+/// federation label.
+///
+/// For example, cluster A may query cluster B directly, and also query a Thanos querier that is
+/// connected to B. A then uses this label to exclude B from the results of the Thanos querier.
+pub const CLUSTER_LABEL: &str = "__varve_cluster__";
 
-/// The first and the last time that Thanos takes for one, in milliseconds since the epoch:
-/// the years 0 and 9999.
-pub const TIMES: (i64, i64) = (-62_167_219_200_000, 253_402_300_799_999);
+/// The minimum and maximum timestamps that Thanos accepts, in milliseconds since the epoch. They
+/// are in the years 0 and 9999.
+pub const TIME_BOUNDS: (i64, i64) = (-62_167_219_200_000, 253_402_300_799_999);
 
 impl From<&Matcher> for LabelMatcher {
     fn from(matcher: &Matcher) -> Self {
@@ -44,8 +46,10 @@ impl From<&Matcher> for LabelMatcher {
 impl TryFrom<&LabelMatcher> for Matcher {
     type Error = Error;
 
+    /// Converts and compiles a Thanos matcher.
+    ///
     /// # Errors
-    /// When the operator is of the future, or the pattern does not compile.
+    /// Fails if the operator is unknown or the pattern does not compile.
     fn try_from(matcher: &LabelMatcher) -> Result<Self, Error> {
         let LabelMatcher { r#type, name, value } = matcher;
         let op = match Type::try_from(*r#type) {
@@ -54,25 +58,25 @@ impl TryFrom<&LabelMatcher> for Matcher {
             Ok(Type::Re) => MatchOp::Regex,
             Ok(Type::Nre) => MatchOp::NotRegex,
             Err(_) => {
-                let text = format!("the matcher of label {name:?} has the unknown type {}", r#type);
+                let text = format!("matcher for label {name:?} has unknown type {}", r#type);
                 return Err(Error::invalid(text));
             }
         };
         Self::new(op, name, value)
-            .map_err(|e| Error::invalid(format!("the matcher of label {name:?}: {e}")))
+            .map_err(|e| Error::invalid(format!("invalid matcher for label {name:?}: {e}")))
     }
 }
 
-/// The labels of a message, sorted by name.
-pub fn put_labels(labels: &Labels) -> Vec<Label> {
+/// Converts a label set to Thanos labels, sorted by name.
+pub fn to_thanos_labels(labels: &Labels) -> Vec<Label> {
     let label = |(name, value): (&str, &str)| Label { name: name.into(), value: value.into() };
     labels.iter().map(label).collect()
 }
 
-/// Labels out of a message.
+/// Converts Thanos labels to a label set.
 ///
 /// # Errors
-/// When a name is there twice, or a text too long.
-pub fn take_labels(labels: &[Label]) -> Result<Labels, LabelsError> {
+/// Fails if a name is empty or duplicated, or a string is too long.
+pub fn from_thanos_labels(labels: &[Label]) -> Result<Labels, LabelsError> {
     Labels::from_pairs(labels.iter().map(|label| (&label.name, &label.value)))
 }

@@ -1,8 +1,8 @@
-//! One compaction: read the blocks, write others to local disk, upload these,
-//! and commit the exchange.
+//! One compaction: reads the source blocks, writes new blocks to the local disk, uploads them, and
+//! commits the replacement.
 //!
-//! It can be left at any point. What is on disk goes with its folder or at the
-//! next start, what is in the bucket and not committed as an orphan.
+//! A compaction can be abandoned at any point. Local files are removed with their directory or at
+//! the next start, and uploaded but uncommitted blocks are collected as orphans.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,118 +15,128 @@ use varve_block::{
     BlockEntry, BlockReader, CompactError, CompactSpec, CompactTarget, FinishedBlock, Layout,
     compact,
 };
-use varve_bucket::catalog::{Cause, SetAside};
+use varve_bucket::catalog::{Cause, QuarantinedBlock};
 use varve_bucket::{Change, Snapshot, paths};
 use varve_disk::{Disk, RealDisk, Space};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::{failpoint, random_bytes};
 
-use crate::erase::Look;
+use crate::erase::DeletionImpact;
 use crate::plan::Job;
-use crate::{Compacted, Compactor};
+use crate::{CompactionSummary, Compactor};
 
-/// What a compaction writes for each byte that it reads, what it keeps aside
-/// meanwhile included.
+/// Disk space needed per byte of input, including temporary files.
 const DISK_FACTOR: u64 = 2;
-/// The part of the free disk space that one may take: who shares the disk may
-/// need the rest, ingesters first.
+/// Divisor for the share of the free disk space that one compaction may use, which is at most 1/4.
+/// Ingesters on the same disk may need the rest.
 const DISK_SHARE: u64 = 4;
 
-/// What became of a compaction.
+/// The outcome of a compaction.
 pub(crate) enum Outcome {
-    /// These blocks have taken the place of their sources.
-    Done(Vec<Ulid>),
-    /// Another compactor was faster.
-    Lost,
-    /// A source cannot be read, and is set aside now.
-    Damaged(SetAside),
-    /// Samples of rollups among the sources are deleted, and have to be erased first: what
-    /// is made would lack the whole of their windows, and stand for raw samples all the same.
+    /// These new blocks have replaced the sources.
+    Committed(Vec<Ulid>),
+    /// Another compactor replaced a source first.
+    Conflict,
+    /// A source is unreadable and has been quarantined.
+    Quarantined(QuarantinedBlock),
+    /// The compaction was postponed, because a deletion must first be applied to one of its source
+    /// rollups. Otherwise the output would lack whole windows while still being recorded as
+    /// covering their raw samples.
     Postponed,
 }
 
-/// What blocks are made into.
-pub(crate) struct Wanted<'a> {
-    /// See [`CompactSpec::targets`].
+/// The requested output of a compaction.
+pub(crate) struct OutputSpec<'a> {
+    /// The kinds of block to produce. See [`CompactSpec::targets`].
     pub(crate) targets: Vec<CompactTarget>,
-    /// The series that stay.
+    /// The series to keep.
     pub(crate) filter: &'a SeriesFilter,
-    /// What an erasure has found out of deletions that concern the sources.
-    pub(crate) look: Look,
+    /// The deletions that an earlier check found to affect the source blocks.
+    pub(crate) impact: DeletionImpact,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> OutputSpec<'a> {
     pub(crate) fn new(targets: Vec<CompactTarget>, filter: &'a SeriesFilter) -> Self {
-        Self { targets, filter, look: Look::default() }
+        Self { targets, filter, impact: DeletionImpact::default() }
     }
 }
 
-/// Blocks that say of their samples what another one says of the same.
-pub(crate) fn like(block: &BlockEntry) -> CompactTarget {
+/// Returns a target with the same resolution and `source_version` as `block`.
+pub(crate) fn target_like(block: &BlockEntry) -> CompactTarget {
     let resolution = Resolution::from_ms(block.resolution).unwrap_or_default();
-    CompactTarget { resolution, seen: block.seen, ..CompactTarget::default() }
+    CompactTarget { resolution, source_version: block.source_version, ..CompactTarget::default() }
 }
 
-/// Finished blocks, and the folder that they are in, which goes when this does.
-type Written = (Vec<FinishedBlock>, TempDir);
+/// Finished blocks and their directory, which is removed on drop.
+type LocalBlocks = (Vec<FinishedBlock>, TempDir);
 
 impl Compactor {
-    /// Compacts blocks up to the end of a day when it is its turn, without the series
-    /// that do not stay. Returns whether the catalog has changed, by whichever compactor.
+    /// Runs a compaction and commits it. `day` is the end of the day, for logging.
+    ///
+    /// Returns whether the catalog changed, through this compactor or another.
     ///
     /// # Errors
-    /// When the bucket or the disk cannot be used. Nothing has changed then, or
-    /// all of it (the answer to a commit may be lost).
+    /// Fails if the bucket or the disk is unavailable. The change was then either not applied or
+    /// fully applied, since the response to a commit can be lost.
     pub(crate) async fn compact_blocks(
         &self,
         tenant: &TenantId,
         day: i64,
         job: &Job,
-        wanted: Wanted<'_>,
-        done: &mut Compacted,
+        output: OutputSpec<'_>,
+        summary: &mut CompactionSummary,
     ) -> Result<bool, Error> {
-        let outcome = match self.make(tenant, day, job, wanted).await? {
-            Ok(made) => {
-                self.exchange(tenant, Change::replace(Cause::Merge, made, &job.blocks)).await?
+        let outcome = match self.build_blocks(tenant, day, job, output).await? {
+            Ok(new_blocks) => {
+                self.commit_replacement(
+                    tenant,
+                    Change::replace(Cause::Merge, new_blocks, &job.blocks),
+                )
+                .await?
             }
             Err(outcome) => outcome,
         };
-        Ok(self.note(outcome, &job.blocks, done))
+        Ok(self.record_outcome(outcome, &job.blocks, summary))
     }
 
-    /// Makes new blocks of others and uploads them, when it is their turn; else
-    /// says why there is nothing to commit.
-    pub(crate) async fn make(
+    /// Waits for a compaction permit, then builds and uploads the new blocks.
+    ///
+    /// Returns `Ok(Err(outcome))` if there is nothing to commit. The outcome gives the reason.
+    pub(crate) async fn build_blocks(
         &self,
         tenant: &TenantId,
         day: i64,
         job: &Job,
-        wanted: Wanted<'_>,
+        output: OutputSpec<'_>,
     ) -> Result<Result<Vec<BlockEntry>, Outcome>, Error> {
-        let turn = self.compactions.acquire().await;
-        let _turn = turn.map_err(|e| Error::new(ErrorKind::Canceled, e.to_string()))?;
-        let (begun, sources, bytes) = (Instant::now(), job.blocks.len(), job.size());
-        let resolutions = wanted.targets.iter().map(|target| target.resolution.to_string());
+        let permit = self.compactions.acquire().await;
+        let _permit = permit.map_err(|e| Error::new(ErrorKind::Canceled, e.to_string()))?;
+        let (started, sources, bytes) = (Instant::now(), job.blocks.len(), job.size());
+        let resolutions = output.targets.iter().map(|target| target.resolution.to_string());
         let resolutions = resolutions.collect::<Vec<_>>().join(", ");
-        self.check_room(bytes)?;
+        self.check_disk_space(bytes)?;
         tracing::info!(%tenant, day, %resolutions, sources, bytes, "compacting");
-        // What is deleted after this version is deleted of what is made, too: that says so.
+        // Refresh the catalog. The new blocks record this catalog version, so that later deletions
+        // still apply to them.
         let newest = self.catalog.refresh(tenant).await?;
-        let taken = self.look(tenant, &job.blocks, &newest, wanted.look).await?.taken;
+        let newest_affecting = self
+            .check_deletions(tenant, &job.blocks, &newest, output.impact)
+            .await?
+            .newest_affecting;
         let has_rollups = job.blocks.iter().any(|block| block.resolution != 0);
-        if has_rollups && taken > wanted.look.taken {
+        if has_rollups && newest_affecting > output.impact.newest_affecting {
             return Ok(Err(Outcome::Postponed));
         }
-        let (blocks, _folder) = match self.write(tenant, job, wanted, &newest).await? {
+        let (blocks, _dir) = match self.write(tenant, job, output, &newest).await? {
             Ok(written) => written,
-            Err(CompactError::Source { block, error }) if is_damage(error.kind()) => {
-                return self.set_aside(tenant, job, block, &error.to_string()).await.map(Err);
+            Err(CompactError::Source { block, error }) if is_permanent(error.kind()) => {
+                return self.quarantine(tenant, job, block, &error.to_string()).await.map(Err);
             }
             Err(error) => return Err(error.into()),
         };
-        if self.listed(tenant, job).await?.len() < job.blocks.len() {
-            return Ok(Err(Outcome::Lost));
+        if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
+            return Ok(Err(Outcome::Conflict));
         }
         for block in &blocks {
             for (name, file) in &block.files {
@@ -134,23 +144,23 @@ impl Compactor {
                 self.catalog.bucket().put_file(&path, file).await?;
             }
         }
-        // Rollups that know what was deleted do not stand for raw blocks that lack it.
-        let born = taken.unwrap_or_default();
-        let made = blocks.into_iter().map(|block| BlockEntry { born, ..block.entry });
-        let made: Vec<BlockEntry> = made.collect();
-        let written = made.iter().map(BlockEntry::size).sum();
+        // Set `data_version` to the version of the newest applied deletion. Older rollups still
+        // contain the deleted samples, and this makes them count as outdated for the new blocks.
+        let data_version = newest_affecting.unwrap_or_default();
+        let new_blocks = blocks.into_iter().map(|block| BlockEntry { data_version, ..block.entry });
+        let new_blocks: Vec<BlockEntry> = new_blocks.collect();
+        let written = new_blocks.iter().map(BlockEntry::size).sum();
         self.metrics.bytes_read.inc_by(bytes);
         self.metrics.bytes_written.inc_by(written);
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         self.metrics.compaction_seconds.observe(seconds);
-        let blocks = made.len();
+        let blocks = new_blocks.len();
         tracing::info!(%tenant, day, %resolutions, sources, blocks, written, seconds, "compacted");
-        Ok(Ok(made))
+        Ok(Ok(new_blocks))
     }
 
-    /// Commits new blocks in place of others, unless somebody else has replaced
-    /// these.
-    pub(crate) async fn exchange(
+    /// Commits a replacement of blocks, unless another compactor has already replaced them.
+    pub(crate) async fn commit_replacement(
         &self,
         tenant: &TenantId,
         change: Change,
@@ -158,66 +168,72 @@ impl Compactor {
         failpoint!("compactor.before-commit");
         let ids = change.add.iter().map(|entry| entry.id).collect();
         match self.catalog.commit(tenant, change).await {
-            Ok(_) => Ok(Outcome::Done(ids)),
-            Err(error) if error.kind() == ErrorKind::Conflict => Ok(Outcome::Lost),
+            Ok(_) => Ok(Outcome::Committed(ids)),
+            Err(error) if error.kind() == ErrorKind::Conflict => Ok(Outcome::Conflict),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Counts what became of a compaction that was to replace `old` blocks, and adds it to
-    /// what was done. Returns whether the catalog has changed.
-    pub(crate) fn note(&self, outcome: Outcome, old: &[BlockEntry], done: &mut Compacted) -> bool {
+    /// Records the outcome of a compaction of the `old` blocks in the metrics and in `summary`.
+    /// Returns whether the catalog changed.
+    pub(crate) fn record_outcome(
+        &self,
+        outcome: Outcome,
+        old: &[BlockEntry],
+        summary: &mut CompactionSummary,
+    ) -> bool {
         match outcome {
-            Outcome::Done(blocks) => {
-                self.metrics.compactions.with_label_values(&["done"]).inc();
-                done.replaced.extend(old.iter().map(|block| block.id));
-                done.created.extend(blocks);
+            Outcome::Committed(blocks) => {
+                self.metrics.compactions.with_label_values(&["ok"]).inc();
+                summary.replaced.extend(old.iter().map(|block| block.id));
+                summary.created.extend(blocks);
             }
-            Outcome::Lost => self.metrics.compactions.with_label_values(&["lost"]).inc(),
-            Outcome::Damaged(block) => {
-                self.metrics.set_aside.inc();
-                done.set_aside.push(block);
+            Outcome::Conflict => self.metrics.compactions.with_label_values(&["conflict"]).inc(),
+            Outcome::Quarantined(block) => {
+                self.metrics.quarantined.inc();
+                summary.quarantined.push(block);
             }
             Outcome::Postponed => {
-                done.is_postponed = true;
+                summary.is_postponed = true;
                 return false;
             }
         }
         true
     }
 
-    /// Refuses to compact more than the disk has room for.
-    fn check_room(&self, bytes: u64) -> Result<(), Error> {
+    /// Fails if compacting `bytes` of input would take too much of the free disk space.
+    fn check_disk_space(&self, bytes: u64) -> Result<(), Error> {
         let unavailable = |text: String| Err(Error::new(ErrorKind::Unavailable, text));
-        let (need, folder) = (bytes.saturating_mul(DISK_FACTOR), self.scratch.display());
+        let (need, dir) = (bytes.saturating_mul(DISK_FACTOR), self.scratch.display());
         match RealDisk.space(&self.scratch) {
             Ok(space) if need <= space.free / DISK_SHARE => Ok(()),
             Ok(Space { free, .. }) => unavailable(format!(
-                "compact {bytes} bytes: that takes {need} bytes of disk in {folder}, where {free} are free; it may take a quarter of those"
+                "failed to compact {bytes} bytes: compaction needs {need} bytes of disk space in \
+                 {dir}, but may use only a quarter of the {free} free bytes"
             )),
-            Err(error) => unavailable(format!("look for room in {folder}: {error}")),
+            Err(error) => unavailable(format!("failed to check free disk space in {dir}: {error}")),
         }
     }
 
-    /// Writes the new blocks to local disk, on a thread of its own. It ends soon
-    /// after nobody waits for it any more.
+    /// Writes the new blocks to the local disk on a blocking thread. The thread stops soon after
+    /// this future is dropped.
     async fn write(
         &self,
         tenant: &TenantId,
         job: &Job,
-        Wanted { mut targets, filter, .. }: Wanted<'_>,
+        OutputSpec { mut targets, filter, .. }: OutputSpec<'_>,
         newest: &Snapshot,
-    ) -> Result<Result<Written, CompactError>, Error> {
-        let (now_ms, clean) = (self.clock.now_ms(), newest.version());
+    ) -> Result<Result<LocalBlocks, CompactError>, Error> {
+        let (now_ms, clean_version) = (self.clock.now_ms(), newest.version());
         let deletions = || newest.deletions().iter().map(|listed| &listed.deletion);
-        let source = |block| self.reader(tenant, block).without(deletions());
+        let source = |block| self.reader(tenant, block).with_deletions(deletions());
         let sources: Vec<BlockReader> = job.blocks.iter().map(source).collect();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
-        raw.for_each(|target| target.seen = clean);
+        raw.for_each(|target| target.source_version = clean_version);
         let spec = CompactSpec {
             tenant: tenant.clone(),
             targets,
-            clean,
+            clean_version,
             max_bytes: self.config.max_block_size.0.min(job.part_size()),
             created_ms: now_ms,
             layout: Layout::default(),
@@ -228,58 +244,65 @@ impl Compactor {
             Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random)
         };
         let (scratch, runtime) = (self.scratch.clone(), Handle::current());
-        let (_waiting, left) = oneshot::channel::<()>();
+        let (_cancel_on_drop, canceled) = oneshot::channel::<()>();
         let work = varve_runtime::spawn_blocking(move || {
-            let folder = TempDir::new_in(&scratch).map_err(|e| {
-                let text = format!("create a folder in {}: {e}", scratch.display());
+            let dir = TempDir::new_in(&scratch).map_err(|e| {
+                let text = format!("failed to create a directory in {}: {e}", scratch.display());
                 Error::new(ErrorKind::Unavailable, text)
             })?;
             let written = runtime.block_on(async {
                 tokio::select! {
-                    written = compact(&sources, &spec, folder.path(), new_id) => Ok(written),
-                    _ = left => Err(Error::new(ErrorKind::Canceled, "nobody waits for it")),
+                    written = compact(&sources, &spec, dir.path(), new_id) => Ok(written),
+                    _ = canceled => Err(Error::new(ErrorKind::Canceled, "compaction was canceled")),
                 }
             });
-            Ok(written?.map(|blocks| (blocks, folder)))
+            Ok(written?.map(|blocks| (blocks, dir)))
         });
-        work.await.map_err(|e| Error::new(ErrorKind::Internal, format!("compact blocks: {e}")))?
+        work.await.map_err(|e| {
+            Error::new(ErrorKind::Internal, format!("failed to compact blocks: {e}"))
+        })?
     }
 
-    /// Reads a block straight from the bucket.
+    /// Returns a reader that bypasses the file cache.
     pub(crate) fn reader(&self, tenant: &TenantId, entry: &BlockEntry) -> BlockReader {
         let files = self.catalog.bucket().files(tenant, entry);
         BlockReader::new(entry.clone(), Arc::new(files))
     }
 
-    /// Those sources that are still in the catalog and can be read.
-    async fn listed(&self, tenant: &TenantId, job: &Job) -> Result<Vec<BlockEntry>, Error> {
+    /// Returns the job's sources that are still in the catalog and not quarantined.
+    async fn remaining_sources(
+        &self,
+        tenant: &TenantId,
+        job: &Job,
+    ) -> Result<Vec<BlockEntry>, Error> {
         let newest = self.catalog.refresh(tenant).await?;
         let ends = || job.blocks.iter().map(|block| block.range.end);
         let Some((first, last)) = ends().min().zip(ends().max()) else { return Ok(Vec::new()) };
         let mut blocks = newest.blocks(TimeRange::between(first, last)).await?;
         let is_source = |block: &BlockEntry| job.blocks.iter().any(|b| b.id == block.id);
-        blocks.retain(|block| block.set_aside.is_none() && is_source(block));
+        blocks.retain(|block| block.quarantine_reason.is_none() && is_source(block));
         Ok(blocks)
     }
 
-    /// Sets a block aside, unless it is gone: then nobody has to read it.
-    async fn set_aside(
+    /// Quarantines an unreadable source. A source that has left the catalog counts as a conflict
+    /// instead.
+    async fn quarantine(
         &self,
         tenant: &TenantId,
         job: &Job,
         id: Ulid,
         reason: &str,
     ) -> Result<Outcome, Error> {
-        let listed = self.listed(tenant, job).await?;
-        let Some(block) = listed.iter().find(|b| b.id == id) else { return Ok(Outcome::Lost) };
-        self.catalog.set_aside(tenant, block, reason).await?;
-        tracing::error!(%tenant, block = %id, reason, "a block cannot be read and is set aside");
+        let listed = self.remaining_sources(tenant, job).await?;
+        let Some(block) = listed.iter().find(|b| b.id == id) else { return Ok(Outcome::Conflict) };
+        self.catalog.quarantine(tenant, block, reason).await?;
+        tracing::error!(%tenant, block = %id, reason, "quarantined unreadable block");
         let (range_end, reason) = (block.range.end, reason.to_owned());
-        Ok(Outcome::Damaged(SetAside { id, range_end, reason }))
+        Ok(Outcome::Quarantined(QuarantinedBlock { id, range_end, reason }))
     }
 }
 
-/// Whether a block that fails so always will.
-pub(crate) fn is_damage(kind: ErrorKind) -> bool {
+/// Returns whether a read error of this kind is permanent.
+pub(crate) fn is_permanent(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Corrupt | ErrorKind::NotFound)
 }

@@ -1,5 +1,4 @@
-//! Starting a compactor: rounds over all tenants until shutdown, and others
-//! when somebody asks for them.
+//! The compactor's main loop, which processes all tenants periodically or on request.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,73 +9,74 @@ use futures::stream::{self, StreamExt};
 use prometheus::Registry;
 use tokio::sync::Semaphore;
 use ulid::Ulid;
-use varve_bucket::catalog::{Catalog, SetAside, gc};
+use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
 use varve_model::{Error, TenantId};
 use varve_runtime::{Clock, ShutdownToken};
 
 use crate::metrics::Metrics;
-use crate::turns::Turns;
-use crate::{Config, Retentions};
+use crate::tenant_locks::TenantLocks;
+use crate::{Config, RetentionSource};
 
-/// Keeps the bucket tidy.
+/// Maintains the blocks in the bucket: compaction, rollups, retention and garbage collection.
 pub struct Compactor {
     pub(crate) config: Config,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) retentions: Arc<dyn Retentions>,
+    pub(crate) retentions: Arc<dyn RetentionSource>,
     pub(crate) scratch: PathBuf,
     pub(crate) metrics: Metrics,
-    pub(crate) turns: Turns,
-    /// One for each compaction that may run.
+    pub(crate) tenant_locks: TenantLocks,
+    /// Limits the number of concurrent compactions.
     pub(crate) compactions: Semaphore,
 }
 
-/// What a compactor stands on.
+/// The dependencies of a [`Compactor`].
 pub struct Deps {
     /// The catalogs of all tenants.
     pub catalog: Arc<Catalog>,
-    /// The time.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// How long tenants keep samples.
-    pub retentions: Arc<dyn Retentions>,
-    /// A folder for blocks that are being written; what is in it is removed.
+    /// The retention settings of each tenant.
+    pub retentions: Arc<dyn RetentionSource>,
+    /// A directory for blocks that are being written. [`start`] removes its contents.
     pub scratch: PathBuf,
-    /// Where metrics go.
+    /// The registry for the compactor's metrics.
     pub registry: Registry,
 }
 
-/// What was done to the blocks of a tenant.
+/// The changes that a compactor run made to a tenant's blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Compacted {
-    /// Blocks that were compacted.
+pub struct CompactionSummary {
+    /// The blocks that were replaced.
     pub replaced: Vec<Ulid>,
-    /// The blocks that took their place.
+    /// The blocks that were created.
     pub created: Vec<Ulid>,
-    /// Blocks that cannot be read.
-    pub set_aside: Vec<SetAside>,
-    /// Blocks that were dropped by retention.
+    /// The blocks that were found unreadable and quarantined.
+    pub quarantined: Vec<QuarantinedBlock>,
+    /// The blocks that were removed by retention.
     pub expired: Vec<Ulid>,
-    /// Whether some work waits for deleted samples to be erased.
+    /// Whether some work must wait until deletions have been applied.
     pub(crate) is_postponed: bool,
 }
 
-/// Why a compactor does not start.
+/// An error from [`start`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its metrics are registered already.
-    #[error("register the metrics of the compactor: {0}")]
+    /// The metrics are already registered.
+    #[error("failed to register compactor metrics: {0}")]
     Metrics(#[from] prometheus::Error),
-    /// Its folder cannot be used.
-    #[error("empty the folder {path}: {source}")]
+    /// The scratch directory could not be cleared or created.
+    #[error("failed to clear directory {path}: {source}")]
     Scratch {
-        /// The folder.
+        /// The path of the directory.
         path: String,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// Makes a compactor; [`Compactor::run`] does the work. Empties its folder.
+/// Creates a compactor and clears its scratch directory. Call [`Compactor::run`] to start the
+/// periodic work.
 pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     let Deps { catalog, clock, retentions, scratch, registry } = deps;
     let metrics = Metrics::new(&registry)?;
@@ -86,13 +86,23 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     };
     let path = scratch.display().to_string();
     emptied.map_err(|source| StartError::Scratch { path, source })?;
-    let (turns, compactions) = (Turns::default(), Semaphore::new(config.compactions));
-    Ok(Compactor { config, catalog, clock, retentions, scratch, metrics, turns, compactions })
+    let (tenant_locks, compactions) =
+        (TenantLocks::default(), Semaphore::new(config.compaction_concurrency));
+    Ok(Compactor {
+        config,
+        catalog,
+        clock,
+        retentions,
+        scratch,
+        metrics,
+        tenant_locks,
+        compactions,
+    })
 }
 
 impl Compactor {
-    /// Works until the token is cancelled. A round that is cut short is
-    /// harmless: the next one finds what it left.
+    /// Processes all tenants every `compactor.interval` until shutdown. Interrupting a run is safe,
+    /// because the next run finds the remaining work.
     pub fn run(&self, token: ShutdownToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             loop {
@@ -102,9 +112,8 @@ impl Compactor {
                 }
                 tokio::select! {
                     () = token.cancelled() => return,
-                    done = self.compact(None, false) => {
-                        if let Err(error) = done {
-                            tracing::warn!(%error, "a round is not complete");
+                    result = self.compact(None, false) => { if let Err(error) = result {
+                            tracing::warn!(%error, "compactor run failed, retrying at the next interval");
                         }
                     }
                 }
@@ -112,44 +121,45 @@ impl Compactor {
         })
     }
 
-    /// Does all that is due now, for one tenant or for all, and returns when it
-    /// is done. With `force` all blocks of each day are compacted, those of today
-    /// included. Tenants for whom there was nothing to do are left out.
+    /// Performs all due work for `tenant`, or for all tenants if it is `None`.
+    ///
+    /// With `force`, all blocks of each day are compacted, including today's. The result omits
+    /// tenants without changes.
     ///
     /// # Errors
-    /// The first failure, when all else is done. What was done stays done.
+    /// Returns the first error after finishing all other work. Completed work is not rolled back.
     pub fn compact(
         &self,
         tenant: Option<TenantId>,
         force: bool,
-    ) -> BoxFuture<'_, Result<BTreeMap<TenantId, Compacted>, Error>> {
+    ) -> BoxFuture<'_, Result<BTreeMap<TenantId, CompactionSummary>, Error>> {
         Box::pin(async move {
-            let everybody = tenant.is_none();
+            let is_all_tenants = tenant.is_none();
             let tenants = match tenant {
                 Some(tenant) => vec![tenant],
                 None => self.catalog.tenants().await?,
             };
-            let tended = stream::iter(tenants.clone()).map(|tenant| async move {
-                let done = self.tend(&tenant, force).await;
-                (tenant, done)
+            let results = stream::iter(tenants.clone()).map(|tenant| async move {
+                let summary = self.process_tenant(&tenant, force).await;
+                (tenant, summary)
             });
-            let mut tended = tended.buffer_unordered(self.config.concurrency.max(1));
+            let mut results = results.buffer_unordered(self.config.tenant_concurrency.max(1));
             let (mut all, mut first_error) = (BTreeMap::new(), None);
-            while let Some((tenant, done)) = tended.next().await {
-                let outcome = if done.is_ok() { "ok" } else { "error" };
+            while let Some((tenant, summary)) = results.next().await {
+                let outcome = if summary.is_ok() { "ok" } else { "error" };
                 self.metrics.rounds.with_label_values(&[outcome]).inc();
-                match done {
-                    Ok(done) if done == Compacted::default() => {}
-                    Ok(done) => drop(all.insert(tenant, done)),
+                match summary {
+                    Ok(summary) if summary == CompactionSummary::default() => {}
+                    Ok(summary) => drop(all.insert(tenant, summary)),
                     Err(error) => {
-                        tracing::warn!(%tenant, %error, "tend tenant");
+                        tracing::warn!(%tenant, %error, "failed to process tenant");
                         let text = format!("tenant {tenant}: {error}");
                         first_error.get_or_insert(Error::new(error.kind, text));
                     }
                 }
             }
-            if everybody {
-                for (tenant, blocks) in self.shrink(&tenants).await? {
+            if is_all_tenants {
+                for (tenant, blocks) in self.enforce_bucket_size(&tenants).await? {
                     all.entry(tenant).or_default().expired.extend(blocks);
                 }
             }
@@ -157,20 +167,27 @@ impl Compactor {
         })
     }
 
-    async fn tend(&self, tenant: &TenantId, force: bool) -> Result<Compacted, Error> {
-        let mut turn = self.turns.wait(tenant).await;
+    async fn process_tenant(
+        &self,
+        tenant: &TenantId,
+        force: bool,
+    ) -> Result<CompactionSummary, Error> {
+        let mut settled_days = self.tenant_locks.lock(tenant).await;
         self.catalog.recover(tenant).await?;
-        let mut done = Compacted { expired: self.expire(tenant).await?, ..Compacted::default() };
-        let compacted = self.compact_days(tenant, force, &mut turn, &mut done).await;
-        let mut rolled = self.erase_and_roll_up(tenant, false, &mut done).await;
-        if done.is_postponed {
-            let erased = self.erase_and_roll_up(tenant, true, &mut done).await;
-            let compacted = self.compact_days(tenant, force, &mut turn, &mut done).await;
-            (rolled, done.is_postponed) = (rolled.and(erased).and(compacted), false);
+        let mut summary = CompactionSummary {
+            expired: self.expire(tenant).await?,
+            ..CompactionSummary::default()
+        };
+        let compacted = self.compact_days(tenant, force, &mut settled_days, &mut summary).await;
+        let mut rolled = self.erase_and_roll_up(tenant, false, &mut summary).await;
+        if summary.is_postponed {
+            let erased = self.erase_and_roll_up(tenant, true, &mut summary).await;
+            let compacted = self.compact_days(tenant, force, &mut settled_days, &mut summary).await;
+            (rolled, summary.is_postponed) = (rolled.and(erased).and(compacted), false);
         }
-        let thinned = self.thin(tenant, &mut done).await;
+        let expired = self.expire_by_resolution(tenant, &mut summary).await;
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
-        compacted.and(rolled).and(thinned).map(|()| done)
+        compacted.and(rolled).and(expired).map(|()| summary)
     }
 }

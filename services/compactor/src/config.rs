@@ -1,33 +1,32 @@
-//! Settings of a compactor.
+//! The `compactor` section of the configuration.
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
-/// Settings of a compactor.
+/// Settings for compaction, retention and garbage collection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How often every tenant is looked at. Blocks that are past retention
-    /// stay readable until then.
+    /// Interval between compactor runs. Blocks past their retention remain queryable until the next
+    /// run.
     pub interval: HumanDuration,
-    /// Tenants that are looked at together.
-    pub concurrency: usize,
-    /// Compactions that run at once, of all tenants. Each takes a core, memory
-    /// that does not grow with the blocks, and disk space for what it writes.
-    pub compactions: usize,
-    /// How long after its end a day is compacted: by then ingesters have shipped
-    /// it. What comes later joins it later.
+    /// Maximum number of tenants processed concurrently.
+    pub tenant_concurrency: usize,
+    /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, a
+    /// fixed amount of memory, and disk space for its output.
+    pub compaction_concurrency: usize,
+    /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
+    /// ship them first. Blocks that arrive after this delay are merged by a later compaction.
     pub compaction_delay: HumanDuration,
-    /// How long after a deletion the blocks that hold its samples are written anew at
-    /// the latest. What is deleted meanwhile goes with it, so that a day is not written
-    /// for each of many deletions.
+    /// Maximum time between a deletion and the rewriting of the affected blocks. Deletions
+    /// requested during this time are applied together, so that the blocks are rewritten only once.
     pub erase_delay: HumanDuration,
-    /// The size from which on a day is divided among several blocks, by the
-    /// hashes of its series. Larger blocks are fewer, and take longer to write.
+    /// Maximum size of a compacted block. A day with more data is split into several blocks by
+    /// series hash. A higher value produces fewer blocks, but each takes longer to write.
     pub max_block_size: ByteSize,
-    /// The most bytes that the blocks of all tenants may have together: beyond
-    /// it the oldest go, whatever tenants keep. For buckets on a volume, which
-    /// needs room beside it for what was replaced and is not deleted yet. 0 = any.
+    /// Maximum total size of the blocks of all tenants. Above it, the oldest blocks are removed
+    /// regardless of retention. Intended for buckets on a local volume, which needs extra space for
+    /// replaced blocks that await deletion. 0 means no limit.
     pub max_bucket_size: ByteSize,
 }
 
@@ -35,8 +34,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             interval: HumanDuration::from_secs(15 * 60),
-            concurrency: 4,
-            compactions: 1,
+            tenant_concurrency: 4,
+            compaction_concurrency: 1,
             compaction_delay: HumanDuration::from_secs(60 * 60),
             erase_delay: HumanDuration::from_secs(6 * 60 * 60),
             max_block_size: ByteSize(4 << 30),
@@ -46,16 +45,16 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks that the settings are in range.
     ///
     /// # Errors
-    /// Names the setting.
+    /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
-        if self.compactions == 0 {
-            return Err("compactor.compactions must be at least 1".to_owned());
+        if self.compaction_concurrency == 0 {
+            return Err("compactor.compaction_concurrency must be at least 1".to_owned());
         }
         if self.max_block_size.0 == 0 {
-            return Err("compactor.max_block_size must be more than 0".to_owned());
+            return Err("compactor.max_block_size must be greater than 0".to_owned());
         }
         Ok(())
     }

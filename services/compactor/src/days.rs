@@ -1,14 +1,13 @@
-//! Compacting the blocks of a tenant, day after day.
+//! Compacts a tenant's blocks one day at a time.
 //!
-//! Nothing is locked: any number of compactors may be at work, and of those that
-//! compact the same blocks the first to commit wins. So that they seldom do, each
-//! goes through days and plans in an order of its own.
+//! Compactors do not coordinate. If several compact the same blocks, the first to commit wins. To
+//! make this rare, each processes days and jobs in random order.
 //!
-//! Series that are past retention are left out whenever a day is compacted, and
-//! it is compacted for their sake alone when it has any.
+//! Every compaction drops series that are past their retention, and a day with such series is
+//! compacted for that reason alone.
 //!
-//! A block that cannot be read is set aside by name, and its day is compacted
-//! without it. One that cannot be reached is tried again in the next round.
+//! An unreadable block is quarantined, and its day is compacted without it. A block that is only
+//! unreachable is retried in the next run.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,28 +16,27 @@ use futures::StreamExt;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
-use varve_runtime::{random_bytes, random_share};
+use varve_runtime::{random_bytes, random_fraction};
 
-use crate::compaction::{Wanted, is_damage, like};
+use crate::compaction::{OutputSpec, is_permanent, target_like};
 use crate::plan::{self, DAY_MS, Job};
-use crate::turns::SettledDays;
-use crate::{Compacted, Compactor, Retention};
+use crate::tenant_locks::SettledDays;
+use crate::{CompactionSummary, Compactor, Retention};
 
 impl Compactor {
-    /// Does all compactions that are due. A day that fails does not hold up
-    /// others.
+    /// Runs all due compactions. A failed day does not affect the others.
     ///
     /// # Errors
-    /// The first failure, when all else is done.
+    /// Returns the first error after finishing all other days.
     pub(crate) async fn compact_days(
         &self,
         tenant: &TenantId,
         force: bool,
         settled: &mut SettledDays,
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
-        let retention = self.retentions.of(tenant);
+        let retention = self.retentions.retention(tenant);
         let days = self.days(&newest, &retention, force);
         settled.retain(|day, hash| days.get(day) == Some(hash));
         let mut first_error = None;
@@ -47,10 +45,10 @@ impl Compactor {
                 continue;
             }
             let filter = retention.filter(self.clock.now_ms().saturating_sub(day));
-            match self.compact_day(tenant, day, (&filter, force), done).await {
+            match self.compact_day(tenant, day, (&filter, force), summary).await {
                 Ok(()) => drop(settled.insert(day, hash)),
                 Err(error) => {
-                    tracing::warn!(%tenant, day, %error, "compact a day, tried again later");
+                    tracing::warn!(%tenant, day, %error, "failed to compact day, retrying in the next run");
                     self.metrics.compactions.with_label_values(&["failed"]).inc();
                     first_error.get_or_insert(error);
                 }
@@ -59,14 +57,17 @@ impl Compactor {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// The ends of days that are over and have several blocks, or may have series
-    /// that are past retention; each with a hash of what the catalog names of it.
-    fn days(&self, of: &Snapshot, retention: &Retention, force: bool) -> HashMap<i64, u64> {
+    /// Returns the days that may need compaction: finished days that have several blocks or may
+    /// have series past their retention.
+    ///
+    /// The result maps the end time of each day to a hash of its catalog entries.
+    fn days(&self, snapshot: &Snapshot, retention: &Retention, force: bool) -> HashMap<i64, u64> {
         let now_ms = self.clock.now_ms();
         let over = now_ms.saturating_sub(self.config.compaction_delay.as_ms());
         let mut days: BTreeMap<i64, (u64, DefaultHasher)> = BTreeMap::new();
-        let leaves = of.leaves(TimeRange::ALL).map(|l| (l.window_end, l.blocks, l.name.clone()));
-        let fresh = of.fresh(TimeRange::ALL).map(|b| (b.range.end, 1, b.id.to_string()));
+        let leaves =
+            snapshot.leaves(TimeRange::ALL).map(|l| (l.window_end, l.blocks, l.name.clone()));
+        let fresh = snapshot.fresh(TimeRange::ALL).map(|b| (b.range.end, 1, b.id.to_string()));
         for (end, blocks, name) in leaves.chain(fresh) {
             let (count, hash) = days.entry(plan::day_end(end)).or_default();
             *count += blocks;
@@ -81,36 +82,36 @@ impl Compactor {
         days.into_iter().map(|(day, (_, hash))| (day, hash.finish())).collect()
     }
 
-    /// Compacts blocks of a day until no more are due.
+    /// Compacts the blocks of one day until no job is due.
     async fn compact_day(
         &self,
         tenant: &TenantId,
         day: i64,
         (filter, force): (&SeriesFilter, bool),
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         loop {
             let blocks = self.blocks_of(tenant, day).await?;
             let raw = blocks.iter().filter(|block| block.resolution == 0);
             let mut jobs = plan::jobs(raw.cloned().collect(), force);
             if jobs.is_empty() {
-                jobs.extend(self.outlived(tenant, blocks, filter).await?);
+                jobs.extend(self.find_expired_series(tenant, blocks, filter).await?);
             }
             if jobs.is_empty() {
                 return Ok(());
             }
-            let any = (random_share() * jobs.len() as f64) as usize;
-            let job = jobs.swap_remove(any.min(jobs.len() - 1));
-            let target = job.blocks.first().map(like).unwrap_or_default();
-            let wanted = Wanted::new(vec![target], filter);
-            if !self.compact_blocks(tenant, day, &job, wanted, done).await? {
+            let index = (random_fraction() * jobs.len() as f64) as usize;
+            let job = jobs.swap_remove(index.min(jobs.len() - 1));
+            let target = job.blocks.first().map(target_like).unwrap_or_default();
+            let output = OutputSpec::new(vec![target], filter);
+            if !self.compact_blocks(tenant, day, &job, output, summary).await? {
                 return Ok(());
             }
         }
     }
 
-    /// The first of the blocks that has series which do not stay.
-    async fn outlived(
+    /// Returns a job for the first block that contains a series that `filter` drops.
+    async fn find_expired_series(
         &self,
         tenant: &TenantId,
         blocks: Vec<BlockEntry>,
@@ -120,14 +121,14 @@ impl Compactor {
             let reader = self.reader(tenant, &block);
             for matchers in filter.dropped() {
                 let mut series = reader.series(matchers.to_vec(), 0);
-                while let Some(some) = series.next().await {
-                    let found = match some {
-                        Ok(some) => some.iter().any(|labels| !filter.keeps(labels)),
-                        // Compacting it tells what is wrong with it.
-                        Err(error) if is_damage(error.kind()) => true,
+                while let Some(batch) = series.next().await {
+                    let needs_rewrite = match batch {
+                        Ok(batch) => batch.iter().any(|labels| !filter.keeps(labels)),
+                        // Select an unreadable block too, so that the compaction quarantines it.
+                        Err(error) if is_permanent(error.kind()) => true,
                         Err(error) => return Err(error.into()),
                     };
-                    if found {
+                    if needs_rewrite {
                         return Ok(Some(Job { blocks: vec![block], parts: 1 }));
                     }
                 }
@@ -136,19 +137,20 @@ impl Compactor {
         Ok(None)
     }
 
-    /// The raw blocks within a day and the rollups that end in it, as far as they can be
-    /// read, as the catalog has them now.
+    /// Returns the day's raw blocks and the rollups that end in it, from the latest catalog
+    /// version. Quarantined blocks are omitted.
     async fn blocks_of(&self, tenant: &TenantId, day: i64) -> Result<Vec<BlockEntry>, Error> {
         let newest = self.catalog.refresh(tenant).await?;
         let mut blocks = newest.blocks(TimeRange::new(day - DAY_MS, day)).await?;
         let is_within = |b: &BlockEntry| b.resolution != 0 || plan::day_of(b.range) == Some(day);
-        blocks
-            .retain(|b| b.set_aside.is_none() && plan::day_end(b.range.end) == day && is_within(b));
+        blocks.retain(|b| {
+            b.quarantine_reason.is_none() && plan::day_end(b.range.end) == day && is_within(b)
+        });
         Ok(blocks)
     }
 }
 
-/// In an order that other compactors do not have.
+/// Returns the days in random order.
 fn shuffled(days: HashMap<i64, u64>) -> Vec<(i64, u64)> {
     let mut days: Vec<(i64, u64)> = days.into_iter().collect();
     days.sort_by_cached_key(|_| random_bytes::<8>());

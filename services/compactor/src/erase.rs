@@ -1,113 +1,126 @@
-//! Applying deletions: blocks that hold deleted samples are written anew without them.
+//! Applies deletions by rewriting the blocks that contain deleted samples.
 //!
-//! Readers leave deleted samples out, so nothing hurries. Any compaction leaves them
-//! out, too, and for their sake alone a block is written when a deletion has waited for
-//! `erase_delay`, or when somebody asks for it. Then each block is looked into that one
-//! may concern: where no series matches, the catalog is told so. A deletion is over when
-//! no listed block can hold its samples.
+//! Rewriting is not urgent, because readers filter out deleted samples and every compaction drops
+//! them. A deletion triggers a rewrite by itself only once it is older than
+//! `compactor.erase_delay`, or on request. Each block that the deletion may affect is then checked,
+//! and is marked clean in the catalog if no series matches. A deletion is complete when no block in
+//! the catalog can contain its samples.
 //!
-//! Raw blocks come first. Rollups lose the days of which raw samples were deleted, and these
-//! are rolled up anew; where raw samples have expired they lose the windows of which a sample
-//! was deleted. Whatever else is to rewrite them has that done first.
+//! Raw blocks are processed first. The affected days are then removed from the rollups and rolled
+//! up again from the remaining raw samples. If the raw samples have expired, each window that
+//! contained a deleted sample is removed from the rollups instead. A rollup is not rewritten for
+//! any other reason until its deletions have been applied.
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use varve_block::{BlockEntry, BlockError, BlockReader};
 use varve_bucket::catalog::{Cause, ListedDeletion, MAX_DELETIONS};
 use varve_bucket::{Change, Snapshot};
-use varve_model::rollup::Needs;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{Deletion, Error, ErrorKind, SeriesFilter, TenantId, TimeRange, TimeRanges};
 
-use crate::compaction::{Wanted, is_damage, like};
+use crate::compaction::{OutputSpec, is_permanent, target_like};
 use crate::plan::{Job, day_end};
-use crate::{Compacted, Compactor, rollups};
+use crate::{CompactionSummary, Compactor, rollups};
 
-/// Blocks that are looked into at once.
-const LOOKS_IN_FLIGHT: usize = 4;
-/// Blocks that one commit says are clean.
-const CLEAN_AT_ONCE: usize = 256;
+/// Maximum number of blocks that are checked concurrently.
+const CHECK_CONCURRENCY: usize = 4;
+/// Maximum number of blocks marked clean in one commit.
+const MAX_CLEAN_PER_COMMIT: usize = 256;
 
-/// What is known of the deletions that concern some blocks.
+/// The result of checking a set of blocks against the pending deletions.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Look {
-    /// The catalog version whose deletions were looked up.
-    upto: u64,
-    /// The version of the newest one that takes something; `None` when none does.
-    pub(crate) taken: Option<u64>,
+pub(crate) struct DeletionImpact {
+    /// The catalog version up to which deletions were checked.
+    checked_version: u64,
+    /// The version of the newest deletion that removes samples from the blocks, if any.
+    pub(crate) newest_affecting: Option<u64>,
 }
 
 impl Compactor {
-    /// Applies all deletions of a tenant, and returns when no block that can be read
-    /// holds deleted samples. Their files leave the bucket later, as
-    /// [`Catalog::receipts`](varve_bucket::Catalog::receipts) tells.
+    /// Applies all of a tenant's deletions. On return, no readable block contains deleted samples.
+    ///
+    /// The replaced files are deleted from the bucket later;
+    /// [`Catalog::receipts`](varve_bucket::Catalog::receipts) reports when.
     ///
     /// # Errors
-    /// The first failure, when all else is done. What was done stays done.
-    pub fn erase<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Compacted, Error>> {
+    /// Returns the first error after finishing all other work. Completed work is not rolled back.
+    pub fn erase<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+    ) -> BoxFuture<'a, Result<CompactionSummary, Error>> {
         Box::pin(async move {
-            let _turn = self.turns.wait(tenant).await;
-            let mut done = Compacted::default();
-            self.erase_and_roll_up(tenant, true, &mut done).await.map(|()| done)
+            let _lock = self.tenant_locks.lock(tenant).await;
+            let mut summary = CompactionSummary::default();
+            self.erase_and_roll_up(tenant, true, &mut summary).await.map(|()| summary)
         })
     }
 
-    /// Applies deletions, those that have not waited long enough only when it is to be
-    /// done `at_once`, and makes the rollups that are due.
+    /// Applies deletions and builds the rollups that are due. With `immediately`, does not wait for
+    /// `compactor.erase_delay`.
     ///
     /// # Errors
-    /// The first failure, when all else is done.
+    /// Returns the first error after finishing all other work.
     pub(crate) async fn erase_and_roll_up(
         &self,
         tenant: &TenantId,
-        at_once: bool,
-        done: &mut Compacted,
+        immediately: bool,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
-        let erased = self.erase_some(tenant, |block| block.resolution == 0, at_once, done).await;
-        let rest = self.erase_some(tenant, |block| block.resolution != 0, at_once, done).await;
-        let rolled = self.roll_up(tenant, done).await;
-        let settled = self.settle(tenant).await;
-        erased.and(rest).and(rolled).and(settled)
+        let erased =
+            self.erase_selected(tenant, |block| block.resolution == 0, immediately, summary).await;
+        let rest =
+            self.erase_selected(tenant, |block| block.resolution != 0, immediately, summary).await;
+        let rolled = self.roll_up(tenant, summary).await;
+        let completed = self.complete_deletions(tenant).await;
+        erased.and(rest).and(rolled).and(completed)
     }
 
-    /// Applies deletions to some blocks, if that is due.
-    async fn erase_some(
+    /// Applies deletions to the blocks that match `is_selected`. Unless `immediately` is set, does
+    /// nothing until a rewrite is due.
+    async fn erase_selected(
         &self,
         tenant: &TenantId,
-        is_meant: impl Fn(&BlockEntry) -> bool,
-        at_once: bool,
-        done: &mut Compacted,
+        is_selected: impl Fn(&BlockEntry) -> bool,
+        immediately: bool,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
-        let mut blocks = concerned(&newest).await?;
-        blocks.retain(|block| block.set_aside.is_none() && is_meant(block));
-        if !at_once && !self.is_due(newest.deletions(), &blocks) {
+        let mut blocks = affected_blocks(&newest).await?;
+        blocks.retain(|block| block.quarantine_reason.is_none() && is_selected(block));
+        if !immediately && !self.is_due(newest.deletions(), &blocks) {
             return Ok(());
         }
         let (mut clean, mut dirty, mut first_error) = (Vec::new(), Vec::new(), None);
-        let looks = blocks.into_iter().map(|block| async {
-            let looked = self.look(tenant, std::slice::from_ref(&block), &newest, Look::default());
-            let looked = looked.await;
-            (block, looked)
+        let checks = blocks.into_iter().map(|block| async {
+            let checked = self.check_deletions(
+                tenant,
+                std::slice::from_ref(&block),
+                &newest,
+                DeletionImpact::default(),
+            );
+            let checked = checked.await;
+            (block, checked)
         });
-        let mut looks = stream::iter(looks).buffer_unordered(LOOKS_IN_FLIGHT);
-        while let Some((block, looked)) = looks.next().await {
-            match looked {
-                Ok(Look { taken: None, .. }) => clean.push(block),
-                Ok(look) => dirty.push((block, look)),
+        let mut checks = stream::iter(checks).buffer_unordered(CHECK_CONCURRENCY);
+        while let Some((block, checked)) = checks.next().await {
+            match checked {
+                Ok(DeletionImpact { newest_affecting: None, .. }) => clean.push(block),
+                Ok(impact) => dirty.push((block, impact)),
                 Err(error) => drop(first_error.get_or_insert(error)),
             }
         }
-        drop(looks);
-        for some in clean.chunks(CLEAN_AT_ONCE) {
-            let told = self.catalog.commit(tenant, Change::clean(newest.version(), some)).await;
-            if let Err(error) = told {
+        drop(checks);
+        for batch in clean.chunks(MAX_CLEAN_PER_COMMIT) {
+            let result = self.catalog.commit(tenant, Change::clean(newest.version(), batch)).await;
+            if let Err(error) = result {
                 first_error.get_or_insert(error.into());
             }
         }
-        for (block, look) in dirty {
+        for (block, impact) in dirty {
             let id = block.id;
-            if let Err(error) = self.erase_from(tenant, block, look, &newest, done).await {
-                tracing::warn!(%tenant, block = %id, %error, "erase samples, tried again later");
+            if let Err(error) = self.erase_from(tenant, block, impact, &newest, summary).await {
+                tracing::warn!(%tenant, block = %id, %error, "failed to erase deleted samples, retrying in the next run");
                 self.metrics.compactions.with_label_values(&["failed"]).inc();
                 first_error.get_or_insert(error);
             }
@@ -115,127 +128,145 @@ impl Compactor {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Writes a block anew without the samples that are deleted of it, or removes it
-    /// when others make up for all that is left.
+    /// Rewrites a block without its deleted samples. A rollup is removed instead if all of its days
+    /// can be rebuilt from raw samples.
     async fn erase_from(
         &self,
         tenant: &TenantId,
         block: BlockEntry,
-        look: Look,
+        impact: DeletionImpact,
         newest: &Snapshot,
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
-        let mut target = like(&block);
+        let mut target = target_like(&block);
         if block.resolution != 0 && has_raw(newest, &block).await? {
-            // Raw samples tell more of some windows than it will: these days leave it,
-            // and get new rollups.
-            target.periods = untouched(&block, newest);
+            // Rebuilding from raw samples is more exact than dropping windows from the rollup.
+            // Remove the affected days from the rollup, so that they are rolled up again.
+            target.periods = unaffected_ranges(&block, newest);
             if target.periods.is_empty() {
                 self.catalog.commit(tenant, Change::remove(Cause::Erase, [&block])).await?;
-                done.replaced.push(block.id);
+                summary.replaced.push(block.id);
                 return Ok(());
             }
         }
         let day = day_end(block.range.end);
         let (job, all) = (Job { blocks: vec![block], parts: 1 }, SeriesFilter::default());
-        let wanted = Wanted { look, ..Wanted::new(vec![target], &all) };
-        let is_done = self.compact_blocks(tenant, day, &job, wanted, done).await?;
-        let overtaken = || Error::new(ErrorKind::Unavailable, "more was deleted meanwhile");
-        is_done.then_some(()).ok_or_else(overtaken)
+        let output = OutputSpec { impact, ..OutputSpec::new(vec![target], &all) };
+        let is_done = self.compact_blocks(tenant, day, &job, output, summary).await?;
+        let superseded = || {
+            Error::new(
+                ErrorKind::Unavailable,
+                "failed to rewrite block: a newer deletion also affects it",
+            )
+        };
+        is_done.then_some(()).ok_or_else(superseded)
     }
 
-    /// Whether blocks are to be written for the sake of deletions alone.
+    /// Returns whether `blocks` should be rewritten only to apply deletions. This is the case if
+    /// many deletions are pending, or if one has waited long enough.
     fn is_due(&self, deletions: &[ListedDeletion], blocks: &[BlockEntry]) -> bool {
         let before = self.clock.now_ms().saturating_sub(self.config.erase_delay.as_ms());
         let has_waited = |listed: &&ListedDeletion| {
-            i64::try_from(listed.id.timestamp_ms()).is_ok_and(|asked| asked <= before)
+            i64::try_from(listed.id.timestamp_ms()).is_ok_and(|requested_ms| requested_ms <= before)
         };
-        let concerns =
-            |listed: &ListedDeletion| blocks.iter().any(|b| b.may_lose(&listed.deletion));
-        deletions.len() >= MAX_DELETIONS / 2 || deletions.iter().filter(has_waited).any(concerns)
+        let affects_blocks =
+            |listed: &ListedDeletion| blocks.iter().any(|b| b.may_be_affected_by(&listed.deletion));
+        deletions.len() >= MAX_DELETIONS / 2
+            || deletions.iter().filter(has_waited).any(affects_blocks)
     }
 
-    /// Lets the catalog forget deletions that are over, and tells of blocks that keep
-    /// others in force.
-    async fn settle(&self, tenant: &TenantId) -> Result<(), Error> {
+    /// Removes completed deletions from the catalog. Logs the quarantined blocks that prevent other
+    /// deletions from completing.
+    async fn complete_deletions(&self, tenant: &TenantId) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
-        let left = concerned(&newest).await?;
-        for block in left.iter().filter(|block| block.set_aside.is_some()) {
-            tracing::warn!(%tenant, block = %block.id, "may hold deleted samples and cannot be read: deletions stay in force for it");
+        let remaining = affected_blocks(&newest).await?;
+        for block in remaining.iter().filter(|block| block.quarantine_reason.is_some()) {
+            tracing::warn!(%tenant, block = %block.id, "quarantined block may contain deleted samples, so its deletions stay pending");
         }
-        let is_over = |listed: &ListedDeletion| !left.iter().any(|b| b.may_lose(&listed.deletion));
-        if newest.deletions().iter().any(is_over) {
+        let is_complete = |listed: &ListedDeletion| {
+            !remaining.iter().any(|b| b.may_be_affected_by(&listed.deletion))
+        };
+        if newest.deletions().iter().any(is_complete) {
             self.catalog.commit(tenant, Change::clean(newest.version(), [])).await?;
         }
         Ok(())
     }
 
-    /// Looks which deletions take something from some blocks, as far as one can tell
-    /// without decoding them. What `known` tells of older ones is not looked up again.
-    pub(crate) async fn look(
+    /// Checks which deletions affect `blocks`, without decoding samples. Deletions that `previous`
+    /// already covers are skipped.
+    pub(crate) async fn check_deletions(
         &self,
         tenant: &TenantId,
         blocks: &[BlockEntry],
-        of: &Snapshot,
-        known: Look,
-    ) -> Result<Look, Error> {
-        let mut taken = known.taken;
+        snapshot: &Snapshot,
+        previous: DeletionImpact,
+    ) -> Result<DeletionImpact, Error> {
+        let mut newest_affecting = previous.newest_affecting;
         for block in blocks {
             let reader = self.reader(tenant, block);
-            let deletions = of.deletions().iter().rev().map(|listed| &listed.deletion);
-            let deletions = deletions.take_while(|deletion| deletion.version > known.upto);
-            for deletion in deletions.filter(|deletion| block.may_lose(deletion)) {
-                if taken >= Some(deletion.version) {
+            let deletions = snapshot.deletions().iter().rev().map(|listed| &listed.deletion);
+            let deletions =
+                deletions.take_while(|deletion| deletion.version > previous.checked_version);
+            for deletion in deletions.filter(|deletion| block.may_be_affected_by(deletion)) {
+                if newest_affecting >= Some(deletion.version) {
                     break;
                 }
-                match takes(&reader, deletion).await {
+                match is_affected(&reader, deletion).await {
                     Ok(false) => {}
-                    Ok(true) => taken = Some(deletion.version),
-                    // Compacting it tells what is wrong with it.
-                    Err(error) if is_damage(error.kind()) => taken = taken.max(Some(0)),
+                    Ok(true) => newest_affecting = Some(deletion.version),
+                    // Treat an unreadable block as affected, so that the compaction quarantines it.
+                    Err(error) if is_permanent(error.kind()) => {
+                        newest_affecting = newest_affecting.max(Some(0));
+                    }
                     Err(error) => return Err(error.into()),
                 }
             }
         }
-        Ok(Look { upto: of.version(), taken })
+        Ok(DeletionImpact { checked_version: snapshot.version(), newest_affecting })
     }
 }
 
-/// The blocks that may hold deleted samples.
-async fn concerned(of: &Snapshot) -> Result<Vec<BlockEntry>, Error> {
-    if of.deletions().is_empty() {
+/// Returns the blocks that may contain deleted samples.
+async fn affected_blocks(snapshot: &Snapshot) -> Result<Vec<BlockEntry>, Error> {
+    if snapshot.deletions().is_empty() {
         return Ok(Vec::new());
     }
-    let mut blocks = of.all_blocks().await?;
-    blocks.retain(|b| of.deletions().iter().any(|listed| b.may_lose(&listed.deletion)));
+    let mut blocks = snapshot.all_blocks().await?;
+    blocks.retain(|b| {
+        snapshot.deletions().iter().any(|listed| b.may_be_affected_by(&listed.deletion))
+    });
     Ok(blocks)
 }
 
-/// The times of a rollup without the days of which raw samples are deleted.
-fn untouched(rollup: &BlockEntry, of: &Snapshot) -> Vec<TimeRange> {
-    let raw = TimeRanges::from(TimeRange::new(of.raw_horizon(), i64::MAX));
-    let deletions = of.deletions().iter().map(|listed| &listed.deletion);
-    let deleted: TimeRanges = deletions.filter(|d| rollup.may_lose(d)).map(|d| d.range).collect();
-    rollups::without_days(rollup.range, &deleted.and(&raw))
+/// Returns the time ranges of a rollup, excluding days whose raw samples are affected by a
+/// deletion.
+fn unaffected_ranges(rollup: &BlockEntry, snapshot: &Snapshot) -> Vec<TimeRange> {
+    let raw = TimeRanges::from(TimeRange::new(snapshot.raw_horizon(), i64::MAX));
+    let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
+    let deleted: TimeRanges =
+        deletions.filter(|d| rollup.may_be_affected_by(d)).map(|d| d.range).collect();
+    rollups::without_days(rollup.range, &deleted.intersection(&raw))
 }
 
-/// Whether all raw samples are there that a rollup was made of.
-async fn has_raw(of: &Snapshot, rollup: &BlockEntry) -> Result<bool, Error> {
-    let blocks = of.blocks(rollup.range).await?;
-    let unreadable = |block: &BlockEntry| block.resolution == 0 && block.set_aside.is_some();
-    Ok(rollup.range.end > of.raw_horizon() && !blocks.iter().any(unreadable))
+/// Returns whether all raw samples of a rollup are still available.
+async fn has_raw(snapshot: &Snapshot, rollup: &BlockEntry) -> Result<bool, Error> {
+    let blocks = snapshot.blocks(rollup.range).await?;
+    let unreadable =
+        |block: &BlockEntry| block.resolution == 0 && block.quarantine_reason.is_some();
+    Ok(rollup.range.end > snapshot.raw_horizon() && !blocks.iter().any(unreadable))
 }
 
-/// Whether some series has coded samples or windows that a deletion touches.
-async fn takes(reader: &BlockReader, deletion: &Deletion) -> Result<bool, BlockError> {
+/// Returns whether the block has a chunk or rollup window that the deletion overlaps.
+async fn is_affected(reader: &BlockReader, deletion: &Deletion) -> Result<bool, BlockError> {
     for selector in &deletion.selectors {
-        let found = if reader.entry().resolution == 0 {
+        let has_match = if reader.entry().resolution == 0 {
             reader.select(selector.clone(), deletion.range).try_next().await?.is_some()
         } else {
-            let windows = reader.select_rollups(selector.clone(), deletion.range, Needs::default());
+            let windows =
+                reader.select_rollups(selector.clone(), deletion.range, RollupNeeds::default());
             windows.boxed().try_next().await?.is_some()
         };
-        if found {
+        if has_match {
             return Ok(true);
         }
     }

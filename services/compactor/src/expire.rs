@@ -1,6 +1,5 @@
-//! Blocks that leave the catalog: those of which the last sample is older than
-//! the tenant keeps any, and where all blocks together may have so many bytes
-//! only, the oldest ones.
+//! Removes whole blocks from the catalog: blocks past the tenant's retention, and the oldest blocks
+//! when `compactor.max_bucket_size` is exceeded.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +11,9 @@ use varve_model::{Error, TenantId, TimeRange, TimeRanges};
 use crate::Compactor;
 use crate::plan::day_end;
 
-/// What is known of a block while it is decided whether it stays; the oldest is least.
+/// A block that may be removed to free space. Ordered from oldest to newest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Kept<'a> {
+struct Candidate<'a> {
     max_time: i64,
     size: u64,
     listed: BlockKey,
@@ -24,9 +23,9 @@ struct Kept<'a> {
 }
 
 impl Compactor {
-    /// Drops what is past retention from the catalog; returns the blocks.
+    /// Removes the blocks whose samples are all past retention, and returns their IDs.
     pub(crate) async fn expire(&self, tenant: &TenantId) -> Result<Vec<Ulid>, CatalogError> {
-        let Some(keep) = self.retentions.of(tenant).longest() else { return Ok(Vec::new()) };
+        let Some(keep) = self.retentions.retention(tenant).longest() else { return Ok(Vec::new()) };
         let horizon = self.clock.now_ms().saturating_sub(keep);
         let snapshot = self.catalog.refresh(tenant).await?;
         let old = snapshot.blocks(TimeRange::new(i64::MIN, horizon)).await?;
@@ -35,14 +34,14 @@ impl Compactor {
             return Ok(Vec::new());
         }
         self.catalog.commit(tenant, Change::remove(Cause::Retention, &expired)).await?;
-        tracing::info!(%tenant, blocks = expired.len(), horizon, "dropped blocks past retention");
+        tracing::info!(%tenant, blocks = expired.len(), horizon, "removed blocks past retention");
         self.metrics.expired.inc_by(expired.len() as u64);
         Ok(expired.iter().map(|block| block.id).collect())
     }
 
-    /// Drops the oldest blocks of all tenants until the rest has no more bytes
-    /// than the bucket may have; returns them by tenant.
-    pub(crate) async fn shrink(
+    /// Removes the oldest blocks of all tenants until the rest fit in `compactor.max_bucket_size`.
+    /// Returns the removed blocks by tenant.
+    pub(crate) async fn enforce_bucket_size(
         &self,
         tenants: &[TenantId],
     ) -> Result<BTreeMap<TenantId, Vec<Ulid>>, Error> {
@@ -54,7 +53,7 @@ impl Compactor {
         for tenant in tenants {
             for block in self.catalog.refresh(tenant).await?.all_blocks().await? {
                 bytes += block.size();
-                all.push(Kept {
+                all.push(Candidate {
                     max_time: block.max_time,
                     size: block.size(),
                     listed: BlockKey::from(&block),
@@ -65,28 +64,34 @@ impl Compactor {
             }
         }
         all.sort_unstable();
-        let is_too_much = |block: &Kept<'_>| {
-            let is_too_much = bytes > limit;
-            bytes -= if is_too_much { block.size } else { 0 };
-            is_too_much
+        let is_over_limit = |block: &Candidate<'_>| {
+            let is_over_limit = bytes > limit;
+            bytes -= if is_over_limit { block.size } else { 0 };
+            is_over_limit
         };
-        let count = all.iter().map(is_too_much).take_while(|is_too_much| *is_too_much).count();
+        let count =
+            all.iter().map(is_over_limit).take_while(|is_over_limit| *is_over_limit).count();
         let (oldest, rest) = all.split_at(count);
         for tenant in tenants {
-            let of = |block: &&Kept<'_>| block.tenant == tenant;
-            let blocks: Vec<BlockKey> = oldest.iter().filter(of).map(|b| b.listed).collect();
+            let is_of_tenant = |block: &&Candidate<'_>| block.tenant == tenant;
+            let blocks: Vec<BlockKey> =
+                oldest.iter().filter(is_of_tenant).map(|b| b.listed).collect();
             if blocks.is_empty() {
                 continue;
             }
             let ids: Vec<Ulid> = blocks.iter().map(|block| block.id).collect();
-            // Where rollups are left they answer alone, also for what is left of the day.
-            let rollups = rest.iter().filter(of).filter(|block| !block.is_raw);
+            // If the removed raw blocks have rollups, advance the raw horizon to the end of their
+            // last day, so that queries use the rollups for that whole day.
+            let rollups = rest.iter().filter(is_of_tenant).filter(|block| !block.is_raw);
             let rollups: TimeRanges = rollups.map(|block| block.range).collect();
-            let raw = oldest.iter().filter(of).filter(|b| b.is_raw && rollups.overlaps(b.range));
+            let raw = oldest
+                .iter()
+                .filter(is_of_tenant)
+                .filter(|b| b.is_raw && rollups.overlaps(b.range));
             let raw_horizon = raw.map(|block| day_end(block.range.end)).max();
             let change = Change { raw_horizon, ..Change::remove(Cause::Retention, blocks) };
             self.catalog.commit(tenant, change).await?;
-            tracing::info!(%tenant, blocks = ids.len(), limit, "dropped the oldest blocks");
+            tracing::info!(%tenant, blocks = ids.len(), limit, "removed the oldest blocks to stay within compactor.max_bucket_size");
             self.metrics.expired.inc_by(ids.len() as u64);
             dropped.insert(tenant.clone(), ids);
         }

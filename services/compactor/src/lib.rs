@@ -1,14 +1,14 @@
-//! Compacts blocks, applies retention and collects garbage.
+//! Compacts blocks, builds rollups, applies retention and deletions, and collects garbage.
 //!
 //! ```text
-//! every interval, each tenant: expire ─▶ compact ─▶ erase ─▶ roll up ─▶ collect
-//!                              commits                                  deletes files
+//! every interval, for each tenant: expire ─▶ compact ─▶ erase ─▶ roll up ─▶ collect garbage
+//!                                  catalog commits                          deletes objects
 //! ```
 //!
-//! Any number of compactors may run at once: what they do are ordinary commits
-//! to the catalog, of which one wins, and a collection deletes only what the
-//! catalog's floor has let go. Which blocks are compacted is told by `plan`, how
-//! by [`varve_block::compact()`].
+//! Any number of compactors may run concurrently. Their changes are ordinary catalog commits, so
+//! one of two conflicting changes wins. Garbage collection deletes only objects that no catalog
+//! version above the floor references. `plan` selects the blocks to compact, and
+//! [`varve_block::compact()`] merges them.
 
 mod compaction;
 mod compactor;
@@ -20,11 +20,11 @@ mod metrics;
 mod plan;
 mod retention;
 mod rollups;
-mod turns;
+mod tenant_locks;
 
 #[cfg(test)]
 mod tests;
 
-pub use compactor::{Compacted, Compactor, Deps, StartError, start};
+pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
-pub use retention::{Retention, Retentions};
+pub use retention::{Retention, RetentionSource};

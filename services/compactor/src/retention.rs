@@ -1,68 +1,67 @@
-//! How long a tenant's samples are kept, and which series of a day are past it.
+//! A tenant's retention settings.
 
 use varve_model::rollup::Resolution;
 use varve_model::{Matcher, SeriesFilter, TenantId};
 
-/// How long the samples of a tenant are kept.
+/// The retention and rollup settings of one tenant. All durations are in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct Retention {
-    /// Some series and how long theirs are kept, in milliseconds; 0 = for ever.
-    /// Of several rules that fit a series the first counts.
+    /// Retention periods for specific series; 0 means forever. The first matching rule applies.
     pub rules: Vec<(Vec<Matcher>, i64)>,
-    /// The same of all other series.
+    /// The retention period of series that match no rule; 0 means forever.
     pub others: i64,
-    /// How long raw samples are kept, before rollups alone stand for them, in
-    /// milliseconds; 0 = as long as there are any.
+    /// The retention period of raw samples, after which only rollups remain. 0 means no separate
+    /// limit.
     pub raw: i64,
-    /// How long rollups of five minutes are kept, in milliseconds; 0 = as long as any
-    /// samples.
+    /// The retention period of 5-minute rollups. 0 means no separate limit.
     pub five_minutes: i64,
-    /// The same of rollups of an hour.
+    /// The retention period of 1-hour rollups. 0 means no separate limit.
     pub hour: i64,
-    /// How old days are that get rollups beside their raw samples, in milliseconds;
-    /// 0 = none do.
+    /// The age at which a day gets rollups in addition to its raw samples. 0 disables these early
+    /// rollups.
     pub rollups_after: i64,
-    /// Samples a series in five minutes from which on those of five minutes are among them.
-    pub dense_from: u64,
+    /// The minimum number of samples per series in five minutes for a day to get early 5-minute
+    /// rollups.
+    pub min_density: u64,
 }
 
-/// Says how long each tenant keeps samples. The answer may change at any time.
-pub trait Retentions: Send + Sync {
-    /// That of one tenant.
-    fn of(&self, tenant: &TenantId) -> Retention;
+/// A source of per-tenant retention settings, which may change at any time.
+pub trait RetentionSource: Send + Sync {
+    /// Returns the tenant's current settings.
+    fn retention(&self, tenant: &TenantId) -> Retention;
 }
 
 impl Retention {
-    /// How long any sample is kept at most, in milliseconds; `None` = for ever.
+    /// Returns the longest retention period of any series, or `None` if some are kept forever.
     pub(crate) fn longest(&self) -> Option<i64> {
         let all = || self.rules.iter().map(|(_, keep)| *keep).chain([self.others]);
         if all().any(|keep| keep <= 0) { None } else { all().max() }
     }
 
-    /// How long raw samples are kept when rollups follow them, in milliseconds.
+    /// Returns the retention period of raw samples, if it is shorter than the overall retention.
     pub(crate) fn raw(&self) -> Option<i64> {
         (self.raw > 0 && self.longest().is_none_or(|keep| self.raw < keep)).then_some(self.raw)
     }
 
-    /// How long rollups of a resolution are kept, in milliseconds; `None` = as long as
-    /// any samples.
+    /// Returns the retention period of the rollups of `resolution`, or `None` if they have no
+    /// separate limit.
     pub(crate) fn of_rollups(&self, resolution: Resolution) -> Option<i64> {
         let keep = if resolution == Resolution::Hour { self.hour } else { self.five_minutes };
         (keep > 0).then_some(keep)
     }
 
-    /// Whether rollups of a resolution are kept of a day that ended so long ago.
+    /// Returns whether rollups of `resolution` are kept for a day that ended `age` ago.
     pub(crate) fn keeps_rollups(&self, resolution: Resolution, age: i64) -> bool {
         self.of_rollups(resolution).is_none_or(|keep| age < keep)
     }
 
-    /// How old days are that get rollups, in milliseconds; `None` = none do.
+    /// Returns the age at which days are rolled up, or `None` if they never are.
     pub(crate) fn rollup_age(&self) -> Option<i64> {
         let after = (self.rollups_after > 0).then_some(self.rollups_after);
         after.into_iter().chain(self.raw()).min()
     }
 
-    /// Which series stay of a day that ended so long ago, in milliseconds.
+    /// Returns the filter of the series to keep in a day that ended `age` ago.
     pub(crate) fn filter(&self, age: i64) -> SeriesFilter {
         let stays = |keep: i64| keep <= 0 || age < keep;
         let rules = self.rules.iter().map(|(matchers, keep)| (matchers.clone(), stays(*keep)));

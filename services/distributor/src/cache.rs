@@ -1,49 +1,53 @@
-//! The cache of series references: labels of known series are neither parsed
-//! nor sent.
+//! The cache of series references. For a cached series, the distributor neither parses nor sends
+//! labels.
 //!
-//! Keyed by the 128-bit fingerprint. Each shard keeps two maps; when the
-//! young one is half the shard's share, it becomes the old one and the old
-//! one is dropped: what was not used for that long is forgotten, at no cost
-//! per use. An entry of another generation (limits changed) is not found.
+//! The key is the series' 128-bit fingerprint. Each shard has a young and an old map. When the
+//! young map reaches half of the shard's capacity, it replaces the old map. This evicts unused
+//! entries without any bookkeeping per lookup.
+//!
+//! Each entry records a hash of the tenant's limits, called the generation. An entry from a
+//! different generation counts as a miss.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use parking_lot::Mutex;
 
-/// Number of shards, so that requests rarely wait for each other.
+/// Number of shards, which reduces lock contention between requests.
 const SHARDS: usize = 16;
-/// Memory of one slot of a hash map: an entry, its key, and a control byte.
+/// Size of one hash map slot: a key, an entry and a control byte.
 const SLOT_BYTES: u64 = (size_of::<Key>() + size_of::<Entry>() + 1) as u64;
 
-/// Where a known series is.
+/// The cached routing information of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// The reference that the partition's head gave it.
+    /// The reference that the partition's head assigned to the series.
     pub(crate) reference: u64,
-    /// What it said of its family last; 0 = nothing.
+    /// Fingerprint of the metadata that was last sent with the series, or 0 if there was none.
     pub(crate) metadata: u64,
-    /// At most 65,536 partitions are told from each other.
+    /// The series' partition. Series in partitions above 65,535 are not cached.
     pub(crate) partition: u16,
-    /// Who sends it.
+    /// The ID of the series' sender.
     pub(crate) sender: u16,
-    /// Of the tenant's limits when it was validated.
+    /// The hash of the tenant's limits under which the series was validated. See
+    /// `Limits::generation`.
     pub(crate) generation: u32,
 }
 
 impl Entry {
-    /// A series that relabelling leaves out: no head gives the reference 0.
-    pub(crate) fn left_out(sender: u16, generation: u32) -> Self {
+    /// Returns the cache entry for a series that relabeling drops. The entry has the reference 0,
+    /// which no head assigns.
+    pub(crate) fn dropped(sender: u16, generation: u32) -> Self {
         Self { reference: 0, metadata: 0, partition: 0, sender, generation }
     }
 
-    pub(crate) fn is_left_out(&self) -> bool {
+    pub(crate) fn is_dropped(&self) -> bool {
         self.reference == 0
     }
 }
 
-/// A fingerprint in two halves: as one number it would be aligned to 16 bytes,
-/// and an entry would take 48 instead of 40.
+/// A fingerprint split into two halves. A `u128` would need 16-byte alignment, which would grow
+/// each key and entry from 40 to 48 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Key {
     low: u64,
@@ -62,11 +66,11 @@ impl Hash for Key {
     }
 }
 
-/// Fingerprints are hashes already.
+/// A pass-through hasher, because fingerprints are already hashes.
 #[derive(Default)]
-struct Identity(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Identity {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -82,7 +86,7 @@ impl Hasher for Identity {
     }
 }
 
-type Map = HashMap<Key, Entry, BuildHasherDefault<Identity>>;
+type Map = HashMap<Key, Entry, BuildHasherDefault<IdentityHasher>>;
 
 #[derive(Default)]
 struct Shard {
@@ -90,16 +94,16 @@ struct Shard {
     old: Map,
 }
 
-/// The cache of one process.
-pub(crate) struct References {
+/// The reference cache of a process.
+pub(crate) struct ReferenceCache {
     shards: [Mutex<Shard>; SHARDS],
-    /// Entries of one shard's map.
+    /// Maximum number of entries in one map of a shard.
     capacity: usize,
 }
 
-impl References {
-    /// A cache that takes at most so many bytes: maps have a power of two of
-    /// slots and fill seven of eight.
+impl ReferenceCache {
+    /// Creates a cache that uses at most `bytes`. The calculation assumes that hash maps have a
+    /// power-of-two number of slots and a maximum load factor of 7/8.
     pub(crate) fn new(bytes: u64) -> Self {
         let slots = bytes / SLOT_BYTES / SHARDS as u64 / 2;
         let slots = 1usize << slots.max(8).ilog2();
@@ -130,7 +134,7 @@ impl References {
         shard.old.remove(&key);
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         let len = |s: &Mutex<Shard>| {
             let shard = s.lock();
@@ -140,7 +144,7 @@ impl References {
     }
 
     fn shard(&self, key: Key) -> &Mutex<Shard> {
-        // The high half: the map inside uses the low one.
+        // Use the high half, because the maps hash the low half.
         &self.shards[key.high as usize % SHARDS]
     }
 }
@@ -163,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_another_generation_are_not_found() {
-        let cache = References::new(1 << 20);
+    fn entry_cached_under_different_limits_is_a_miss() {
+        let cache = ReferenceCache::new(1 << 20);
         cache.insert(7, entry(1));
         assert_eq!(cache.get(7, 1), Some(entry(1)));
         assert_eq!(cache.get(7, 2), None);
@@ -173,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_what_is_used_stays() {
+    fn memory_is_bounded_and_hot_entries_survive() {
         let bytes = 1 << 20;
-        let cache = References::new(bytes);
+        let cache = ReferenceCache::new(bytes);
         let key = |i: u128| i.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
         cache.insert(key(0), entry(0));
         for i in 1..200_000u64 {
             cache.insert(key(i.into()), entry(i));
-            assert!(cache.get(key(0), 1).is_some(), "forgotten after {i} others");
+            assert!(cache.get(key(0), 1).is_some(), "evicted after {i} other inserts");
         }
         let slots: usize =
             cache.shards.iter().map(|s| s.lock()).map(|s| slots(&s.young) + slots(&s.old)).sum();
@@ -188,25 +192,25 @@ mod tests {
         assert_eq!(cache.get(key(1), 1), None);
     }
 
-    /// A scrape after the other asks for all series in turn: the worst order
-    /// for what forgets the oldest.
+    /// Repeated scrapes access all series cyclically, which is the worst case for evicting the
+    /// oldest entry.
     #[test]
-    fn series_that_fit_are_all_found_in_every_turn() {
-        let cache = References::new(1 << 20);
+    fn cyclic_access_within_capacity_always_hits() {
+        let cache = ReferenceCache::new(1 << 20);
         let key = |i: u128| i.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-        // 1.8 million at 256 MiB, less what shards differ by.
+        // 256 MiB hold 1.8 million series. Allow 10 % for imbalance between shards.
         let series = 1_800_000 / 256 * 9 / 10;
         for i in 0..series {
             cache.insert(key(i), entry(1));
         }
-        for turn in 0..3 {
+        for round in 0..3 {
             for i in 0..series {
-                assert!(cache.get(key(i), 1).is_some(), "series {i} in turn {turn}");
+                assert!(cache.get(key(i), 1).is_some(), "series {i} in round {round}");
             }
         }
     }
 
-    /// Slots behind a map.
+    /// Returns the number of slots that a map has allocated.
     fn slots(map: &Map) -> usize {
         (map.capacity() * 8 / 7).next_power_of_two()
     }

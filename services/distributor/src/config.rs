@@ -1,47 +1,47 @@
-//! Settings of a distributor. Limits of tenants are apart
-//! ([`crate::OverridesConfig`]), because they change while it runs.
+//! The distributor's settings. Per-tenant limits are in [`crate::OverridesConfig`], because they
+//! can change at run time.
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
-/// Settings of a distributor.
+/// The distributor validates write requests and forwards them to ingesters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How long one request may take, retries included. Longer than a
-    /// sender's own timeout only repeats work that nobody waits for.
+    /// Timeout for a write request, including retries. A value above the sender's own timeout only
+    /// wastes work.
     pub request_timeout: HumanDuration,
-    /// The pause before the first repetition towards a partition that is
-    /// away; it doubles each time.
-    pub retry_backoff: HumanDuration,
-    /// What a sender is told to wait after a 503.
+    /// Initial backoff before a write to an unavailable partition is retried. The backoff is
+    /// jittered and doubles with each retry, up to 250ms or this value, whichever is larger.
+    pub min_backoff: HumanDuration,
+    /// Value of the `Retry-After` header in 503 responses.
     pub retry_after: HumanDuration,
-    /// Most memory for references of known series: 256 MiB are enough for 1.8
-    /// million series; what is there takes 45 to 90 bytes each. Too little
-    /// makes labels travel again, which costs CPU, network and log.
-    pub reference_cache: ByteSize,
-    /// Most requests that are worked on at once, tenants by turns. The others
-    /// wait, half of `request_timeout` at most, then the answer is 503: who
-    /// gets a turn has time to end what it begins, however many there are. One
-    /// that waits for an ingester that is away does not count after two seconds.
+    /// Maximum size of the cache that maps series to their references, the numeric IDs that
+    /// ingesters accept in place of labels. Each series uses 45 to 90 bytes, and 256MiB holds 1.8
+    /// million series. On a miss, the full labels are sent to the ingester, which costs CPU,
+    /// network traffic and WAL space.
+    pub reference_cache_size: ByteSize,
+    /// Maximum number of write requests processed concurrently. Other requests are queued fairly
+    /// per tenant and fail with 503 after half of `request_timeout`, so that admitted requests have
+    /// time to finish. A request stops counting toward the limit after two seconds, for example
+    /// while it waits for an unavailable ingester.
     pub max_concurrent: usize,
-    /// Bytes that requests under way may take: their bodies as they arrive,
-    /// and twice their length after decompression. Beyond it the answer is
-    /// 503; the process stays alive instead. One tenant gets three quarters
-    /// of it at most, many that fill it share it evenly. A request that is
-    /// larger by itself is taken when no other is under way.
-    pub inflight: ByteSize,
+    /// Maximum memory for in-flight write requests. Each request is charged the size of its
+    /// received body plus twice its decompressed size. Requests over the limit fail with 503. One
+    /// tenant may use at most three quarters of the limit, and competing tenants share it evenly. A
+    /// request that exceeds the limit by itself is accepted if no other request is in flight.
+    pub max_inflight_bytes: ByteSize,
 }
 
 impl Default for Config {
     fn default() -> Self {
         Self {
             request_timeout: HumanDuration::from_secs(10),
-            retry_backoff: HumanDuration(std::time::Duration::from_millis(50)),
+            min_backoff: HumanDuration::from_millis(50),
             retry_after: HumanDuration::from_secs(5),
-            reference_cache: ByteSize::of_memory(4),
+            reference_cache_size: ByteSize::memory_share(4),
             max_concurrent: 64,
-            inflight: ByteSize::of_memory(8),
+            max_inflight_bytes: ByteSize::memory_share(8),
         }
     }
 }

@@ -1,55 +1,54 @@
-//! The distributor: its settings, what it is given, and what it remembers
-//! between requests.
+//! The distributor's dependencies and the state that it keeps between requests.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::Registry;
 use tokio::sync::watch;
-use varve_runtime::{Clock, MemoryBudget, RateLimitedLog, Turns};
+use varve_runtime::{Clock, FairSemaphore, MemoryBudget, RateLimitedLog};
 use varve_wire::remote_write::Fingerprints;
 
-use crate::cache::References;
-use crate::rate::Rates;
+use crate::cache::ReferenceCache;
+use crate::rate::RateLimiter;
 use crate::senders::Senders;
 use crate::{Config, Metrics, Overrides, Partitions};
 
-/// What a distributor is given from outside.
+/// The dependencies of a distributor.
 pub struct Deps {
-    /// The way to partitions.
+    /// The client for appending to partitions.
     pub partitions: Arc<dyn Partitions>,
-    /// The limits of tenants; a new value counts from the next request on.
+    /// The per-tenant limits. An update applies from the next request.
     pub limits: watch::Receiver<Arc<Overrides>>,
-    /// Wall clock, for far-future checks, and the clock of rate limits.
+    /// The clock for timestamp validation and rate limiting.
     pub clock: Arc<dyn Clock>,
-    /// The key of series fingerprints: random, drawn anew at every start,
-    /// because a sender that knew it could write into others' series.
+    /// The key for series fingerprints. It must be random and new at every start, because a sender
+    /// that knew it could write to other senders' series.
     pub fingerprint_key: [u8; 16],
-    /// Where metrics go.
+    /// The registry for the distributor's metrics.
     pub registry: Registry,
 }
 
-/// Takes writes. See the crate's page.
+/// The service that handles write requests. See the crate documentation for an overview.
 pub struct Distributor {
     pub(crate) config: Config,
     pub(crate) partitions: Arc<dyn Partitions>,
     pub(crate) limits: watch::Receiver<Arc<Overrides>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) fingerprints: Fingerprints,
-    pub(crate) references: References,
+    pub(crate) references: ReferenceCache,
     pub(crate) senders: Senders,
-    pub(crate) rates: Rates,
+    pub(crate) rates: RateLimiter,
     pub(crate) inflight: Arc<MemoryBudget>,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) refusals_log: RateLimitedLog,
     pub(crate) errors_log: RateLimitedLog,
 }
 
-/// Builds a distributor. It has no tasks of its own and needs no shutdown.
+/// Creates a distributor. It spawns no tasks and needs no shutdown.
 ///
 /// # Errors
-/// When its metrics are registered already.
+/// Fails if its metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Arc<Distributor>, prometheus::Error> {
     let metrics = Metrics::new(&deps.registry)?;
     Ok(Arc::new(Distributor::new(config, deps, metrics)))
@@ -57,22 +56,22 @@ pub fn start(config: Config, deps: Deps) -> Result<Arc<Distributor>, prometheus:
 
 impl Distributor {
     pub(crate) fn new(config: Config, deps: Deps, metrics: Metrics) -> Self {
-        let every = Duration::from_secs(10);
+        let log_interval = Duration::from_secs(10);
         Self {
-            references: References::new(config.reference_cache.0),
+            references: ReferenceCache::new(config.reference_cache_size.0),
             senders: Senders::default(),
-            inflight: MemoryBudget::new(config.inflight.0),
-            // Bytes bound how many wait.
-            turns: Turns::new(config.max_concurrent, usize::MAX),
+            inflight: MemoryBudget::new(config.max_inflight_bytes.0),
+            // `max_inflight_bytes` already bounds the number of waiting requests.
+            concurrency: FairSemaphore::new(config.max_concurrent, usize::MAX),
             config,
             partitions: deps.partitions,
             limits: deps.limits,
             clock: deps.clock,
             fingerprints: Fingerprints::new(deps.fingerprint_key),
-            rates: Rates::default(),
+            rates: RateLimiter::default(),
             metrics: Arc::new(metrics),
-            refusals_log: RateLimitedLog::new(every),
-            errors_log: RateLimitedLog::new(every),
+            refusals_log: RateLimitedLog::new(log_interval),
+            errors_log: RateLimitedLog::new(log_interval),
         }
     }
 }

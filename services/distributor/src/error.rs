@@ -1,5 +1,4 @@
-//! Errors of whole requests. What is wrong with single samples is in
-//! `refusal.rs`.
+//! Errors that affect a whole request. Refusals of individual samples are in `refusal.rs`.
 
 use std::time::Duration;
 
@@ -7,61 +6,65 @@ use varve_model::ErrorKind;
 use varve_runtime::OverBudget;
 use varve_wire::remote_write::DecodeError;
 
-/// Why nothing of a request, or not all of it, was written.
+/// The reason why a request was not written, or was written only in part.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum WriteError {
-    /// The series cannot be read, or decode to too much.
+    /// The request is malformed or too large when decoded.
     #[error("{0}{hint}", hint = if .0.is_too_large() { " (max_decompressed_bytes)" } else { "" })]
     Decode(#[from] DecodeError),
-    /// The tenant sends too much.
+    /// The tenant exceeded its ingestion rate.
     #[error(
-        "{samples} samples exceed the tenant's rate of {rate} samples a second with bursts of \
-         {burst} (ingestion_rate, ingestion_burst)"
+        "ingestion rate limit exceeded: the request has {samples} samples, the tenant's limit is \
+         {rate} samples per second with a burst of {burst} (ingestion_rate, ingestion_burst)"
     )]
     Rate {
-        /// Samples in the request.
+        /// Number of samples in the request.
         samples: u64,
-        /// The limit.
+        /// The limit, in samples per second.
         rate: u64,
-        /// The limit of what may come at once.
+        /// The burst size, in samples.
         burst: u64,
-        /// When the request would pass.
+        /// Time until the request would be accepted.
         retry_after: Duration,
-        /// Whether senders are to throw it away.
+        /// Whether to respond with 429, which makes senders drop the samples, instead of 503.
         drops: bool,
     },
-    /// Too much is under way already.
+    /// In-flight requests already use too much memory.
     #[error(
-        "requests under way take {} bytes, {} of them the tenant's, the limit is {} (inflight)",
+        "too many in-flight requests: they use {} bytes, {} of them for this tenant, and the \
+         limit is {} (distributor.max_inflight_bytes)",
         .0.held, .0.by_owner, .0.limit
     )]
     Overloaded(OverBudget),
-    /// Its turn did not come in time.
-    #[error("{0} requests are worked on, and others wait longer already (max_concurrent)")]
+    /// The request timed out in the queue. Contains the concurrency limit.
+    #[error(
+        "timed out waiting in the request queue: {0} requests are being processed \
+         (distributor.max_concurrent)"
+    )]
     Busy(usize),
-    /// A partition did not take its share, but may later.
+    /// A partition did not accept its batch, but a retry may succeed.
     #[error("partition {partition} is not available: {message}")]
     Unavailable {
-        /// Which partition.
+        /// The partition's number.
         partition: u32,
-        /// What it said last.
+        /// The message of the last failed attempt.
         message: String,
     },
-    /// A partition refused its share: for good when the kind is `TooLarge`,
-    /// otherwise for a reason that should not occur.
+    /// A partition rejected its batch. The kind `TooLarge` is permanent; any other kind is
+    /// unexpected.
     #[error("partition {partition} failed: {message}")]
     Failed {
-        /// Which partition.
+        /// The partition's number.
         partition: u32,
-        /// What it said.
+        /// The partition's error message.
         message: String,
-        /// What kind of refusal it was.
+        /// The kind of the partition's error.
         kind: ErrorKind,
     },
 }
 
 impl WriteError {
-    /// What to do about it.
+    /// Returns the error kind, which determines the HTTP status and whether senders retry.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Decode(e) if e.is_too_large() => ErrorKind::TooLarge,

@@ -1,10 +1,12 @@
-//! Sending batches to their partitions: all routes at once, the batches
-//! of one in order, until they are durable or the request's time is over.
+//! Forwards batches to their partitions.
 //!
-//! A reference that the head no longer knows is answered by sending the
-//! labels; a partition that is away is tried again. Both are harmless when
-//! the first attempt was applied after all: (series, time, value) is
-//! idempotent.
+//! Batches are grouped by route, which is their partition and sender. Routes are sent concurrently,
+//! and the batches of one route are sent in order. Sending continues until the batches are durable
+//! or the request times out.
+//!
+//! If a head no longer knows a reference, the batch is resent with labels. If a partition is
+//! unavailable, the batch is retried. Both are safe even if the first attempt was applied, because
+//! writing the same series, timestamp and value is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,26 +16,27 @@ use tokio::time::Instant;
 use tonic::Status;
 use varve_model::{ErrorKind, Labels, TenantId};
 use varve_relabel::relabel;
+use varve_runtime::Backoff;
 use varve_wire::batch::SeriesId;
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 use varve_wire::v1::{AppendRequest, AppendResponse, Refusal};
 
-use crate::cache::{Entry, References};
+use crate::cache::{Entry, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::Identity;
 use crate::{Limits, Metrics, Partitions, WriteError};
 
-/// How often labels are sent for references that a head does not know. A
-/// head that goes on asking is broken.
-const MAX_RELABELS: u32 = 4;
-/// The longest pause between two attempts.
+/// Maximum number of times that a batch is resent with labels for unknown references. A head that
+/// keeps requesting labels is faulty.
+const MAX_LABEL_RESENDS: u32 = 4;
+/// Maximum backoff between attempts, unless the configured minimum is larger.
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// What the batches of one request need on their way.
+/// The context for forwarding the batches of one request.
 pub(crate) struct Forwarder<'a> {
     pub(crate) partitions: &'a dyn Partitions,
-    pub(crate) references: &'a References,
+    pub(crate) references: &'a ReferenceCache,
     pub(crate) tenant: &'a TenantId,
     pub(crate) limits: &'a Limits,
     pub(crate) metrics: &'a Metrics,
@@ -43,38 +46,38 @@ pub(crate) struct Forwarder<'a> {
     pub(crate) max_series: u64,
     pub(crate) out_of_order_window_ms: i64,
     pub(crate) deadline: Instant,
-    pub(crate) backoff: Duration,
+    pub(crate) min_backoff: Duration,
 }
 
-/// What became of a request's batches.
+/// The combined result of a request's batches.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) samples: u64,
     pub(crate) histograms: u64,
     pub(crate) exemplars: u64,
     pub(crate) refusals: Refusals,
-    /// Why some partition's share is not durable; a retryable one first.
+    /// The errors of partitions whose batches are not durable, retryable errors first.
     pub(crate) errors: Vec<WriteError>,
 }
 
 impl Forwarder<'_> {
-    /// Sends everything and waits for all answers.
+    /// Sends all batches and waits for all responses.
     pub(crate) async fn forward(&self, batches: BTreeMap<Route, Vec<Pending>>) -> Outcome {
         let sends = batches.into_iter().map(|(route, batches)| self.route(route, batches));
         let mut out = Outcome::default();
-        for one in join_all(sends).await {
-            out.samples += one.samples;
-            out.histograms += one.histograms;
-            out.exemplars += one.exemplars;
-            out.refusals.merge(one.refusals);
-            out.errors.extend(one.errors);
+        for outcome in join_all(sends).await {
+            out.samples += outcome.samples;
+            out.histograms += outcome.histograms;
+            out.exemplars += outcome.exemplars;
+            out.refusals.merge(outcome.refusals);
+            out.errors.extend(outcome.errors);
         }
         out.errors.sort_by_key(|e| e.kind() != ErrorKind::Unavailable);
         out
     }
 
-    /// In order, because of two values at one time the first counts; after a
-    /// failure the rest waits for the sender's next attempt.
+    /// Sends the batches of one route in order, because the first value for a timestamp wins. After
+    /// a failure, the remaining batches are left for the sender's retry.
     async fn route(&self, route: Route, batches: Vec<Pending>) -> Outcome {
         let mut out = Outcome::default();
         for pending in batches {
@@ -92,24 +95,25 @@ impl Forwarder<'_> {
         mut pending: Pending,
         out: &mut Outcome,
     ) -> Result<(), WriteError> {
-        let (mut relabels, partition) = (0, route.partition);
+        let (mut resends, partition) = (0, route.partition);
         loop {
             let response = self.append(route, &pending).await?;
             if response.unknown.is_empty() {
-                self.take(route, &pending, response, out);
+                self.record_response(route, &pending, response, out);
                 return Ok(());
             }
-            relabels += 1;
-            if relabels > MAX_RELABELS {
-                let message = "it keeps asking for labels that it was sent".to_owned();
+            resends += 1;
+            if resends > MAX_LABEL_RESENDS {
+                let message =
+                    "the ingester keeps requesting labels that were already sent".to_owned();
                 return Err(WriteError::Unavailable { partition, message });
             }
             self.metrics.unknown(response.unknown.len());
-            self.relabel(partition, &mut pending, &response.unknown)?;
+            self.restore_labels(partition, &mut pending, &response.unknown)?;
         }
     }
 
-    /// One batch until it is answered, within the request's deadline.
+    /// Appends one batch, retrying transient errors until the request's deadline.
     async fn append(
         &self,
         Route { partition, server, .. }: Route,
@@ -125,51 +129,54 @@ impl Forwarder<'_> {
             ..AppendRequest::default()
         };
         self.metrics.batch(request.batch.len(), pending.batch.samples());
-        let mut pause = self.backoff;
+        let mut backoff = Backoff::new(self.min_backoff, MAX_BACKOFF.max(self.min_backoff));
         loop {
             let call = self.partitions.append(partition, request.clone());
             let status = match tokio::time::timeout_at(self.deadline, call).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("the request's time is over"),
+                Err(_) => Status::deadline_exceeded("the request timed out"),
             };
             let message = status.message().to_owned();
             let kind = varve_wire::status::kind(&status);
             if !kind.is_retryable() {
                 return Err(WriteError::Failed { partition, message, kind });
             }
-            if Instant::now() + pause >= self.deadline {
+            let delay = backoff.next_delay();
+            if Instant::now() + delay >= self.deadline {
                 return Err(WriteError::Unavailable { partition, message });
             }
             self.metrics.retried();
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(delay).await;
         }
     }
 
-    /// Replaces references that the head does not know by labels.
-    fn relabel(
+    /// Replaces the references that the head does not know with labels.
+    fn restore_labels(
         &self,
         partition: u32,
         pending: &mut Pending,
         unknown: &[u32],
     ) -> Result<(), WriteError> {
-        let wanted: BTreeSet<u32> = unknown
+        let ordinals: BTreeSet<u32> = unknown
             .iter()
             .filter_map(|i| pending.origins.get(*i as usize))
             .map(|o| o.ordinal)
             .collect();
-        let found = self.request.labels(self.fingerprints, &wanted)?;
+        let labels_by_ordinal = self.request.labels(self.fingerprints, &ordinals)?;
         for i in unknown {
             let i = *i as usize;
-            let pairs = pending.origins.get(i).and_then(|o| found.get(&o.ordinal));
+            let pairs = pending.origins.get(i).and_then(|o| labels_by_ordinal.get(&o.ordinal));
             let labels = pairs.and_then(|pairs| {
                 let mut pairs = pairs.clone();
-                Identity::take(self.tenant, &mut pairs, &self.limits.ha_replica_labels);
+                Identity::extract(self.tenant, &mut pairs, &self.limits.ha_replica_labels);
                 relabel(&Labels::from_pairs(pairs).ok()?, &self.limits.write_relabel_configs)
             });
             let (Some(labels), Some(series)) = (labels, pending.batch.series.get_mut(i)) else {
-                let message = format!("it does not know series {i}, which has no labels");
+                let message = format!(
+                    "the ingester requested the labels of series {i}, but they are not in the \
+                     write request"
+                );
                 let kind = ErrorKind::Internal;
                 return Err(WriteError::Failed { partition, message, kind });
             };
@@ -179,8 +186,14 @@ impl Forwarder<'_> {
         Ok(())
     }
 
-    /// Counts an answer and remembers new references.
-    fn take(&self, route: Route, pending: &Pending, r: AppendResponse, out: &mut Outcome) {
+    /// Adds a response to the outcome and caches the new references.
+    fn record_response(
+        &self,
+        route: Route,
+        pending: &Pending,
+        r: AppendResponse,
+        out: &mut Outcome,
+    ) {
         out.samples += r.samples;
         out.histograms += r.histograms;
         out.exemplars += r.exemplars;
@@ -189,7 +202,7 @@ impl Forwarder<'_> {
         for (series, origin) in pending.batch.series.iter().zip(&pending.origins) {
             let reference = match series.id {
                 SeriesId::New(_) => new.next().copied().unwrap_or(0),
-                // What is known is remembered anew when its metadata changed.
+                // Update the entry of a known series if its metadata changed.
                 SeriesId::Known(reference) if origin.metadata != 0 => reference,
                 SeriesId::Known(_) => 0,
             };
@@ -208,12 +221,12 @@ impl Forwarder<'_> {
     }
 
     fn refuse(&self, refusal: &Refusal, origin: Option<&Origin>, out: &mut Outcome) {
-        let reason = Reason::of_head(refusal.reason);
+        let reason = Reason::from_proto(refusal.reason);
         let time = Some(refusal.timestamp).filter(|_| reason != Reason::SeriesLimit);
         if reason == Reason::ExemplarTooOld {
             out.refusals.exemplars += u64::from(refusal.count);
         }
-        let place = (origin.map(|o| o.ordinal), time);
-        out.refusals.add(reason, u64::from(refusal.count), place, || refusal.detail.clone());
+        let position = (origin.map(|o| o.ordinal), time);
+        out.refusals.add(reason, u64::from(refusal.count), position, || refusal.detail.clone());
     }
 }

@@ -1,4 +1,4 @@
-//! What a distributor tells other processes: who writes.
+//! The gRPC service through which a distributor reports its per-sender statistics.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::Distributor;
 
 struct Service(Arc<Distributor>);
 
-/// The gRPC service of a distributor.
+/// Returns the gRPC service of a distributor.
 #[must_use]
 pub fn service(distributor: Arc<Distributor>) -> WritersServer<impl Writers> {
     WritersServer::new(Service(distributor))
@@ -23,6 +23,6 @@ impl Writers for Service {
         &self,
         _: Request<SendersRequest>,
     ) -> Result<Response<SendersResponse>, Status> {
-        Ok(Response::new(SendersResponse { senders: self.0.senders.shown() }))
+        Ok(Response::new(SendersResponse { senders: self.0.senders.snapshot() }))
     }
 }

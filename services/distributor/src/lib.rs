@@ -1,4 +1,4 @@
-//! Takes writes: validate, limit, shard, forward to partitions.
+//! The distributor validates, limits and shards write requests and forwards them to partitions.
 //!
 //! ```text
 //! api ── Writer::write ──▶ write ─▶ plan (walk, validate, cache, shard)
@@ -6,8 +6,8 @@
 //!                            └──▶ forward ── Partitions::append ──▶ ingesters
 //! ```
 //!
-//! [`Distributor`] implements `varve_api::Writer`; `write.rs` is the story of
-//! one request. Nothing is kept here but references of known series.
+//! [`Distributor`] implements `varve_service::Writer`. Start reading in `write.rs`, which handles
+//! one request from start to end. A distributor has no durable state.
 
 mod cache;
 mod config;
@@ -34,7 +34,7 @@ pub use config::Config;
 pub use distributor::{Deps, Distributor, start};
 pub use error::WriteError;
 pub use grpc::service;
-pub use limits::{Limits, LimitsError, LimitsPatch, Overrides, OverridesConfig};
+pub use limits::{Limits, LimitsError, LimitsPatch, Overrides, OverridesConfig, RateLimitStatus};
 pub use metrics::Metrics;
 pub use partitions::{GrpcPartitions, Partitions};
 pub use refusal::Reason;

@@ -1,5 +1,6 @@
-//! Limits of a tenant. Defaults for all, overrides by tenant; both come from
-//! outside through a watch channel and are read anew by every request.
+//! Per-tenant limits: defaults for all tenants, and overrides for individual ones.
+//!
+//! The limits arrive through a watch channel, and each request reads the current value.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{Hash, Hasher};
@@ -10,16 +11,44 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 use crate::RetentionRule;
 
-/// Writes [`Limits`] and [`LimitsPatch`] from one list of settings.
+/// The HTTP status code of a write request that exceeds the tenant's ingestion rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "u16", into = "u16")]
+pub enum RateLimitStatus {
+    /// 429. By default, Prometheus and the OpenTelemetry Collector drop the samples.
+    TooManyRequests = 429,
+    /// 503. Senders retry the request.
+    ServiceUnavailable = 503,
+}
+
+impl TryFrom<u16> for RateLimitStatus {
+    type Error = String;
+
+    fn try_from(code: u16) -> Result<Self, String> {
+        match code {
+            429 => Ok(Self::TooManyRequests),
+            503 => Ok(Self::ServiceUnavailable),
+            _ => Err(format!("rate_limit_status_code must be 429 or 503, got {code}")),
+        }
+    }
+}
+
+impl From<RateLimitStatus> for u16 {
+    fn from(status: RateLimitStatus) -> Self {
+        status as Self
+    }
+}
+
+/// Generates [`Limits`] and [`LimitsPatch`] from one list of settings.
 macro_rules! limits {
     ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:expr;)+) => {
-        /// What one tenant may do; 0 means no limit unless said otherwise.
+        /// The limits of one tenant. 0 means unlimited unless a field specifies otherwise.
         #[derive(Clone, Debug, PartialEq, Serialize)]
         pub struct Limits {
             $($(#[doc = $doc])+ pub $name: $type,)+
         }
 
-        /// Some of the settings of [`Limits`]; what is not set stays.
+        /// A partial set of [`Limits`]. Unset fields keep their previous values.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub struct LimitsPatch {
@@ -35,7 +64,7 @@ macro_rules! limits {
         }
 
         impl Limits {
-            /// These limits with what the patch sets.
+            /// Returns these limits with the patch applied.
             pub fn with(&self, patch: &LimitsPatch) -> Self {
                 Self { $($name: patch.$name.clone().unwrap_or_else(|| self.$name.clone()),)+ }
             }
@@ -44,90 +73,99 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Samples a second, on average. Beyond it senders are told to wait, by 503.
+    /// Maximum average ingestion rate, in samples per second. Requests over the limit fail with
+    /// `rate_limit_status_code`.
     ingestion_rate: u64 = 0;
-    /// Whether what exceeds the rate is answered 429, upon which Prometheus and the
-    /// OpenTelemetry Collector throw it away unless they are set otherwise.
-    ingestion_rate_drops: bool = false;
-    /// Samples that may come at once; 0 = ten seconds' worth of the rate.
+    /// HTTP status code for requests that exceed `ingestion_rate`: `503` or `429`. Senders retry
+    /// after a 503. After a 429, Prometheus and the OpenTelemetry Collector drop the samples unless
+    /// they are configured to retry.
+    rate_limit_status_code: RateLimitStatus = RateLimitStatus::ServiceUnavailable;
+    /// Maximum number of samples in a burst. 0 means ten times `ingestion_rate`.
     ingestion_burst: u64 = 0;
-    /// Active series, over all partitions of the tenant.
+    /// Maximum number of active series across all of the tenant's partitions. Samples of additional
+    /// series are refused.
     max_series: u64 = 0;
-    /// Labels that one series may have.
+    /// Maximum number of labels per series.
     max_label_names_per_series: u32 = 0;
-    /// Bytes of a label's name.
+    /// Maximum length of a label name, in bytes.
     max_label_name_length: u32 = 0;
-    /// Bytes of a label's value. All labels of a series together never have
-    /// more than 16 MiB.
+    /// Maximum length of a label value, in bytes. The labels of one series are always limited to
+    /// 16MiB in total.
     max_label_value_length: u32 = 0;
-    /// Bytes that are kept of a metric family's name, help and unit together:
-    /// a help text that is longer is cut.
+    /// Maximum combined length of a metric family's name, help text and unit, in bytes. Longer help
+    /// texts are truncated.
     max_metadata_length: u32 = 2048;
-    /// Buckets of one native histogram.
+    /// Maximum number of buckets in a native histogram sample.
     max_native_histogram_buckets: u32 = 0;
-    /// Bytes of one request as sent, compressed; never unlimited.
+    /// Maximum size of a write request body before decompression. Must not be 0.
     max_request_bytes: ByteSize = ByteSize(64 << 20);
-    /// Bytes of one request after decompression; never unlimited. What it
-    /// decodes to may take four times its length, or that of 32 MiB.
+    /// Maximum size of a write request body after decompression. Must not be 0. The memory for the
+    /// decoded labels and samples is also limited, to four times the decompressed size. Small
+    /// requests may use up to 128MiB or four times this limit, whichever is less.
     max_decompressed_bytes: ByteSize = ByteSize(128 << 20);
-    /// How far behind the tenant's newest sample another may lie when its
-    /// series has a newer one already. 0 = in order only.
+    /// Maximum age of an out-of-order sample, relative to the tenant's newest sample. Older
+    /// out-of-order samples are refused. 0 accepts only in-order samples.
     out_of_order_window: HumanDuration = HumanDuration::from_secs(2 * 3600);
-    /// Labels by which the servers of an HA pair differ, which scrape the same targets:
-    /// series that differ in them alone are stored as one. Empty = all are kept.
+    /// Labels that distinguish the replicas of a Prometheus HA pair. Series that differ only in
+    /// these labels are deduplicated and stored without them. An empty list disables deduplication.
     ha_replica_labels: Vec<String> = vec!["prometheus_replica".into(), "__replica__".into()];
-    /// What is changed about series before they are stored, or which are left out, as
-    /// Prometheus has it for remote write: the way to stop a flood from here. Replica
-    /// labels are gone by then.
+    /// Relabeling rules that modify or drop series before they are stored, like Prometheus'
+    /// `write_relabel_configs`. Use them to stop a cardinality spike without changing the sender.
+    /// HA replica labels are removed before the rules run.
     write_relabel_configs: Vec<varve_relabel::Rule> = Vec::new();
-    /// How series are made of OpenTelemetry's metrics; keys are those of Prometheus'
-    /// section `otlp`.
+    /// Translation of OTLP metrics to series. The keys are the same as in Prometheus' `otlp`
+    /// section.
     otlp: varve_otlp::Options = varve_otlp::Options::default();
-    /// How far in the future a sample may lie. 0 = not at all.
+    /// How far in the future a sample's timestamp may be. 0 refuses all future timestamps.
     creation_grace_period: HumanDuration = HumanDuration::from_secs(600);
-    /// How long samples are kept; older ones are refused. 0 = for ever.
+    /// How long samples are kept. Writes of older samples are refused. 0 keeps samples forever.
     retention: HumanDuration = HumanDuration::from_secs(0);
-    /// How long raw samples are kept: from then on rollups alone answer for their
-    /// time, and older samples are refused. 0 = as long as `retention`.
+    /// How long raw samples are kept. Queries for older data use only rollups, and writes of older
+    /// samples are refused. 0 means the same as `retention`.
     raw_retention: HumanDuration = HumanDuration::from_secs(0);
-    /// How long rollups of five minutes are kept; those of an hour answer from then on.
-    /// 0 = as long as `retention`.
+    /// How long 5-minute rollups are kept. Queries for older data use 1-hour rollups. 0 means the
+    /// same as `retention`.
     rollup_5m_retention: HumanDuration = HumanDuration::from_secs(0);
-    /// How long rollups of an hour are kept. 0 = as long as `retention`.
+    /// How long 1-hour rollups are kept. 0 means the same as `retention`.
     rollup_1h_retention: HumanDuration = HumanDuration::from_secs(0);
-    /// How old a day is when it gets rollups beside its raw samples, for questions
-    /// over long times. 0 = when its raw samples expire.
+    /// Age at which a day of data gets rollups in addition to its raw samples, which speeds up
+    /// long-range queries. 0 creates rollups only when the raw samples expire.
     rollups_after: HumanDuration = HumanDuration::from_secs(0);
-    /// Samples that a series must have in five minutes, on average, for its day to get
-    /// rollups of 5 minutes by `rollups_after`; with fewer they come when raw samples
-    /// expire, and only those of an hour before. 0 = always.
+    /// Minimum sample density for creating 5-minute rollups at `rollups_after`, as the average
+    /// number of samples per series in five minutes. A day of data with a lower density gets only
+    /// 1-hour rollups until its raw samples expire. 0 always creates 5-minute rollups.
     rollups_5m_min_samples: u64 = 15;
-    /// How long the samples of some series are kept, in place of `retention`.
-    /// Of several rules that fit a series the first counts.
+    /// Retention periods for specific series, which override `retention`. The first matching rule
+    /// applies.
     retention_rules: Vec<RetentionRule> = Vec::new();
-    /// Series that one query may read, those of all its selectors added up. This
-    /// and the next two need the feature `query-cost`.
+    /// Maximum number of series that one query may read, summed over all of its selectors. Requires
+    /// the `query-cost` feature.
     query_max_series: u64 = 0;
-    /// Samples that one query may read; a histogram counts as several.
+    /// Maximum number of samples that one query may read. A native histogram counts as several
+    /// samples. Requires the `query-cost` feature.
     query_max_samples_read: u64 = 0;
-    /// How long one query may take, in place of `querier.timeout`.
+    /// Timeout for the tenant's queries, which overrides `querier.timeout`. Requires the
+    /// `query-cost` feature.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
-    /// Over how many partitions the tenant's series are spread. 0 = as many as they
-    /// need, one for 200,000 active ones.
+    /// Number of partitions that the tenant's series are sharded across. 0 scales automatically,
+    /// with one partition per 200,000 active series.
     partitions: u32 = 0;
 }
 
 impl Limits {
-    /// How long any sample is kept at most; 0 = for ever.
+    /// Returns the longest retention of any series, or 0 if some series are kept forever.
     pub fn longest_retention(&self) -> HumanDuration {
         let all = || self.retention_rules.iter().map(|rule| rule.keep).chain([self.retention]);
-        let for_ever = HumanDuration::default();
-        if all().any(|keep| keep == for_ever) { for_ever } else { all().max().unwrap_or(for_ever) }
+        let forever = HumanDuration::default();
+        if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
     }
 
-    /// Changes when a series that was valid may no longer be, or may belong
-    /// to another partition, of so many of which the tenant uses some: references
-    /// cached before are looked up anew.
+    /// Returns the generation of the limits: a hash of all settings that determine whether a series
+    /// is valid and which partition it belongs to. Cached references with a different generation
+    /// are ignored.
+    ///
+    /// `partitions` is the number of partitions in the cluster, and `used` is the number that the
+    /// tenant uses.
     pub(crate) fn generation(&self, partitions: u32, used: u64) -> u32 {
         let mut hasher = std::hash::DefaultHasher::new();
         let labels = (
@@ -135,12 +173,12 @@ impl Limits {
             self.max_label_name_length,
             self.max_label_value_length,
         );
-        let relabelling = format!("{:?}", self.write_relabel_configs);
-        (labels, &self.ha_replica_labels, relabelling, partitions, used).hash(&mut hasher);
+        let relabeling = format!("{:?}", self.write_relabel_configs);
+        (labels, &self.ha_replica_labels, relabeling, partitions, used).hash(&mut hasher);
         hasher.finish() as u32
     }
 
-    /// Samples that may come at once.
+    /// Returns the effective burst size, in samples.
     pub(crate) fn burst(&self) -> u64 {
         if self.ingestion_burst > 0 {
             self.ingestion_burst
@@ -150,31 +188,32 @@ impl Limits {
     }
 }
 
-/// The limits as they are written in a file.
+/// The limits as written in a configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OverridesConfig {
-    /// For every tenant. 0 is no limit where nothing else is said of it.
+    /// Default limits for all tenants. 0 means unlimited unless stated otherwise.
     pub defaults: LimitsPatch,
-    /// For one tenant, by name; what is not set is as in `defaults`.
+    /// Overrides for individual tenants, by tenant name. Each entry accepts the same keys as
+    /// `defaults` and inherits the keys that it does not set.
     pub tenants: BTreeMap<String, LimitsPatch>,
 }
 
-/// Why limits were refused.
+/// An error in the configured limits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitsError {
-    /// A name that no tenant can have.
-    #[error("limits: {0}")]
+    /// A tenant name is invalid.
+    #[error("invalid limits: {0}")]
     Tenant(#[from] TenantError),
-    /// A limit without which a request could take all memory.
-    #[error("limits: {setting} must not be 0")]
+    /// A size limit is 0, which would let one request exhaust memory.
+    #[error("invalid limits: {setting} must not be 0")]
     Unbounded {
-        /// The setting's name.
+        /// The name of the setting.
         setting: &'static str,
     },
 }
 
-/// The limits of all tenants, checked.
+/// The validated limits of all tenants.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Overrides {
     defaults: Limits,
@@ -182,10 +221,10 @@ pub struct Overrides {
 }
 
 impl Overrides {
-    /// Checks what was written.
+    /// Validates the configured limits.
     ///
     /// # Errors
-    /// On names that are none and on sizes without bound.
+    /// Fails if a tenant name is invalid or a request size limit is 0.
     pub fn new(config: &OverridesConfig) -> Result<Self, LimitsError> {
         let defaults = Limits::default().with(&config.defaults);
         check(&defaults)?;
@@ -198,7 +237,7 @@ impl Overrides {
         Ok(Self { defaults, tenants })
     }
 
-    /// The limits of one tenant.
+    /// Returns the limits of a tenant.
     pub fn tenant(&self, tenant: &TenantId) -> &Limits {
         self.tenants.get(tenant).unwrap_or(&self.defaults)
     }
@@ -220,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenants_override_only_what_they_set() {
+    fn tenant_overrides_inherit_unset_defaults() {
         let yaml = "defaults:\n  max_series: 5\ntenants:\n  a:\n    ingestion_rate: 9\n";
         let config: OverridesConfig = varve_runtime::config::parse(yaml).unwrap();
         let overrides = Overrides::new(&config).unwrap();
@@ -231,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_rule_says_what_is_too_old() {
+    fn longest_retention_includes_retention_rules() {
         let check = |yaml: &str, expected: &str| {
             let config: OverridesConfig = varve_runtime::config::parse(yaml).unwrap();
             let longest = Overrides::new(&config).unwrap().defaults.longest_retention();
@@ -248,13 +287,16 @@ mod tests {
     }
 
     #[test]
-    fn bad_limits_are_refused() {
+    fn invalid_limits_are_rejected() {
         let selector = "defaults: {retention_rules: [{series: '{a=', keep: 1d}]}";
         let error = varve_runtime::config::parse::<OverridesConfig>(selector).unwrap_err();
         assert!(error.to_string().contains("parse error"), "{error}");
+        let status = "defaults: {rate_limit_status_code: 500}";
+        let error = varve_runtime::config::parse::<OverridesConfig>(status).unwrap_err();
+        assert!(error.to_string().contains("must be 429 or 503"), "{error}");
         for yaml in ["tenants: {a/b: {}}", "defaults: {max_request_bytes: 0}"] {
             let config: OverridesConfig = varve_runtime::config::parse(yaml).unwrap();
-            assert!(Overrides::new(&config).is_err(), "{yaml} was taken");
+            assert!(Overrides::new(&config).is_err(), "{yaml} was accepted");
         }
         let unknown = varve_runtime::config::parse::<OverridesConfig>("defaults: {max_serie: 1}");
         assert!(unknown.unwrap_err().to_string().contains("max_series"));

@@ -1,14 +1,14 @@
-//! Metrics of a distributor.
+//! The distributor's metrics.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use varve_api::Written;
+use varve_service::WriteResult;
 use varve_wire::remote_write::Protocol;
 
 use crate::Reason;
 use crate::refusal::Refusals;
 
-/// All metrics of a distributor.
+/// The distributor's metrics.
 pub struct Metrics {
     requests: IntCounterVec,
     seconds: Histogram,
@@ -18,7 +18,7 @@ pub struct Metrics {
     references: IntCounterVec,
     unknown: IntCounter,
     cached: IntGauge,
-    left_out: IntCounter,
+    dropped: IntCounter,
     retries: IntCounter,
     overloaded: IntCounter,
     batch_bytes: IntCounter,
@@ -26,18 +26,18 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Makes and registers them.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// When one of the names is taken.
+    /// Fails if a metric with the same name is already registered.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let counter = |name: &str, help: &str| -> Result<IntCounter, prometheus::Error> {
-            let c = IntCounter::new(format!("varve_distributor_{name}"), help)?;
+            let c = IntCounter::new(name, help)?;
             registry.register(Box::new(c.clone()))?;
             Ok(c)
         };
         let vec = |name: &str, help: &str, labels: &[&str]| -> Result<_, prometheus::Error> {
-            let opts = Opts::new(format!("varve_distributor_{name}"), help);
+            let opts = Opts::new(name, help);
             let c = IntCounterVec::new(opts, labels)?;
             registry.register(Box::new(c.clone()))?;
             Ok(c)
@@ -45,34 +45,72 @@ impl Metrics {
         let seconds = Histogram::with_opts(
             HistogramOpts::new(
                 "varve_distributor_request_duration_seconds",
-                "Time to store the series of a request.",
+                "Time taken to process a write request, including queueing and retries.",
             )
             .buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0]),
         )?;
         registry.register(Box::new(seconds.clone()))?;
-        let cached =
-            IntGauge::new("varve_distributor_cached_references", "Series with a known reference.")?;
+        let cached = IntGauge::new(
+            "varve_distributor_cached_references",
+            "Number of series in the reference cache.",
+        )?;
         registry.register(Box::new(cached.clone()))?;
         let metrics = Self {
-            requests: vec("requests_total", "Requests by outcome.", &["protocol", "outcome"])?,
+            requests: vec(
+                "varve_distributor_requests_total",
+                "Write requests. The outcome is written, refused (some samples were permanently \
+                 refused) or an error kind such as unavailable.",
+                &["protocol", "outcome"],
+            )?,
             seconds,
-            received: counter("received_samples_total", "Samples in requests that were read.")?,
-            written: vec("written_total", "What is durable, by kind.", &["kind"])?,
-            refused: vec("refused_total", "What was refused for good, by reason.", &["reason"])?,
-            references: vec("reference_lookups_total", "Lookups of known series.", &["result"])?,
-            unknown: counter("unknown_references_total", "References that a head did not know.")?,
+            received: counter(
+                "varve_distributor_received_samples_total",
+                "Samples in decoded write requests, including refused samples.",
+            )?,
+            written: vec(
+                "varve_distributor_written_total",
+                "Samples and exemplars acknowledged as written, including those dropped by \
+                 relabeling. The kind is float, histogram or exemplar.",
+                &["kind"],
+            )?,
+            refused: vec(
+                "varve_distributor_refused_total",
+                "Samples, exemplars and metadata entries that were permanently refused, by \
+                 reason.",
+                &["reason"],
+            )?,
+            references: vec(
+                "varve_distributor_reference_lookups_total",
+                "Lookups in the reference cache. The result is hit or miss.",
+                &["result"],
+            )?,
+            unknown: counter(
+                "varve_distributor_unknown_references_total",
+                "Cached references that an ingester no longer knew, so that the labels had to be \
+                 resent.",
+            )?,
             cached,
             overloaded: counter(
-                "overloaded_total",
-                "Requests refused because those under way hold all room.",
+                "varve_distributor_overloaded_total",
+                "Write requests rejected because of distributor.max_inflight_bytes or \
+                 distributor.max_concurrent.",
             )?,
-            left_out: counter(
-                "relabel_dropped_samples_total",
-                "Samples of series that write_relabel_configs leaves out.",
+            dropped: counter(
+                "varve_distributor_relabel_dropped_samples_total",
+                "Samples dropped by write_relabel_configs.",
             )?,
-            retries: counter("append_retries_total", "Appends sent again.")?,
-            batch_bytes: counter("batch_bytes_total", "Bytes of batches sent.")?,
-            batch_samples: counter("batch_samples_total", "Samples in batches sent.")?,
+            retries: counter(
+                "varve_distributor_append_retries_total",
+                "Retries of appends to ingesters.",
+            )?,
+            batch_bytes: counter(
+                "varve_distributor_batch_bytes_total",
+                "Bytes of the batches sent to ingesters.",
+            )?,
+            batch_samples: counter(
+                "varve_distributor_batch_samples_total",
+                "Samples in the batches sent to ingesters.",
+            )?,
         };
         for reason in Reason::ALL {
             metrics.refused.with_label_values(&[reason.as_str()]);
@@ -80,7 +118,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    pub(crate) fn request(&self, protocol: Protocol, written: &Written, seconds: f64) {
+    pub(crate) fn request(&self, protocol: Protocol, written: &WriteResult, seconds: f64) {
         let outcome = match &written.failure {
             Some(failure) => failure.error.kind.as_str(),
             None if written.refused.samples > 0 => "refused",
@@ -111,8 +149,8 @@ impl Metrics {
         self.references.with_label_values(&["hit"]).inc_by(hits);
     }
 
-    pub(crate) fn left_out(&self, samples: u64) {
-        self.left_out.inc_by(samples);
+    pub(crate) fn dropped(&self, samples: u64) {
+        self.dropped.inc_by(samples);
     }
 
     pub(crate) fn unknown(&self, n: usize) {

@@ -1,5 +1,5 @@
-//! The way to partitions: a small trait, so that requests can be tested
-//! without a network, and its implementation over gRPC.
+//! The interface for appending to partitions, and its gRPC implementation. Tests use an in-memory
+//! implementation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,25 +16,28 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::{AppendRequest, AppendResponse};
 
-/// After so long without an answer the other replicas are asked, too, or after a
-/// quarter of the time that there is.
-const SLOW: Duration = Duration::from_secs(1);
+/// Time without a response from the leader after which an append is also sent to the other
+/// replicas. It is capped at a quarter of the deadline.
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
-/// The partitions of the installation.
+/// The partitions of the cluster.
 #[async_trait]
 pub trait Partitions: Send + Sync {
-    /// How many there are; they are numbered from 0. At least 1.
+    /// Returns the number of partitions, which is at least 1. Partitions are numbered from 0.
     fn count(&self) -> u32;
 
-    /// Over how many of them a tenant's series are spread, unless a limit says it.
+    /// Returns the number of partitions that the cluster table assigns to a tenant. The tenant's
+    /// `partitions` limit takes precedence.
     fn spread(&self, tenant: &TenantId) -> Spread;
 
-    /// Sends one batch to a partition. On `Ok` without unknown references,
-    /// what was not refused is durable. Sending it again is harmless.
+    /// Sends one batch to a partition.
+    ///
+    /// If the response lists no unknown references, all samples that were not refused are durable.
+    /// Resending a batch is safe.
     ///
     /// # Errors
-    /// As `proto/varve/v1/ingest.proto` says; `Unavailable` also while the
-    /// partition moves.
+    /// Returns the statuses documented in `proto/varve/v1/ingest.proto`, and `Unavailable` while
+    /// the partition is moving.
     async fn append(
         &self,
         partition: u32,
@@ -42,21 +45,24 @@ pub trait Partitions: Send + Sync {
     ) -> Result<AppendResponse, Status>;
 }
 
-/// Partitions reached over gRPC, each at the ingester that leads it.
+/// A gRPC client that sends each append to the ingester that leads the partition.
 pub struct GrpcPartitions {
     topology: watch::Receiver<Arc<Topology>>,
     pool: Arc<Pool>,
     deadline: Duration,
-    /// The ingester of this process.
+    /// The ingester in this process, if any.
     own: Option<Arc<dyn Ingest>>,
-    /// Who led a partition when it was last asked, by the number of the replica: in a new
-    /// group only the first member leads at once, wherever the last leader was.
+    /// The replica ID of each partition's last known leader.
+    ///
+    /// The map stores IDs rather than addresses, so an entry does not match any member after the
+    /// partition moves to a new group. Appends then go to the new group's first member, which is
+    /// its initial leader.
     leaders: Mutex<HashMap<u32, u64>>,
 }
 
 impl GrpcPartitions {
-    /// Follows `topology`. A call that takes longer than `deadline` is given
-    /// up, also by the server.
+    /// Creates a client that follows `topology`. Both client and server abort calls that take
+    /// longer than `deadline`.
     pub fn new(
         topology: watch::Receiver<Arc<Topology>>,
         pool: Arc<Pool>,
@@ -65,34 +71,36 @@ impl GrpcPartitions {
         Self { topology, pool, deadline, own: None, leaders: Mutex::default() }
     }
 
-    /// Calls the ingester of this process without a connection between (decision 12).
+    /// Sets the ingester in this process, which is then called directly instead of over a
+    /// connection (decision 12).
     #[must_use]
     pub fn with_in_process(self, own: Option<Arc<dyn Ingest>>) -> Self {
         Self { own, ..self }
     }
 
-    /// The ingester that is likely to lead a partition.
+    /// Returns the address of the partition's most likely leader.
     fn leader(&self, group: &Group) -> Address {
-        let known = self.leaders.lock().get(&group.partition).copied();
-        let known = group.members.iter().find(|member| Some(member.replica) == known);
-        known.unwrap_or(&group.members[0]).address.clone()
+        let cached = self.leaders.lock().get(&group.partition).copied();
+        let cached = group.members.iter().find(|member| Some(member.replica) == cached);
+        cached.unwrap_or(&group.members[0]).address.clone()
     }
 
-    /// Notes whom to ask first from now on.
+    /// Records `address` as the partition's most likely leader.
     fn prefer(&self, group: &Group, address: &Address) {
         self.leaders
             .lock()
             .extend(group.member_at(address).map(|replica| (group.partition, replica)));
     }
 
-    /// Asks one ingester.
-    async fn ask(
+    /// Sends an append to one ingester.
+    async fn append_to(
         &self,
         address: &Address,
         append: &AppendRequest,
     ) -> Result<AppendResponse, Status> {
         let mut request = Request::new(append.clone());
-        // What is too long for a connection could not reach other replicas either.
+        // A batch that exceeds the message size limit could not be replicated, so it must not take
+        // the in-process path.
         if let Some(own) = &self.own
             && self.pool.is_own(address)
             && append.batch.len() < MAX_MESSAGE
@@ -100,7 +108,8 @@ impl GrpcPartitions {
             return Ok(own.append(request).await?.into_inner());
         }
         let channel = self.pool.channel(address);
-        let channel = channel.map_err(|e| Status::unavailable(format!("{address}: {e}")))?;
+        let channel = channel
+            .map_err(|e| Status::unavailable(format!("failed to connect to {address}: {e}")))?;
         request.set_timeout(self.deadline);
         let client = IngestClient::new(channel)
             .max_encoding_message_size(MAX_MESSAGE)
@@ -108,22 +117,22 @@ impl GrpcPartitions {
         Ok({ client }.append(request).await?.into_inner())
     }
 
-    /// Asks the others of a group while the one that leads takes long: it may have gone,
-    /// and one of them be the next.
-    async fn ask_others(
+    /// Periodically sends the append to the group's other members while the presumed leader is
+    /// slow, because one of them may have been elected. Returns the first successful response.
+    async fn append_to_followers(
         &self,
         (leader, group): (&Address, &Group),
         request: &AppendRequest,
     ) -> (Address, AppendResponse) {
-        let slow = SLOW.min(self.deadline / 4);
+        let hedge_delay = HEDGE_DELAY.min(self.deadline / 4);
         loop {
-            sleep(slow).await;
+            sleep(hedge_delay).await;
             for member in group.members.iter().filter(|member| member.address != *leader) {
-                let answer = timeout(slow, self.ask(&member.address, request)).await;
-                if let Ok(Ok(answer)) = answer
-                    && answer.not_leader.is_none()
+                let response = timeout(hedge_delay, self.append_to(&member.address, request)).await;
+                if let Ok(Ok(response)) = response
+                    && response.not_leader.is_none()
                 {
-                    return (member.address.clone(), answer);
+                    return (member.address.clone(), response);
                 }
             }
         }
@@ -140,50 +149,54 @@ impl Partitions for GrpcPartitions {
         self.topology.borrow().spread(tenant.as_str())
     }
 
-    /// Where an ingester refuses because it does not lead the partition, or cannot be
-    /// reached, the others of its group are asked at once, each once by a topology.
+    /// Sends one batch to the partition's leader. If an ingester is unreachable or is not the
+    /// leader, the other group members are tried immediately, each at most once per topology
+    /// version.
     async fn append(
         &self,
         partition: u32,
         mut request: AppendRequest,
     ) -> Result<AppendResponse, Status> {
-        let mut asked = Vec::new();
+        let mut tried = Vec::new();
         loop {
             let topology = Arc::clone(&self.topology.borrow());
             let version = topology.version();
             if request.version != version {
                 request.version = version;
-                asked.clear();
+                tried.clear();
             }
-            let text = "no ingester hosts it yet: start a process with the role ingester";
-            let group = topology.group(partition).ok_or_else(|| Status::unavailable(text))?;
+            let message =
+                "no ingester hosts the partition yet; start a process with the ingester role";
+            let group = topology.group(partition).ok_or_else(|| Status::unavailable(message))?;
             let leader = self.leader(group);
-            let answer = tokio::select! {
-                answer = self.ask(&leader, &request) => answer.map(|answer| (leader.clone(), answer)),
-                answer = self.ask_others((&leader, group), &request), if group.members.len() > 1 => {
-                    Ok(answer)
+            let response = tokio::select! {
+                response = self.append_to(&leader, &request) => response.map(|response| (leader.clone(), response)),
+                response = self.append_to_followers((&leader, group), &request), if group.members.len() > 1 => {
+                    Ok(response)
                 }
             };
-            let (named, refusal) = match answer {
+            let (leader_hint, refusal) = match response {
                 Ok((leader, AppendResponse { not_leader: Some(refused), .. })) => {
-                    let text = format!(
-                        "ingester {leader} does not lead it by topology {}; ours is {version}",
+                    let message = format!(
+                        "ingester {leader} is not the leader of the partition (it has cluster \
+                         table version {}, this process has version {version})",
                         refused.version
                     );
                     self.pool.catch_up(&self.topology, refused.version).await;
-                    (refused.leader.parse().ok(), Status::unavailable(text))
+                    (refused.leader.parse().ok(), Status::unavailable(message))
                 }
-                Ok((leader, answer)) => {
+                Ok((leader, response)) => {
                     self.prefer(group, &leader);
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(status) if status.code() == Code::Unavailable => (None, status),
                 Err(status) => return Err(status),
             };
-            asked.push(leader);
+            tried.push(leader);
             let members = group.members.iter().map(|member| &member.address);
-            let named = named.filter(|named| group.member_at(named).is_some());
-            let next = named.iter().chain(members).find(|address| !asked.contains(address));
+            let leader_hint =
+                leader_hint.filter(|leader_hint| group.member_at(leader_hint).is_some());
+            let next = leader_hint.iter().chain(members).find(|address| !tried.contains(address));
             match next {
                 Some(next) => self.prefer(group, next),
                 None if self.topology.borrow().version() == version => return Err(refusal),

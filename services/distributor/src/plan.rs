@@ -1,6 +1,7 @@
-//! From a request to what each partition is sent: every series is validated,
-//! replaced by its reference when it is known, and put into the batch of its
-//! partition. What different HA servers send travels apart.
+//! Planning turns a write request into batches for partitions.
+//!
+//! Each series is validated, replaced by its reference if that is cached, and added to its
+//! partition's batch. Series from different HA replicas go into separate batches.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -10,88 +11,88 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::remote_write::{DecodeError, RawRequest, RawSeries, TenantFingerprints};
 
 use crate::Limits;
-use crate::cache::{Entry, References};
+use crate::cache::{Entry, ReferenceCache};
 use crate::refusal::{Reason, Refusals};
-use crate::senders::{Brought, Identity, Numbered, Senders};
+use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
 use crate::shard::Shards;
-use crate::validate::{self, Times};
+use crate::validate::{self, TimeBounds};
 
-/// A batch is closed when it is about this long before compression, so that
-/// no message between processes grows with the request.
+/// Approximate uncompressed size at which a batch is closed, so that gRPC messages stay bounded
+/// regardless of the request size.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// What is needed to plan one request.
+/// The context for planning one request.
 pub(crate) struct Planner<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) limits: &'a Limits,
     pub(crate) generation: u32,
     pub(crate) shards: &'a Shards,
-    pub(crate) references: &'a References,
+    pub(crate) references: &'a ReferenceCache,
     pub(crate) senders: &'a Senders,
-    /// Those that had a number when the request came.
-    pub(crate) known_senders: Numbered,
+    /// A snapshot of the registered senders, taken when the request arrived.
+    pub(crate) known_senders: SenderList,
     pub(crate) fingerprints: &'a TenantFingerprints,
-    pub(crate) times: Times,
+    pub(crate) times: TimeBounds,
 }
 
-/// What is to be sent where, and what was refused already.
+/// The batches of a request, and the samples that validation refused.
 #[derive(Default)]
 pub(crate) struct Plan {
-    /// Samples of either kind in the request, refused ones included.
+    /// Number of float and histogram samples in the request, including refused ones.
     pub(crate) received: u64,
-    /// Batches in order.
+    /// The batches of each route, in sending order.
     pub(crate) batches: BTreeMap<Route, Vec<Pending>>,
     pub(crate) refusals: Refusals,
-    /// Series whose reference was not known, and was.
+    /// Numbers of reference cache misses and hits.
     pub(crate) lookups: [u64; 2],
-    /// What came of each sender.
-    pub(crate) brought: Brought,
-    /// Samples, histograms and exemplars that relabelling leaves out.
-    pub(crate) left_out: [u64; 3],
-    /// What 2.0 series say of their families and is in this request's batches
-    /// already: partition, family, fingerprint.
-    said: HashSet<(u32, String, u64)>,
+    /// Per-sender statistics of the request.
+    pub(crate) sender_stats: RequestSenderStats,
+    /// Numbers of float samples, histograms and exemplars that relabeling dropped.
+    pub(crate) dropped: [u64; 3],
+    /// The remote write 2.0 metadata that is already in this request's batches. Each item is a
+    /// partition, a metric family name and a metadata fingerprint.
+    sent_metadata: HashSet<(u32, String, u64)>,
 }
 
-/// Where a batch goes, and from whom.
+/// The key by which batches are grouped: the destination partition and the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
     pub(crate) partition: u32,
-    /// The hash of the HA server's name that sends it; 0 = it is none.
+    /// Hash of the sending HA replica's name, or 0 if the sender has no replica label.
     pub(crate) server: u64,
-    /// The sender's number, if there was one left.
+    /// The sender's ID, or `None` if the IDs are exhausted.
     pub(crate) sender: Option<u16>,
 }
 
-/// One batch and where its series came from.
+/// A batch that is waiting to be sent, with the origin of each series.
 pub(crate) struct Pending {
     pub(crate) batch: WriteBatch,
-    /// As long as the batch's series.
+    /// One entry per series of the batch.
     pub(crate) origins: Vec<Origin>,
     bytes: usize,
 }
 
-/// Where a series of a batch came from.
+/// The link from a series in a batch back to the series in the write request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    /// Its position in the request.
+    /// The index of the series in the request.
     pub(crate) ordinal: u32,
     pub(crate) fingerprint: u128,
-    /// What it says of its family; 0 = nothing, or what it said before.
+    /// Fingerprint of the series' metadata, or 0 if the metadata is absent or unchanged.
     pub(crate) metadata: u64,
 }
 
 impl Planner<'_> {
-    /// Reads the whole request.
+    /// Decodes and validates the whole request and builds its batches.
     ///
     /// # Errors
-    /// When it is malformed or too large; nothing is to be sent then.
+    /// Fails if the request is malformed or too large. Nothing must be sent in that case.
     pub(crate) fn plan(&self, request: &RawRequest) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         let families = request.walk(self.fingerprints, |ordinal, raw, budget| {
             let samples = raw.samples() as u64;
             plan.received += samples;
-            let known = match raw.fault {
+            let cached = match raw.error {
                 None => self.references.get(raw.fingerprint, self.generation),
                 Some(_) => None,
             };
@@ -100,11 +101,11 @@ impl Planner<'_> {
                 return Ok(());
             }
             let newest = newest_time(raw, self.times.newest);
-            let (id, route) = match known {
+            let (id, route) = match cached {
                 Some(entry) => {
-                    plan.brought.add(entry.sender, samples, newest);
-                    if entry.is_left_out() {
-                        plan.leave_out(raw);
+                    plan.sender_stats.add(entry.sender, samples, newest);
+                    if entry.is_dropped() {
+                        plan.count_dropped(raw);
                         return Ok(());
                     }
                     let sender = self.known_senders.get(usize::from(entry.sender));
@@ -117,14 +118,15 @@ impl Planner<'_> {
                     let labels = match raw.labels(budget)? {
                         Ok(mut pairs) => {
                             let replica_labels = &self.limits.ha_replica_labels;
-                            let identity = Identity::take(self.tenant, &mut pairs, replica_labels);
+                            let identity =
+                                Identity::extract(self.tenant, &mut pairs, replica_labels);
                             (server, sender) = (identity.server(), self.senders.number(&identity));
                             validate::labels(&pairs, self.limits)
                         }
                         Err(fault) => Err((Reason::InvalidLabels, format!("series {fault}"))),
                     };
                     if let Some(sender) = sender {
-                        plan.brought.add(sender, samples, newest);
+                        plan.sender_stats.add(sender, samples, newest);
                     }
                     let rules = &self.limits.write_relabel_configs;
                     match labels.map(|labels| relabel(&labels, rules)) {
@@ -134,10 +136,10 @@ impl Planner<'_> {
                         }
                         Ok(None) => {
                             if let Some(sender) = sender {
-                                let entry = Entry::left_out(sender, self.generation);
+                                let entry = Entry::dropped(sender, self.generation);
                                 self.references.insert(raw.fingerprint, entry);
                             }
-                            plan.leave_out(raw);
+                            plan.count_dropped(raw);
                             return Ok(());
                         }
                         Err((reason, detail)) => {
@@ -148,8 +150,8 @@ impl Planner<'_> {
                     }
                 }
             };
-            plan.lookups[usize::from(known.is_some())] += 1;
-            self.series(&mut plan, ordinal, raw, (id, route), known);
+            plan.lookups[usize::from(cached.is_some())] += 1;
+            self.series(&mut plan, ordinal, raw, (id, route), cached);
             Ok(())
         })?;
         for (family, metadata) in families {
@@ -167,14 +169,14 @@ impl Planner<'_> {
         ordinal: u32,
         raw: &mut RawSeries<'_>,
         (id, route): (SeriesId, Route),
-        known: Option<Entry>,
+        cached: Option<Entry>,
     ) {
-        let said = known.map_or(0, |k| k.metadata);
+        let cached_metadata = cached.map_or(0, |k| k.metadata);
         let mut metadata = 0;
-        if let Some(m) = raw.metadata.filter(|m| m.fingerprint != said) {
+        if let Some(m) = raw.metadata.filter(|m| m.fingerprint != cached_metadata) {
             metadata = m.fingerprint;
             let family = family(&String::from_utf8_lossy(raw.metric_name()), m.kind).to_owned();
-            if plan.said.insert((route.partition, family.clone(), metadata)) {
+            if plan.sent_metadata.insert((route.partition, family.clone(), metadata)) {
                 self.metadata(plan, route, &family, m.to_metadata());
             }
         }
@@ -208,14 +210,14 @@ impl Planner<'_> {
 }
 
 impl Plan {
-    fn leave_out(&mut self, raw: &RawSeries<'_>) {
-        let [samples, histograms, exemplars] = &mut self.left_out;
+    fn count_dropped(&mut self, raw: &RawSeries<'_>) {
+        let [samples, histograms, exemplars] = &mut self.dropped;
         *samples += raw.floats.len() as u64;
         *histograms += raw.histograms.len() as u64;
         *exemplars += raw.exemplars.len() as u64;
     }
 
-    /// The batch of a route that has room.
+    /// Returns the route's open batch, starting a new one if the last is full.
     fn pending(&mut self, tenant: &TenantId, route: Route) -> &mut Pending {
         let batches = self.batches.entry(route).or_default();
         if batches.last().is_none_or(|p| p.bytes >= BATCH_BYTES) {
@@ -243,7 +245,7 @@ impl Pending {
     }
 }
 
-/// Of the samples that are not too far in the future.
+/// Returns the newest sample timestamp that is at most `limit`, or 0 if there is none.
 fn newest_time(raw: &RawSeries<'_>, limit: i64) -> i64 {
     let histograms = raw.histograms.iter().map(|h| h.time);
     raw.floats.iter().map(|s| s.time).chain(histograms).filter(|t| *t <= limit).max().unwrap_or(0)
@@ -254,8 +256,8 @@ fn first_time(raw: &RawSeries<'_>) -> Option<i64> {
     float.or_else(|| raw.histograms.first().map(|h| h.time))
 }
 
-/// The family that a metric belongs to: classic histograms and summaries are
-/// several metrics of one family.
+/// Returns the family name of a metric. A classic histogram or summary consists of several metrics
+/// in one family.
 fn family(metric: &str, kind: MetricType) -> &str {
     let suffixes: &[&str] = match kind {
         MetricType::Histogram => &["_bucket", "_count", "_sum"],

@@ -1,50 +1,50 @@
-//! Samples that can never be taken: why, how many, and the first few by name.
+//! Permanently refused samples: the reasons, the counts and a few examples.
 
 use std::collections::BTreeMap;
 
 use varve_wire::v1;
 
-/// How many refusals an answer spells out, each for another reason.
-const SHOWN: usize = 3;
+/// Maximum number of example refusals in a response. Each has a different reason.
+const MAX_EXAMPLES: usize = 3;
 
-/// Why samples, or a whole series, were refused for good.
+/// The reason why samples, or a whole series, were permanently refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// Label bytes that are no labels: not UTF-8, bad references.
+    /// The labels are malformed, for example with invalid UTF-8 or invalid symbol references.
     InvalidLabels,
-    /// No metric name, or an empty one.
+    /// The metric name is missing or empty.
     MissingMetricName,
-    /// One name twice.
+    /// A label name occurs twice.
     DuplicateLabel,
-    /// More labels than allowed.
+    /// The series has too many labels.
     TooManyLabels,
-    /// A label name longer than allowed.
+    /// A label name is too long.
     LabelNameTooLong,
-    /// A label value longer than allowed.
+    /// A label value is too long.
     LabelValueTooLong,
-    /// A sample too far in the future.
+    /// The timestamp is too far in the future.
     FarFuture,
-    /// A sample that retention would delete at once.
+    /// The sample is older than the retention period.
     TooOld,
-    /// A sample of a time for which there are rollups only.
+    /// The sample is older than the retention period for raw samples.
     RawExpired,
-    /// A histogram that contradicts itself.
+    /// The histogram is inconsistent.
     InvalidHistogram,
-    /// A histogram with more buckets than allowed.
+    /// The histogram has too many buckets.
     TooManyBuckets,
-    /// An exemplar with bad or long labels.
+    /// The exemplar's labels are malformed or too long.
     InvalidExemplar,
-    /// An exemplar older than any that is kept.
+    /// The exemplar is older than all retained exemplars.
     ExemplarTooOld,
-    /// Metadata without a name, or with one longer than allowed.
+    /// The metadata's family name is missing or too long.
     InvalidMetadata,
-    /// Older than the out-of-order window allows.
+    /// The sample is out of order and outside the out-of-order window.
     OutOfOrder,
-    /// Another value is there at this time.
+    /// The series already has a different value at this timestamp.
     Duplicate,
-    /// No more series for this tenant.
+    /// The tenant has reached its series limit.
     SeriesLimit,
-    /// A reason of the future.
+    /// A reason that this version does not recognize, sent by a newer ingester.
     Other,
 }
 
@@ -71,7 +71,7 @@ impl Reason {
         Self::Other,
     ];
 
-    /// A stable lower-case name, for metrics, logs and answers.
+    /// Returns a stable snake-case name for metrics, logs and responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::InvalidLabels => "invalid_labels",
@@ -95,7 +95,7 @@ impl Reason {
         }
     }
 
-    /// The setting behind it, if there is one.
+    /// Returns the name of the limit that causes this refusal, if any.
     pub fn setting(self) -> Option<&'static str> {
         match self {
             Self::TooManyLabels => Some("max_label_names_per_series"),
@@ -112,8 +112,8 @@ impl Reason {
         }
     }
 
-    /// The reason that a head gave.
-    pub(crate) fn of_head(reason: i32) -> Self {
+    /// Converts the reason in an ingester's response.
+    pub(crate) fn from_proto(reason: i32) -> Self {
         match v1::refusal::Reason::try_from(reason) {
             Ok(v1::refusal::Reason::OutOfOrder) => Self::OutOfOrder,
             Ok(v1::refusal::Reason::Duplicate) => Self::Duplicate,
@@ -125,30 +125,30 @@ impl Reason {
     }
 }
 
-/// One refusal that an answer spells out.
+/// An example refusal that is included in the response.
 #[derive(Clone, Debug)]
 pub(crate) struct Refusal {
     pub(crate) reason: Reason,
-    /// Which series of the request; `None` when it is not about a series.
+    /// The index of the series in the request, or `None` if the refusal is not about a series.
     pub(crate) ordinal: Option<u32>,
-    /// The first refused sample's time.
+    /// The timestamp of the first refused sample.
     pub(crate) time: Option<i64>,
-    /// Value and limit, for people.
+    /// A human-readable description with the offending value and the limit.
     pub(crate) detail: String,
 }
 
-/// All that was refused of one request.
+/// All refusals of one request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Refusals {
     pub(crate) counts: BTreeMap<Reason, u64>,
-    /// How many of them are exemplars.
+    /// The number of exemplars included in `counts`.
     pub(crate) exemplars: u64,
-    pub(crate) first: Vec<Refusal>,
+    pub(crate) examples: Vec<Refusal>,
 }
 
 impl Refusals {
-    /// Counts `count` samples of a series; the text, which names value and
-    /// limit, is made only for the first few.
+    /// Counts `count` refused samples of a series. `detail` is called only if the refusal becomes
+    /// an example.
     pub(crate) fn add(
         &mut self,
         reason: Reason,
@@ -157,14 +157,14 @@ impl Refusals {
         detail: impl FnOnce() -> String,
     ) {
         *self.counts.entry(reason).or_default() += count;
-        if self.shows(reason) {
-            self.first.push(Refusal { reason, ordinal, time, detail: detail() });
+        if self.needs_example(reason) {
+            self.examples.push(Refusal { reason, ordinal, time, detail: detail() });
         }
     }
 
-    /// Whether one more refusal, for this reason, is to be spelled out.
-    fn shows(&self, reason: Reason) -> bool {
-        self.first.len() < SHOWN && self.first.iter().all(|r| r.reason != reason)
+    /// Returns whether a refusal with this reason should be kept as an example.
+    fn needs_example(&self, reason: Reason) -> bool {
+        self.examples.len() < MAX_EXAMPLES && self.examples.iter().all(|r| r.reason != reason)
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
@@ -172,9 +172,9 @@ impl Refusals {
             *self.counts.entry(reason).or_default() += count;
         }
         self.exemplars += other.exemplars;
-        for refused in other.first {
-            if self.shows(refused.reason) {
-                self.first.push(refused);
+        for refused in other.examples {
+            if self.needs_example(refused.reason) {
+                self.examples.push(refused);
             }
         }
     }
@@ -187,7 +187,8 @@ impl Refusals {
         self.counts.is_empty()
     }
 
-    /// How many are samples, with what else their series carried.
+    /// Returns the number of refused samples. If a whole series was refused, this includes its
+    /// exemplars.
     pub(crate) fn samples(&self) -> u64 {
         let metadata = self.counts.get(&Reason::InvalidMetadata).copied().unwrap_or(0);
         self.total() - metadata - self.exemplars

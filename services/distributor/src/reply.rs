@@ -1,27 +1,29 @@
-//! The reply to a request's sender. Senders repeat what fails and may pass
-//! later, and drop everything else, so a failure stands before any refusal.
+//! Construction of the response to a write request.
 //!
-//! Prometheus logs the first 1,024 bytes of an answer: why something was
-//! refused stands before what it was, and neither is longer than it must be.
+//! Senders retry transient failures and drop data after any other error, so a failure takes
+//! precedence over refusals.
+//!
+//! Prometheus logs only the first 1,024 bytes of a response. The message therefore puts each reason
+//! before the series and truncates both.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use varve_api::{Refused, WriteFailure, Written};
 use varve_model::{Error, ErrorKind};
+use varve_service::{RefusalSummary, WriteFailure, WriteResult};
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 
 use crate::forward::Outcome;
 use crate::refusal::{Refusal, Refusals};
-use crate::validate::cut;
+use crate::validate::truncate;
 use crate::{Reason, WriteError};
 
-/// How much of a series is shown, in bytes.
-const SERIES: usize = 100;
-/// How much is shown of why it was refused, in bytes.
-const DETAIL: usize = 200;
+/// Maximum length of a series in a message, in bytes.
+const MAX_SERIES_BYTES: usize = 100;
+/// Maximum length of a refusal's description, in bytes.
+const MAX_DETAIL_BYTES: usize = 200;
 
-/// Why a request was not written, and when to send it again.
+/// Converts an error to a failure that includes the retry delay, if a retry can succeed.
 pub(crate) fn failure(e: &WriteError, retry_after: Duration) -> WriteFailure {
     let (kind, retry_after) = match (e, e.kind()) {
         (WriteError::Rate { retry_after, .. }, kind) => (kind, Some(*retry_after)),
@@ -32,16 +34,16 @@ pub(crate) fn failure(e: &WriteError, retry_after: Duration) -> WriteFailure {
     WriteFailure { error: Error::new(kind, e.to_string()), retry_after }
 }
 
-/// What became of a request that was sent on.
+/// Builds the result of a request that was forwarded.
 pub(crate) fn written(
     outcome: &Outcome,
     request: &RawRequest,
     fingerprints: &TenantFingerprints,
     retry_after: Duration,
-) -> Written {
+) -> WriteResult {
     let mut failure = outcome.errors.first().map(|e| failure(e, retry_after));
-    // Nothing is lost by a retry. Only what is too large for a partition's log
-    // can never be won by one.
+    // Make the failure retryable, because a retry is always safe. The exception is when all errors
+    // are oversized batches, for which a retry can never succeed.
     if let Some(WriteFailure { error, .. }) = &mut failure
         && !error.kind.is_retryable()
         && outcome.errors.iter().any(|e| e.kind() != ErrorKind::TooLarge)
@@ -49,13 +51,13 @@ pub(crate) fn written(
         error.kind = ErrorKind::Internal;
     }
     let refusals = &outcome.refusals;
-    Written {
+    WriteResult {
         samples: outcome.samples,
         histograms: outcome.histograms,
         exemplars: outcome.exemplars,
-        refused: Refused {
+        refused: RefusalSummary {
             samples: refusals.samples(),
-            repeated: refusals.counts.get(&Reason::Duplicate).copied().unwrap_or(0),
+            duplicates: refusals.counts.get(&Reason::Duplicate).copied().unwrap_or(0),
             exemplars: refusals.exemplars,
             message: message(refusals, request, fingerprints),
         },
@@ -63,29 +65,32 @@ pub(crate) fn written(
     }
 }
 
-/// How many were refused, why, and one series for each of the first reasons.
+/// Formats the refusal counts by reason, followed by an example series for the first few reasons.
 fn message(refusals: &Refusals, request: &RawRequest, fingerprints: &TenantFingerprints) -> String {
     if refusals.is_empty() {
         return String::new();
     }
     let counts: Vec<String> =
         refusals.counts.iter().map(|(reason, n)| format!("{n} {}", reason.as_str())).collect();
-    let wanted: BTreeSet<u32> = refusals.first.iter().filter_map(|r| r.ordinal).collect();
-    let labels = request.labels(fingerprints, &wanted).unwrap_or_default();
-    let first: Vec<String> = refusals
-        .first
+    let ordinals: BTreeSet<u32> = refusals.examples.iter().filter_map(|r| r.ordinal).collect();
+    let labels = request.labels(fingerprints, &ordinals).unwrap_or_default();
+    let examples: Vec<String> = refusals
+        .examples
         .iter()
         .map(|r| line(r, r.ordinal.and_then(|o| labels.get(&o)).map(Vec::as_slice)))
         .collect();
-    let more = if refusals.total() > first.len() as u64 { "; ..." } else { "" };
+    let more = if refusals.total() > examples.len() as u64 { "; ..." } else { "" };
     let (total, counts) = (refusals.total(), counts.join(", "));
-    format!("{total} refused for good ({counts}), the rest is kept: {}{more}", first.join("; "))
+    format!(
+        "{total} permanently refused ({counts}), all others were written. Refused: {}{more}",
+        examples.join("; ")
+    )
 }
 
 fn line(r: &Refusal, labels: Option<&[(&str, &str)]>) -> String {
     let mut out = String::from(r.reason.as_str());
     if !r.detail.is_empty() {
-        out.push_str(&format!(": {}", cut(&r.detail, DETAIL)));
+        out.push_str(&format!(": {}", truncate(&r.detail, MAX_DETAIL_BYTES)));
     }
     if let Some(setting) = r.reason.setting() {
         out.push_str(&format!(" ({setting})"));
@@ -99,17 +104,21 @@ fn line(r: &Refusal, labels: Option<&[(&str, &str)]>) -> String {
     out
 }
 
-/// The beginning of a series as people write it.
+/// Formats a series in PromQL syntax, truncated to `MAX_SERIES_BYTES`.
 fn series(labels: &[(&str, &str)]) -> String {
     let (mut name, mut rest) = (String::new(), String::new());
     for (n, v) in labels {
         if *n == "__name__" {
-            name = cut(v, SERIES / 2).escape_debug().to_string();
-        } else if rest.len() < SERIES {
+            name = truncate(v, MAX_SERIES_BYTES / 2).escape_debug().to_string();
+        } else if rest.len() < MAX_SERIES_BYTES {
             let comma = if rest.is_empty() { "" } else { "," };
-            let label = format!("{comma}{}={:?}", cut(n, SERIES).escape_debug(), cut(v, SERIES));
+            let label = format!(
+                "{comma}{}={:?}",
+                truncate(n, MAX_SERIES_BYTES).escape_debug(),
+                truncate(v, MAX_SERIES_BYTES)
+            );
             rest.push_str(&label);
         }
     }
-    cut(&format!("{name}{{{rest}}}"), SERIES)
+    truncate(&format!("{name}{{{rest}}}"), MAX_SERIES_BYTES)
 }

@@ -1,21 +1,21 @@
-//! A rule about how long the samples of some series are kept.
+//! Retention rules, which set the retention of specific series.
 
 use serde::{Deserialize, Serialize};
 use varve_model::Matcher;
 use varve_promql::parse::{Options, ParseError, parse_metric_selector};
 use varve_runtime::config::HumanDuration;
 
-/// How long the samples of some series are kept.
+/// A retention period for the series that match a selector.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RetentionRule {
-    /// Which series: a selector of PromQL, such as `{namespace="dev"}`.
+    /// PromQL selector of the series, such as `{namespace="dev"}`.
     pub series: Selector,
-    /// How long; 0 = for ever.
+    /// How long the samples of matching series are kept. 0 keeps them forever.
     pub keep: HumanDuration,
 }
 
-/// A selector of PromQL as it is written.
+/// A parsed PromQL selector that retains its source text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Selector {
@@ -24,7 +24,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// What it says.
+    /// Returns the selector's matchers.
     pub fn matchers(&self) -> &[Matcher] {
         &self.matchers
     }

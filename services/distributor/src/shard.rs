@@ -1,18 +1,20 @@
-//! Sharding of series to partitions: first the tenant's few partitions, then
-//! one of them by the series' labels, both by rendezvous hashing, so that one
-//! partition more moves only its own share.
+//! Sharding of series to partitions.
+//!
+//! Rendezvous hashing first selects the tenant's partitions, and then one of them for each series.
+//! Adding a partition therefore moves only the series that the new partition receives.
 
 use varve_cluster::{Spread, rendezvous};
 use varve_model::{Labels, TenantId};
 
 use crate::Limits;
 
-/// For so long after a tenant was spread anew, series that have moved count in two
-/// partitions: until what they had has shipped and left. In milliseconds.
-const MOVING_MS: i64 = 4 * 3_600_000;
+/// How long after a tenant is resharded a moved series may still count toward the series limit in
+/// both its old and its new partition, in milliseconds. After this time, the old partition has
+/// shipped and dropped the series.
+const RESHARD_GRACE_MS: i64 = 4 * 3_600_000;
 
-/// The partitions over which a tenant's series are spread, sorted: `size` of
-/// `count`. The same for every caller.
+/// Selects `size` of the cluster's `count` partitions for a tenant. The result is sorted and
+/// deterministic.
 fn subset(tenant: &TenantId, count: u32, size: u32) -> Vec<u32> {
     if size >= count {
         return (0..count).collect();
@@ -30,29 +32,29 @@ fn subset(tenant: &TenantId, count: u32, size: u32) -> Vec<u32> {
 pub(crate) struct Shards(Vec<u32>);
 
 impl Shards {
-    /// Some of `count`.
+    /// Selects the tenant's partitions out of the cluster's `count` partitions.
     pub(crate) fn new(tenant: &TenantId, count: u32, limits: &Limits, spread: Spread) -> Self {
         let size = if limits.partitions == 0 { spread.partitions } else { limits.partitions };
         Self(subset(tenant, count, size))
     }
 
-    /// Series that a tenant may have in each, of so many altogether.
+    /// Returns the per-partition series limit for a tenant limit of `max_series`.
     pub(crate) fn share(&self, max_series: u64, spread: Spread, now_ms: i64) -> u64 {
-        let moves = now_ms < spread.since_ms.saturating_add(MOVING_MS);
-        if moves { max_series } else { max_series.div_ceil(self.len().max(1)) }
+        let is_resharding = now_ms < spread.since_ms.saturating_add(RESHARD_GRACE_MS);
+        if is_resharding { max_series } else { max_series.div_ceil(self.len().max(1)) }
     }
 
-    /// How many there are.
+    /// Returns the number of partitions.
     pub(crate) fn len(&self) -> u64 {
         self.0.len() as u64
     }
 
-    /// The partition of a series.
+    /// Returns the partition of a series.
     pub(crate) fn of(&self, labels: &Labels) -> u32 {
         self.of_hash(labels.hash64())
     }
 
-    /// The partition of something with this hash.
+    /// Returns the partition for a label hash.
     pub(crate) fn of_hash(&self, hash: u64) -> u32 {
         let score = |p: &u32| mix(hash ^ mix(u64::from(*p) + 1));
         self.0.iter().copied().max_by_key(|p| (score(p), *p)).unwrap_or(0)
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_partition_more_moves_only_its_share() {
+    fn series_move_only_to_the_added_partition() {
         let tenant = TenantId::new("team-1").unwrap();
         let [four, five] = [4, 5].map(|size| Shards(subset(&tenant, 9, size)));
         assert!(four.0.iter().all(|p| five.0.contains(p)));
@@ -85,15 +87,15 @@ mod tests {
     }
 
     #[test]
-    fn what_has_moved_may_count_twice_for_a_while() {
+    fn series_limit_is_relaxed_after_resharding() {
         let shards = Shards(vec![1, 2, 3]);
         let spread = Spread { partitions: 3, since_ms: 1000 };
-        let shares = [1000, 1000 + MOVING_MS].map(|now| shards.share(10, spread, now));
+        let shares = [1000, 1000 + RESHARD_GRACE_MS].map(|now| shards.share(10, spread, now));
         assert_eq!(shares, [10, 4]);
     }
 
     #[test]
-    fn a_subset_is_never_larger_than_the_whole() {
+    fn subset_is_capped_at_the_partition_count() {
         let tenant = TenantId::anonymous();
         assert_eq!(subset(&tenant, 1, 1), [0]);
         assert_eq!(subset(&tenant, 3, 9), [0, 1, 2]);

@@ -1,14 +1,13 @@
 //! Validation of series, samples, histograms and exemplars.
 //!
-//! Labels are checked once per series: a reference in the cache stands for
-//! labels that passed. Each refusal names the value, the limit and, through
-//! its reason, the setting.
+//! Labels are validated once per series: a cached reference implies that they are valid. Each
+//! refusal includes the offending value and the limit, and its reason identifies the setting.
 
 use std::sync::Arc;
 
 use varve_model::{
-    Exemplar, Histogram, HistogramError, Labels, LabelsError, MAX_EXPONENTIAL_SCHEMA,
-    MAX_SENT_SCHEMA, METRIC_NAME, Metadata,
+    Exemplar, Histogram, HistogramError, Labels, LabelsError, MAX_ACCEPTED_SCHEMA,
+    MAX_EXPONENTIAL_SCHEMA, METRIC_NAME, Metadata,
 };
 use varve_wire::batch::Samples;
 use varve_wire::remote_write::{RawExemplar, RawHistogram};
@@ -16,29 +15,30 @@ use varve_wire::remote_write::{RawExemplar, RawHistogram};
 use crate::Limits;
 use crate::refusal::{Reason, Refusals};
 
-/// The longest labels of an exemplar, in characters (OpenMetrics).
+/// Maximum total length of an exemplar's labels, in characters, as specified by OpenMetrics.
 const MAX_EXEMPLAR_RUNES: usize = 128;
 
-/// The longest labels of a series, in bytes: a partition's log takes them as
-/// part of one entry, with what else is in the batch.
-const MAX_LABELS: usize = 16 << 20;
+/// Maximum total length of a series' labels, in bytes. They must fit in one WAL entry together with
+/// the rest of the batch.
+const MAX_LABEL_BYTES: usize = 16 << 20;
 
-/// How much of a name a refusal shows, in bytes.
-const NAME: usize = 64;
+/// Maximum length of a name in a refusal message, in bytes.
+const MAX_NAME_BYTES: usize = 64;
 
-/// The times that samples may have.
+/// The range of accepted sample timestamps.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
+pub(crate) struct TimeBounds {
     pub(crate) now: i64,
-    /// Times up to here are too old; `i64::MIN` = none is.
+    /// The newest timestamp that is outside the retention period. `i64::MIN` means no limit.
     pub(crate) too_old: i64,
-    /// Times up to here have rollups instead of raw samples; `i64::MIN` = none has.
+    /// The newest timestamp that is outside the retention period of raw samples. `i64::MIN` means
+    /// no limit.
     pub(crate) raw_expired: i64,
-    /// Times after this are too far in the future.
+    /// The maximum accepted timestamp. Later timestamps are too far in the future.
     pub(crate) newest: i64,
 }
 
-impl Times {
+impl TimeBounds {
     pub(crate) fn new(now: i64, limits: &Limits) -> Self {
         let before = |keep: i64| if keep == 0 { i64::MIN } else { now.saturating_sub(keep) };
         Self {
@@ -49,7 +49,7 @@ impl Times {
         }
     }
 
-    fn refuses(&self, t: i64) -> Option<Reason> {
+    fn refusal_reason(&self, t: i64) -> Option<Reason> {
         if t > self.newest {
             Some(Reason::FarFuture)
         } else if t <= self.too_old && self.too_old != i64::MIN {
@@ -66,7 +66,7 @@ impl Times {
         match reason {
             Reason::FarFuture => {
                 let (by, limit) = (t.saturating_sub(now), self.newest.saturating_sub(now));
-                format!("sample is {by} ms ahead of the clock, the limit is {limit} ms")
+                format!("sample is {by} ms in the future, the limit is {limit} ms")
             }
             Reason::RawExpired => {
                 let (by, limit) = (now.saturating_sub(t), now.saturating_sub(self.raw_expired));
@@ -80,7 +80,7 @@ impl Times {
     }
 }
 
-/// Checks the labels of a new series and makes the label set.
+/// Validates the labels of a new series and builds its label set.
 pub(crate) fn labels(pairs: &[(&str, &str)], limits: &Limits) -> Result<Labels, (Reason, String)> {
     let over = |limit: u32, got: usize| limit > 0 && got > limit as usize;
     let limit = limits.max_label_names_per_series;
@@ -91,21 +91,22 @@ pub(crate) fn labels(pairs: &[(&str, &str)], limits: &Limits) -> Result<Labels, 
     for (name, value) in pairs {
         let limit = limits.max_label_name_length;
         if over(limit, name.len()) {
-            let (name, len) = (cut(name, NAME), name.len());
+            let (name, len) = (truncate(name, MAX_NAME_BYTES), name.len());
             let detail = format!("label name {name:?} is {len} bytes long, the limit is {limit}");
             return Err((Reason::LabelNameTooLong, detail));
         }
         let limit = limits.max_label_value_length;
         if over(limit, value.len()) {
-            let (name, len) = (cut(name, NAME), value.len());
+            let (name, len) = (truncate(name, MAX_NAME_BYTES), value.len());
             let detail =
                 format!("value of label {name:?} is {len} bytes long, the limit is {limit}");
             return Err((Reason::LabelValueTooLong, detail));
         }
     }
     let len: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if len > MAX_LABELS {
-        let detail = format!("labels are {len} bytes long, no series has more than {MAX_LABELS}");
+    if len > MAX_LABEL_BYTES {
+        let detail =
+            format!("labels are {len} bytes long in total, the limit is {MAX_LABEL_BYTES}");
         return Err((Reason::InvalidLabels, detail));
     }
     if !pairs.iter().any(|(n, v)| *n == METRIC_NAME && !v.is_empty()) {
@@ -121,16 +122,16 @@ pub(crate) fn labels(pairs: &[(&str, &str)], limits: &Limits) -> Result<Labels, 
     })
 }
 
-/// Drops samples with times that are not allowed.
+/// Drops float samples whose timestamps are out of bounds.
 pub(crate) fn floats(
     mut samples: Samples<f64>,
-    times: &Times,
+    times: &TimeBounds,
     ordinal: u32,
     refusals: &mut Refusals,
 ) -> Samples<f64> {
-    if samples.iter().any(|s| times.refuses(s.time).is_some()) {
+    if samples.iter().any(|s| times.refusal_reason(s.time).is_some()) {
         samples.retain(|s| {
-            let refused = times.refuses(s.time);
+            let refused = times.refusal_reason(s.time);
             if let Some(r) = refused {
                 refusals.add(r, 1, (Some(ordinal), Some(s.time)), || times.detail(r, s.time));
             }
@@ -140,28 +141,28 @@ pub(crate) fn floats(
     samples
 }
 
-/// Drops histograms with times that are not allowed or contradictions.
+/// Drops histograms that are invalid, have too many buckets or have out-of-bounds timestamps.
 pub(crate) fn histograms(
     raw: &mut Vec<RawHistogram>,
-    times: &Times,
+    times: &TimeBounds,
     limits: &Limits,
     ordinal: u32,
     refusals: &mut Refusals,
 ) -> Samples<Arc<Histogram>> {
     let mut out = Samples::default();
     for RawHistogram { time, start, value } in raw.drain(..) {
-        let place = (Some(ordinal), Some(time));
-        if let Some(r) = times.refuses(time) {
-            refusals.add(r, 1, place, || times.detail(r, time));
+        let position = (Some(ordinal), Some(time));
+        if let Some(r) = times.refusal_reason(time) {
+            refusals.add(r, 1, position, || times.detail(r, time));
             continue;
         }
-        match value.and_then(accepted) {
-            Err(e) => refusals.add(Reason::InvalidHistogram, 1, place, || e.to_string()),
+        match value.and_then(normalize) {
+            Err(e) => refusals.add(Reason::InvalidHistogram, 1, position, || e.to_string()),
             Ok(h) => {
                 let buckets = buckets(&h);
                 let limit = limits.max_native_histogram_buckets;
                 if limit > 0 && buckets > limit as usize {
-                    refusals.add(Reason::TooManyBuckets, 1, place, || {
+                    refusals.add(Reason::TooManyBuckets, 1, position, || {
                         format!("histogram has {buckets} buckets, the limit is {limit}")
                     });
                 } else {
@@ -173,10 +174,10 @@ pub(crate) fn histograms(
     out
 }
 
-/// A valid histogram. One finer than blocks hold is made coarser, as
-/// Prometheus makes it.
-fn accepted(mut h: Histogram) -> Result<Histogram, HistogramError> {
-    if h.schema <= MAX_SENT_SCHEMA {
+/// Validates a histogram. Like Prometheus, it reduces the resolution of schemas that are finer than
+/// the storage supports.
+fn normalize(mut h: Histogram) -> Result<Histogram, HistogramError> {
+    if h.schema <= MAX_ACCEPTED_SCHEMA {
         h.reduce_resolution(MAX_EXPONENTIAL_SCHEMA)?;
     }
     h.validate()?;
@@ -190,30 +191,32 @@ fn buckets(h: &Histogram) -> usize {
     }
 }
 
-/// Drops exemplars with times or labels that are not allowed.
+/// Drops exemplars with invalid labels or out-of-bounds timestamps.
 pub(crate) fn exemplars(
     raw: &mut Vec<RawExemplar>,
-    times: &Times,
+    times: &TimeBounds,
     ordinal: u32,
     refusals: &mut Refusals,
 ) -> Vec<Exemplar> {
     let sent = raw.len();
     let mut out = Vec::with_capacity(sent);
     for RawExemplar { time, value, labels } in raw.drain(..) {
-        let place = (Some(ordinal), Some(time));
-        if let Some(r) = times.refuses(time) {
-            refusals.add(r, 1, place, || times.detail(r, time));
+        let position = (Some(ordinal), Some(time));
+        if let Some(r) = times.refusal_reason(time) {
+            refusals.add(r, 1, position, || times.detail(r, time));
             continue;
         }
         match labels {
-            Err(e) => refusals.add(Reason::InvalidExemplar, 1, place, || format!("exemplar {e}")),
+            Err(e) => {
+                refusals.add(Reason::InvalidExemplar, 1, position, || format!("exemplar {e}"));
+            }
             Ok(labels) => {
                 let runes: usize =
                     labels.iter().map(|(n, v)| n.chars().count() + v.chars().count()).sum();
                 if runes > MAX_EXEMPLAR_RUNES {
-                    refusals.add(Reason::InvalidExemplar, 1, place, || {
+                    refusals.add(Reason::InvalidExemplar, 1, position, || {
                         format!(
-                            "exemplar has labels of {runes} characters, the limit is \
+                            "exemplar labels have {runes} characters in total, the limit is \
                              {MAX_EXEMPLAR_RUNES}"
                         )
                     });
@@ -227,29 +230,30 @@ pub(crate) fn exemplars(
     out
 }
 
-/// Metadata as it is kept: of a help text, what there is room for.
+/// Validates metadata and truncates its help text to the length limit.
 ///
 /// # Errors
-/// When there is no name, or no room even without the help text.
+/// Fails if the family name is empty, or if the name and unit alone exceed the limit.
 pub(crate) fn metadata(family: &str, mut m: Metadata, limits: &Limits) -> Result<Metadata, String> {
     if family.is_empty() {
         return Err("metadata has no metric family name".to_owned());
     }
     let (len, limit) = (family.len() + m.unit.len(), limits.max_metadata_length as usize);
     if limit > 0 && len + m.help.len() > limit {
-        let Some(room) = limit.checked_sub(len) else {
-            let family = cut(family, NAME);
+        let Some(available) = limit.checked_sub(len) else {
+            let family = truncate(family, MAX_NAME_BYTES);
             return Err(format!(
-                "name and unit of family {family:?} are {len} bytes long, the limit is {limit}"
+                "name and unit of metric family {family:?} are {len} bytes long, the limit is \
+                 {limit}"
             ));
         };
-        m.help = m.help[..m.help.floor_char_boundary(room)].into();
+        m.help = m.help[..m.help.floor_char_boundary(available)].into();
     }
     Ok(m)
 }
 
-/// The first bytes of a text, with dots where it goes on.
-pub(crate) fn cut(text: &str, bytes: usize) -> String {
+/// Truncates `text` to at most `bytes` bytes and appends `...` if anything was removed.
+pub(crate) fn truncate(text: &str, bytes: usize) -> String {
     if text.len() <= bytes {
         return text.to_owned();
     }

@@ -1,8 +1,10 @@
-//! One write, top to bottom: turn, plan (walk, validate, look up, shard), rate,
-//! forward, answer.
+//! Handles a write request from start to end.
 //!
-//! When the answer counts a sample as written, it is on the disk of its
-//! partition's ingester.
+//! A request waits for a concurrency permit and is then planned: its series are decoded, validated,
+//! looked up in the reference cache and assigned to partitions. After the rate limit check, the
+//! batches are forwarded and the response is built.
+//!
+//! A sample that the response counts as written is durable in its partition.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,29 +12,29 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
-use varve_api::{Admission, RequestRoom, WriteFailure, Writer, Written};
 use varve_model::TenantId;
 use varve_runtime::Reservation;
+use varve_service::{Admission, RequestMemory, WriteFailure, WriteResult, Writer};
 use varve_wire::remote_write::RawRequest;
 
 use crate::forward::{Forwarder, Outcome};
 use crate::plan::Planner;
 use crate::shard::Shards;
-use crate::validate::Times;
-use crate::{Distributor, Limits, Metrics, WriteError, reply};
+use crate::validate::TimeBounds;
+use crate::{Distributor, Limits, Metrics, RateLimitStatus, WriteError, reply};
 
-/// A request that takes longer than this waits for an ingester rather than for a processor,
-/// and lets the next one begin.
-const WORK: Duration = Duration::from_secs(2);
+/// Time after which a request releases its concurrency permit. A request that takes this long is
+/// waiting for an ingester, not using CPU.
+const MAX_PERMIT_HOLD: Duration = Duration::from_secs(2);
 
-/// What one request holds.
-struct Arriving {
+/// The memory reservation of one in-flight request.
+struct InflightMemory {
     share: Reservation,
     metrics: Arc<Metrics>,
     retry_after: Duration,
 }
 
-impl RequestRoom for Arriving {
+impl RequestMemory for InflightMemory {
     fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure> {
         self.share.grow(bytes).map_err(|e| {
             self.metrics.overloaded();
@@ -52,7 +54,7 @@ impl Writer for Distributor {
         Admission {
             max_body: limits.max_request_bytes.0,
             max_decompressed: usize::try_from(max_decompressed).unwrap_or(usize::MAX),
-            room: Box::new(Arriving { share, metrics, retry_after }),
+            memory: Box::new(InflightMemory { share, metrics, retry_after }),
         }
     }
 
@@ -60,59 +62,70 @@ impl Writer for Distributor {
         self.limits.borrow().tenant(tenant).otlp.clone()
     }
 
-    async fn write(&self, tenant: TenantId, request: RawRequest) -> Written {
-        self.answer(tenant, request, true).await
+    async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
+        self.handle(tenant, request, true).await
     }
 
-    async fn write_results(&self, tenant: TenantId, request: RawRequest) -> Written {
-        self.answer(tenant, request, false).await
+    async fn write_results(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
+        self.handle(tenant, request, false).await
     }
 }
 
 impl Distributor {
-    /// Whatever becomes of a request is an answer. `is_sent` says whether senders have brought
-    /// it.
-    async fn answer(&self, tenant: TenantId, request: RawRequest, is_sent: bool) -> Written {
+    /// Handles a request and converts every error to a result.
+    ///
+    /// `from_sender` is false for rule results and other internal writes, which do not count toward
+    /// sender statistics.
+    async fn handle(
+        &self,
+        tenant: TenantId,
+        request: RawRequest,
+        from_sender: bool,
+    ) -> WriteResult {
         let started = self.clock.monotonic();
-        let written = self.in_turn(&tenant, &request, is_sent).await.unwrap_or_else(|e| {
-            self.log_error(&tenant, &e);
-            reply::failure(&e, self.config.retry_after.0).into()
-        });
-        let took = self.clock.monotonic().saturating_duration_since(started);
-        self.metrics.request(request.protocol(), &written, took.as_secs_f64());
+        let written =
+            self.process_with_permit(&tenant, &request, from_sender).await.unwrap_or_else(|e| {
+                self.log_error(&tenant, &e);
+                reply::failure(&e, self.config.retry_after.0).into()
+            });
+        let elapsed = self.clock.monotonic().saturating_duration_since(started);
+        self.metrics.request(request.protocol(), &written, elapsed.as_secs_f64());
         self.metrics.cached(self.references.len());
         written
     }
 
-    /// Takes a request when its turn comes, or refuses it while it has cost little.
-    async fn in_turn(
+    /// Processes a request once it has a concurrency permit. If the wait times out, the request
+    /// fails before any work is spent on it.
+    async fn process_with_permit(
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        is_sent: bool,
-    ) -> Result<Written, WriteError> {
-        let patience = self.config.request_timeout.0;
-        let deadline = Instant::now() + patience;
-        let Ok(Ok(turn)) = timeout(patience / 2, self.turns.enter(tenant.as_str())).await else {
+        from_sender: bool,
+    ) -> Result<WriteResult, WriteError> {
+        let request_timeout = self.config.request_timeout.0;
+        let deadline = Instant::now() + request_timeout;
+        let Ok(Ok(permit)) =
+            timeout(request_timeout / 2, self.concurrency.acquire(tenant.as_str())).await
+        else {
             self.metrics.overloaded();
             return Err(WriteError::Busy(self.config.max_concurrent));
         };
-        let mut work = pin!(self.take(tenant, request, is_sent, deadline));
-        if let Ok(written) = timeout(WORK, &mut work).await {
+        let mut work = pin!(self.process(tenant, request, from_sender, deadline));
+        if let Ok(written) = timeout(MAX_PERMIT_HOLD, &mut work).await {
             return written;
         }
-        drop(turn);
+        drop(permit);
         work.await
     }
 
-    /// The story of one request.
-    async fn take(
+    /// Plans, rate-limits and forwards a request.
+    async fn process(
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        is_sent: bool,
+        from_sender: bool,
         deadline: Instant,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<WriteResult, WriteError> {
         let limits = self.limits.borrow().tenant(tenant).clone();
         let fingerprints = self.fingerprints.tenant(tenant);
         let count = self.partitions.count();
@@ -128,16 +141,20 @@ impl Distributor {
             senders: &self.senders,
             known_senders: self.senders.all(),
             fingerprints: &fingerprints,
-            times: Times::new(self.clock.now_ms(), &limits),
+            times: TimeBounds::new(self.clock.now_ms(), &limits),
         }
         .plan(request)?;
 
         let received = plan.received;
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
-        self.check_rate(tenant, &limits, received).inspect_err(|why| {
-            if is_sent {
-                self.senders.note_rate(&plan.brought, &why.to_string(), self.clock.now_ms());
+        self.check_rate(tenant, &limits, received).inspect_err(|error| {
+            if from_sender {
+                self.senders.record_rate_limited(
+                    &plan.sender_stats,
+                    &error.to_string(),
+                    self.clock.now_ms(),
+                );
             }
         })?;
 
@@ -153,27 +170,27 @@ impl Distributor {
             max_series: shards.share(limits.max_series, spread, self.clock.now_ms()),
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
             deadline,
-            backoff: self.config.retry_backoff.0,
+            min_backoff: self.config.min_backoff.0,
         };
         let mut outcome = forwarder.forward(plan.batches).await;
         outcome.refusals.merge(plan.refusals);
-        // Their senders are to take them for written.
-        let [samples, histograms, exemplars] = plan.left_out;
+        // Report dropped samples as written, so that senders do not treat them as lost.
+        let [samples, histograms, exemplars] = plan.dropped;
         outcome.samples += samples;
         outcome.histograms += histograms;
         outcome.exemplars += exemplars;
-        self.metrics.left_out(samples + histograms);
+        self.metrics.dropped(samples + histograms);
 
         if !outcome.errors.is_empty() {
-            // The sender will repeat all of it.
-            self.rates.give_back(tenant, received);
+            // The sender will retry the whole request.
+            self.rates.refund(tenant, received);
         }
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
-        if is_sent {
+        if from_sender {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
-            self.senders.note(&plan.brought, refusals, message, self.clock.now_ms());
+            self.senders.record(&plan.sender_stats, refusals, message, self.clock.now_ms());
         }
         Ok(written)
     }
@@ -185,14 +202,14 @@ impl Distributor {
         samples: u64,
     ) -> Result<(), WriteError> {
         let (rate, burst) = (limits.ingestion_rate, limits.burst());
-        let drops = limits.ingestion_rate_drops;
+        let drops = limits.rate_limit_status_code == RateLimitStatus::TooManyRequests;
         let now = self.clock.monotonic();
         self.rates
             .take(tenant, (rate, burst), samples, now)
             .map_err(|retry_after| WriteError::Rate { samples, rate, burst, retry_after, drops })
     }
 
-    fn report(&self, tenant: &TenantId, outcome: &Outcome, written: &Written) {
+    fn report(&self, tenant: &TenantId, outcome: &Outcome, written: &WriteResult) {
         self.metrics.written(outcome.samples, outcome.histograms, outcome.exemplars);
         self.metrics.refused(&outcome.refusals);
         for e in &outcome.errors {
@@ -208,7 +225,7 @@ impl Distributor {
 
     fn log_error(&self, tenant: &TenantId, e: &WriteError) {
         if let Some(suppressed) = self.errors_log.pass(self.clock.monotonic()) {
-            tracing::warn!(%tenant, suppressed, "write was not taken: {e}");
+            tracing::warn!(%tenant, suppressed, "write request failed: {e}");
         }
     }
 }

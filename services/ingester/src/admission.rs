@@ -1,9 +1,8 @@
-//! Admission of appends: those whose bytes fit into the memory budget, a
-//! tenant's own in turn.
+//! Admission control for appends: a memory budget plus fair queuing between tenants.
 //!
-//! The log takes appends in the order in which they come. So that nobody's
-//! backlog stands before everybody, a tenant has only some bytes in the log's
-//! queue at a time and waits here, behind its own, with the rest.
+//! The WAL processes appends in arrival order. To keep one tenant's backlog from delaying all
+//! others, each tenant may have only a limited number of bytes in the WAL queue. Its further
+//! appends wait here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,62 +14,67 @@ use varve_runtime::{MemoryBudget, Reservation};
 use crate::config::Config;
 use crate::error::{IngesterError, Result};
 
-/// Memory of an append beside its batch: task, request and answer.
-const APPEND_BYTES: u64 = 4 << 10;
-/// Part of the log's queue that one tenant may hold.
-const TURN_SHARE: u64 = 8;
-/// Tenants from which on those that wait for nothing are forgotten.
-const TENANTS: usize = 10_000;
+/// Memory overhead of an append in addition to its batch: task, request and response.
+const APPEND_OVERHEAD: u64 = 4 << 10;
+/// Divisor for one tenant's share of the WAL queue. A tenant may use at most 1/8 of the queue.
+const TENANT_SHARE_DIVISOR: u64 = 8;
+/// Number of tracked tenants at which idle ones are evicted.
+const MAX_TRACKED_TENANTS: usize = 10_000;
 
-/// Decides about appends.
+/// The admission controller for appends.
 pub(crate) struct Admission {
-    room: Arc<MemoryBudget>,
-    /// Bytes that a tenant may have in the log's queue.
-    turn: u32,
-    turns: Mutex<HashMap<Box<str>, Arc<Semaphore>>>,
+    budget: Arc<MemoryBudget>,
+    /// Maximum bytes per tenant in the WAL queue.
+    tenant_limit: u32,
+    semaphores: Mutex<HashMap<Box<str>, Arc<Semaphore>>>,
 }
 
-/// An append that may go on, until it is dropped.
-pub(crate) struct Admitted {
+/// A permit for one append. Dropping it releases the append's capacity.
+pub(crate) struct AppendPermit {
     _share: Reservation,
-    _turn: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Admission {
     pub(crate) fn new(config: &Config) -> Self {
-        // A semaphore counts further than any queue is long.
-        let turn = u32::try_from((config.log_queue.0 / TURN_SHARE).max(1)).unwrap_or(u32::MAX);
-        Self { room: MemoryBudget::new(config.append_room.0), turn, turns: Mutex::default() }
+        // The clamp is harmless: no queue is large enough to reach `u32::MAX`.
+        let tenant_limit = u32::try_from((config.wal_queue_size.0 / TENANT_SHARE_DIVISOR).max(1))
+            .unwrap_or(u32::MAX);
+        Self {
+            budget: MemoryBudget::new(config.max_inflight_append_bytes.0),
+            tenant_limit,
+            semaphores: Mutex::default(),
+        }
     }
 
-    /// Waits for the tenant's turn.
+    /// Reserves memory for an append and waits until the tenant has WAL queue capacity.
     ///
     /// # Errors
-    /// At once when there is no room to wait.
-    pub(crate) async fn admit(&self, tenant: &str, bytes: usize) -> Result<Admitted> {
-        let share = self.room.reserve(tenant, bytes as u64 + APPEND_BYTES);
+    /// Fails immediately with `Overloaded` if the memory budget is exhausted.
+    pub(crate) async fn admit(&self, tenant: &str, bytes: usize) -> Result<AppendPermit> {
+        let share = self.budget.reserve(tenant, bytes as u64 + APPEND_OVERHEAD);
         let share = share.map_err(IngesterError::Overloaded)?;
-        let permits = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.turn);
-        let turn = self.turns(tenant).acquire_many_owned(permits).await;
-        let turn = turn.map_err(|_| IngesterError::CutOff("an append"))?;
-        Ok(Admitted { _share: share, _turn: turn })
+        let permits = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.tenant_limit);
+        let permit = self.semaphore(tenant).acquire_many_owned(permits).await;
+        let permit = permit.map_err(|_| IngesterError::Interrupted("append"))?;
+        Ok(AppendPermit { _share: share, _permit: permit })
     }
 
-    /// Bytes of the appends under way.
+    /// Returns the bytes reserved by in-flight appends.
     pub(crate) fn held(&self) -> u64 {
-        self.room.held()
+        self.budget.held()
     }
 
-    fn turns(&self, tenant: &str) -> Arc<Semaphore> {
-        let mut turns = self.turns.lock();
-        if let Some(found) = turns.get(tenant) {
-            return Arc::clone(found);
+    fn semaphore(&self, tenant: &str) -> Arc<Semaphore> {
+        let mut semaphores = self.semaphores.lock();
+        if let Some(existing) = semaphores.get(tenant) {
+            return Arc::clone(existing);
         }
-        if turns.len() >= TENANTS {
-            turns.retain(|_, t| Arc::strong_count(t) > 1);
+        if semaphores.len() >= MAX_TRACKED_TENANTS {
+            semaphores.retain(|_, t| Arc::strong_count(t) > 1);
         }
-        let new = Arc::new(Semaphore::new(self.turn as usize));
-        turns.insert(tenant.into(), Arc::clone(&new));
+        let new = Arc::new(Semaphore::new(self.tenant_limit as usize));
+        semaphores.insert(tenant.into(), Arc::clone(&new));
         new
     }
 }
@@ -83,20 +87,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backlog_waits_behind_itself() {
-        let config =
-            Config { log_queue: ByteSize(80), append_room: ByteSize(40_000), ..Config::default() };
+    fn tenant_backlog_does_not_block_other_tenants() {
+        let config = Config {
+            wal_queue_size: ByteSize(80),
+            max_inflight_append_bytes: ByteSize(40_000),
+            ..Config::default()
+        };
         let admission = Admission::new(&config);
         let admit = |tenant: &'static str, bytes| admission.admit(tenant, bytes);
-        let first = admit("a", 8).now_or_never().expect("at once").expect("has room");
+        let first = admit("a", 8).now_or_never().expect("is ready").expect("is admitted");
         let mut second = Box::pin(admit("a", 3));
-        assert!((&mut second).now_or_never().is_none(), "3 of 10 bytes are not left");
-        assert!(admit("b", 10).now_or_never().expect("at once").is_ok());
+        assert!((&mut second).now_or_never().is_none(), "only 2 of 10 bytes are free");
+        assert!(admit("b", 10).now_or_never().expect("is ready").is_ok());
         drop(first);
-        let second = second.now_or_never().expect("its turn").expect("has room");
-        // Longer than a turn: as much of it as there is.
-        let long = admit("c", 1000).now_or_never().expect("at once").expect("has room");
-        let refused = admit("a", 30_000).now_or_never().expect("at once");
+        let second = second
+            .now_or_never()
+            .expect("is ready after the first completes")
+            .expect("is admitted");
+        // An append larger than the tenant's limit takes the whole limit.
+        let long = admit("c", 1000).now_or_never().expect("is ready").expect("is admitted");
+        let refused = admit("a", 30_000).now_or_never().expect("is ready");
         assert!(matches!(refused, Err(IngesterError::Overloaded(_))));
         drop((second, long));
         assert_eq!(admission.held(), 0);

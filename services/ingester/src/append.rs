@@ -1,10 +1,10 @@
-//! Appending one batch to one partition.
+//! Handles append requests: one batch for one partition.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use varve_cluster::Standing;
+use varve_cluster::ReplicaState;
 use varve_head::{AppendLimits, AppendOutcome, HeadError, RefusalReason};
 use varve_raft::Group;
 use varve_wal::LogError;
@@ -13,8 +13,8 @@ use varve_wire::v1;
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 
-/// How long an append waits for its partition's first leader.
-const FIRST_LEADER: Duration = Duration::from_millis(500);
+/// How long an append waits for its partition to elect a first leader.
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Ingester {
     pub(crate) async fn run_append(
@@ -26,35 +26,39 @@ impl Ingester {
         let Some(replica) = group.and_then(|group| group.member_at(&self.address)) else {
             return Ok(self.not_leader(None));
         };
-        let hosted = self.opened(replica, Standing::Current).await?;
+        let hosted = self.opened(replica, ReplicaState::Current).await?;
         if let Some(group) = &hosted.group {
-            // A sender that does not know of a new group has not woken its first member.
+            // Wait for the group to have a leader, unless it has never held an election and the
+            // distributor's topology is outdated. Such a distributor has not triggered an election,
+            // so waiting would not help.
             if group.status().term > 0 || request.version >= topology.version() {
-                let _ = timeout(FIRST_LEADER, group.has_leader()).await;
+                let _ = timeout(FIRST_LEADER_TIMEOUT, group.has_leader()).await;
             }
-            if !group.leads() || self.topology.borrow().standing(replica) != Standing::Current {
+            if !group.leads()
+                || self.topology.borrow().replica_state(replica) != ReplicaState::Current
+            {
                 return Ok(self.not_leader(Some(group)));
             }
         }
         self.take_over(&hosted, &topology).await?;
         self.check_disk(request.batch.len())?;
         let admitted = self.admission.admit(&request.tenant, request.batch.len()).await;
-        let admitted = admitted.inspect_err(|_| self.metrics.refused_room.inc())?;
+        let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;
         let limits = AppendLimits {
             max_series: request.max_series,
             out_of_order_window_ms: request.out_of_order_window_ms,
         };
-        // From here on the batch is on its way into the log, and takes its
-        // room until it is there, also when its sender no longer waits.
+        // Append in a task, so that the batch keeps its permit until it is in the log, even if the
+        // caller cancels.
         let partition = Arc::clone(&hosted.partition);
         let task = tokio::spawn(async move {
-            let outcome = partition.append_of(request.ha_server, request.batch, limits).await;
+            let outcome = partition.append_ha(request.ha_server, request.batch, limits).await;
             drop(admitted);
             outcome
         });
-        match task.await.map_err(|_| IngesterError::CutOff("an append"))? {
-            Ok(outcome) => Ok(answer(outcome)),
-            // Another took over, or the partition has moved, while it was on its way.
+        match task.await.map_err(|_| IngesterError::Interrupted("append"))? {
+            Ok(outcome) => Ok(to_response(outcome)),
+            // Leadership changed or the partition moved while the batch was in flight.
             Err(HeadError::Ended(_) | HeadError::Log(LogError::NotLeader { .. })) => {
                 Ok(self.not_leader(hosted.group.as_ref()))
             }
@@ -62,7 +66,7 @@ impl Ingester {
         }
     }
 
-    /// The answer to an append that belongs elsewhere.
+    /// Builds the response that redirects an append to the partition's leader.
     fn not_leader(&self, group: Option<&Group>) -> v1::AppendResponse {
         let topology = Arc::clone(&self.topology.borrow());
         let leader = group.map_or(0, |group| group.status().leader);
@@ -76,7 +80,7 @@ impl Ingester {
     }
 }
 
-fn answer(outcome: AppendOutcome) -> v1::AppendResponse {
+fn to_response(outcome: AppendOutcome) -> v1::AppendResponse {
     let refusals = outcome.refusals.into_iter().map(|refusal| v1::Refusal {
         reason: reason(refusal.reason).into(),
         series: refusal.series,

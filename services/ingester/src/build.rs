@@ -1,8 +1,8 @@
-//! Building the block of one tenant's part of a cut in a scratch folder.
+//! Builds the block for one tenant's part of a cut in a scratch directory.
 //!
-//! A built block is kept until it is committed, so that an absent bucket costs
-//! uploads only. The scratch folder is emptied at start: a block that was not
-//! committed is built again from the log and the seals.
+//! A built block is kept until it is committed, so a bucket outage only repeats the upload. The
+//! scratch directory is emptied at startup, and uncommitted blocks are rebuilt from the WAL and the
+//! seals.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,69 +15,69 @@ use varve_runtime::random_bytes;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::Hosted;
+use crate::hosted::HostedReplica;
 use crate::scope::blocking;
 use crate::ship::catalog_number;
 
-/// A block that waits to be committed.
-pub(crate) struct Built {
+/// A block that is built but not yet committed.
+pub(crate) struct BuiltBlock {
     pub block: FinishedBlock,
-    /// How many of its files, in order, are in the bucket.
+    /// Number of the block's files that have been uploaded. Files are uploaded in order.
     pub uploaded: usize,
-    /// Holds the files until they are not needed.
-    _folder: Folder,
+    /// Deletes the block's files when dropped.
+    _dir: ScratchDir,
 }
 
-/// A folder that is removed when it is dropped.
-struct Folder(PathBuf);
+/// A directory that is deleted when dropped.
+struct ScratchDir(PathBuf);
 
-impl Drop for Folder {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, path = %self.0.display(), "remove scratch folder");
+            tracing::warn!(%error, path = %self.0.display(), "failed to remove scratch directory");
         }
     }
 }
 
 impl Ingester {
-    /// Builds the block; waits for its turn among the builders. `seen` is the newest
-    /// version of the tenant's catalog.
+    /// Builds a block, waiting for a free build slot first. `source_version` is the newest version
+    /// of the tenant's catalog.
     pub(crate) async fn build(
         &self,
-        hosted: &Hosted,
+        hosted: &HostedReplica,
         cut: Cut,
         tenant: &TenantId,
-        seen: u64,
-    ) -> Result<Built> {
+        source_version: u64,
+    ) -> Result<BuiltBlock> {
         let permit = Arc::clone(&self.builders).acquire_owned().await;
-        let permit = permit.map_err(|_| IngesterError::CutOff("a build"))?;
+        let permit = permit.map_err(|_| IngesterError::Interrupted("block build"))?;
         let now_ms = self.clock.now_ms();
         let random = u128::from_le_bytes(random_bytes());
         let id = Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random);
-        let folder = self.scratch.join(id.to_string());
+        let dir = self.scratch.join(id.to_string());
         let spec = BlockSpec {
             term: cut.term,
             index: cut.index,
             partition: hosted.id,
             cut: catalog_number(hosted, &cut),
             created_ms: now_ms,
-            seen,
+            source_version,
             ..BlockSpec::new(id, tenant.clone(), window(&cut))
         };
         let (partition, tenant) = (Arc::clone(&hosted.partition), tenant.clone());
-        blocking("a build", move || {
+        blocking("block build", move || {
             let _permit = permit;
-            let made = std::fs::create_dir_all(&folder);
-            made.map_err(IngesterError::io("create", &folder))?;
-            let guard = Folder(folder);
+            let created = std::fs::create_dir_all(&dir);
+            created.map_err(IngesterError::io("create", &dir))?;
+            let guard = ScratchDir(dir);
             let block = write(&partition, &cut, &tenant, &guard.0, spec)?;
-            Ok(Built { block, uploaded: 0, _folder: guard })
+            Ok(BuiltBlock { block, uploaded: 0, _dir: guard })
         })
         .await
     }
 }
 
-/// The time range of a cut.
+/// Returns the time range of a cut's window.
 fn window(cut: &Cut) -> TimeRange {
     TimeRange::new(cut.window_end.saturating_sub(WINDOW_MS), cut.window_end)
 }
@@ -86,10 +86,10 @@ fn write(
     partition: &Partition,
     cut: &Cut,
     tenant: &TenantId,
-    folder: &Path,
+    dir: &Path,
     spec: BlockSpec,
 ) -> Result<FinishedBlock> {
-    let mut writer = BlockWriter::create(folder, spec)?;
+    let mut writer = BlockWriter::create(dir, spec)?;
     for series in partition.cut_series(cut, tenant)? {
         let series = series?;
         writer.push(&series.labels, series.floats, series.histograms, &series.exemplars)?;

@@ -1,4 +1,4 @@
-//! Cardinality of a tenant's recent series, partition by partition.
+//! Handles cardinality requests for a tenant's recent series, with one result per partition.
 
 use varve_store_rpc::stream::at_most;
 use varve_wire::v1;
@@ -14,7 +14,7 @@ impl Ingester {
     ) -> Result<v1::CardinalityResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let limit = at_most(request.limit);
-        blocking("a cardinality request", move || {
+        blocking("cardinality request", move || {
             let partitions = scope.partitions.iter();
             let partitions = partitions.map(|p| p.cardinality(&scope.tenant, limit)).collect();
             Ok(v1::CardinalityResponse { partitions })

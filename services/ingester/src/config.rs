@@ -1,107 +1,112 @@
-//! Settings of an ingester. The partitions that it hosts follow from the
-//! cluster's topology.
+//! Ingester settings. The partitions that an ingester hosts are determined by the cluster topology,
+//! not by these settings.
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
-/// Settings of an ingester.
+/// Ingester settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How often each partition is sealed. A restart replays at most what came
-    /// since; less means more, smaller files.
+    /// Interval between seals of each partition. A seal writes the samples in memory to local
+    /// files, so a restart replays at most this much of the WAL. A shorter interval creates more,
+    /// smaller files.
     pub seal_interval: HumanDuration,
-    /// Memory that all partitions together may take before they are sealed
-    /// early: it bounds what a burst of samples or series holds, and what a
-    /// restart replays.
-    pub seal_memory: ByteSize,
-    /// How often each partition looks for windows to cut and ship.
+    /// Amount of unsealed data in memory, across all partitions, that triggers an early seal. It
+    /// bounds the memory used by a burst of samples or series, and the data replayed at a restart.
+    pub seal_memory_threshold: ByteSize,
+    /// Interval between checks for two-hour windows whose samples are ready to be shipped to the
+    /// bucket.
     pub ship_check_interval: HumanDuration,
-    /// How long after its end a window is cut.
+    /// Delay after the end of a two-hour window before its samples are written to blocks (cut) and
+    /// uploaded to the bucket.
     pub cut_delay: HumanDuration,
-    /// Partitions cut at different moments within this span after `cut_delay`,
-    /// so that they do not upload all at once.
+    /// Maximum extra delay added to `ingester.cut_delay`. Each partition uses a different delay, so
+    /// that partitions do not all upload their blocks at once.
     pub cut_spread: HumanDuration,
-    /// Least time between two cuts of one window, for samples that come late.
+    /// Minimum interval between two cuts of the same two-hour window. Samples that arrive after
+    /// their window was shipped are uploaded in additional blocks, at most this often.
     pub late_cut_interval: HumanDuration,
-    /// How long shipped samples stay readable here, so that queries under way
-    /// rarely have to begin anew.
-    pub hold: HumanDuration,
-    /// Blocks that are built at once. Each takes about one core.
+    /// How long shipped samples stay readable in the ingester, so that in-flight queries rarely
+    /// have to restart.
+    pub shipped_retention: HumanDuration,
+    /// Maximum number of blocks built concurrently. Each build uses about one CPU core.
     pub build_concurrency: usize,
-    /// Blocks of a MiB or more that are uploaded at once, over all partitions.
-    /// Each may hold some parts of a file in memory while the bucket is slow.
+    /// Maximum number of blocks of 1 MiB or more uploaded concurrently, across all partitions. Each
+    /// upload may buffer several parts in memory while the bucket is slow.
     pub upload_concurrency: usize,
-    /// Selects that are answered at once; more wait. Each may hold two threads for
-    /// as long as its reader takes, and some frames of memory.
+    /// Maximum number of series reads served concurrently. Further reads wait. Each read may occupy
+    /// two threads and buffer a few response frames until the querier has received the response.
     pub select_concurrency: usize,
-    /// The longest pause before shipping is tried again while the bucket is
-    /// away. The first is a second, and it doubles.
+    /// Maximum backoff between shipping attempts while the bucket is unavailable. The backoff
+    /// starts at 1s and doubles.
     pub ship_max_backoff: HumanDuration,
-    /// Whether a graceful shutdown ships everything first. Takes as long as
-    /// the uploads, makes small blocks, and leaves the node empty.
+    /// Whether to ship all samples during a graceful shutdown. This delays the shutdown until the
+    /// uploads finish and creates small blocks, but leaves no unshipped samples on the node.
     pub ship_on_shutdown: bool,
-    /// Share of the disk in use from which writes are refused (503); senders
-    /// retry. Below it they are refused too while what the next seal and the
-    /// largest block will take is not free. With 1 nothing is kept free: the
-    /// disk may then be so full that only its owner can make room.
-    pub disk_high_water: f64,
-    /// Length of a log segment file.
-    pub log_segment: ByteSize,
-    /// Bytes of appends that may wait for the disk; an eighth of them one
-    /// tenant's.
-    pub log_queue: ByteSize,
-    /// Writes the log on the threads that append; for simulations.
+    /// Fraction of the disk in use at which writes are refused with 503, which senders retry.
+    /// Writes are also refused below this level if there is not enough free space for the next seal
+    /// and the largest block. A value of 1 reserves no space, so the disk can fill up until an
+    /// operator must free space manually.
+    pub disk_high_watermark: f64,
+    /// Size of each WAL segment file.
+    pub wal_segment_size: ByteSize,
+    /// Maximum size of the appends queued for writing to the WAL. One tenant can use at most an
+    /// eighth of it.
+    pub wal_queue_size: ByteSize,
+    /// Whether to write the WAL on the appending threads. Used by deterministic simulations.
     #[serde(skip)]
-    pub log_stepped: bool,
-    /// Bytes of all appends under way, those that wait for their turn at the
-    /// log included. Beyond it they are refused (503 to senders, who repeat
-    /// them). One tenant gets three quarters of it at most.
-    pub append_room: ByteSize,
-    /// How long a partition's leader may be silent before its other replicas elect a new
-    /// one, which takes up to twice as long.
+    pub wal_stepped: bool,
+    /// Maximum total size of in-flight appends, including those waiting for the WAL queue. Further
+    /// appends are refused with 503, which senders retry. One tenant can use at most three quarters
+    /// of it.
+    pub max_inflight_append_bytes: ByteSize,
+    /// How long followers wait without contact from a partition's leader before they elect a new
+    /// one. The election can take up to twice this time.
     pub election_timeout: HumanDuration,
-    /// Bytes of the log that are kept, though nothing here needs them, for replicas that
-    /// were away; an eighth of the disk at most. One that needs more gets a new group, and its
-    /// partition's samples ship early.
-    pub retained_log: ByteSize,
+    /// Maximum amount of WAL kept after a seal so that replicas that were unavailable can catch up.
+    /// At most an eighth of the disk is used. If a replica falls further behind, its partition
+    /// moves to a new replica group, and the old group ships its samples early.
+    pub wal_retention_size: ByteSize,
 }
 
 impl Default for Config {
     fn default() -> Self {
         Self {
             seal_interval: HumanDuration::from_secs(10 * 60),
-            seal_memory: ByteSize::of_memory(8),
+            seal_memory_threshold: ByteSize::memory_share(8),
             ship_check_interval: HumanDuration::from_secs(10),
             cut_delay: HumanDuration::from_secs(10 * 60),
             cut_spread: HumanDuration::from_secs(20 * 60),
             late_cut_interval: HumanDuration::from_secs(2 * 60 * 60),
-            hold: HumanDuration::from_secs(5 * 60),
+            shipped_retention: HumanDuration::from_secs(5 * 60),
             build_concurrency: 2,
             upload_concurrency: 8,
             select_concurrency: 128,
             ship_max_backoff: HumanDuration::from_secs(60),
             ship_on_shutdown: false,
-            disk_high_water: 0.95,
-            log_segment: ByteSize(64 << 20),
-            log_queue: ByteSize::of_memory(1),
-            log_stepped: false,
-            append_room: ByteSize::of_memory(4),
+            disk_high_watermark: 0.95,
+            wal_segment_size: ByteSize(64 << 20),
+            wal_queue_size: ByteSize::memory_share(1),
+            wal_stepped: false,
+            max_inflight_append_bytes: ByteSize::memory_share(4),
             election_timeout: HumanDuration(std::time::Duration::from_millis(500)),
-            retained_log: ByteSize(512 << 20),
+            wal_retention_size: ByteSize(512 << 20),
         }
     }
 }
 
 impl Config {
-    /// Checks what types cannot.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// Names the setting.
+    /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
-        let water = self.disk_high_water;
-        if !(water > 0.0 && water <= 1.0) {
-            return Err(format!("ingester.disk_high_water {water} must be above 0 and at most 1"));
+        let watermark = self.disk_high_watermark;
+        if !(watermark > 0.0 && watermark <= 1.0) {
+            return Err(format!(
+                "ingester.disk_high_watermark must be greater than 0 and at most 1, got {watermark}"
+            ));
         }
         let counts = [
             ("build_concurrency", self.build_concurrency),
@@ -111,18 +116,21 @@ impl Config {
         if let Some((name, _)) = counts.iter().find(|(_, count)| *count == 0) {
             return Err(format!("ingester.{name} must be at least 1"));
         }
-        if !(32 << 10..u64::from(u32::MAX)).contains(&self.log_segment.0) {
-            let bytes = self.log_segment.0;
-            return Err(format!("ingester.log_segment {bytes} B must lie in 32KiB to 4GiB"));
+        if !(32 << 10..u64::from(u32::MAX)).contains(&self.wal_segment_size.0) {
+            let bytes = self.wal_segment_size.0;
+            return Err(format!(
+                "ingester.wal_segment_size must be at least 32KiB and less than 4GiB, got \
+                 {bytes} bytes"
+            ));
         }
-        if self.log_queue.0 == 0 {
-            return Err("ingester.log_queue must be above 0".to_owned());
+        if self.wal_queue_size.0 == 0 {
+            return Err("ingester.wal_queue_size must be greater than 0".to_owned());
         }
-        if self.seal_memory.0 == 0 {
-            return Err("ingester.seal_memory must be above 0".to_owned());
+        if self.seal_memory_threshold.0 == 0 {
+            return Err("ingester.seal_memory_threshold must be greater than 0".to_owned());
         }
-        if self.append_room.0 == 0 {
-            return Err("ingester.append_room must be above 0".to_owned());
+        if self.max_inflight_append_bytes.0 == 0 {
+            return Err("ingester.max_inflight_append_bytes must be greater than 0".to_owned());
         }
         let intervals = [
             ("seal_interval", self.seal_interval),
@@ -130,7 +138,7 @@ impl Config {
             ("election_timeout", self.election_timeout),
         ];
         match intervals.iter().find(|(_, interval)| interval.0.is_zero()) {
-            Some((name, _)) => Err(format!("ingester.{name} must be above 0")),
+            Some((name, _)) => Err(format!("ingester.{name} must be greater than 0")),
             None => Ok(()),
         }
     }

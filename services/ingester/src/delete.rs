@@ -1,9 +1,9 @@
-//! An ingester's part in a deletion: what it holds of the samples goes to the bucket,
-//! where a deletion applies to it, and leaves memory afterwards.
+//! The ingester's part in a deletion. The ingester ships the affected samples to the bucket, where
+//! the deletion applies, and then drops them from memory.
 //!
-//! A block says the newest version of the catalog that was known before it was
-//! written, and a deletion applies to blocks of older versions than its own. So what
-//! is appended after a deletion stays, whenever it ships.
+//! Each block records the newest catalog version known before it was written. A deletion applies
+//! only to blocks whose recorded version is older than the deletion's version. Samples appended
+//! after a deletion are therefore kept, regardless of when they are shipped.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::Result;
-use crate::hosted::Hosted;
+use crate::hosted::HostedReplica;
 
-/// Samples of a tenant that are to be deleted.
+/// A selection of one tenant's samples to delete.
 pub(crate) struct SelectedSamples {
     tenant: TenantId,
     selectors: Vec<Vec<Matcher>>,
@@ -28,8 +28,8 @@ impl SelectedSamples {
         Ok(Self { tenant, range, selectors: selectors.collect::<Result<_, _>>()? })
     }
 
-    /// Whether a partition holds any of them.
-    pub(crate) fn are_in(&self, hosted: &Hosted) -> bool {
+    /// Returns whether a partition holds any of the selected samples.
+    pub(crate) fn has_samples_in(&self, hosted: &HostedReplica) -> bool {
         let Self { tenant, selectors, range } = self;
         let series = |matchers| hosted.partition.series(tenant, matchers, *range);
         selectors.iter().any(|matchers| series(matchers).any(|slice| !slice.values.is_empty()))
@@ -37,24 +37,25 @@ impl SelectedSamples {
 }
 
 impl Ingester {
-    /// Lets what has shipped of some samples leave memory at once.
+    /// Drops shipped samples immediately from each partition that this ingester leads and that
+    /// holds any of the selected samples.
     pub(crate) async fn run_release(
         &self,
         request: v1::ReleaseRequest,
     ) -> Result<v1::ReleaseResponse> {
         let samples = SelectedSamples::read(&request.samples.unwrap_or_default())?;
         for hosted in self.hosted() {
-            if hosted.leads() && samples.are_in(&hosted) {
+            if hosted.leads() && samples.has_samples_in(&hosted) {
                 self.release(&hosted).await?;
             }
         }
         Ok(v1::ReleaseResponse::default())
     }
 
-    async fn release(&self, hosted: &Arc<Hosted>) -> Result<()> {
-        // Of a window cuts leave in their order: none may be on its way.
-        let mut waiting = hosted.waiting.lock().await;
-        self.ship_cuts(hosted, &mut waiting).await?;
+    async fn release(&self, hosted: &Arc<HostedReplica>) -> Result<()> {
+        // The cuts of a window are released in order, so all pending cuts must be shipped first.
+        let mut pending_blocks = hosted.pending_blocks.lock().await;
+        self.ship_cuts(hosted, &mut pending_blocks).await?;
         hosted.partition.release().await?;
         Ok(())
     }

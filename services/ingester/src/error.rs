@@ -1,4 +1,4 @@
-//! Errors of an ingester, and the statuses that callers get.
+//! Ingester errors and their conversion to gRPC statuses.
 
 use std::path::{Path, PathBuf};
 
@@ -11,83 +11,89 @@ use varve_runtime::OverBudget;
 use varve_wal::LogError;
 use varve_wire::{convert::ConvertError, status};
 
-/// An error of an ingester.
+/// An ingester error.
 #[derive(Debug, thiserror::Error)]
 pub enum IngesterError {
-    /// The replica was given to this ingester a moment ago, or is not any more.
-    #[error("replica {0} is not here yet, or not any more")]
+    /// The replica was just assigned to this ingester and is not open yet, or is no longer assigned
+    /// to it.
+    #[error("replica {0} is not open on this ingester")]
     NotOpen(u64),
-    /// A majority of the partition's replicas does not answer, or is electing a leader.
-    #[error("no replica of partition {0} leads now")]
+    /// The partition has no leader: a majority of its replicas is unreachable, or an election is in
+    /// progress.
+    #[error("partition {0} has no leader")]
     NoLeader(u32),
-    /// A majority of the group that had the partition before does not know of the new one.
-    #[error("partition {0} moves, and too few of the ingesters that had it answer")]
+    /// The partition is moving to a new replica group, and no majority of its former group has
+    /// confirmed the new topology yet.
+    #[error("partition {0} is moving, and too few of its previous ingesters are reachable")]
     Moving(u32),
-    /// The disk is so full that nothing more is taken.
+    /// Appends are refused because disk space is low.
     #[error(
-        "disk is {used:.1} % full, and {reserve:.1} % are kept for the next seal and block: appends are refused from {limit:.1} % on, and while that much is not free (setting ingester.disk_high_water)"
+        "disk is {used:.1}% full and {reserve:.1}% is reserved for writing in-memory samples to \
+         disk; writes are refused at {limit:.1}% (ingester.disk_high_watermark) or when less than \
+         the reserved space is free"
     )]
     DiskFull {
-        /// Percent in use.
+        /// Percentage of the disk in use.
         used: f64,
-        /// Percent that sealing and shipping need.
+        /// Percentage of the disk reserved for sealing and shipping.
         reserve: f64,
-        /// Percent from which appends are refused.
+        /// Percentage at which appends are refused.
         limit: f64,
     },
-    /// The appends under way hold all room.
+    /// In-flight appends have exhausted their memory budget.
     #[error(
-        "appends under way take {} bytes, {} of them the tenant's, the limit is {} (setting ingester.append_room)",
+        "in-flight appends use {} bytes ({} by this tenant), and the limit is {} \
+         (ingester.max_inflight_append_bytes)",
         .0.held, .0.by_owner, .0.limit
     )]
     Overloaded(OverBudget),
-    /// The request is not well formed.
+    /// The request is malformed.
     #[error(transparent)]
     Request(#[from] ConvertError),
-    /// A head failed.
+    /// A head operation failed.
     #[error(transparent)]
     Head(#[from] HeadError),
-    /// The log failed.
+    /// A WAL operation failed.
     #[error(transparent)]
     Log(#[from] LogError),
     /// A block could not be built.
-    #[error("build block: {0}")]
+    #[error("failed to build block: {0}")]
     Block(#[from] BlockError),
-    /// An upload failed.
-    #[error("ship: {0}")]
+    /// A block upload failed.
+    #[error("failed to ship block: {0}")]
     Bucket(#[from] BucketError),
-    /// A commit failed.
-    #[error("ship: {0}")]
+    /// A catalog read or commit failed.
+    #[error("failed to ship block: {0}")]
     Catalog(#[from] CatalogError),
-    /// A local file could not be used.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    /// A local file operation failed.
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was attempted.
-        doing: &'static str,
-        /// The file or folder.
+        /// The operation that failed.
+        action: &'static str,
+        /// The file or directory.
         path: PathBuf,
-        /// The operating system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The data folder belongs to another process.
-    #[error("data folder {} is in use by another process", .0.display())]
+    /// Another process has locked the data directory.
+    #[error("data directory {} is in use by another process", .0.display())]
     InUse(PathBuf),
-    /// Metrics of the same names are registered already.
-    #[error("register metrics: {0}")]
+    /// A metric with the same name is already registered.
+    #[error("failed to register metrics: {0}")]
     Metrics(#[from] prometheus::Error),
-    /// A setting is not usable.
+    /// A setting is invalid.
     #[error("{0}")]
     Config(String),
-    /// A task was cut off by the end of the process, or panicked.
-    #[error("{0} was cut off")]
-    CutOff(&'static str),
-    /// A failpoint of a test.
+    /// A task was canceled by the shutdown, or panicked.
+    #[error("{0} was interrupted")]
+    Interrupted(&'static str),
+    /// An error injected by a test failpoint.
     #[error("failpoint {0}")]
     Failpoint(&'static str),
 }
 
 impl IngesterError {
-    /// What a caller should do about it.
+    /// Returns the error's kind, which determines how callers handle it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NotOpen(_)
@@ -95,7 +101,7 @@ impl IngesterError {
             | Self::Moving(_)
             | Self::DiskFull { .. }
             | Self::Overloaded(_)
-            | Self::CutOff(_)
+            | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,
             Self::Request(error) => error.kind(),
             Self::Head(error) => error.kind(),
@@ -109,9 +115,9 @@ impl IngesterError {
         }
     }
 
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_owned();
-        move |source| Self::Io { doing, path, source }
+        move |source| Self::Io { action, path, source }
     }
 }
 
@@ -121,5 +127,5 @@ impl From<IngesterError> for Status {
     }
 }
 
-/// The result of an ingester's work.
+/// The result type of ingester operations.
 pub(crate) type Result<T, E = IngesterError> = std::result::Result<T, E>;

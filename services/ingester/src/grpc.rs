@@ -1,5 +1,5 @@
-//! The faces of an ingester, over gRPC and within the process: decode, call,
-//! encode, count.
+//! The ingester's gRPC and in-process service implementations. Each method calls its handler and
+//! counts the outcome.
 
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -11,19 +11,19 @@ use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
 
 use crate::Ingester;
-use crate::error::Result as Answer;
+use crate::error::Result as IngesterResult;
 
 impl Ingester {
-    /// Counts the outcome of a call and makes it an answer.
-    fn answer<T>(&self, call: &str, answer: Answer<T>) -> Result<Response<T>, Status> {
-        self.counted(call, answer).map(Response::new)
+    /// Counts the outcome of a call and converts it to a gRPC response.
+    fn respond<T>(&self, call: &str, result: IngesterResult<T>) -> Result<Response<T>, Status> {
+        self.counted(call, result).map(Response::new)
     }
 
     /// Counts the outcome of a call.
-    fn counted<T>(&self, call: &str, answer: Answer<T>) -> Result<T, Status> {
-        let answer = answer.map_err(Status::from);
-        self.metrics.request(call, &answer);
-        answer
+    fn counted<T>(&self, call: &str, result: IngesterResult<T>) -> Result<T, Status> {
+        let result = result.map_err(Status::from);
+        self.metrics.request(call, &result);
+        result
     }
 }
 
@@ -33,21 +33,21 @@ impl Ingest for Ingester {
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        self.answer("append", self.run_append(request.into_inner()).await)
+        self.respond("append", self.run_append(request.into_inner()).await)
     }
 
     async fn ship(
         &self,
         request: Request<v1::ShipRequest>,
     ) -> Result<Response<v1::ShipResponse>, Status> {
-        self.answer("ship", self.run_ship(request.into_inner()).await)
+        self.respond("ship", self.run_ship(request.into_inner()).await)
     }
 
     async fn release(
         &self,
         request: Request<v1::ReleaseRequest>,
     ) -> Result<Response<v1::ReleaseResponse>, Status> {
-        self.answer("release", self.run_release(request.into_inner()).await)
+        self.respond("release", self.run_release(request.into_inner()).await)
     }
 }
 
@@ -69,28 +69,28 @@ impl Store for Ingester {
         request: Request<v1::SelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
         let parts = self.counted("select", self.run_select(request.into_inner(), true).await)?;
-        Ok(Response::new(frames::written(parts)))
+        Ok(Response::new(frames::write_frames(parts)))
     }
 
     async fn replicas(
         &self,
         request: Request<v1::ReplicasRequest>,
     ) -> Result<Response<v1::ReplicasResponse>, Status> {
-        self.answer("replicas", Ok(self.run_replicas(request.into_inner()).await))
+        self.respond("replicas", Ok(self.run_replicas(request.into_inner()).await))
     }
 
     async fn estimate(
         &self,
         request: Request<v1::EstimateRequest>,
     ) -> Result<Response<v1::EstimateResponse>, Status> {
-        self.answer("estimate", self.run_estimate(request.into_inner()).await)
+        self.respond("estimate", self.run_estimate(request.into_inner()).await)
     }
 
     async fn usage(
         &self,
         request: Request<v1::UsageRequest>,
     ) -> Result<Response<Self::UsageStream>, Status> {
-        self.answer("usage", self.run_usage(request.into_inner()).await)
+        self.respond("usage", self.run_usage(request.into_inner()).await)
     }
 
     async fn series(
@@ -98,41 +98,41 @@ impl Store for Ingester {
         request: Request<v1::SeriesRequest>,
     ) -> Result<Response<Self::SeriesStream>, Status> {
         let frames = self.run_series(request.into_inner()).await;
-        self.answer("series", frames.map(ReceiverStream::new))
+        self.respond("series", frames.map(ReceiverStream::new))
     }
 
     async fn label_names(
         &self,
         request: Request<v1::LabelNamesRequest>,
     ) -> Result<Response<v1::LabelsResponse>, Status> {
-        self.answer("label_names", self.run_label_names(request.into_inner()).await)
+        self.respond("label_names", self.run_label_names(request.into_inner()).await)
     }
 
     async fn label_values(
         &self,
         request: Request<v1::LabelValuesRequest>,
     ) -> Result<Response<v1::LabelsResponse>, Status> {
-        self.answer("label_values", self.run_label_values(request.into_inner()).await)
+        self.respond("label_values", self.run_label_values(request.into_inner()).await)
     }
 
     async fn exemplars(
         &self,
         request: Request<v1::ExemplarsRequest>,
     ) -> Result<Response<v1::ExemplarsResponse>, Status> {
-        self.answer("exemplars", self.run_exemplars(request.into_inner()).await)
+        self.respond("exemplars", self.run_exemplars(request.into_inner()).await)
     }
 
     async fn metadata(
         &self,
         request: Request<v1::MetadataRequest>,
     ) -> Result<Response<v1::MetadataResponse>, Status> {
-        self.answer("metadata", self.run_metadata(request.into_inner()).await)
+        self.respond("metadata", self.run_metadata(request.into_inner()).await)
     }
 
     async fn cardinality(
         &self,
         request: Request<v1::CardinalityRequest>,
     ) -> Result<Response<v1::CardinalityResponse>, Status> {
-        self.answer("cardinality", self.run_cardinality(request.into_inner()).await)
+        self.respond("cardinality", self.run_cardinality(request.into_inner()).await)
     }
 }

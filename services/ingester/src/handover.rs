@@ -1,8 +1,8 @@
-//! The handover of a partition to its new group (rule T-6).
+//! Hands a partition over to its new replica group (rule T-6).
 //!
-//! A reader with an older topology does not ask the new group. It does hear a majority of
-//! the former one, though. So the new group takes its first batch only when such a majority
-//! follows the new topology, and will tell the reader that it is behind.
+//! A reader with an outdated topology queries a majority of the former group, but not the new
+//! group. The new group therefore accepts its first batch only after a majority of the former group
+//! has the new topology. At least one replica then reports the new topology to such a reader.
 
 use std::time::Duration;
 
@@ -16,36 +16,49 @@ use varve_wire::v1::{RaftMessage, ReplicasRequest};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::Hosted;
+use crate::hosted::HostedReplica;
 
-/// How long an ingester may take to say which topology it follows.
-const ANSWER: Duration = Duration::from_secs(1);
+/// Timeout for an ingester to report its topology version.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Ingester {
-    /// Returns when a replica that is current by `topology` may take batches.
+    /// Completes the handover of a partition to `hosted`, a member of its current group in
+    /// `topology`. The replica may accept batches once this call succeeds.
     ///
     /// # Errors
-    /// `Moving` while too few of a former group answer.
-    pub(crate) async fn take_over(&self, hosted: &Hosted, topology: &Topology) -> Result<()> {
+    /// Returns `Moving` if a former group has no majority that confirms the topology.
+    pub(crate) async fn take_over(
+        &self,
+        hosted: &HostedReplica,
+        topology: &Topology,
+    ) -> Result<()> {
         let handover = || async {
-            // Samples prove that an earlier leader or process has seen to it.
+            // Existing samples prove that an earlier leader or process completed the handover.
             if !hosted.is_empty() {
                 return Ok(());
             }
             let former = topology.moving().filter(|group| group.partition == hosted.id);
-            let told = join_all(former.map(|group| self.tell_group(group, topology.version())));
-            if told.await.contains(&false) { Err(IngesterError::Moving(hosted.id)) } else { Ok(()) }
+            let confirmations =
+                join_all(former.map(|group| self.announce_to_group(group, topology.version())));
+            if confirmations.await.contains(&false) {
+                Err(IngesterError::Moving(hosted.id))
+            } else {
+                Ok(())
+            }
         };
         hosted.handed_over.get_or_try_init(handover).await.copied()
     }
 
-    /// Whether a replica may be opened after its partition has moved, so that its group has a
-    /// majority to ship with.
+    /// Returns whether an unopened replica of a former group may still be opened. The group may
+    /// need the replica to form a majority and ship its samples.
     ///
-    /// It may have reported that it holds nothing, and a group of which a majority says so is
-    /// forgotten: such a group must never take a batch. It is none if it has had a leader, whose
-    /// voters hold it. It takes none if all other replicas know of the move, or the one that
-    /// asks does and is with this one the majority of three.
+    /// The unopened replica may already have reported that it is empty. A group is removed once a
+    /// majority reports this, so such a group must never accept a batch.
+    ///
+    /// Opening is safe if the group has had a leader, because the replicas that elected the leader
+    /// are not empty. Opening is also safe if all other replicas know that the partition has moved.
+    /// In a group of three, it is enough that the sender of `message` knows, because the two
+    /// replicas form a majority.
     pub(crate) async fn may_join_late(
         &self,
         group: &Group,
@@ -57,29 +70,29 @@ impl Ingester {
         match &message.content {
             Some(Content::EntriesRequest(_)) => true,
             Some(Content::VoteRequest(request)) if request.last_index > 0 => true,
-            _ if group.members.len() == 3 => self.tell(&sender.address, version).await,
+            _ if group.members.len() == 3 => self.announce(&sender.address, version).await,
             _ => {
-                let left = group.members.iter().filter(|member| !member.is_given_up());
-                !join_all(left.map(|m| self.tell(&m.address, version))).await.contains(&false)
+                let left = group.members.iter().filter(|member| !member.is_removed());
+                !join_all(left.map(|m| self.announce(&m.address, version))).await.contains(&false)
             }
         }
     }
 
-    /// Tells a group of a version of the topology; says whether a majority knows of it.
-    async fn tell_group(&self, group: &Group, version: u64) -> bool {
+    /// Announces a topology version to a group. Returns whether a majority has that version.
+    async fn announce_to_group(&self, group: &Group, version: u64) -> bool {
         let majority = group.members.len() / 2 + 1;
-        let told: FuturesUnordered<_> =
-            group.members.iter().map(|member| self.tell(&member.address, version)).collect();
-        told.filter(|knows| ready(*knows)).take(majority).count().await == majority
+        let confirmations: FuturesUnordered<_> =
+            group.members.iter().map(|member| self.announce(&member.address, version)).collect();
+        confirmations.filter(|knows| ready(*knows)).take(majority).count().await == majority
     }
 
-    async fn tell(&self, ingester: &Address, version: u64) -> bool {
+    async fn announce(&self, ingester: &Address, version: u64) -> bool {
         if *ingester == self.address {
             return true;
         }
         let Ok(channel) = self.pool().channel(ingester) else { return false };
         let request = ReplicasRequest { version, only_version: true };
-        let answer = timeout(ANSWER, StoreClient::new(channel).replicas(request)).await;
-        matches!(answer, Ok(Ok(answer)) if answer.get_ref().version >= version)
+        let response = timeout(ANNOUNCE_TIMEOUT, StoreClient::new(channel).replicas(request)).await;
+        matches!(response, Ok(Ok(response)) if response.get_ref().version >= version)
     }
 }

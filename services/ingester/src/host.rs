@@ -1,12 +1,12 @@
-//! Hosting replicas while the topology changes.
+//! Opens and removes replicas as the topology changes.
 //!
-//! One that the topology gives to this ingester is opened by the first append to its
-//! partition, or by the first word of another replica, so that partitions to which
-//! nobody writes cost nothing. When its partition moves, the group takes no more
-//! batches (`Partition::end`), its leader ships everything, and each replica answers as
-//! before until no reader can have a version of the catalog that lacks a part of that
-//! (invariant Q-1). When a majority of the group is so far the topology lists it no
-//! more, and its replicas are removed.
+//! An assigned replica is opened lazily, by the first append to its partition or the first message
+//! from another replica, so unused partitions cost nothing.
+//!
+//! When a partition moves, its group stops accepting batches (`Partition::end`) and the leader
+//! ships all samples. Each replica keeps serving reads until no reader can hold a catalog version
+//! that lacks those samples (invariant Q-1). Once a majority of the group reaches that point, the
+//! topology drops the group and its replicas are removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,105 +15,109 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
-use varve_cluster::{Held, Standing, Topology};
+use varve_cluster::{ReplicaReport, ReplicaState, Topology};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::{Hosted, Leaving, is_from_before};
+use crate::hosted::{HostedReplica, RetirementStage, is_legacy_replica};
 
-/// How often a replica looks whether its leader has shipped everything.
-const LOOK: Duration = Duration::from_millis(200);
-/// For how long after a seal replicas tell what they were then, so that they can be compared.
-const COMPARED: Duration = Duration::from_secs(10);
+/// Interval at which a follower checks whether its leader has shipped everything.
+const SHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long after a seal a replica reports its digest for comparison with the other replicas.
+const DIGEST_REPORT_WINDOW: Duration = Duration::from_secs(10);
 
-/// Replicas that are sealed and shipped, each until it has nothing left.
-type Kept = JoinSet<Result<Arc<Hosted>>>;
+/// One task per replica, which seals and ships it until it is no longer needed.
+type ReplicaTasks = JoinSet<Result<Arc<HostedReplica>>>;
 
-/// A replica to open.
-pub(crate) struct Wanted {
+/// A request to open a replica.
+pub(crate) struct OpenRequest {
     replica: u64,
-    /// What it must be by the topology.
-    standing: Standing,
-    tell: oneshot::Sender<Arc<Hosted>>,
+    /// The state that the replica must still have in the topology when the request is handled.
+    /// Otherwise the replica is not opened.
+    expected_state: ReplicaState,
+    reply: oneshot::Sender<Arc<HostedReplica>>,
 }
 
 impl Ingester {
-    /// Hosts replicas until the ingester stops.
+    /// Opens, runs and removes replicas until the ingester stops.
     ///
     /// # Errors
-    /// That of a replica which could no longer apply its log.
-    pub(crate) async fn host(self, mut wanted: mpsc::Receiver<Wanted>) -> Result<()> {
-        let mut kept = Kept::new();
+    /// Returns the error of a replica that can no longer apply its log.
+    pub(crate) async fn host(self, mut requests: mpsc::Receiver<OpenRequest>) -> Result<()> {
+        let mut tasks = ReplicaTasks::new();
         for hosted in self.hosted() {
-            kept.spawn(self.clone().keep(hosted));
+            tasks.spawn(self.clone().run_replica(hosted));
         }
-        let mut asked = Vec::new();
+        let mut pending = Vec::new();
         let mut unknown = self.unknown.lock().clone();
         loop {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
-                Some(ended) = kept.join_next() => {
-                    let hosted = result(ended)?;
-                    if let Err(error) = self.part_with(&hosted, &mut kept).await {
-                        tracing::warn!(replica = hosted.replica, %error, "it is left on the disk");
+                Some(ended) = tasks.join_next() => {
+                    let hosted = flatten_join(ended)?;
+                    if let Err(error) = self.retire(&hosted, &mut tasks).await {
+                        tracing::warn!(replica = hosted.replica, %error, "failed to retire replica; its data stays on disk");
                     }
                     unknown = self.unknown.lock().clone();
                 }
-                () = self.learns(&unknown), if !unknown.is_empty() => {
+                () = self.wait_until_resolved(&unknown), if !unknown.is_empty() => {
                     for hosted in self.open_known().await? {
-                        kept.spawn(self.clone().keep(hosted));
+                        tasks.spawn(self.clone().run_replica(hosted));
                     }
                     unknown = self.unknown.lock().clone();
                 }
-                1.. = wanted.recv_many(&mut asked, usize::MAX) => {
-                    self.open_wanted(std::mem::take(&mut asked), &mut kept).await;
+                1.. = requests.recv_many(&mut pending, usize::MAX) => {
+                    self.open_requested(std::mem::take(&mut pending), &mut tasks).await;
                 }
             }
         }
-        // Those who still ask hear that nothing is opened any more.
-        drop(wanted);
+        // Fail pending and future open requests.
+        drop(requests);
         let mut all = Ok(());
-        while let Some(ended) = kept.join_next().await {
-            all = all.and(result(ended).map(drop));
+        while let Some(ended) = tasks.join_next().await {
+            all = all.and(flatten_join(ended).map(drop));
         }
         all
     }
 
-    /// A replica that the topology gives to this ingester. Opens it if nobody has
-    /// written to its partition yet.
+    /// Returns a replica that the topology assigns to this ingester, opening it if necessary.
     ///
     /// # Errors
-    /// `NotOpen` when it cannot be opened, or its standing has changed meanwhile.
-    pub(crate) async fn opened(&self, replica: u64, standing: Standing) -> Result<Arc<Hosted>> {
+    /// `NotOpen` if the replica cannot be opened or its state in the topology has changed.
+    pub(crate) async fn opened(
+        &self,
+        replica: u64,
+        expected_state: ReplicaState,
+    ) -> Result<Arc<HostedReplica>> {
         if let Some(hosted) = self.replicas.read().get(&replica) {
             return Ok(Arc::clone(hosted));
         }
-        let (tell, told) = oneshot::channel();
-        let asked = self.wanted.send(Wanted { replica, standing, tell }).await;
-        asked.map_err(|_| IngesterError::NotOpen(replica))?;
-        told.await.map_err(|_| IngesterError::NotOpen(replica))
+        let (reply, response) = oneshot::channel();
+        let sent = self.open_requests.send(OpenRequest { replica, expected_state, reply }).await;
+        sent.map_err(|_| IngesterError::NotOpen(replica))?;
+        response.await.map_err(|_| IngesterError::NotOpen(replica))
     }
 
-    /// What the replicas here hold. One that is listed no longer as its partition's
-    /// holds something until it is sure that nothing comes in any more, and nobody needs
-    /// what was there.
-    pub fn held(&self) -> Held {
+    /// Reports which local replicas hold data. A replica of a moved partition counts as holding
+    /// data until it accepts no more batches and no reader needs its samples.
+    pub fn held(&self) -> ReplicaReport {
         let topology = Arc::clone(&self.topology.borrow());
-        let mut held = Held::default();
-        // Of these nobody can say.
+        let mut held = ReplicaReport::default();
+        // Unopened replicas may hold data, so report them too.
         held.replicas.extend(self.unknown.lock().iter());
         for hosted in self.hosted() {
-            let is_current = topology.standing(hosted.replica) == Standing::Current;
-            let holds = if is_current { !hosted.is_empty() } else { !hosted.is(Leaving::Unneeded) };
+            let is_current = topology.replica_state(hosted.replica) == ReplicaState::Current;
+            let holds =
+                if is_current { !hosted.is_empty() } else { !hosted.is(RetirementStage::Unneeded) };
             if holds {
                 held.replicas.insert(hosted.replica);
             }
-            if hosted.is(Leaving::Shipped) {
+            if hosted.is(RetirementStage::Shipped) {
                 held.shipped.insert(hosted.replica);
             }
             if let Some(digest) =
-                hosted.partition.digest(COMPARED).filter(|_| hosted.group.is_some())
+                hosted.partition.digest(DIGEST_REPORT_WINDOW).filter(|_| hosted.group.is_some())
             {
                 held.digests.insert(hosted.replica, (digest.index, digest.value));
             }
@@ -128,15 +132,16 @@ impl Ingester {
         held
     }
 
-    /// Opens replicas that somebody has asked for, each for itself: what keeps one from
-    /// being opened is not the others' fault.
-    async fn open_wanted(&self, wanted: Vec<Wanted>, kept: &mut Kept) {
+    /// Opens the requested replicas independently, so that one failure does not affect the others.
+    async fn open_requested(&self, requests: Vec<OpenRequest>, tasks: &mut ReplicaTasks) {
         let topology = Arc::clone(&self.topology.borrow());
-        // One whose partition has moved meanwhile may have said that it holds nothing.
-        let missing = wanted.iter().filter(|Wanted { replica, standing, .. }| {
-            topology.standing(*replica) == *standing && !self.replicas.read().contains_key(replica)
+        // Skip replicas whose partition has moved since the request was made. They may already have
+        // been reported as empty.
+        let missing = requests.iter().filter(|OpenRequest { replica, expected_state, .. }| {
+            topology.replica_state(*replica) == *expected_state
+                && !self.replicas.read().contains_key(replica)
         });
-        let missing: BTreeSet<u64> = missing.map(|wanted| wanted.replica).collect();
+        let missing: BTreeSet<u64> = missing.map(|request| request.replica).collect();
         let open = missing.into_iter().map(|replica| async move {
             let group = self.topology.borrow().group_of(replica).cloned();
             (replica, self.opener.open(&self.config, [(replica, group)]).await)
@@ -144,30 +149,31 @@ impl Ingester {
         for (replica, opened) in futures::future::join_all(open).await {
             match opened {
                 Ok(opened) => {
-                    opened.into_iter().for_each(|hosted| self.keep_from_now(hosted, kept));
+                    opened.into_iter().for_each(|hosted| self.start_replica(hosted, tasks));
                 }
-                Err(error) => tracing::error!(replica, %error, "a partition cannot be opened"),
+                Err(error) => tracing::error!(replica, %error, "failed to open partition"),
             }
         }
         let replicas = self.replicas.read();
-        for Wanted { replica, tell, .. } in wanted {
-            // Of one that is not here nobody hears, which says as much.
+        for OpenRequest { replica, reply, .. } in requests {
+            // If the replica is not open, the response channel is dropped, which the requester
+            // treats as `NotOpen`.
             if let Some(hosted) = replicas.get(&replica) {
-                let _ = tell.send(Arc::clone(hosted));
+                let _ = reply.send(Arc::clone(hosted));
             }
         }
     }
 
-    fn keep_from_now(&self, hosted: Arc<Hosted>, kept: &mut Kept) {
-        tracing::info!(partition = hosted.id, replica = hosted.replica, "opened");
+    fn start_replica(&self, hosted: Arc<HostedReplica>, tasks: &mut ReplicaTasks) {
+        tracing::info!(partition = hosted.id, replica = hosted.replica, "opened replica");
         self.replicas.write().insert(hosted.replica, Arc::clone(&hosted));
-        kept.spawn(self.clone().keep(hosted));
+        tasks.spawn(self.clone().run_replica(hosted));
     }
 
-    /// Seals and ships a replica until the ingester stops, nobody needs it, or it is
-    /// all that is left of its group. Stops the ingester when it can no longer apply its
+    /// Seals and ships a replica until the ingester stops, the replica is no longer needed, or it
+    /// is the last member of its group. Stops the ingester if the replica can no longer apply its
     /// log.
-    async fn keep(self, hosted: Arc<Hosted>) -> Result<Arc<Hosted>> {
+    async fn run_replica(self, hosted: Arc<HostedReplica>) -> Result<Arc<HostedReplica>> {
         let done = self.stop.child_token();
         let ship = async {
             done.run_until_cancelled(self.ship_until_unneeded(&hosted)).await;
@@ -184,108 +190,121 @@ impl Ingester {
         failed.map_or(Ok(hosted), |error| Err(IngesterError::Head(error)))
     }
 
-    async fn ship_until_unneeded(&self, hosted: &Hosted) {
+    async fn ship_until_unneeded(&self, hosted: &HostedReplica) {
         let replica = hosted.replica;
         tokio::select! {
             () = self.ship_loop(hosted, false) => {}
             () = self.wait_until(|topology| {
-                topology.standing(replica) != Standing::Current || !self.concerns(topology, replica)
+                topology.replica_state(replica) != ReplicaState::Current || !self.is_resolved(topology, replica)
             }) => {}
         }
         let leaves = |topology: &Topology| {
-            if !self.concerns(topology, replica) {
+            if !self.is_resolved(topology, replica) {
                 return true;
             }
             let is_alone = topology.group_of(replica).is_some_and(|group| group.members.len() == 1);
-            let is_left = is_alone && hosted.group.is_some();
-            is_left || topology.standing(replica) == Standing::Gone
+            let is_last_member = is_alone && hosted.group.is_some();
+            is_last_member || topology.replica_state(replica) == ReplicaState::Gone
         };
         tokio::select! {
             biased;
             () = self.wait_until(leaves) => return,
-            () = self.empty(hosted) => {}
+            () = self.drain(hosted) => {}
         }
-        if !is_from_before(replica) {
+        if !is_legacy_replica(replica) {
             self.wait_until(leaves).await;
         }
     }
 
-    /// Has everything ship of a replica whose partition has moved, and waits until no
-    /// reader can have a version of the catalog from before.
-    async fn empty(&self, hosted: &Hosted) {
+    /// Ships all samples of a replica whose partition has moved, then waits until no reader can
+    /// hold an older catalog version.
+    async fn drain(&self, hosted: &HostedReplica) {
         while !(hosted.partition.has_ended() && hosted.is_empty()) {
             tokio::select! {
-                () = self.ship_the_rest(hosted), if hosted.leads() => {}
+                () = self.ship_remaining(hosted), if hosted.leads() => {}
                 () = hosted.wait_until(!hosted.leads()) => {}
-                () = sleep(LOOK), if !hosted.leads() => {}
+                () = sleep(SHIP_POLL_INTERVAL), if !hosted.leads() => {}
             }
         }
-        tracing::info!(partition = hosted.id, replica = hosted.replica, "moved, all has shipped");
-        // For so long a version may be taken for the newest, and be read (C-7).
+        tracing::info!(
+            partition = hosted.id,
+            replica = hosted.replica,
+            "shipped all samples of moved partition"
+        );
+        // Wait until readers can no longer get an older catalog version from a cache (C-7).
         let config = self.catalog.config();
-        sleep(Duration::from_millis(2 * config.fresh_ms.unsigned_abs())).await;
-        hosted.leave(Leaving::Shipped);
-        sleep(Duration::from_millis(config.pin_ms.unsigned_abs())).await;
-        hosted.leave(Leaving::Unneeded);
+        sleep(2 * config.max_staleness.0).await;
+        hosted.set_stage(RetirementStage::Shipped);
+        sleep(config.max_pin_duration.0).await;
+        hosted.set_stage(RetirementStage::Unneeded);
     }
 
-    async fn ship_the_rest(&self, hosted: &Hosted) {
+    async fn ship_remaining(&self, hosted: &HostedReplica) {
         while let Err(error) = hosted.partition.end().await {
-            tracing::debug!(partition = hosted.id, %error, "it still takes batches");
-            sleep(LOOK).await;
+            tracing::debug!(partition = hosted.id, %error, "failed to stop appends to moved partition, retrying");
+            sleep(SHIP_POLL_INTERVAL).await;
         }
         self.ship_loop(hosted, true).await;
     }
 
-    /// Returns when the topology says what to do about one of these replicas.
-    async fn learns(&self, replicas: &BTreeSet<u64>) {
+    /// Waits until one of `replicas` is assigned to this ingester or is no longer needed.
+    async fn wait_until_resolved(&self, replicas: &BTreeSet<u64>) {
         self.wait_until(|topology| {
-            replicas.iter().any(|replica| self.concerns(topology, *replica))
+            replicas.iter().any(|replica| self.is_resolved(topology, *replica))
         })
         .await;
     }
 
-    /// Waits for a topology.
-    async fn wait_until(&self, is_so: impl Fn(&Topology) -> bool) {
+    /// Waits until the topology satisfies a predicate.
+    async fn wait_until(&self, predicate: impl Fn(&Topology) -> bool) {
         let mut topology = self.topology.clone();
-        if topology.wait_for(|topology| is_so(topology)).await.is_err() {
-            // Nobody changes it any more.
+        if topology.wait_for(|topology| predicate(topology)).await.is_err() {
+            // The channel is closed, so the topology will never change.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Removes a replica that nobody needs. What is left of a group goes on alone, and is listed
-    /// all the while: readers and the controller take one that is not to hold nothing.
-    async fn part_with(&self, hosted: &Arc<Hosted>, kept: &mut Kept) -> Result<()> {
+    /// Removes a replica that is no longer needed.
+    ///
+    /// The last member of a group is instead reopened as an unreplicated partition. It stays listed
+    /// throughout, because readers and the controller treat an unlisted replica as empty.
+    async fn retire(&self, hosted: &Arc<HostedReplica>, tasks: &mut ReplicaTasks) -> Result<()> {
         let replica = hosted.replica;
         hosted.close().await;
         let topology = Arc::clone(&self.topology.borrow());
-        if !self.concerns(&topology, replica) {
-            self.metrics.replicas_expelled.inc();
+        if !self.is_resolved(&topology, replica) {
+            self.metrics.replicas_replaced.inc();
             tracing::error!(
                 partition = hosted.id,
                 replica,
-                "another takes the place of this replica"
+                "this replica was replaced and no longer serves its partition"
             );
             self.unknown.lock().insert(replica);
             self.replicas.write().remove(&replica);
             return Ok(());
         }
         if let Some(group) = topology.group_of(replica).cloned() {
-            tracing::warn!(partition = hosted.id, replica, "its group is lost, it ships alone");
+            tracing::warn!(
+                partition = hosted.id,
+                replica,
+                "replica group is lost; shipping the samples of this replica without the other \
+                 replicas"
+            );
             for hosted in self.opener.open(&self.config, [(replica, Some(group))]).await? {
-                self.keep_from_now(hosted, kept);
+                self.start_replica(hosted, tasks);
             }
             return Ok(());
         }
         self.replicas.write().remove(&replica);
         self.opener.remove(replica).await?;
-        tracing::info!(partition = hosted.id, replica, "removed");
+        tracing::info!(partition = hosted.id, replica, "removed replica");
         Ok(())
     }
 }
 
-/// What became of a replica that was kept.
-fn result(ended: Result<Result<Arc<Hosted>>, JoinError>) -> Result<Arc<Hosted>> {
-    ended.unwrap_or(Err(IngesterError::CutOff("a partition")))
+/// Converts a replica task's join error to an ingester error.
+fn flatten_join(
+    ended: Result<Result<Arc<HostedReplica>>, JoinError>,
+) -> Result<Arc<HostedReplica>> {
+    ended.unwrap_or(Err(IngesterError::Interrupted("partition task")))
 }

@@ -1,4 +1,4 @@
-//! A replica that is hosted here, and how it is opened.
+//! A locally hosted replica, and the code that opens it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,62 +19,67 @@ use varve_wal::{PartitionLog, SegmentLog};
 use crate::Config;
 use crate::error::{IngesterError, Result};
 use crate::links::Links;
-use crate::ship::Waiting;
+use crate::ship::PendingBlocks;
 
-/// A replica that is hosted here.
-pub(crate) struct Hosted {
-    /// Its number, by which its log and its folder are named, too.
+/// A replica hosted by this ingester.
+pub(crate) struct HostedReplica {
+    /// The replica number, which also identifies its log and names its directory.
     pub replica: u64,
-    /// The number of its partition.
+    /// The partition number.
     pub id: u32,
-    /// The lowest number of its group.
+    /// The number that identifies the replica's group, which is the lowest replica number in the
+    /// group.
     pub group_number: u64,
     pub partition: Arc<Partition>,
-    /// Its part in the group; `None` = it is alone.
+    /// The replica's Raft group, or `None` if the partition is unreplicated.
     pub group: Option<Group>,
-    /// Held while shipping, so that each partition ships one thing at a time.
-    pub waiting: Mutex<Waiting>,
-    /// Active series of large tenants, as they were counted last.
+    /// Built but uncommitted blocks. Locked while shipping, so that each partition runs one
+    /// shipping operation at a time.
+    pub pending_blocks: Mutex<PendingBlocks>,
+    /// The latest active series counts of large tenants.
     pub active: parking_lot::Mutex<BTreeMap<TenantId, u64>>,
-    /// Set when the former groups of its partition know of this one.
+    /// Set once the partition's former groups have confirmed the move to this group.
     pub handed_over: OnceCell<()>,
-    /// Whether it has had all that was acknowledged at some time since it was opened. Until
-    /// then it may have less than an earlier process has told a reader of.
+    /// Whether the replica has caught up with all acknowledged entries at least once since it was
+    /// opened. Until then, it may lack data that a previous ingester process already reported to a
+    /// reader.
     pub is_readable: AtomicBool,
-    /// How far it is with leaving.
-    leaving: AtomicU8,
+    /// The current retirement stage, or 0 if the replica is not retiring.
+    retirement: AtomicU8,
 }
 
-/// How far a replica is that nothing comes into any more.
+/// The retirement stage of a replica that no longer accepts batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum Leaving {
-    /// All that it has is in blocks that whoever begins to read now knows.
+pub(crate) enum RetirementStage {
+    /// All of the replica's samples are in blocks that every new reader sees.
     Shipped = 1,
-    /// Nobody who has begun before reads any more.
+    /// All readers that started before the `Shipped` stage have finished, so the replica can be
+    /// removed.
     Unneeded = 2,
 }
 
-impl Hosted {
-    /// Whether everything in it has shipped.
+impl HostedReplica {
+    /// Returns whether all of the replica's samples have been shipped.
     pub(crate) fn is_empty(&self) -> bool {
         self.partition.uncut().is_empty() && self.partition.unfinished_cuts().is_empty()
     }
 
-    /// Begin of the first window of which it has samples that have not shipped, in
-    /// milliseconds since the epoch.
+    /// Returns the start of the oldest window with unshipped samples, in milliseconds since the
+    /// Unix epoch.
     pub(crate) fn oldest_ms(&self) -> Option<i64> {
         let uncut = self.partition.uncut().into_iter().map(|cut| cut.window_end);
         let cut = self.partition.unfinished_cuts().into_iter().map(|cut| cut.window_end);
         uncut.chain(cut).min().map(|end| end.saturating_sub(WINDOW_MS))
     }
 
-    /// Whether this replica takes appends, and ships.
+    /// Returns whether this replica is the leader, which accepts appends and ships.
     pub(crate) fn leads(&self) -> bool {
         self.group.as_ref().is_none_or(Group::leads)
     }
 
-    /// Returns when it does, or does not any more.
+    /// Waits until the replica is the leader (if `leads` is true) or is not the leader (if it is
+    /// false).
     pub(crate) async fn wait_until(&self, leads: bool) {
         let changed = match &self.group {
             Some(group) => group.wait_until(leads).await,
@@ -85,17 +90,17 @@ impl Hosted {
         }
     }
 
-    /// Notes how far it is with leaving.
-    pub(crate) fn leave(&self, so_far: Leaving) {
-        self.leaving.store(so_far as u8, Ordering::SeqCst);
+    /// Advances the replica to a retirement stage.
+    pub(crate) fn set_stage(&self, stage: RetirementStage) {
+        self.retirement.store(stage as u8, Ordering::SeqCst);
     }
 
-    /// Whether it is so far.
-    pub(crate) fn is(&self, so_far: Leaving) -> bool {
-        self.leaving.load(Ordering::SeqCst) >= so_far as u8
+    /// Returns whether the replica has reached a retirement stage.
+    pub(crate) fn is(&self, stage: RetirementStage) -> bool {
+        self.retirement.load(Ordering::SeqCst) >= stage as u8
     }
 
-    /// Ends its work. When it returns nobody writes to its log and folder any more.
+    /// Stops the replica. On return, nothing writes to its log or directory.
     pub(crate) async fn close(&self) {
         self.partition.close().await;
         if let Some(group) = &self.group {
@@ -104,9 +109,9 @@ impl Hosted {
     }
 }
 
-/// What replicas are opened with.
+/// The dependencies needed to open replicas.
 pub(crate) struct Opener {
-    /// Each replica has a folder in it.
+    /// Parent of the replicas' directories.
     pub dir: PathBuf,
     pub disk: Arc<dyn Disk>,
     pub log: Arc<SegmentLog>,
@@ -114,39 +119,40 @@ pub(crate) struct Opener {
     pub metrics: varve_head::Metrics,
     pub links: Arc<Links>,
     pub timing: Timing,
-    /// Bytes of each replica's log that are kept for those which were away.
+    /// Bytes of each replica's log retained for followers that must catch up.
     pub retained: Arc<AtomicU64>,
 }
 
 impl Opener {
-    /// Opens replicas, each with its group, all at once; returns when their logs are
-    /// replayed. One without a group is from before there were replicas, and has the
-    /// number of its partition.
+    /// Opens replicas and their Raft groups concurrently, and waits until their logs are replayed.
+    /// A replica without a group predates replication and uses its partition's number.
     ///
     /// # Errors
-    /// When one of them is corrupt or cannot be read.
+    /// Fails if any replica is corrupt or unreadable.
     pub(crate) async fn open(
         &self,
         config: &Config,
         replicas: impl IntoIterator<Item = (u64, Option<Arc<Replicas>>)>,
-    ) -> Result<Vec<Arc<Hosted>>> {
+    ) -> Result<Vec<Arc<HostedReplica>>> {
         let mut opening = JoinSet::new();
-        for (replica, of) in replicas {
+        for (replica, topology_group) in replicas {
             let number = u32::try_from(replica).unwrap_or(u32::MAX);
-            let id = of.as_ref().map_or(number, |group| group.partition);
+            let id = topology_group.as_ref().map_or(number, |group| group.partition);
             let head = HeadConfig {
                 partition: id,
-                hold: config.hold.0,
+                shipped_retention: config.shipped_retention.0,
                 cut_delay: config.cut_delay.0,
                 cut_spread: config.cut_spread.0,
                 late_cut_interval: config.late_cut_interval.0,
-                // Below 2^62, so that it never runs out; above 0, which means none.
+                // Keep the value below 2^62, so that references never run out. Keep it non-zero,
+                // because 0 means "no reference".
                 first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
                 ..HeadConfig::default()
             };
-            let members = of.iter().flat_map(|group| group.members.iter().map(|m| m.replica));
+            let members =
+                topology_group.iter().flat_map(|group| group.members.iter().map(|m| m.replica));
             let members: Vec<u64> = members.collect();
-            let group_number = of.as_ref().map_or(replica, |group| group.number());
+            let group_number = topology_group.as_ref().map_or(replica, |group| group.number());
             let (group, log): (_, Arc<dyn PartitionLog>) = if members.len() > 1 {
                 let (timing, retained) = (self.timing, Arc::clone(&self.retained));
                 let config = GroupConfig { own: replica, members, timing, retained };
@@ -156,56 +162,57 @@ impl Opener {
             } else {
                 (None, self.log.partition(number))
             };
-            let (dir, metrics) = (self.folder(replica), self.metrics.clone());
+            let (dir, metrics) = (self.replica_dir(replica), self.metrics.clone());
             let (disk, clock) = (Arc::clone(&self.disk), Arc::clone(&self.clock));
             opening.spawn(async move {
                 let partition = Partition::open(dir, disk, log, head, clock, metrics).await?;
-                Ok::<_, IngesterError>(Hosted {
+                Ok::<_, IngesterError>(HostedReplica {
                     replica,
                     id,
                     group_number,
                     partition,
                     group,
-                    waiting: Mutex::default(),
+                    pending_blocks: Mutex::default(),
                     active: parking_lot::Mutex::default(),
                     handed_over: OnceCell::new(),
                     is_readable: AtomicBool::new(false),
-                    leaving: AtomicU8::new(0),
+                    retirement: AtomicU8::new(0),
                 })
             });
         }
         let mut opened = Vec::with_capacity(opening.len());
         while let Some(one) = opening.join_next().await {
-            let one = one.map_err(|_| IngesterError::CutOff("opening a partition"))??;
+            let one = one.map_err(|_| IngesterError::Interrupted("partition startup"))??;
             opened.push(Arc::new(one));
         }
         Ok(opened)
     }
 
-    /// Whether the disk has anything of a replica.
+    /// Returns whether the disk has any data of a replica.
     pub(crate) fn has(&self, replica: u64) -> bool {
         let number = u32::try_from(replica).unwrap_or(u32::MAX);
-        self.log.partition(number).held_bytes() > 0 || self.disk.stat(&self.folder(replica)).is_ok()
+        self.log.partition(number).held_bytes() > 0
+            || self.disk.stat(&self.replica_dir(replica)).is_ok()
     }
 
-    /// Removes all that the disk has of a replica that nobody needs. Blocks.
+    /// Deletes the WAL entries and the directory of a replica that is no longer needed.
     pub(crate) async fn remove(&self, replica: u64) -> Result<()> {
         let number = u32::try_from(replica).unwrap_or(u32::MAX);
         self.log.partition(number).purge(u64::MAX).await?;
-        let (disk, folder) = (Arc::clone(&self.disk), self.folder(replica));
+        let (disk, dir) = (Arc::clone(&self.disk), self.replica_dir(replica));
         crate::scope::blocking("removing a replica", move || {
-            let removed = disk.remove_dir_all(&folder).and_then(|()| disk.sync_parent(&folder));
-            removed.map_err(IngesterError::io("remove", &folder))
+            let removed = disk.remove_dir_all(&dir).and_then(|()| disk.sync_parent(&dir));
+            removed.map_err(IngesterError::io("remove", &dir))
         })
         .await
     }
 
-    fn folder(&self, replica: u64) -> PathBuf {
+    fn replica_dir(&self, replica: u64) -> PathBuf {
         self.dir.join(replica.to_string())
     }
 }
 
-/// Whether a replica is from before there were any: its partition's only log.
-pub(crate) fn is_from_before(replica: u64) -> bool {
+/// Returns whether a replica predates replication and is its partition's only log.
+pub(crate) fn is_legacy_replica(replica: u64) -> bool {
     replica < FIRST_REPLICA
 }

@@ -1,5 +1,5 @@
-//! An ingester: opens the log, replays all replicas at once, then hosts what
-//! the topology gives to it (`host.rs`) until shutdown.
+//! Ingester startup and shutdown. The ingester opens the WAL, replays all replicas concurrently,
+//! and then hosts the partitions that the topology assigns to it (`host.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use varve_bucket::Catalog;
-use varve_cluster::{Address, MAX_MESSAGE, Pool, Standing, Topology};
+use varve_cluster::{Address, MAX_MESSAGE, Pool, ReplicaState, Topology};
 use varve_disk::{Disk, RealDisk};
 use varve_raft::Timing;
 use varve_runtime::{Clock, ShutdownToken};
@@ -28,73 +28,71 @@ use crate::Config;
 use crate::admission::Admission;
 use crate::disk::DiskGuard;
 use crate::error::{IngesterError, Result};
-use crate::host::Wanted;
-use crate::hosted::{Hosted, Opener, is_from_before};
+use crate::host::OpenRequest;
+use crate::hosted::{HostedReplica, Opener, is_legacy_replica};
 use crate::links::Links;
 use crate::metrics::Metrics;
 use crate::scope::blocking;
 
-/// Appends that may wait for their partition to be opened before others do.
-const WANTED: usize = 256;
-/// The part of the disk that spare log segments may take.
-const SPARE_SHARE: u64 = 32;
+/// Capacity of the queue of requests to open replicas.
+const OPEN_QUEUE_LEN: usize = 256;
+/// Divisor for the share of the disk that spare WAL segments may use, which is at most 1/32.
+const SPARE_SEGMENT_DIVISOR: u64 = 32;
 
-/// What an ingester gets from outside.
+/// The dependencies of an ingester.
 pub struct Deps {
-    /// Folder for log, seals and scratch files. The ingester has it for itself.
+    /// Directory for the WAL, seals and scratch files. The ingester locks it for exclusive use.
     pub data_dir: PathBuf,
-    /// Who hosts which partition; followed as it changes.
+    /// The assignment of partitions to ingesters, updated as it changes.
     pub topology: watch::Receiver<Arc<Topology>>,
-    /// The address by which the topology names this ingester.
+    /// This ingester's address in the topology.
     pub address: Address,
-    /// The way to other ingesters.
+    /// Connections to other ingesters.
     pub pool: Arc<Pool>,
-    /// Where blocks are committed; its bucket is where they are uploaded.
+    /// The catalog that blocks are committed to. Blocks are uploaded to its bucket.
     pub catalog: Arc<Catalog>,
-    /// The time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Where log and seals are kept. Blocks under construction always are in
-    /// real files below `data_dir`.
+    /// Storage for the WAL and seals. Blocks under construction always use real files in
+    /// `data_dir`.
     pub disk: Arc<dyn Disk>,
-    /// Where metrics are registered.
+    /// The registry for the ingester's metrics.
     pub registry: Registry,
-    /// Ends the ingester; asked for by it after a fatal error.
+    /// Stops the ingester. The ingester itself requests a shutdown after a fatal error.
     pub shutdown: ShutdownToken,
 }
 
-/// An ingester that serves.
-pub struct Running {
-    /// To be mounted by the binary.
+/// A running ingester and its gRPC services.
+pub struct StartedIngester {
+    /// The `Ingest` service, for the binary to mount.
     pub ingest: IngestServer<Ingester>,
-    /// To be mounted by the binary.
+    /// The `Raft` service, for the binary to mount.
     pub raft: RaftServer<Ingester>,
-    /// To be mounted by the binary.
+    /// The `Store` service, for the binary to mount.
     pub store: StoreServer<Ingester>,
-    /// The ingester itself.
+    /// A handle to the ingester.
     pub ingester: Ingester,
-    /// Ends after the shutdown, when everything is on disk (and, if so set, in
-    /// the bucket). An error is one after which the process must not go on.
+    /// Completes after shutdown, once all data is on disk (and in the bucket, if `ship_on_shutdown`
+    /// is set). An error is fatal for the process.
     pub task: JoinHandle<Result<(), IngesterError>>,
 }
 
-/// An ingester; clones are the same one.
+/// A cloneable handle to an ingester.
 #[derive(Clone)]
 pub struct Ingester(Arc<Inner>);
 
-/// What the calls share.
+/// State shared by all handles of an ingester.
 pub struct Inner {
     pub(crate) config: Config,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) address: Address,
-    /// Those that the topology gives to this ingester, and those of partitions that
-    /// have moved and that readers still need.
-    pub(crate) replicas: RwLock<BTreeMap<u64, Arc<Hosted>>>,
-    /// What the disk has of replicas that the topology does not know yet, or no longer as
-    /// those of this ingester.
+    /// The open replicas. This includes replicas of moved partitions that readers still need.
+    pub(crate) replicas: RwLock<BTreeMap<u64, Arc<HostedReplica>>>,
+    /// Replicas on disk that the topology does not list yet, or no longer assigns to this ingester.
     pub(crate) unknown: parking_lot::Mutex<BTreeSet<u64>>,
     pub(crate) opener: Opener,
-    /// Asks for replicas to be opened.
-    pub(crate) wanted: mpsc::Sender<Wanted>,
+    /// Sends requests to open replicas.
+    pub(crate) open_requests: mpsc::Sender<OpenRequest>,
     pub(crate) log: Arc<SegmentLog>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -104,12 +102,13 @@ pub struct Inner {
     pub(crate) scratch: PathBuf,
     pub(crate) builders: Arc<Semaphore>,
     pub(crate) uploads: Semaphore,
-    /// Held while a block is built and uploaded on a disk that is short.
-    pub(crate) one_block: Mutex<()>,
+    /// A lock that allows only one block to be built and uploaded at a time. It is used only under
+    /// disk pressure.
+    pub(crate) single_build: Mutex<()>,
     pub(crate) selects: Arc<Semaphore>,
-    /// Ends the links from other ingesters.
+    /// Closes incoming Raft streams from other ingesters.
     pub(crate) left: CancellationToken,
-    /// Ends sealing, shipping and watching.
+    /// Stops sealing, shipping and disk monitoring.
     pub(crate) stop: CancellationToken,
 }
 
@@ -122,13 +121,13 @@ impl Deref for Ingester {
 }
 
 impl Ingester {
-    /// The replicas that are here, in order.
-    pub(crate) fn hosted(&self) -> Vec<Arc<Hosted>> {
+    /// Returns the open replicas, ordered by number.
+    pub(crate) fn hosted(&self) -> Vec<Arc<HostedReplica>> {
         self.replicas.read().values().cloned().collect()
     }
 
-    /// Has other replicas lead their groups, as far as they can, and listens to them no
-    /// more: appends go on without an election when this ingester stops.
+    /// Transfers leadership to other replicas where possible and closes incoming Raft streams.
+    /// Appends then continue without an election when this ingester stops.
     pub async fn abdicate(&self) {
         let hosted = self.hosted();
         let groups = hosted.iter().filter_map(|hosted| hosted.group.as_ref());
@@ -136,49 +135,54 @@ impl Ingester {
         self.left.cancel();
     }
 
-    /// Whether there is something to do about a replica that the disk has: it is this
-    /// ingester's, or nobody needs it.
-    pub(crate) fn concerns(&self, topology: &Topology, replica: u64) -> bool {
+    /// Returns whether a replica on disk is either assigned to this ingester or no longer needed.
+    pub(crate) fn is_resolved(&self, topology: &Topology, replica: u64) -> bool {
         match topology.group_of(replica) {
-            // Where a folder was brought back from a backup, others have taken its place.
+            // The group may no longer list this replica: it is replaced if the data directory was
+            // restored from a backup.
             Some(group) => group.member_at(&self.address) == Some(replica),
-            None => topology.standing(replica) == Standing::Gone || is_from_before(replica),
+            None => {
+                topology.replica_state(replica) == ReplicaState::Gone || is_legacy_replica(replica)
+            }
         }
     }
 
-    /// Opens what the disk has of replicas that the topology knows, and removes those
-    /// that nobody needs any more.
+    /// Opens the replicas on disk that the topology lists, and deletes replicas that are no longer
+    /// needed.
     ///
     /// # Errors
-    /// When one of them is corrupt or cannot be read.
-    pub(crate) async fn open_known(&self) -> Result<Vec<Arc<Hosted>>> {
+    /// Fails if any replica is corrupt or unreadable.
+    pub(crate) async fn open_known(&self) -> Result<Vec<Arc<HostedReplica>>> {
         let topology = Arc::clone(&self.topology.borrow());
         let mut known = self.unknown.lock().clone();
-        known.retain(|replica| self.concerns(&topology, *replica));
-        let mut wanted = Vec::new();
+        known.retain(|replica| self.is_resolved(&topology, *replica));
+        let mut to_open = Vec::new();
         for &replica in &known {
-            match topology.standing(replica) {
-                Standing::Gone => self.opener.remove(replica).await?,
-                _ => wanted.push((replica, topology.group_of(replica).cloned())),
+            match topology.replica_state(replica) {
+                ReplicaState::Gone => self.opener.remove(replica).await?,
+                _ => to_open.push((replica, topology.group_of(replica).cloned())),
             }
         }
-        let opened = self.opener.open(&self.config, wanted).await?;
+        let opened = self.opener.open(&self.config, to_open).await?;
         self.replicas.write().extend(opened.iter().map(|h| (h.replica, Arc::clone(h))));
-        // Not before: what is in neither is taken to hold nothing.
+        // Remove the replicas from `unknown` only after opening them. A replica that is neither
+        // open nor in `unknown` is reported as empty.
         self.unknown.lock().retain(|replica| !known.contains(replica));
         Ok(opened)
     }
 }
 
-/// Opens log and partitions (returns when all is replayed), and starts sealing
-/// and shipping.
+/// Opens the WAL and the partitions, waits for replay to finish, and starts sealing and shipping.
 ///
 /// # Errors
-/// When log or seals are corrupt or cannot be read, or a setting is wrong.
-pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, IngesterError>> {
+/// Fails if a setting is invalid, or if the WAL or a seal is corrupt or unreadable.
+pub fn start(
+    config: Config,
+    deps: Deps,
+) -> BoxFuture<'static, Result<StartedIngester, IngesterError>> {
     Box::pin(async move {
         config.validate().map_err(IngesterError::Config)?;
-        let lock = lock_folder(&deps.data_dir)?;
+        let lock = lock_data_dir(&deps.data_dir)?;
         let scratch = deps.data_dir.join("scratch");
         match std::fs::remove_dir_all(&scratch) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -189,20 +193,22 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
         std::fs::create_dir_all(&scratch).map_err(IngesterError::io("create", &scratch))?;
         let log = {
             let space = deps.disk.space(&deps.data_dir);
-            let space = space.map_err(IngesterError::io("look at", &deps.data_dir))?;
-            // Room on a small disk is dearer than quick segments.
-            let spare = usize::try_from(space.total / SPARE_SHARE / config.log_segment.0);
+            let space =
+                space.map_err(IngesterError::io("read the disk usage of", &deps.data_dir))?;
+            // On a small disk, free space matters more than fast segment reuse.
+            let spare =
+                usize::try_from(space.total / SPARE_SEGMENT_DIVISOR / config.wal_segment_size.0);
             let defaults = SegmentLogConfig::default();
             let settings = SegmentLogConfig {
                 spare_segments: defaults.spare_segments.min(spare.unwrap_or(usize::MAX)),
-                segment_bytes: config.log_segment.0,
-                queue_bytes: usize::try_from(config.log_queue.0).unwrap_or(usize::MAX),
-                stepped: config.log_stepped,
+                segment_bytes: config.wal_segment_size.0,
+                queue_bytes: usize::try_from(config.wal_queue_size.0).unwrap_or(usize::MAX),
+                stepped: config.wal_stepped,
                 metrics: varve_wal::Metrics::new(&deps.registry)?,
                 ..defaults
             };
             let (disk, dir) = (Arc::clone(&deps.disk), deps.data_dir.join("log"));
-            blocking("opening the log", move || Ok(SegmentLog::open(disk, &dir, settings)?)).await?
+            blocking("opening the WAL", move || Ok(SegmentLog::open(disk, &dir, settings)?)).await?
         };
         let opener = Opener {
             dir: deps.data_dir.join("partitions"),
@@ -216,13 +222,13 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
         };
         let on_disk = log.partitions().into_iter().map(u64::from);
         let unknown = on_disk.filter(|replica| opener.has(*replica)).collect();
-        let (wanted, asked) = mpsc::channel(WANTED);
+        let (open_requests, open_receiver) = mpsc::channel(OPEN_QUEUE_LEN);
         let ingester = Ingester(Arc::new(Inner {
             admission: Admission::new(&config),
-            disk: DiskGuard::new(config.disk_high_water),
+            disk: DiskGuard::new(config.disk_high_watermark),
             builders: Arc::new(Semaphore::new(config.build_concurrency)),
             uploads: Semaphore::new(config.upload_concurrency),
-            one_block: Mutex::default(),
+            single_build: Mutex::default(),
             selects: Arc::new(Semaphore::new(config.select_concurrency)),
             config,
             topology: deps.topology,
@@ -230,7 +236,7 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
             replicas: RwLock::default(),
             unknown: parking_lot::Mutex::new(unknown),
             opener,
-            wanted,
+            open_requests,
             log,
             catalog: deps.catalog,
             clock: deps.clock,
@@ -241,7 +247,7 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
         }));
         ingester.open_known().await?;
         ingester.watch_disk_once();
-        let task = tokio::spawn(run(ingester.clone(), asked, lock, deps.shutdown));
+        let task = tokio::spawn(run(ingester.clone(), open_receiver, lock, deps.shutdown));
         let ingest = IngestServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
@@ -249,14 +255,14 @@ pub fn start(config: Config, deps: Deps) -> BoxFuture<'static, Result<Running, I
         let store = StoreServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        Ok(Running { ingest, raft, store, ingester, task })
+        Ok(StartedIngester { ingest, raft, store, ingester, task })
     })
 }
 
-/// Makes sure that no other process works in the folder, for as long as the
-/// file is open. The lock goes with the process, however it ends.
-fn lock_folder(dir: &Path) -> Result<File> {
-    // Durable, also those above it: log and seals stand in it.
+/// Locks the data directory against other processes for as long as the returned file is open. The
+/// lock is released when the process exits for any reason.
+fn lock_data_dir(dir: &Path) -> Result<File> {
+    // The WAL and seals are stored here, so the directory and its parents must be durable.
     RealDisk.create_dir_all(dir).map_err(IngesterError::io("create", dir))?;
     let path = dir.join("LOCK");
     let file = File::options().create(true).truncate(false).write(true).open(&path);
@@ -268,20 +274,19 @@ fn lock_folder(dir: &Path) -> Result<File> {
     }
 }
 
-/// Works in the background until shutdown or a fatal error; then gives up the
-/// folder.
+/// Runs the background tasks until shutdown or a fatal error, then releases the data directory.
 async fn run(
     ingester: Ingester,
-    wanted: mpsc::Receiver<Wanted>,
+    open_requests: mpsc::Receiver<OpenRequest>,
     lock: File,
     shutdown: ShutdownToken,
 ) -> Result<()> {
-    let done = work(&ingester, wanted, &shutdown).await;
+    let done = work(&ingester, open_requests, &shutdown).await;
     for hosted in ingester.hosted() {
         hosted.close().await;
     }
     let log = Arc::clone(&ingester.log);
-    let closed = blocking("closing the log", move || {
+    let closed = blocking("closing the WAL", move || {
         log.close();
         Ok(())
     });
@@ -292,39 +297,41 @@ async fn run(
 
 async fn work(
     ingester: &Ingester,
-    wanted: mpsc::Receiver<Wanted>,
+    open_requests: mpsc::Receiver<OpenRequest>,
     shutdown: &ShutdownToken,
 ) -> Result<()> {
     let mut background: JoinSet<Result<()>> = JoinSet::new();
     let stop = &ingester.stop;
     let watching = stop.clone().run_until_cancelled_owned(ingester.clone().watch_disk());
-    let relieving = stop.clone().run_until_cancelled_owned(ingester.clone().relief_loop());
+    let disk_pressure_task =
+        stop.clone().run_until_cancelled_owned(ingester.clone().disk_pressure_loop());
     background.spawn(watching.map(|_| Ok(())));
-    background.spawn(relieving.map(|_| Ok(())));
-    background.spawn(ingester.clone().host(wanted));
-    let cut_off = |_| Err(IngesterError::CutOff("work in the background"));
+    background.spawn(disk_pressure_task.map(|_| Ok(())));
+    background.spawn(ingester.clone().host(open_requests));
+    let interrupted = |_| Err(IngesterError::Interrupted("background task"));
     let mut ended = tokio::select! {
         biased;
         () = shutdown.cancelled() => Ok(()),
         error = ingester.log.fatal() => Err(IngesterError::Log(error)),
-        // None of it ends by itself, but for a failure.
-        Some(one) = background.join_next() => one.unwrap_or_else(cut_off),
+        // A background task only ends if it fails.
+        Some(one) = background.join_next() => one.unwrap_or_else(interrupted),
     };
     stop.cancel();
     while let Some(one) = background.join_next().await {
-        ended = ended.and(one.unwrap_or_else(cut_off));
+        ended = ended.and(one.unwrap_or_else(interrupted));
     }
     if let Err(error) = ended {
-        // When the log fails partitions do, too, and one of them may have said so first.
+        // A WAL failure also fails the partitions. Report the root cause even if a partition failed
+        // first.
         let error = ingester.log.fatal().now_or_never().map_or(error, IngesterError::Log);
-        tracing::error!(%error, "ingester cannot go on");
+        tracing::error!(%error, "ingester failed, shutting down");
         shutdown.fail(&error);
         return Err(error);
     }
     if ingester.config.ship_on_shutdown {
         for hosted in ingester.hosted() {
             if let Err(error) = ingester.ship_all(&hosted).await {
-                tracing::warn!(partition = hosted.id, %error, "ship before the end");
+                tracing::warn!(partition = hosted.id, %error, "failed to ship partition during shutdown");
             }
         }
     }

@@ -1,22 +1,25 @@
-//! Hosts ingest partitions: log, head, sealing, shipping, recent reads.
+//! The ingester hosts partitions: it appends samples to the WAL and the head, seals them, ships
+//! them as blocks, and serves recent data to queries.
 //!
 //! ```text
-//! distributor ─ Ingest.Append ─▶ log ─▶ head ─ seal ─▶ files
+//! distributor ─ Ingest.Append ─▶ WAL ─▶ head ─ seal ─▶ files
 //! querier ─ Store.Select ─▶ head          └─ cut ─▶ block ─▶ bucket ─▶ catalog ─▶ Shipped
 //! ```
 //!
-//! What is acknowledged is in the log; what is in the catalog leaves the head.
-//! Every step between can be cut off at any moment and is taken up again at
-//! the next start (`ship.rs`).
+//! Samples are acknowledged once they are in the WAL, and dropped from the head once they are in
+//! the catalog. Any step in between can be interrupted and is resumed at the next start
+//! (`ship.rs`).
 
 mod active;
 mod admission;
 mod append;
 mod build;
 mod cardinality;
+mod collisions;
 mod config;
 mod delete;
 mod disk;
+mod disk_pressure;
 mod error;
 mod grpc;
 mod handover;
@@ -26,8 +29,6 @@ mod ingester;
 mod links;
 mod lookups;
 mod metrics;
-mod mixed;
-mod relief;
 mod replicas;
 mod scope;
 mod seal;
@@ -37,4 +38,4 @@ mod usage;
 
 pub use config::Config;
 pub use error::IngesterError;
-pub use ingester::{Deps, Ingester, Running, start};
+pub use ingester::{Deps, Ingester, StartedIngester, start};

@@ -1,5 +1,5 @@
-//! Links to other ingesters, by which replicas keep the same log: one call a node, on
-//! which the messages of all groups travel, those of one moment together.
+//! Raft transport between ingesters. Each peer has one gRPC stream, which carries the messages of
+//! all groups in batches.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
-use varve_cluster::{Address, MAX_MESSAGE, Pool, Standing, Topology};
+use varve_cluster::{Address, MAX_MESSAGE, Pool, ReplicaState, Topology};
 use varve_raft::Network;
 use varve_wire::v1::raft_client::RaftClient;
 use varve_wire::v1::raft_message::Content;
@@ -19,19 +19,19 @@ use varve_wire::v1::{RaftDelivered, RaftMessage, RaftMessages};
 
 use crate::Ingester;
 
-/// Messages that may wait for a node; more are dropped. Only one of a group has
-/// entries.
-const QUEUE: usize = 4096;
-/// Messages that travel together, unless their entries are long.
-const TOGETHER: usize = 256;
-/// Bytes of entries that travel together.
-const BYTES: usize = 4 << 20;
-/// After so long without a message a link ends.
-const IDLE: Duration = Duration::from_secs(60);
-/// The pause before a link that has broken is made anew.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Maximum number of messages queued for one peer. Further messages are dropped. Each group has at
+/// most one queued message with entries.
+const QUEUE_LEN: usize = 4096;
+/// Maximum number of messages in one batch.
+const MAX_BATCH_MESSAGES: usize = 256;
+/// Size of the log entries at which a batch is sent, in bytes.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+/// A stream is closed after this long without a message.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay before a broken stream is reopened.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-/// The links of an ingester.
+/// The ingester's outgoing Raft streams.
 pub(crate) struct Links {
     topology: watch::Receiver<Arc<Topology>>,
     pool: Arc<Pool>,
@@ -55,22 +55,22 @@ impl Network for Links {
         let Some(to) = to.map(|member| &member.address) else { return };
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(to).filter(|queue| !queue.is_closed()) {
-            // What finds no room is sent again in time.
+            // If the queue is full, Raft retransmits the message later.
             let _ = queue.try_send(message);
             return;
         }
         queues.retain(|_, queue| !queue.is_closed());
         let Ok(channel) = self.pool.channel(to) else { return };
         let client = RaftClient::new(channel).max_encoding_message_size(MAX_MESSAGE);
-        let (queue, messages) = mpsc::channel(QUEUE);
+        let (queue, messages) = mpsc::channel(QUEUE_LEN);
         let _ = queue.try_send(message);
         queues.insert(to.clone(), queue);
-        tokio::spawn(carry(client, messages));
+        tokio::spawn(run_link(client, messages));
     }
 }
 
-/// Carries messages to a node until there are none for a while.
-async fn carry(
+/// Sends messages to one peer, reconnecting as needed, until the stream is idle.
+async fn run_link(
     client: RaftClient<varve_cluster::Channel>,
     mut messages: mpsc::Receiver<RaftMessage>,
 ) {
@@ -81,36 +81,39 @@ async fn carry(
         tokio::select! {
             ended = call => {
                 if let Err(error) = ended {
-                    tracing::debug!(%error, "a link to another ingester");
+                    tracing::debug!(%error, "Raft stream to another ingester failed");
                 }
             }
-            () = gather(&mut messages, frames) => return,
+            () = send_batches(&mut messages, frames) => return,
         }
-        sleep(PAUSE).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
-/// Puts together what is there; returns when nothing has come for long.
-async fn gather(messages: &mut mpsc::Receiver<RaftMessage>, frames: mpsc::Sender<RaftMessages>) {
-    while let Ok(Some(first)) = timeout(IDLE, messages.recv()).await {
-        // Groups that speak at the same moment have their turn.
+/// Sends the queued messages in batches. Returns after the idle timeout.
+async fn send_batches(
+    messages: &mut mpsc::Receiver<RaftMessage>,
+    frames: mpsc::Sender<RaftMessages>,
+) {
+    while let Ok(Some(first)) = timeout(IDLE_TIMEOUT, messages.recv()).await {
+        // Yield so that other groups can add their messages to the batch.
         tokio::task::yield_now().await;
-        let (mut bytes, mut together) = (length(&first), vec![first]);
-        while together.len() < TOGETHER
-            && bytes < BYTES
+        let (mut bytes, mut batch) = (length(&first), vec![first]);
+        while batch.len() < MAX_BATCH_MESSAGES
+            && bytes < MAX_BATCH_BYTES
             && let Ok(next) = messages.try_recv()
         {
             bytes += length(&next);
-            together.push(next);
+            batch.push(next);
         }
-        if frames.send(RaftMessages { messages: together }).await.is_err() {
-            // The call has ended, and says so.
+        if frames.send(RaftMessages { messages: batch }).await.is_err() {
+            // The call has ended, and the caller's `select!` handles its result.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// Bytes of a message's entries.
+/// Returns the size of a message's log entries in bytes.
 fn length(message: &RaftMessage) -> usize {
     match &message.content {
         Some(Content::EntriesRequest(r)) => r.entries.iter().map(|entry| entry.payload.len()).sum(),
@@ -125,7 +128,7 @@ impl Raft for Ingester {
         request: Request<Streaming<RaftMessages>>,
     ) -> Result<Response<RaftDelivered>, Status> {
         let mut frames = request.into_inner();
-        // A sender that lives would keep the call for ever, and with it the process.
+        // Without cancellation, a live peer would keep the call open and block the shutdown.
         while let Some(frame) = self.left.run_until_cancelled(frames.message()).await
             && let Some(RaftMessages { messages }) = frame?
         {
@@ -136,13 +139,13 @@ impl Raft for Ingester {
 }
 
 impl Ingester {
-    /// The way to other ingesters.
+    /// Returns the connection pool for other ingesters.
     pub(crate) fn pool(&self) -> &Pool {
         &self.opener.links.pool
     }
 
-    /// Brings a message to its replica, which is opened for it if the topology says that
-    /// it is here.
+    /// Delivers a message to its replica, opening the replica first if the topology assigns it to
+    /// this ingester.
     fn receive(&self, message: RaftMessage) {
         if !self.pool().is_confirmed() {
             return;
@@ -160,15 +163,15 @@ impl Ingester {
     async fn open_for(self, message: RaftMessage) {
         let replica = message.to;
         let mut topology = Arc::clone(&self.topology.borrow());
-        if topology.standing(replica) == Standing::Unknown {
+        if topology.replica_state(replica) == ReplicaState::Unknown {
             topology = self.pool().catch_up(&self.topology, topology.version() + 1).await;
         }
-        let standing = topology.standing(replica);
+        let replica_state = topology.replica_state(replica);
         if let Some(group) = topology.group_of(replica)
             && group.member_at(&self.address) == Some(replica)
-            && (standing == Standing::Current
+            && (replica_state == ReplicaState::Current
                 || self.may_join_late(group, &message, topology.version()).await)
-            && let Ok(hosted) = self.opened(replica, standing).await
+            && let Ok(hosted) = self.opened(replica, replica_state).await
             && let Some(group) = &hosted.group
         {
             group.receive(message);

@@ -1,5 +1,5 @@
-//! Lookups in recent series: estimates, label sets, names, values, exemplars
-//! and metadata of all partitions.
+//! Lookups on recent series across partitions: estimates, label sets, label names and values,
+//! exemplars and metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,9 +26,10 @@ impl Ingester {
     ) -> Result<v1::EstimateResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
-        // It takes the same snapshot as a select.
-        let permit = self.permit("an estimate").await?;
-        blocking("an estimate", move || {
+        // An estimate takes a snapshot of the head like a select, so it counts toward the select
+        // concurrency limit.
+        let permit = self.permit("estimate request").await?;
+        blocking("estimate request", move || {
             let _permit = permit;
             let (mut released_at, mut sum) = (0, Estimate::default());
             for read in scope.select(&matchers) {
@@ -54,8 +55,8 @@ impl Ingester {
             partitions.into_iter().flat_map(move |p| p.series(&tenant, &matchers, range));
         tokio::spawn(async move {
             loop {
-                // Neither a thread nor a lock is held while the reader takes its time.
-                let next = blocking("a series request", move || Ok((slices.next(), slices)));
+                // No thread or lock is held while waiting for a slow reader.
+                let next = blocking("series request", move || Ok((slices.next(), slices)));
                 let Ok((slice, rest)) = next.await else { return };
                 slices = rest;
                 match slice {
@@ -75,10 +76,10 @@ impl Ingester {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
         let mut page = lists::page(&request.after, request.limit);
-        blocking("a label names request", move || {
+        blocking("label names request", move || {
             let Scope { tenant, range, partitions, .. } = &scope;
-            let ask = |p: &Arc<Partition>| p.label_names(tenant, &matchers, *range, &mut page);
-            let released_at = partitions.iter().map(ask).max().unwrap_or(0);
+            let lookup = |p: &Arc<Partition>| p.label_names(tenant, &matchers, *range, &mut page);
+            let released_at = partitions.iter().map(lookup).max().unwrap_or(0);
             Ok(lists::page_response(released_at, page))
         })
         .await
@@ -91,11 +92,11 @@ impl Ingester {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
         let mut page = lists::page(&request.after, request.limit);
-        blocking("a label values request", move || {
+        blocking("label values request", move || {
             let (Scope { tenant, range, partitions, .. }, name) = (&scope, &request.name);
-            let ask =
+            let lookup =
                 |p: &Arc<Partition>| p.label_values(tenant, name, &matchers, *range, &mut page);
-            let released_at = partitions.iter().map(ask).max().unwrap_or(0);
+            let released_at = partitions.iter().map(lookup).max().unwrap_or(0);
             Ok(lists::page_response(released_at, page))
         })
         .await
@@ -111,13 +112,13 @@ impl Ingester {
             .iter()
             .map(|set| convert::read_matchers(&set.matchers))
             .collect::<Result<Vec<_>, _>>()?;
-        blocking("an exemplars request", move || {
+        blocking("exemplars request", move || {
             let mut released_at = 0;
             let mut series: BTreeMap<Labels, Vec<v1::Exemplar>> = BTreeMap::new();
             for partition in &scope.partitions {
-                let answer = partition.exemplars(&scope.tenant, &selectors, scope.range)?;
-                released_at = released_at.max(answer.released_at);
-                for one in answer.values {
+                let result = partition.exemplars(&scope.tenant, &selectors, scope.range)?;
+                released_at = released_at.max(result.released_at);
+                for one in result.values {
                     let exemplars = one.exemplars.iter().map(convert::exemplar);
                     series.entry(one.labels).or_default().extend(exemplars);
                 }
@@ -140,13 +141,13 @@ impl Ingester {
     ) -> Result<v1::MetadataResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let limit = at_most(request.limit);
-        blocking("a metadata request", move || {
+        blocking("metadata request", move || {
             let metric = (!request.metric.is_empty()).then_some(request.metric.as_str());
             let (mut released_at, mut families) = (0, BTreeSet::new());
             for partition in &scope.partitions {
-                let answer = partition.metadata(&scope.tenant, metric, limit);
-                released_at = released_at.max(answer.released_at);
-                families.extend(answer.values);
+                let result = partition.metadata(&scope.tenant, metric, limit);
+                released_at = released_at.max(result.released_at);
+                families.extend(result.values);
             }
             let families = families.iter().take(limit);
             let metadata = families.map(|f| convert::metadata(&f.metric, &f.metadata)).collect();

@@ -1,52 +1,52 @@
-//! Metrics of an ingester; log and head have their own.
+//! Ingester metrics. The WAL and the head define their own.
 
 use prometheus::{
     Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     Registry, core::Collector,
 };
 
-/// Metrics of an ingester.
+/// Ingester metrics.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     /// Requests by call and outcome.
     pub requests: IntCounterVec,
-    /// Series sent to readers.
+    /// Series sent to queriers.
     pub series_sent: IntCounter,
-    /// Appends refused because the disk is over its high-water mark.
+    /// Appends refused because disk space is low.
     pub refused_disk: IntCounter,
-    /// Appends refused because those under way hold all room.
-    pub refused_room: IntCounter,
-    /// Bytes of the appends under way.
+    /// Appends refused because the in-flight limit is reached.
+    pub refused_inflight: IntCounter,
+    /// Bytes of in-flight appends.
     pub append_bytes: IntGauge,
-    /// Share of the disk in use.
+    /// Fraction of the disk in use.
     pub disk_used: Gauge,
-    /// Share of the disk that is kept for the next seal and block.
+    /// Fraction of the disk reserved for the next seal and block.
     pub disk_reserve: Gauge,
-    /// Seals that failed.
+    /// Failed seals.
     pub seal_failures: IntCounter,
-    /// Cuts shipped.
+    /// Shipped cuts.
     pub cuts_shipped: IntCounter,
-    /// Blocks committed.
+    /// Committed blocks.
     pub blocks_shipped: IntCounter,
-    /// Bytes of the blocks committed.
+    /// Total size of the committed blocks in bytes.
     pub bytes_shipped: IntCounter,
-    /// Attempts to ship that failed.
+    /// Failed shipping attempts.
     pub ship_failures: IntCounter,
     /// Time to build, upload and commit one cut.
     pub ship_seconds: Histogram,
-    /// Series found that servers of several clusters write.
-    pub mixed: IntCounter,
-    /// Replicas that others have taken the place of.
-    pub replicas_expelled: IntCounter,
-    /// Cuts that have not shipped, by partition.
+    /// Series detected to be written by more than one cluster.
+    pub colliding_series: IntCounter,
+    /// Replicas that were replaced by new replicas.
+    pub replicas_replaced: IntCounter,
+    /// Unshipped cuts, by partition.
     pub unshipped: IntGaugeVec,
 }
 
 impl Metrics {
-    /// Registers them.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// Fails if they are already registered.
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         fn add<T: Collector + Clone + 'static>(
             registry: &Registry,
@@ -56,71 +56,100 @@ impl Metrics {
             registry.register(Box::new(metric.clone()))?;
             Ok(metric)
         }
-        let counter = |name: &str, help: &str| {
-            add(registry, IntCounter::new(format!("varve_ingester_{name}"), help))
-        };
+        let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help));
         let requests = IntCounterVec::new(
-            Opts::new("varve_ingester_requests_total", "Requests by call and outcome."),
+            Opts::new(
+                "varve_ingester_requests_total",
+                "Total number of ingester requests, by call and outcome (ok or a gRPC status \
+                 description).",
+            ),
             &["call", "outcome"],
         );
+        let refused = IntCounterVec::new(
+            Opts::new(
+                "varve_ingester_refused_total",
+                "Appends refused for lack of capacity. The reason is disk (too little free disk \
+                 space) or inflight (ingester.max_inflight_append_bytes was reached).",
+            ),
+            &["reason"],
+        );
+        let refused = add(registry, refused)?;
         let unshipped = IntGaugeVec::new(
-            Opts::new("varve_ingester_unshipped_cuts", "Cuts that have not shipped."),
+            Opts::new(
+                "varve_ingester_unshipped_cuts",
+                "Number of cuts that have not been shipped yet, by partition.",
+            ),
             &["partition"],
         );
         let buckets = vec![0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0];
         let seconds = HistogramOpts::new(
-            "varve_ingester_ship_seconds",
-            "Time to build, upload and commit one cut.",
+            "varve_ingester_ship_duration_seconds",
+            "Time taken to build, upload and commit the blocks of one cut, in seconds.",
         );
         Ok(Self {
             requests: add(registry, requests)?,
-            series_sent: counter("series_sent_total", "Series sent to readers.")?,
-            refused_disk: counter(
-                "refused_disk_total",
-                "Appends refused because the disk is over its high-water mark.",
+            series_sent: counter(
+                "varve_ingester_series_sent_total",
+                "Total number of series sent to queriers.",
             )?,
-            refused_room: counter(
-                "refused_room_total",
-                "Appends refused because those under way hold all room.",
-            )?,
+            refused_disk: refused.with_label_values(&["disk"]),
+            refused_inflight: refused.with_label_values(&["inflight"]),
             append_bytes: add(
                 registry,
-                IntGauge::new("varve_ingester_append_bytes", "Bytes of the appends under way."),
+                IntGauge::new(
+                    "varve_ingester_inflight_append_bytes",
+                    "Memory reserved by in-flight appends, in bytes.",
+                ),
             )?,
             disk_used: add(
                 registry,
-                Gauge::new("varve_ingester_disk_used_ratio", "Share of the disk in use."),
+                Gauge::new("varve_ingester_disk_used_ratio", "Fraction of the data disk in use."),
             )?,
             disk_reserve: add(
                 registry,
                 Gauge::new(
                     "varve_ingester_disk_reserve_ratio",
-                    "Share of the disk that is kept for the next seal and block.",
+                    "Fraction of the data disk reserved for the next seal and block.",
                 ),
             )?,
-            seal_failures: counter("seal_failures_total", "Seals that failed.")?,
-            cuts_shipped: counter("cuts_shipped_total", "Cuts shipped.")?,
-            blocks_shipped: counter("blocks_shipped_total", "Blocks committed to the catalog.")?,
-            bytes_shipped: counter("bytes_shipped_total", "Bytes of the blocks committed.")?,
-            ship_failures: counter("ship_failures_total", "Attempts to ship that failed.")?,
-            ship_seconds: add(registry, Histogram::with_opts(seconds.buckets(buckets)))?,
-            mixed: counter(
-                "mixed_series_total",
-                "Series process_start_time_seconds that servers of several clusters write, \
-                 counted after each seal.",
+            seal_failures: counter(
+                "varve_ingester_seal_failures_total",
+                "Total number of seals started by this ingester that failed.",
             )?,
-            replicas_expelled: counter(
-                "replicas_expelled_total",
-                "Replicas that differed from the others of their partition, or came from a \
-                 backup, and were replaced.",
+            cuts_shipped: counter(
+                "varve_ingester_cuts_shipped_total",
+                "Total number of cuts shipped to the bucket.",
+            )?,
+            blocks_shipped: counter(
+                "varve_ingester_blocks_shipped_total",
+                "Total number of blocks committed to the catalog.",
+            )?,
+            bytes_shipped: counter(
+                "varve_ingester_shipped_bytes_total",
+                "Total size of the blocks committed to the catalog, in bytes.",
+            )?,
+            ship_failures: counter(
+                "varve_ingester_ship_failures_total",
+                "Total number of failed attempts to ship a cut.",
+            )?,
+            ship_seconds: add(registry, Histogram::with_opts(seconds.buckets(buckets)))?,
+            colliding_series: counter(
+                "varve_ingester_colliding_series_total",
+                "Total number of process_start_time_seconds series found to be written by \
+                 Prometheus servers of more than one cluster. Counted again after each seal.",
+            )?,
+            replicas_replaced: counter(
+                "varve_ingester_replicas_replaced_total",
+                "Total number of replicas replaced because they diverged from their group or \
+                 were restored from a backup.",
             )?,
             unshipped: add(registry, unshipped)?,
         })
     }
 
     /// Counts a request's outcome.
-    pub(crate) fn request<T>(&self, call: &str, answer: &Result<T, tonic::Status>) {
-        let outcome = answer.as_ref().map_or_else(|s| s.code().description(), |_| "ok");
+    pub(crate) fn request<T>(&self, call: &str, result: &Result<T, tonic::Status>) {
+        let outcome = result.as_ref().map_or_else(|s| s.code().description(), |_| "ok");
         self.requests.with_label_values(&[call, outcome]).inc();
     }
 }

@@ -1,19 +1,19 @@
-//! Telling readers which replicas are here, and of which they get all.
+//! Reports to readers which replicas this ingester hosts and which of them are up to date.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use varve_cluster::Standing;
+use varve_cluster::ReplicaState;
 use varve_wal::PartitionLog;
 use varve_wire::v1;
 
 use crate::Ingester;
-use crate::hosted::{Hosted, Leaving};
+use crate::hosted::{HostedReplica, RetirementStage};
 
-/// How long a majority may take to say that a replica leads.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for a majority to confirm that a replica is the leader.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Ingester {
     pub(crate) async fn run_replicas(&self, request: v1::ReplicasRequest) -> v1::ReplicasResponse {
@@ -21,30 +21,36 @@ impl Ingester {
         if request.only_version {
             return v1::ReplicasResponse { replicas: Vec::new(), version: topology.version() };
         }
-        // A disk that was full may have logs of groups that its table does not name.
+        // Also report replicas that are on disk but not in the local cluster table. They can exist
+        // after the disk has been full.
         let unknown = self.unknown.lock().clone();
         let hosted = self.hosted();
-        let needed = hosted.iter().filter(|hosted| !hosted.is(Leaving::Unneeded));
+        let needed = hosted.iter().filter(|hosted| !hosted.is(RetirementStage::Unneeded));
         let replicas = needed.map(|hosted| async {
-            let has_all = timeout(PATIENCE, has_all(hosted)).await.unwrap_or(false);
-            hosted.is_readable.fetch_or(has_all, Ordering::SeqCst);
-            v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, has_all }
+            let up_to_date =
+                timeout(READ_BARRIER_TIMEOUT, up_to_date(hosted)).await.unwrap_or(false);
+            hosted.is_readable.fetch_or(up_to_date, Ordering::SeqCst);
+            v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, up_to_date }
         });
         let mut replicas = join_all(replicas).await;
-        let unopened = |replica| v1::ReplicaStatus { replica, group: replica, has_all: false };
+        let unopened = |replica| v1::ReplicaStatus { replica, group: replica, up_to_date: false };
         replicas.extend(unknown.into_iter().map(unopened));
-        // What has ended has moved, and another ingester knows to where: this one may not have
-        // heard of it yet.
+        // A partition that has stopped accepting batches has moved, even if this ingester has not
+        // seen the new topology yet. Report a newer topology version, so that the reader refreshes
+        // its topology.
         let is_behind = hosted.iter().any(|hosted| {
-            hosted.partition.has_ended() && topology.standing(hosted.replica) == Standing::Current
+            hosted.partition.has_ended()
+                && topology.replica_state(hosted.replica) == ReplicaState::Current
         });
         v1::ReplicasResponse { replicas, version: topology.version() + u64::from(is_behind) }
     }
 }
 
-/// Whether a replica has applied all that was acknowledged before: when it leads, or
-/// when nothing comes in any more and it has seen everything ship.
-async fn has_all(hosted: &Hosted) -> bool {
+/// Returns whether a replica has applied all previously acknowledged entries.
+///
+/// A replica qualifies if a majority confirms that it is the leader. It also qualifies if it
+/// accepts no more batches and all of its samples have been shipped.
+async fn up_to_date(hosted: &HostedReplica) -> bool {
     let Some(group) = &hosted.group else { return true };
     if hosted.partition.has_ended() && hosted.is_empty() {
         return true;
@@ -53,6 +59,6 @@ async fn has_all(hosted: &Hosted) -> bool {
         return false;
     }
     let Ok(index) = group.read_barrier().await else { return false };
-    hosted.partition.reach(index).await;
+    hosted.partition.wait_applied(index).await;
     true
 }

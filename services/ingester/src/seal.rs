@@ -1,5 +1,5 @@
-//! Sealing each partition every few minutes, each at its own moment, and
-//! earlier when much has come in.
+//! Seals each partition periodically, staggered across partitions, and early if it has accumulated
+//! much unsealed data.
 
 use std::time::Duration;
 
@@ -7,77 +7,78 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::Ingester;
-use crate::hosted::Hosted;
+use crate::hosted::HostedReplica;
 
-/// How often a partition is asked how much it has taken.
-const LOOK: Duration = Duration::from_millis(500);
-/// The longest pause after a seal that failed.
-const RETRY: Duration = Duration::from_secs(10);
+/// Interval between checks of a partition's unsealed memory.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum delay before a failed seal is retried.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 impl Ingester {
-    /// Seals a partition until that is `done`. Partitions are spread over the
-    /// interval.
-    pub(crate) async fn seal_loop(&self, hosted: &Hosted, done: &CancellationToken) {
+    /// Seals a partition periodically until `done` is canceled. The partitions' seals are staggered
+    /// over the interval.
+    pub(crate) async fn seal_loop(&self, hosted: &HostedReplica, done: &CancellationToken) {
         let interval = self.config.seal_interval.0;
-        let (turn, turns) = {
+        let (position, total) = {
             let replicas = self.replicas.read();
-            let turn = replicas.range(..=hosted.replica).count();
-            (turn as u32, replicas.len().max(1) as u32)
+            let position = replicas.range(..=hosted.replica).count();
+            (position as u32, replicas.len().max(1) as u32)
         };
-        let mut pause = interval * turn / turns;
-        let mut most = self.memory_share();
-        // A seal that has begun is finished.
-        while done.run_until_cancelled(wait(hosted, pause, most)).await.is_some() {
-            // One that failed gave no memory back, nor will the next at once.
-            (pause, most) = match self.seal_once(hosted, self.disk.is_short()).await {
+        let mut pause = interval * position / total;
+        let mut threshold = self.memory_share();
+        // Only the wait is canceled. A seal in progress always completes.
+        while done.run_until_cancelled(wait(hosted, pause, threshold)).await.is_some() {
+            // A failed seal frees no memory. After a failure, ignore the memory threshold, which
+            // would trigger an immediate retry.
+            (pause, threshold) = match self.seal_once(hosted, self.disk.is_under_pressure()).await {
                 true => (interval, self.memory_share()),
-                false => (interval.min(RETRY), u64::MAX),
+                false => (interval.min(MAX_RETRY_DELAY), u64::MAX),
             };
             if hosted.leads() {
-                self.tell_of_mixed(hosted).await;
+                self.report_collisions(hosted).await;
                 self.count_active(hosted).await;
             }
         }
     }
 
-    /// Memory that each partition may take before it is sealed early.
+    /// Returns each partition's share of `ingester.seal_memory_threshold`, in bytes.
     fn memory_share(&self) -> u64 {
-        self.config.seal_memory.0 / self.replicas.read().len().max(1) as u64
+        self.config.seal_memory_threshold.0 / self.replicas.read().len().max(1) as u64
     }
 
-    /// Seals all partitions, one after the other.
+    /// Seals all partitions sequentially.
     pub async fn seal_all(&self) {
         for hosted in self.hosted() {
-            self.seal_once(&hosted, self.disk.is_short()).await;
+            self.seal_once(&hosted, self.disk.is_under_pressure()).await;
         }
     }
 
-    /// Seals a partition, for room if `short`; says whether that went well. A
-    /// failure leaves the log as it is, so that nothing is lost; the next seal
-    /// covers it. Where another replica leads, this one seals when that one does.
-    pub(crate) async fn seal_once(&self, hosted: &Hosted, short: bool) -> bool {
+    /// Seals a partition, in low-space mode if `low_space` is set. Returns whether it succeeded.
+    ///
+    /// A failure leaves the log unchanged, so no data is lost and the next seal includes it. Does
+    /// nothing on a follower, which seals when its leader does.
+    pub(crate) async fn seal_once(&self, hosted: &HostedReplica, low_space: bool) -> bool {
         if !hosted.leads() {
             return true;
         }
         let partition = &hosted.partition;
-        let sealed = match short {
-            true => partition.seal_for_room().await,
+        let sealed = match low_space {
+            true => partition.seal_low_space().await,
             false => partition.seal().await,
         };
         if let Err(error) = &sealed {
             self.metrics.seal_failures.inc();
-            tracing::warn!(partition = hosted.id, %error, "seal");
+            tracing::warn!(partition = hosted.id, %error, "failed to seal partition; the next seal will include its data");
         }
         sealed.is_ok()
     }
 }
 
-/// Waits until the pause is over or the partition has taken its share of
-/// memory.
-async fn wait(hosted: &Hosted, pause: Duration, share: u64) {
+/// Waits until `pause` has elapsed or the partition's unsealed memory reaches `share`.
+async fn wait(hosted: &HostedReplica, pause: Duration, share: u64) {
     let end = Instant::now() + pause;
     loop {
-        sleep_until(end.min(Instant::now() + LOOK)).await;
+        sleep_until(end.min(Instant::now() + MEMORY_POLL_INTERVAL)).await;
         if Instant::now() >= end || hosted.partition.unsealed_bytes() >= share {
             return;
         }

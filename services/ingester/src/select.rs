@@ -1,6 +1,9 @@
-//! Streaming recent series with samples: one snapshot of every partition, then parts of
-//! bounded size. One thread makes them, or two where there are many, and neither is further
-//! ahead of the reader than one channel. A reader that may block is the first of them itself.
+//! Streams recent series with their samples.
+//!
+//! A select takes one snapshot of every partition and sends it in parts of bounded size. One thread
+//! produces the parts, or two threads if the result is large. Each thread writes to a bounded
+//! channel, which limits how far it runs ahead of the reader. If the reader's own thread is allowed
+//! to block, that thread does the work of the first producer.
 
 use std::iter::from_fn;
 use std::sync::Arc;
@@ -13,76 +16,79 @@ use tonic::Status;
 use varve_head::HeadRead;
 use varve_runtime::{may_block, spawn_blocking};
 use varve_store_rpc::in_process::{PartBuilder, PartStream, SelectPart};
-use varve_store_rpc::stream::Outlet;
+use varve_store_rpc::stream::BlockingSender;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 
-/// Series that a thread takes at a time. They are more work than it is to wake a thread.
-const PIECE: usize = 128;
+/// Number of series that a thread takes at a time. Large enough to outweigh the cost of waking a
+/// thread.
+const SERIES_PER_GROUP: usize = 128;
 
 impl Ingester {
-    /// Reads series for this process, or `for_others`, which know only what blocks have.
+    /// Selects series. If `is_remote` is set, the reader is in another process, and chunks are
+    /// converted to the encoding used in blocks.
     pub(crate) async fn run_select(
         &self,
         request: v1::SelectRequest,
-        for_others: bool,
+        is_remote: bool,
     ) -> Result<PartStream> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
-        let _permit = self.permit("a select").await?;
+        let _permit = self.permit("select request").await?;
         let series_sent = self.metrics.series_sent.clone();
-        let (second, of_second) = Outlet::new();
+        let (second, of_second) = BlockingSender::new();
         let begin = move || {
             let reads = scope.select(&matchers);
             let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
-            let pieces = reads.into_iter().flat_map(|read| read.split(PIECE));
-            let pieces: Vec<_> = pieces.map(|one| one.newest_only(request.newest_only)).collect();
-            let (is_large, pieces) = (pieces.len() > 1, Mutex::new(pieces.into_iter()));
-            let answer = Arc::new(Answer { released_at, pieces, for_others, series_sent, _permit });
+            let groups = reads.into_iter().flat_map(|read| read.split(SERIES_PER_GROUP));
+            let groups: Vec<_> = groups.map(|one| one.newest_only(request.newest_only)).collect();
+            let (is_large, groups) = (groups.len() > 1, Mutex::new(groups.into_iter()));
+            let state =
+                Arc::new(SelectState { released_at, groups, is_remote, series_sent, _permit });
             if is_large {
-                let answer = Arc::clone(&answer);
-                drop(spawn_blocking(move || second.pour(answer.parts())));
+                let state = Arc::clone(&state);
+                drop(spawn_blocking(move || second.send_all(state.parts())));
             } else {
-                second.pour(None);
+                second.send_all(None);
             }
-            answer.parts()
+            state.parts()
         };
         if may_block() {
             return Ok(stream::select(of_second, stream::iter(begin())).boxed());
         }
-        let (first, of_first) = Outlet::new();
-        drop(spawn_blocking(move || first.pour(begin())));
+        let (first, of_first) = BlockingSender::new();
+        drop(spawn_blocking(move || first.send_all(begin())));
         Ok(stream::select(of_second, of_first).boxed())
     }
 }
 
-/// What the threads of an answer share.
-struct Answer {
+/// State shared by the threads that produce one response.
+struct SelectState {
     released_at: u64,
-    /// What no thread has taken yet.
-    pieces: Mutex<std::vec::IntoIter<HeadRead>>,
-    for_others: bool,
+    /// Groups of series that no thread has taken yet.
+    groups: Mutex<std::vec::IntoIter<HeadRead>>,
+    is_remote: bool,
     series_sent: IntCounter,
-    /// Until the last part is made or the reader is gone.
+    /// Held until the last part is produced or the reader is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
-impl Answer {
-    /// The parts that one thread makes, at least one. An error is the last.
+impl SelectState {
+    /// Returns the parts that one thread produces, at least one. An error ends the iterator.
     fn parts(self: Arc<Self>) -> impl Iterator<Item = Result<SelectPart, Status>> + Send {
         let mut builder = Some(PartBuilder::new(self.released_at));
-        let mut piece: Option<HeadRead> = None;
+        let mut group: Option<HeadRead> = None;
         from_fn(move || {
             let mut parts = builder.take()?;
-            while let Some(series) = piece.as_mut().and_then(Iterator::next).or_else(|| {
-                piece = self.pieces.lock().next();
-                self.series_sent.inc_by(piece.as_ref()?.len() as u64);
-                piece.as_mut()?.next()
+            while let Some(series) = group.as_mut().and_then(Iterator::next).or_else(|| {
+                group = self.groups.lock().next();
+                self.series_sent.inc_by(group.as_ref()?.len() as u64);
+                group.as_mut()?.next()
             }) {
                 let series = match series {
-                    Ok(series) if self.for_others => series.into_stored(),
+                    Ok(series) if self.is_remote => series.into_stored(),
                     Ok(series) => series,
                     Err(error) => return Some(Err(IngesterError::from(error).into())),
                 };

@@ -1,9 +1,9 @@
-//! Cutting windows and shipping them: build, upload, commit, say so.
+//! Cuts windows and ships them: builds the blocks, uploads them, commits them to the catalog and
+//! records the result in the log.
 //!
-//! A cut is an entry of the log, so a restart finds the cuts that have not
-//! shipped and ships them. Doing any step twice is harmless: a block gets a
-//! new name each time it is built, one that nobody committed is collected as
-//! an orphan, and the catalog takes a (tenant, partition, window, cut) once.
+//! A cut is a log entry, so a restart finds and ships any unshipped cuts. Every step is safe to
+//! repeat. Each build gets a new block ID, uncommitted blocks are garbage-collected as orphans, and
+//! the catalog accepts each (tenant, partition, window, cut) only once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,38 +14,39 @@ use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use ulid::Ulid;
-use varve_bucket::{Change, Committed, CutKey, paths};
+use varve_bucket::{Change, CommitOutcome, CutKey, paths};
 use varve_head::Cut;
 use varve_model::TenantId;
-use varve_runtime::failpoint;
+use varve_runtime::{Backoff, failpoint};
 use varve_wire::v1;
 
 use crate::Ingester;
-use crate::build::Built;
+use crate::build::BuiltBlock;
 use crate::delete::SelectedSamples;
 use crate::error::Result;
-use crate::hosted::{Hosted, Leaving};
+use crate::hosted::{HostedReplica, RetirementStage};
 
-/// Tenants of a partition whose blocks are on their way at once.
-const TENANTS_AT_ONCE: usize = 32;
-/// Blocks below so many bytes are uploaded without waiting for a turn.
-const SMALL: u64 = 1 << 20;
-/// Bits of a cut's number in the catalog that say of which group it is. With the time
-/// in milliseconds they are exact in JSON everywhere.
+/// Maximum number of tenants whose blocks one partition ships concurrently.
+const TENANT_CONCURRENCY: usize = 32;
+/// Blocks smaller than this many bytes are uploaded without waiting for an upload slot.
+const SMALL_BLOCK_BYTES: u64 = 1 << 20;
+/// Number of low bits that identify the replica group in the number that a cut has in the catalog.
+/// The high bits hold a millisecond timestamp, and the whole number stays exactly representable in
+/// JSON.
 const GROUP_BITS: u32 = 12;
-/// The first pause after a failure.
-pub(crate) const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+/// Initial backoff after a failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Blocks of a partition that are built but not committed.
-pub(crate) type Waiting = BTreeMap<(Cut, TenantId), Built>;
+/// A partition's blocks that are built but not committed.
+pub(crate) type PendingBlocks = BTreeMap<(Cut, TenantId), BuiltBlock>;
 
 impl Ingester {
-    /// Ships everything of the partitions that this ingester leads, whatever its age;
-    /// or of those which hold some samples.
+    /// Ships all samples, regardless of age, of the partitions that this ingester leads. If the
+    /// request selects samples, ships only the partitions that hold them.
     pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<v1::ShipResponse> {
         let mut hosted = self.hosted();
-        let has_no_leader = |h: &&Arc<Hosted>| {
-            !h.is(Leaving::Shipped)
+        let has_no_leader = |h: &&Arc<HostedReplica>| {
+            !h.is(RetirementStage::Shipped)
                 && h.group.as_ref().is_some_and(|group| group.status().leader == 0)
         };
         if let Some(hosted) = hosted.iter().find(has_no_leader) {
@@ -53,33 +54,36 @@ impl Ingester {
         }
         if let Some(only) = request.only {
             let samples = SelectedSamples::read(&only)?;
-            hosted.retain(|hosted| samples.are_in(hosted));
+            hosted.retain(|hosted| samples.has_samples_in(hosted));
         }
-        // All at once, so that their commits share versions of the catalog.
+        // Ship concurrently, so that the commits can share catalog versions.
         let shipped = join_all(hosted.iter().map(|hosted| self.ship_all(hosted))).await;
         let shipped = shipped.into_iter().collect::<Result<Vec<_>>>()?;
         let blocks = shipped.iter().flatten().map(Ulid::to_string).collect();
         Ok(v1::ShipResponse { blocks })
     }
 
-    /// Cuts and ships what is due, again and again; or `all` there is, until
-    /// that has succeeded. Backs off while it fails.
-    pub(crate) async fn ship_loop(&self, hosted: &Hosted, all: bool) {
-        let mut backoff = FIRST_BACKOFF;
+    /// Returns the backoff between failed attempts to ship.
+    pub(crate) fn ship_backoff(&self) -> Backoff {
+        Backoff::new(MIN_BACKOFF, self.config.ship_max_backoff.0)
+    }
+
+    /// Repeatedly cuts and ships the windows that are due. If `all` is set, ships everything and
+    /// returns after the first success. Backs off after failures.
+    pub(crate) async fn ship_loop(&self, hosted: &HostedReplica, all: bool) {
+        let mut backoff = self.ship_backoff();
         loop {
             let shipped =
                 if all { self.ship_all(hosted).await } else { self.ship_due(hosted).await };
             let pause = match shipped {
                 Ok(_) if all => return,
                 Ok(_) => {
-                    backoff = FIRST_BACKOFF;
+                    backoff.reset();
                     self.config.ship_check_interval.0
                 }
                 Err(error) => {
-                    let pause = backoff;
-                    backoff = (backoff * 2).min(self.config.ship_max_backoff.0);
-                    let seconds = pause.as_secs();
-                    tracing::warn!(partition = hosted.id, %error, seconds, "ship, tried again later");
+                    let pause = backoff.next_delay();
+                    tracing::warn!(partition = hosted.id, %error, retry_in = ?pause, "failed to ship blocks, retrying");
                     pause
                 }
             };
@@ -87,36 +91,36 @@ impl Ingester {
         }
     }
 
-    /// Cuts the windows that are due, and ships all cuts that have not shipped.
-    pub(crate) async fn ship_due(&self, hosted: &Hosted) -> Result<Vec<Ulid>> {
+    /// Cuts the windows that are due and ships all unshipped cuts.
+    pub(crate) async fn ship_due(&self, hosted: &HostedReplica) -> Result<Vec<Ulid>> {
         if !hosted.leads() {
             return Ok(Vec::new());
         }
-        let mut waiting = hosted.waiting.lock().await;
+        let mut pending_blocks = hosted.pending_blocks.lock().await;
         for key in hosted.partition.due(self.clock.now_ms()) {
             hosted.partition.cut(key.window_end, false).await?;
         }
-        self.ship_cuts(hosted, &mut waiting).await
+        self.ship_cuts(hosted, &mut pending_blocks).await
     }
 
-    /// Cuts and ships everything.
-    pub(crate) async fn ship_all(&self, hosted: &Hosted) -> Result<Vec<Ulid>> {
+    /// Cuts all windows and ships all unshipped cuts.
+    pub(crate) async fn ship_all(&self, hosted: &HostedReplica) -> Result<Vec<Ulid>> {
         if !hosted.leads() {
             return Ok(Vec::new());
         }
-        let mut waiting = hosted.waiting.lock().await;
+        let mut pending_blocks = hosted.pending_blocks.lock().await;
         for key in hosted.partition.uncut() {
             hosted.partition.cut(key.window_end, true).await?;
         }
-        self.ship_cuts(hosted, &mut waiting).await
+        self.ship_cuts(hosted, &mut pending_blocks).await
     }
 
-    /// Ships the partition's open cuts, oldest first. One that cannot be built
-    /// does not hold up the others; a bucket that is away does.
+    /// Ships the partition's unshipped cuts, oldest first. A cut that fails to build does not block
+    /// the others, but an unavailable bucket stops the attempt.
     pub(crate) async fn ship_cuts(
         &self,
-        hosted: &Hosted,
-        waiting: &mut Waiting,
+        hosted: &HostedReplica,
+        pending_blocks: &mut PendingBlocks,
     ) -> Result<Vec<Ulid>> {
         let partition = hosted.id.to_string();
         let unshipped = self.metrics.unshipped.with_label_values(&[&partition]);
@@ -127,7 +131,7 @@ impl Ingester {
         let mut first_error = None;
         for cut in cuts {
             let timer = self.metrics.ship_seconds.start_timer();
-            match self.ship_cut(hosted, waiting, cut, &mut blocks).await {
+            match self.ship_cut(hosted, pending_blocks, cut, &mut blocks).await {
                 Ok(()) => {
                     timer.observe_duration();
                     self.metrics.cuts_shipped.inc();
@@ -137,9 +141,9 @@ impl Ingester {
                 Err(error) => {
                     timer.stop_and_discard();
                     self.metrics.ship_failures.inc();
-                    let away = error.kind().is_retryable();
+                    let bucket_down = error.kind().is_retryable();
                     first_error.get_or_insert(error);
-                    if away {
+                    if bucket_down {
                         break;
                     }
                 }
@@ -148,29 +152,29 @@ impl Ingester {
         first_error.map_or(Ok(blocks), Err)
     }
 
-    /// Ships the blocks of a cut, those of many tenants at once: most of a small
-    /// one's time is waiting, for the disk and for the bucket.
+    /// Ships the blocks of a cut, for many tenants concurrently. Small blocks spend most of their
+    /// time waiting for the disk and the bucket.
     async fn ship_cut(
         &self,
-        hosted: &Hosted,
-        waiting: &mut Waiting,
+        hosted: &HostedReplica,
+        pending_blocks: &mut PendingBlocks,
         cut: Cut,
         blocks: &mut Vec<Ulid>,
     ) -> Result<()> {
-        let (waiting, away) = (Mutex::new(waiting), AtomicBool::new(false));
+        let (pending_blocks, bucket_down) = (Mutex::new(pending_blocks), AtomicBool::new(false));
         let one = |tenant: TenantId| async {
-            if away.load(Ordering::Relaxed) {
+            if bucket_down.load(Ordering::Relaxed) {
                 return None;
             }
-            let shipped = self.ship_tenant(hosted, &waiting, cut, &tenant).await;
+            let shipped = self.ship_tenant(hosted, &pending_blocks, cut, &tenant).await;
             if shipped.as_ref().is_err_and(|error| error.kind().is_retryable()) {
-                away.store(true, Ordering::Relaxed);
+                bucket_down.store(true, Ordering::Relaxed);
             }
             Some((tenant, shipped))
         };
-        // Those that have begun come to their end, so that what they built is kept.
+        // Let started tenants finish even after a failure, so that their built blocks are kept.
         let all = stream::iter(hosted.partition.cut_tenants(&cut)).map(one);
-        let all: Vec<_> = all.buffer_unordered(TENANTS_AT_ONCE).collect().await;
+        let all: Vec<_> = all.buffer_unordered(TENANT_CONCURRENCY).collect().await;
         let (mut versions, mut first_error) = (BTreeMap::new(), None);
         for (tenant, shipped) in all.into_iter().flatten() {
             match shipped {
@@ -193,32 +197,32 @@ impl Ingester {
             partition = hosted.id,
             window_end = cut.window_end,
             cut = cut.number,
-            "shipped"
+            "shipped blocks to the bucket"
         );
         Ok(())
     }
 
-    /// Builds (unless that is done), uploads and commits one block. Returns the
-    /// catalog version that has it, and its id when it is this attempt's.
+    /// Builds one block if necessary, then uploads and commits it. Returns the catalog version that
+    /// contains the cut, and the block ID if this attempt committed it.
     async fn ship_tenant(
         &self,
-        hosted: &Hosted,
-        waiting: &Mutex<&mut Waiting>,
+        hosted: &HostedReplica,
+        pending_blocks: &Mutex<&mut PendingBlocks>,
         cut: Cut,
         tenant: &TenantId,
     ) -> Result<(u64, Option<Ulid>)> {
         let key = (cut, tenant.clone());
         let newest = self.catalog.refresh(tenant).await?;
         if newest.has_cut(self.key(hosted, &cut)).await? {
-            // An attempt whose answer was lost left its block here.
-            waiting.lock().remove(&key);
+            // An earlier commit succeeded but its response was lost. Drop the leftover block.
+            pending_blocks.lock().remove(&key);
             return Ok((newest.version(), None));
         }
-        // Where room is short there is that of one block.
-        let short = self.disk.is_short();
-        let _alone = if short { Some(self.one_block.lock().await) } else { None };
-        let kept = waiting.lock().remove(&key);
-        let mut built = match kept {
+        // Under disk pressure, build one block at a time, because space is reserved for only one.
+        let low_space = self.disk.is_under_pressure();
+        let _exclusive = if low_space { Some(self.single_build.lock().await) } else { None };
+        let existing = pending_blocks.lock().remove(&key);
+        let mut built = match existing {
             Some(built) => built,
             None => {
                 failpoint!("ship.before-build", |_| Err(crate::IngesterError::Failpoint(
@@ -229,8 +233,8 @@ impl Ingester {
         };
         match self.upload_and_commit(hosted, &cut, tenant, &mut built).await {
             Ok(committed) => {
-                // With `Already` another attempt's block is the one that counts.
-                let now = matches!(committed, Committed::Now { .. });
+                // If the cut was already committed, another attempt's block is the valid one.
+                let now = matches!(committed, CommitOutcome::Applied { .. });
                 if now {
                     self.metrics.blocks_shipped.inc();
                     self.metrics.bytes_shipped.inc_by(built.block.entry.size());
@@ -238,9 +242,11 @@ impl Ingester {
                 Ok((committed.version(), now.then_some(built.block.entry.id)))
             }
             Err(error) => {
-                // Anything else (too old, a file is gone) is built again.
-                if error.kind().is_retryable() && !short {
-                    waiting.lock().insert(key, built);
+                // Keep the block for the next attempt if the error is transient and disk space
+                // allows. Otherwise (for example, if the block is too old or a file is missing),
+                // the block is rebuilt.
+                if error.kind().is_retryable() && !low_space {
+                    pending_blocks.lock().insert(key, built);
                 }
                 Err(error)
             }
@@ -249,17 +255,18 @@ impl Ingester {
 
     async fn upload_and_commit(
         &self,
-        hosted: &Hosted,
+        hosted: &HostedReplica,
         cut: &Cut,
         tenant: &TenantId,
-        built: &mut Built,
-    ) -> Result<Committed> {
+        built: &mut BuiltBlock,
+    ) -> Result<CommitOutcome> {
         let entry = &built.block.entry;
-        let turn = match entry.size() {
-            0..SMALL => None,
+        let permit = match entry.size() {
+            0..SMALL_BLOCK_BYTES => None,
             _ => Some(self.uploads.acquire().await),
         };
-        let turn = turn.transpose().map_err(|_| crate::IngesterError::CutOff("an upload"))?;
+        let permit =
+            permit.transpose().map_err(|_| crate::IngesterError::Interrupted("block upload"))?;
         for (name, file) in built.block.files.iter().skip(built.uploaded) {
             let path = paths::block_file(tenant, entry.id, name);
             self.catalog.bucket().put_file(&path, file).await?;
@@ -270,7 +277,7 @@ impl Ingester {
                 )));
             }
         }
-        drop(turn);
+        drop(permit);
         failpoint!("ship.before-commit", |_| Err(crate::IngesterError::Failpoint("before-commit")));
         let change = Change::ship(self.key(hosted, cut), vec![entry.clone()]);
         let committed = self.catalog.commit(tenant, change).await?;
@@ -278,16 +285,17 @@ impl Ingester {
         Ok(committed)
     }
 
-    /// The cut's name in the catalog.
-    fn key(&self, hosted: &Hosted, cut: &Cut) -> CutKey {
+    /// Returns the key that identifies a cut in the catalog.
+    fn key(&self, hosted: &HostedReplica, cut: &Cut) -> CutKey {
         let cut_number = catalog_number(hosted, cut);
         CutKey { partition: hosted.id, window_end: cut.window_end, cut: cut_number }
     }
 }
 
-/// The cut's number in the catalog, the same for all replicas. While a partition moves
-/// two groups have cuts of the same window, perhaps of the same millisecond; the last
-/// bits tell them apart.
-pub(crate) fn catalog_number(hosted: &Hosted, cut: &Cut) -> u64 {
+/// Returns the cut's number in the catalog, which is the same on all replicas.
+///
+/// While a partition moves, two groups may cut the same window in the same millisecond. The low
+/// bits distinguish their cuts.
+pub(crate) fn catalog_number(hosted: &HostedReplica, cut: &Cut) -> u64 {
     (cut.number << GROUP_BITS) | (hosted.group_number & ((1 << GROUP_BITS) - 1))
 }

@@ -1,7 +1,7 @@
-//! A crash at every step of sealing and shipping: nothing is lost, and the
-//! catalog lists every sample once.
+//! Injects a failure at every step of sealing and shipping. No sample may be lost, and the catalog
+//! must contain each sample exactly once.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 mod common;
 
@@ -21,54 +21,54 @@ const SHIP: [&str; 6] = [
 
 const SEAL: [&str; 3] = ["seal.before-manifest", "seal.after-manifest", "seal.before-purge"];
 
-/// What happens after a step has failed.
+/// The action taken after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Then {
+enum Recovery {
     TryAgain,
     CutPower,
     WriteMoreAndCutPower,
 }
 
 #[tokio::test]
-async fn a_ship_that_stops_anywhere_is_finished_once() {
+async fn shipping_interrupted_at_any_step_completes_exactly_once() {
     let scenario = FailScenario::setup();
     for step in SHIP {
-        for then in [Then::TryAgain, Then::CutPower, Then::WriteMoreAndCutPower] {
+        for recovery in [Recovery::TryAgain, Recovery::CutPower, Recovery::WriteMoreAndCutPower] {
             let mut node = Node::new(&[2]);
             let mut live = node.start().await;
-            let mut written = content(0..10, NOON, 10);
+            let mut written = content(0..10, MID_WINDOW, 10);
             live.append(2, &written).await.unwrap();
             cfg(step, "return").unwrap();
             live.ship().await.unwrap_err();
             remove(step);
             let mut expected_blocks = 1;
-            if then == Then::WriteMoreAndCutPower {
-                let more = content(20..25, NOON, 10);
+            if recovery == Recovery::WriteMoreAndCutPower {
+                let more = content(20..25, MID_WINDOW, 10);
                 live.append(2, &more).await.unwrap();
                 written.extend(more);
                 expected_blocks = 2;
             }
-            if then != Then::TryAgain {
+            if recovery != Recovery::TryAgain {
                 live = node.crash(live).await;
             }
-            assert_eq!(live.read().await, written, "{step} {then:?}");
+            assert_eq!(live.read().await, written, "{step} {recovery:?}");
             live.ship().await.unwrap();
             let blocks = node.blocks().await;
-            assert_eq!(blocks.len(), expected_blocks, "{step} {then:?}");
+            assert_eq!(blocks.len(), expected_blocks, "{step} {recovery:?}");
             let samples: u64 = blocks.iter().map(|block| block.samples).sum();
             let expected: usize = written.values().map(Vec::len).sum();
-            assert_eq!(samples, expected as u64, "{step} {then:?}");
-            // A last crash: `Shipped` is durable, nothing ships again.
+            assert_eq!(samples, expected as u64, "{step} {recovery:?}");
+            // Crash once more: `Shipped` is durable, so nothing is shipped again.
             let live = node.crash(live).await;
             assert!(live.ship().await.unwrap().is_empty());
-            assert_eq!(node.blocks().await.len(), expected_blocks, "{step} {then:?}");
+            assert_eq!(node.blocks().await.len(), expected_blocks, "{step} {recovery:?}");
         }
     }
     scenario.teardown();
 }
 
 #[tokio::test]
-async fn a_seal_that_stops_anywhere_loses_nothing() {
+async fn seal_interrupted_at_any_step_loses_nothing() {
     let scenario = FailScenario::setup();
     for step in SEAL {
         let mut node = Node::new(&[2]);
@@ -77,7 +77,7 @@ async fn a_seal_that_stops_anywhere_loses_nothing() {
         let mut live = node.start().await;
         let mut written = Content::new();
         for round in 0..3 {
-            let some = content(round * 5..round * 5 + 5, NOON, 10);
+            let some = content(round * 5..round * 5 + 5, MID_WINDOW, 10);
             live.append(2, &some).await.unwrap();
             written.extend(some);
             while live.counter("varve_ingester_seal_failures_total") == 0.0 {
@@ -88,7 +88,7 @@ async fn a_seal_that_stops_anywhere_loses_nothing() {
         }
         remove(step);
         live = node.crash(live).await;
-        let some = content(15..20, NOON, 10);
+        let some = content(15..20, MID_WINDOW, 10);
         live.append(2, &some).await.unwrap();
         written.extend(some);
         while live.counter("varve_head_seals_total") == 0.0 {

@@ -1,4 +1,4 @@
-//! Settings of a querier.
+//! The querier's settings.
 
 use std::path::PathBuf;
 
@@ -8,47 +8,54 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 use crate::Features;
 
-/// Settings of a querier.
+/// Settings for the querier, which evaluates PromQL queries over ingesters and blocks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How far back an instant selector looks for a sample.
+    /// Maximum age of the sample that an instant selector returns, like Prometheus'
+    /// `--query.lookback-delta`.
     pub lookback_delta: HumanDuration,
-    /// The step of subqueries that name none.
+    /// Step of subqueries that do not specify one.
     pub default_evaluation_interval: HumanDuration,
-    /// Longest time that a query may take, waiting included.
+    /// Timeout for a query, including the time that it spends in the queue.
     pub timeout: HumanDuration,
-    /// Queries that run at once; others wait their turn, tenants by turns.
+    /// Maximum number of queries evaluated concurrently. Other queries are queued fairly per
+    /// tenant. The default is lower, down to 2, in processes with less than about 1.5GiB of memory.
     pub max_concurrent: usize,
-    /// Queries of one tenant that may run or wait at once; more are refused as 503.
+    /// Maximum number of running and queued queries per tenant. Additional queries fail with 503.
     pub max_outstanding_per_tenant: usize,
-    /// Most samples that a query may hold while it is evaluated.
+    /// Maximum number of samples that one query may hold in memory at a time. A query that exceeds
+    /// it fails.
     pub max_samples: u64,
-    /// Threads that one query may use at once; all but its own are shared by
-    /// all queries. 0 = as many as the machine has.
+    /// Maximum number of threads that one query may use. Each query has one dedicated thread and
+    /// shares the others with all queries. 0 means the number of CPU cores.
     pub threads: usize,
-    /// Memory for those steps of answers to range queries that are made of blocks alone;
-    /// 0 = none are kept.
-    pub answer_cache: ByteSize,
-    /// What is on beside the defaults, by Prometheus' names for `--enable-feature`, such as
+    /// Size of the in-memory cache for range query results. Only steps that were computed entirely
+    /// from blocks are cached. 0 disables the cache.
+    pub results_cache_size: ByteSize,
+    /// Feature flags to enable, with the same names as for Prometheus' `--enable-feature`, such as
     /// `promql-experimental-functions`.
     pub features: Features,
-    /// Most samples that one query of a remote read may be answered with,
-    /// unless chunks are streamed.
+    /// Maximum number of samples returned for one remote read query. It does not apply to streamed
+    /// chunk responses.
     pub remote_read_max_samples: u64,
-    /// A frame of a streamed remote read is sent when it has so many bytes.
-    pub remote_read_frame: ByteSize,
-    /// File to which a line of JSON is added for each PromQL query, with the
-    /// fields of Prometheus' query log, the tenant and the client's program; empty = no log.
+    /// Target size of each frame in a streamed remote read response. A frame is sent once it
+    /// reaches this size.
+    pub remote_read_frame_size: ByteSize,
+    /// Path of a file to which every PromQL query is logged as a line of JSON. Each line has the
+    /// fields of Prometheus' query log, plus the tenant and the client's user agent. If empty,
+    /// queries are not logged.
     pub query_log_file: Option<PathBuf>,
-    /// Memory and time limits of reads.
+    /// Memory limits and timeouts for reading from ingesters and store-gateways.
     pub reads: QueryConfig,
 }
 
-/// Queries that run at once unless told otherwise. Each takes more than it is charged for.
-fn most_at_once() -> usize {
-    const EACH: u64 = 64 << 20;
-    usize::try_from(ByteSize::of_memory(125).0 / EACH).map_or(20, |count| count.clamp(2, 20))
+/// Returns the default of `max_concurrent`. It scales with memory, because each query uses some
+/// memory that its budget does not track.
+fn default_max_concurrent() -> usize {
+    const BYTES_PER_QUERY: u64 = 64 << 20;
+    usize::try_from(ByteSize::memory_share(125).0 / BYTES_PER_QUERY)
+        .map_or(20, |count| count.clamp(2, 20))
 }
 
 impl Default for Config {
@@ -57,14 +64,14 @@ impl Default for Config {
             lookback_delta: HumanDuration::from_secs(300),
             default_evaluation_interval: HumanDuration::from_secs(60),
             timeout: HumanDuration::from_secs(120),
-            max_concurrent: most_at_once(),
+            max_concurrent: default_max_concurrent(),
             max_outstanding_per_tenant: 100,
             max_samples: 50_000_000,
             threads: 0,
-            answer_cache: ByteSize::of_memory(2),
+            results_cache_size: ByteSize::memory_share(2),
             features: Features::default(),
             remote_read_max_samples: 50_000_000,
-            remote_read_frame: ByteSize(1 << 20),
+            remote_read_frame_size: ByteSize(1 << 20),
             query_log_file: None,
             reads: QueryConfig::default(),
         }

@@ -1,39 +1,39 @@
-//! Prometheus' feature names (`--enable-feature`), each with what it turns on.
+//! Prometheus feature flags (`--enable-feature`) and their effects.
 //!
-//! The table below is the only list of them. A name that is not in it is
-//! refused with the nearest one that is; what Varve always does is taken, so
-//! that a command line of Prometheus' can be kept.
+//! The table in this module is the only list of flags. An unknown flag is rejected with a
+//! suggestion. Flags for behavior that is always enabled in Varve are accepted, so that a
+//! Prometheus command line keeps working.
 
 use serde::{Deserialize, Serialize};
 use varve_promql::engine::EngineOptions;
 use varve_promql::names::Names;
 use varve_runtime::config::nearest;
 
-/// What a name does.
+/// The effect of a feature flag.
 #[derive(Clone, Copy)]
-enum Effect {
-    /// It changes how queries are read or evaluated.
+enum FeatureEffect {
+    /// The flag changes how queries are parsed or evaluated.
     Sets(fn(&mut EngineOptions)),
-    /// Nothing: it is always so.
+    /// The feature is always enabled, so the flag has no effect.
     Always,
 }
 
-/// A name that is known.
+/// A supported feature flag.
 struct Feature {
     name: &'static str,
-    effect: Effect,
+    effect: FeatureEffect,
 }
 
 const fn sets(name: &'static str, set: fn(&mut EngineOptions)) -> Feature {
-    Feature { name, effect: Effect::Sets(set) }
+    Feature { name, effect: FeatureEffect::Sets(set) }
 }
 
 const fn always(name: &'static str) -> Feature {
-    Feature { name, effect: Effect::Always }
+    Feature { name, effect: FeatureEffect::Always }
 }
 
-/// Every name that is known, in alphabetic order.
-static KNOWN: [Feature; 15] = [
+/// All supported flags, in alphabetical order.
+static FEATURES: [Feature; 15] = [
     always("exemplar-storage"),
     always("metadata-wal-records"),
     always("native-histograms"),
@@ -51,50 +51,50 @@ static KNOWN: [Feature; 15] = [
     sets("use-start-timestamps", |o| o.start_timestamps = true),
 ];
 
-/// A set of features, written as the list of their names.
+/// A set of enabled features, serialized as a list of names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<&'static str>")]
 pub struct Features {
-    /// Indices into [`KNOWN`], in order, each once.
+    /// Sorted, unique indexes into [`FEATURES`].
     on: Vec<usize>,
 }
 
-/// A name that is not known.
+/// The error for an unknown feature flag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("feature {name:?} is not known{}", near.map(|n| format!(" (did you mean {n:?}?)")).unwrap_or_default())]
+#[error("unknown feature {name:?}{}", near.map(|n| format!(" (did you mean {n:?}?)")).unwrap_or_default())]
 pub struct UnknownFeature {
     name: String,
     near: Option<&'static str>,
 }
 
 impl Features {
-    /// Turns on one more.
+    /// Enables a feature by name.
     ///
     /// # Errors
-    /// When the name is not known; names the nearest known one.
+    /// Fails if the name is unknown. The error suggests the most similar flag.
     pub fn enable(&mut self, name: &str) -> Result<(), UnknownFeature> {
-        let Some(at) = KNOWN.iter().position(|f| f.name == name) else {
-            let near = nearest(name, KNOWN.iter().map(|f| f.name));
+        let Some(at) = FEATURES.iter().position(|f| f.name == name) else {
+            let near = nearest(name, FEATURES.iter().map(|f| f.name));
             return Err(UnknownFeature { name: name.to_owned(), near });
         };
-        if let Err(place) = self.on.binary_search(&at) {
-            self.on.insert(place, at);
+        if let Err(position) = self.on.binary_search(&at) {
+            self.on.insert(position, at);
         }
         Ok(())
     }
 
-    /// Changes the options of an engine as the features say.
+    /// Applies the enabled features to the engine options.
     pub fn apply(&self, options: &mut EngineOptions) {
-        for feature in self.on.iter().map(|i| &KNOWN[*i]) {
+        for feature in self.on.iter().map(|i| &FEATURES[*i]) {
             match feature.effect {
-                Effect::Sets(set) => {
+                FeatureEffect::Sets(set) => {
                     set(options);
-                    tracing::info!(feature = feature.name, "feature is on");
+                    tracing::info!(feature = feature.name, "feature enabled");
                 }
-                Effect::Always => {
+                FeatureEffect::Always => {
                     tracing::warn!(
                         feature = feature.name,
-                        "feature is always on, its name does nothing"
+                        "feature is always enabled, so the flag has no effect"
                     );
                 }
             }
@@ -114,7 +114,7 @@ impl TryFrom<Vec<String>> for Features {
 
 impl From<Features> for Vec<&'static str> {
     fn from(features: Features) -> Self {
-        features.on.iter().map(|i| KNOWN[*i].name).collect()
+        features.on.iter().map(|i| FEATURES[*i].name).collect()
     }
 }
 
@@ -124,37 +124,43 @@ mod tests {
 
     fn options(names: &[&str]) -> EngineOptions {
         let mut features = Features::default();
-        names.iter().for_each(|n| features.enable(n).expect("is known"));
+        names.iter().for_each(|n| features.enable(n).expect("the feature exists"));
         let mut options = EngineOptions::default();
         features.apply(&mut options);
         options
     }
 
     #[test]
-    fn each_name_turns_on_its_part_of_the_language() {
-        let names = Vec::from(Features { on: (0..KNOWN.len()).collect() });
+    fn each_flag_sets_its_engine_option() {
+        let names = Vec::from(Features { on: (0..FEATURES.len()).collect() });
         assert!(names.is_sorted(), "{names:?}");
         let all = options(&names);
         assert_eq!(all.parse, varve_promql::parse::Options::all());
         assert!(all.delayed_name_removal && all.start_timestamps);
         assert!(all.per_step_stats && all.type_and_unit_labels && all.query_cost);
-        for feature in &KNOWN {
+        for feature in &FEATURES {
             let one = format!("{:?}", options(&[feature.name]));
             let changes = one != format!("{:?}", EngineOptions::default());
-            assert_eq!(changes, matches!(feature.effect, Effect::Sets(_)), "{}", feature.name);
+            assert_eq!(
+                changes,
+                matches!(feature.effect, FeatureEffect::Sets(_)),
+                "{}",
+                feature.name
+            );
         }
     }
 
     #[test]
-    fn a_name_that_is_not_known_is_refused_with_the_nearest() {
+    fn unknown_flag_is_rejected_with_a_suggestion() {
         let mut features = Features::default();
-        let error = features.enable("promql-delayed-names-removal").expect_err("not known");
+        let error = features.enable("promql-delayed-names-removal").expect_err("unknown feature");
         assert_eq!(
             error.to_string(),
-            "feature \"promql-delayed-names-removal\" is not known (did you mean \"promql-delayed-name-removal\"?)"
+            "unknown feature \"promql-delayed-names-removal\" (did you mean \
+             \"promql-delayed-name-removal\"?)"
         );
-        let error = features.enable("zzz").expect_err("not known");
-        assert_eq!(error.to_string(), "feature \"zzz\" is not known");
+        let error = features.enable("zzz").expect_err("unknown feature");
+        assert_eq!(error.to_string(), "unknown feature \"zzz\"");
         assert_eq!(features, Features::default());
     }
 }

@@ -1,26 +1,25 @@
-//! The PromQL endpoint over heads and blocks.
+//! The querier evaluates PromQL over heads and blocks.
 //!
 //! ```text
-//! HTTP (varve-api) ─▶ Service ─ turn ─▶ Engine ─ Session ─▶ ingesters, store-gateways
+//! HTTP (varve-api) ─▶ Service ─ queue ─▶ Engine ─ Session ─▶ ingesters, store-gateways
 //! ```
 //!
-//! Where other clusters are configured their series stand beside the own ones
-//! (`sources.rs`).
+//! With federation, queries also read the series of other clusters (`sources.rs`).
 //!
-//! Stateless. A query runs on a blocking thread, so that evaluation never
-//! holds up requests; it ends when its time is up, when its client leaves, or
-//! when it asks for more memory than it may have.
+//! The querier is stateless. Each query runs on a blocking thread, so that evaluation never delays
+//! other requests. A query is aborted when it times out, when its client disconnects, or when it
+//! exceeds its memory budget.
 
 mod cache;
 mod config;
 mod features;
-mod held;
-mod last_asked;
+mod last_queried;
 mod limits;
 mod lists;
 mod metrics;
 mod querier;
 mod query_log;
+mod result_memory;
 mod run;
 mod service;
 mod sources;

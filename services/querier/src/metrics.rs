@@ -1,41 +1,47 @@
-//! Metrics of a querier.
+//! The querier's metrics.
 
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
 
-/// Metrics of a querier.
 #[derive(Clone)]
 pub(crate) struct Metrics {
-    /// Queries by call and outcome.
     pub queries: IntCounterVec,
-    /// Seconds by call, waiting included.
     pub seconds: HistogramVec,
-    /// Queries that run now.
     pub running: IntGauge,
-    /// Lines that the query log has lost.
     pub log_dropped: IntCounter,
 }
 
 impl Metrics {
-    /// Registers them.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// Fails if they are already registered.
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let queries = IntCounterVec::new(
-            Opts::new("varve_querier_queries_total", "Queries by call and outcome."),
+            Opts::new(
+                "varve_querier_queries_total",
+                "Completed read requests. The call is the API method, such as query_range or \
+                 series. The outcome is ok or an error kind such as timeout.",
+            ),
             &["call", "outcome"],
         )?;
         let seconds = HistogramVec::new(
-            HistogramOpts::new("varve_querier_seconds", "Time of queries, waiting included.")
-                .buckets(prometheus::exponential_buckets(0.001, 3.0, 12)?),
+            HistogramOpts::new(
+                "varve_querier_query_duration_seconds",
+                "Duration of read requests, including the time spent in the queue.",
+            )
+            .buckets(prometheus::exponential_buckets(0.001, 3.0, 12)?),
             &["call"],
         )?;
-        let running = IntGauge::new("varve_querier_running", "Queries that run now.")?;
+        let running = IntGauge::new(
+            "varve_querier_inflight_queries",
+            "Number of PromQL queries currently being evaluated.",
+        )?;
         let log_dropped = IntCounter::new(
             "varve_querier_query_log_dropped_total",
-            "Lines of the query log that could not be written in time.",
+            "Query log lines that were dropped because the log file was too slow or could not be \
+             written.",
         )?;
         registry.register(Box::new(log_dropped.clone()))?;
         registry.register(Box::new(queries.clone()))?;

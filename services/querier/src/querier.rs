@@ -1,4 +1,4 @@
-//! The routes' questions answered: the implementation of [`Querier`].
+//! The implementation of the [`Querier`] trait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,22 +6,22 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
-use varve_api::{
-    Answer, Batches, BlockSummary, Cardinality, ClusterOptions, InstantQuery, MetadataQuery,
-    PartQuery, Querier, QueryLimits, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars,
-    SeriesQuery, SeriesStream, Stats, StorageUsage, UsageQuery,
-};
 use varve_federation::{ListSource, SourceLabel};
 use varve_model::{Error, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::engine::{self, EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
+use varve_service::{
+    Batches, BlockSummary, Cardinality, ClusterOptions, InstantQuery, MetadataQuery, Querier,
+    QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
+    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery,
+};
 
 use crate::Service;
-use crate::run::{Asked, within};
-use crate::sources::covered;
+use crate::run::{RequestOptions, with_timeout};
+use crate::sources::with_coverage;
 
-/// What Prometheus says of an estimate that cannot know all selectors.
+/// Prometheus' warning for a cost estimate that cannot include all selectors.
 const INCOMPLETE: &str =
     "query cost estimate is incomplete: info() selects additional series at runtime";
 
@@ -29,7 +29,7 @@ fn ms(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A request as the engine takes it.
+/// Converts an API request to an engine query.
 fn query(request: RangeQuery) -> Query {
     let RangeQuery { query: q, start, end, step } = request;
     let limits = q.limits.unwrap_or_default();
@@ -44,33 +44,35 @@ fn query(request: RangeQuery) -> Query {
 }
 
 impl Service {
-    /// Bounds a call in time, and counts it.
-    pub(crate) fn counted<T, W: Future<Output = Result<T, Error>>>(
+    /// Applies the default timeout to a call and records its metrics.
+    pub(crate) fn instrumented<T, W: Future<Output = Result<T, Error>>>(
         &self,
         call: &'static str,
         work: W,
     ) -> impl Future<Output = Result<T, Error>> + use<T, W> {
-        self.counted_within(call, self.config.timeout.0, work)
+        self.instrumented_with_timeout(call, self.config.timeout.0, work)
     }
 
-    /// The tenants that a request is about.
-    fn all_of<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
+    /// Returns the tenants that a request reads.
+    fn tenants_of<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
         if self.tenants.is_empty() { std::slice::from_ref(tenant) } else { &self.tenants }
     }
 
-    /// Refuses what there is of one tenant only.
-    fn only_one(&self, what: &str) -> Result<(), Error> {
+    /// Fails if the request reads several tenants. `operation` names the request in the error.
+    fn require_single_tenant(&self, operation: &str) -> Result<(), Error> {
         match &self.tenants[..] {
             [] => Ok(()),
             several => {
                 let count = several.len();
-                Err(Error::invalid(format!("{what} is of one tenant, and {count} are named")))
+                Err(Error::invalid(format!(
+                    "{operation} supports only one tenant, but the request specifies {count}"
+                )))
             }
         }
     }
 
-    /// The same with a limit of its own.
-    fn counted_within<T, W: Future<Output = Result<T, Error>>>(
+    /// Applies the timeout `limit` to a call and records its metrics.
+    fn instrumented_with_timeout<T, W: Future<Output = Result<T, Error>>>(
         &self,
         call: &'static str,
         limit: Duration,
@@ -78,23 +80,23 @@ impl Service {
     ) -> impl Future<Output = Result<T, Error>> + use<T, W> {
         let metrics = self.metrics.clone();
         async move {
-            let begun = Instant::now();
-            let answer = within(call, limit, work).await;
-            let outcome = answer.as_ref().map_or_else(|e| e.kind.as_str(), |_| "ok");
+            let start_time = Instant::now();
+            let result = with_timeout(call, limit, work).await;
+            let outcome = result.as_ref().map_or_else(|e| e.kind.as_str(), |_| "ok");
             metrics.queries.with_label_values(&[call, outcome]).inc();
-            metrics.seconds.with_label_values(&[call]).observe(begun.elapsed().as_secs_f64());
-            answer
+            metrics.seconds.with_label_values(&[call]).observe(start_time.elapsed().as_secs_f64());
+            result
         }
     }
 }
 
 #[async_trait]
 impl Querier for Service {
-    fn own_data(&self) -> Option<Arc<dyn Querier>> {
+    fn local_querier(&self) -> Option<Arc<dyn Querier>> {
         self.others.as_ref().map(|(_, own)| Arc::clone(own) as Arc<dyn Querier>)
     }
 
-    fn of_tenants(&self, tenants: Vec<TenantId>) -> Option<Arc<dyn Querier>> {
+    fn for_tenants(&self, tenants: Vec<TenantId>) -> Option<Arc<dyn Querier>> {
         Some(Arc::new(Self { tenants: tenants.into(), ..self.clone() }))
     }
 
@@ -106,41 +108,46 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         request: InstantQuery,
-    ) -> Result<Answer<QueryValue>, Error> {
+    ) -> Result<QueryResponse<QueryValue>, Error> {
         let InstantQuery { query: q, time } = request;
-        let (limit, options) = (self.time_of(&q), Asked::of(&q));
-        self.last_asked.note(self.all_of(&tenant), &q.expr);
+        let (limit, options) = (self.timeout_of(&q), RequestOptions::of(&q));
+        self.last_queried.record(self.tenants_of(&tenant), &q.expr);
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
-        self.counted_within("query", limit, self.run(tenant, query, limit, options)).await
+        self.instrumented_with_timeout("query", limit, self.run(tenant, query, limit, options))
+            .await
     }
 
-    fn instants<'a>(
+    fn instant_batch<'a>(
         &'a self,
         tenant: &'a TenantId,
         queries: Vec<InstantQuery>,
-    ) -> BoxStream<'a, Result<Answer<QueryValue>, Error>> {
-        let asked = |InstantQuery { query: q, time }| {
-            let (limit, options) = (self.time_of(&q), Asked::of(&q));
-            self.last_asked.note(self.all_of(tenant), &q.expr);
+    ) -> BoxStream<'a, Result<QueryResponse<QueryValue>, Error>> {
+        let prepare = |InstantQuery { query: q, time }| {
+            let (limit, options) = (self.timeout_of(&q), RequestOptions::of(&q));
+            self.last_queried.record(self.tenants_of(tenant), &q.expr);
             (query(RangeQuery { query: q, start: time, end: time, step: 0 }), limit, options)
         };
-        let queries: Vec<_> = queries.into_iter().map(asked).collect();
-        let joint = (queries.len() > 1 && !self.has_several())
-            .then(|| Arc::new(self.joint_sources(tenant, queries.iter().map(|(query, ..)| query))));
-        let run = move |(query, limit, options): (Query, Duration, Asked)| {
+        let queries: Vec<_> = queries.into_iter().map(prepare).collect();
+        let joint = (queries.len() > 1 && !self.has_multiple_sources()).then(|| {
+            Arc::new(self.shared_sources(tenant, queries.iter().map(|(query, ..)| query)))
+        });
+        let run = move |(query, limit, options): (Query, Duration, RequestOptions)| {
             let joint = joint.clone();
             let run = async move {
                 if let Some(sources) = joint {
                     let (tenant, query) = (tenant.clone(), query.clone());
-                    let answer = self.run_over(&sources, tenant, query, (limit, &options)).await;
-                    // What is wrong may be so because of the others.
-                    if answer.is_ok() && sources.session().coverage().warnings().next().is_none() {
-                        return answer;
+                    let result =
+                        self.run_with_sources(&sources, tenant, query, (limit, &options)).await;
+                    // A failure or warning may be caused by another query in the shared session.
+                    // Return only a clean result, and otherwise retry this query in its own
+                    // session.
+                    if result.is_ok() && sources.session().coverage().warnings().next().is_none() {
+                        return result;
                     }
                 }
                 self.run(tenant.clone(), query, limit, options).await
             };
-            self.counted_within("query", limit, run)
+            self.instrumented_with_timeout("query", limit, run)
         };
         stream::iter(queries).then(run).boxed()
     }
@@ -149,50 +156,51 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         request: RangeQuery,
-    ) -> Result<Answer<QueryValue>, Error> {
+    ) -> Result<QueryResponse<QueryValue>, Error> {
         let q = &request.query;
-        let (limit, options) = (self.time_of(q), Asked::of(q));
-        self.last_asked.note(self.all_of(&tenant), &q.expr);
+        let (limit, options) = (self.timeout_of(q), RequestOptions::of(q));
+        self.last_queried.record(self.tenants_of(&tenant), &q.expr);
         let run = self.run(tenant, query(request), limit, options);
-        self.counted_within("query_range", limit, run).await
+        self.instrumented_with_timeout("query_range", limit, run).await
     }
 
     async fn execute(
         &self,
         tenant: TenantId,
-        request: PartQuery,
-    ) -> Result<Answer<QueryValue>, Error> {
-        let PartQuery { query: whole, part, label: (name, value) } = request;
+        request: SubexprQuery,
+    ) -> Result<QueryResponse<QueryValue>, Error> {
+        let SubexprQuery { query: whole, part, label: (name, value) } = request;
         let label = Some(SourceLabel::new(&name, &value));
-        let labelled = Self { label, ..self.clone() };
-        let limit = self.time_of(&whole.query);
+        let labeled = Self { label, ..self.clone() };
+        let limit = self.timeout_of(&whole.query);
         let caller = whole.query.caller.clone();
-        let asked = Asked {
+        let options = RequestOptions {
             stats: Stats::None,
             clusters: ClusterOptions::default(),
             caller,
             is_cacheable: false,
         };
-        self.last_asked.note(self.all_of(&tenant), &whole.query.expr);
-        let query = engine::Query { part: Some(part), ..query(whole) };
-        let run = labelled.run(tenant, query, limit, asked);
-        self.counted_within("execute", limit, run).await
+        self.last_queried.record(self.tenants_of(&tenant), &whole.query.expr);
+        let query = engine::Query { subexpr: Some(part), ..query(whole) };
+        let run = labeled.run(tenant, query, limit, options);
+        self.instrumented_with_timeout("execute", limit, run).await
     }
 
     async fn explain(
         &self,
         tenant: TenantId,
         request: RangeQuery,
-    ) -> Result<Answer<PlanNode>, Error> {
-        let limit = self.time_of(&request.query);
+    ) -> Result<QueryResponse<PlanNode>, Error> {
+        let limit = self.timeout_of(&request.query);
         let explain = async {
-            let _turn = self.turn(&tenant).await?;
+            let _permit = self.acquire_permit(&tenant).await?;
             let sources = self.sources(&tenant, &request.query.clusters);
             let query = query(request);
-            let plan = sources.whole(|| self.engine.explain(&query, sources.source(None))).await?;
-            Ok(sources.covered(plan))
+            let plan =
+                sources.with_restarts(|| self.engine.explain(&query, sources.source(None))).await?;
+            Ok(sources.with_coverage(plan))
         };
-        self.counted_within("explain", limit, explain).await
+        self.instrumented_with_timeout("explain", limit, explain).await
     }
 
     fn query_limits(&self, tenant: &TenantId) -> Result<Option<QueryLimits>, Error> {
@@ -203,42 +211,46 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         request: RangeQuery,
-    ) -> Result<Answer<ReadEstimate>, Error> {
-        let limit = self.time_of(&request.query);
+    ) -> Result<QueryResponse<ReadEstimate>, Error> {
+        let limit = self.timeout_of(&request.query);
         let estimate = async {
-            let _turn = self.turn(&tenant).await?;
+            let _permit = self.acquire_permit(&tenant).await?;
             let sources = self.sources(&tenant, &request.query.clusters);
             let query = query(request);
-            let estimate =
-                sources.whole(|| self.engine.estimate(&query, sources.source(None))).await?;
-            let mut answer = sources.covered(estimate);
+            let estimate = sources
+                .with_restarts(|| self.engine.estimate(&query, sources.source(None)))
+                .await?;
+            let mut result = sources.with_coverage(estimate);
             if estimate.incomplete {
-                answer.warnings.push(INCOMPLETE.to_owned());
+                result.warnings.push(INCOMPLETE.to_owned());
             }
-            Ok(answer)
+            Ok(result)
         };
-        self.counted_within("query_cost", limit, estimate).await
+        self.instrumented_with_timeout("query_cost", limit, estimate).await
     }
 
     fn read_limits(&self) -> ReadLimits {
         ReadLimits {
             max_samples: self.config.remote_read_max_samples,
-            frame_bytes: usize::try_from(self.config.remote_read_frame.0).unwrap_or(usize::MAX),
-            stalled: self.config.timeout.0,
+            frame_bytes: usize::try_from(self.config.remote_read_frame_size.0)
+                .unwrap_or(usize::MAX),
+            stall_timeout: self.config.timeout.0,
         }
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
-        let SamplesQuery { selectors, range, renamed } = query;
-        self.counted("read", async {
-            self.only_one("remote read")?;
-            // A read takes a place among the queries until its last batch is taken.
-            let turn = self.turn(&tenant).await?;
-            selectors.iter().for_each(|matchers| self.last_asked.note_selector(&tenant, matchers));
+        let SamplesQuery { selectors, range, label_rewriter } = query;
+        self.instrumented("read", async {
+            self.require_single_tenant("remote read")?;
+            // A remote read holds its concurrency permit until the last batch is consumed.
+            let permit = self.acquire_permit(&tenant).await?;
+            selectors
+                .iter()
+                .for_each(|matchers| self.last_queried.record_selector(&tenant, matchers));
             let session = self.reader.session(tenant);
-            let batches = session.sorted(&selectors, range, renamed).await?;
+            let batches = session.sorted(&selectors, range, label_rewriter).await?;
             let batches = batches.map(move |batch| {
-                let _held = &turn;
+                let _held = &permit;
                 batch.decode()
             });
             let coverage = session.coverage().to_json();
@@ -257,16 +269,16 @@ impl Querier for Service {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
         clusters: ClusterOptions,
-    ) -> Result<Answer<Vec<SeriesExemplars>>, Error> {
-        self.counted("query_exemplars", async {
+    ) -> Result<QueryResponse<Vec<SeriesExemplars>>, Error> {
+        self.instrumented("query_exemplars", async {
             let sources = self.sources(&tenant, &clusters);
             let find = || sources.lists(self).exemplars(selectors.clone(), range);
-            let found = sources.whole(find).await?;
-            let series = found
+            let items = sources.with_restarts(find).await?;
+            let series = items
                 .into_iter()
                 .map(|(labels, exemplars)| SeriesExemplars { labels, exemplars })
                 .collect();
-            Ok(sources.covered(series))
+            Ok(sources.with_coverage(series))
         })
         .await
     }
@@ -275,10 +287,10 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         query: SeriesQuery,
-    ) -> Result<Answer<Batches<Labels>>, Error> {
-        if self.has_several() {
+    ) -> Result<QueryResponse<Batches<Labels>>, Error> {
+        if self.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
-            return self.counted("series", self.list_all(&tenant, query, list)).await;
+            return self.instrumented("series", self.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -292,10 +304,10 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         query: SeriesQuery,
-    ) -> Result<Answer<Batches<String>>, Error> {
-        if self.has_several() {
+    ) -> Result<QueryResponse<Batches<String>>, Error> {
+        if self.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.strings(None, query, budget);
-            return self.counted("labels", self.list_all(&tenant, query, list)).await;
+            return self.instrumented("labels", self.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -310,12 +322,12 @@ impl Querier for Service {
         tenant: TenantId,
         name: String,
         query: SeriesQuery,
-    ) -> Result<Answer<Batches<String>>, Error> {
-        if self.has_several() {
+    ) -> Result<QueryResponse<Batches<String>>, Error> {
+        if self.has_multiple_sources() {
             let name = Some(name);
             let list =
                 |all: Arc<dyn ListSource>, query, budget| all.strings(name.clone(), query, budget);
-            return self.counted("label_values", self.list_all(&tenant, query, list)).await;
+            return self.instrumented("label_values", self.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -325,9 +337,9 @@ impl Querier for Service {
         .await
     }
 
-    async fn blocks(&self, tenant: TenantId) -> Result<Answer<Vec<BlockSummary>>, Error> {
-        self.counted("blocks", async {
-            self.only_one("a list of blocks")?;
+    async fn blocks(&self, tenant: TenantId) -> Result<QueryResponse<Vec<BlockSummary>>, Error> {
+        self.instrumented("blocks", async {
+            self.require_single_tenant("listing blocks")?;
             let session = self.reader.session(tenant);
             let (entries, reserved) = session.blocks().await?;
             let summary = |b: varve_query::BlockEntry| BlockSummary {
@@ -338,10 +350,13 @@ impl Querier for Service {
                 series: b.series,
                 level: b.level,
                 sources: b.sources.iter().map(ToString::to_string).collect(),
-                set_aside: b.set_aside,
+                quarantine_reason: b.quarantine_reason,
             };
             let blocks = entries.into_iter().map(summary).collect();
-            Ok(Answer { held: Some(Arc::new(reserved)), ..covered(&session, blocks) })
+            Ok(QueryResponse {
+                reservation: Some(Arc::new(reserved)),
+                ..with_coverage(&session, blocks)
+            })
         })
         .await
     }
@@ -350,12 +365,12 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         limit: usize,
-    ) -> Result<Answer<Cardinality>, Error> {
-        self.counted("cardinality", async {
-            self.only_one("cardinality")?;
+    ) -> Result<QueryResponse<Cardinality>, Error> {
+        self.instrumented("cardinality", async {
+            self.require_single_tenant("cardinality")?;
             let session = self.reader.session(tenant);
-            let found = session.cardinality(limit).await;
-            Ok(covered(&session, found?))
+            let items = session.cardinality(limit).await;
+            Ok(with_coverage(&session, items?))
         })
         .await
     }
@@ -364,10 +379,10 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         query: UsageQuery,
-    ) -> Result<Answer<StorageUsage>, Error> {
-        self.counted("usage", async {
-            self.only_one("what is stored")?;
-            let _turn = self.turn(&tenant).await?;
+    ) -> Result<QueryResponse<StorageUsage>, Error> {
+        self.instrumented("usage", async {
+            self.require_single_tenant("storage usage")?;
+            let _permit = self.acquire_permit(&tenant).await?;
             self.storage_usage(tenant, query).await
         })
         .await
@@ -377,21 +392,21 @@ impl Querier for Service {
         &self,
         tenant: TenantId,
         query: MetadataQuery,
-    ) -> Result<Answer<BTreeMap<String, Vec<Metadata>>>, Error> {
+    ) -> Result<QueryResponse<BTreeMap<String, Vec<Metadata>>>, Error> {
         let at_most = |n: usize| if n == 0 { usize::MAX } else { n };
-        self.counted("metadata", async {
+        self.instrumented("metadata", async {
             let sources = self.sources(&tenant, &query.clusters);
             let find = || sources.lists(self).metadata(query.metric.clone());
-            let found = sources.whole(find).await?;
-            let cut = |set: std::collections::BTreeSet<Metadata>| {
+            let items = sources.with_restarts(find).await?;
+            let limit_set = |set: std::collections::BTreeSet<Metadata>| {
                 set.into_iter().take(at_most(query.limit_per_metric)).collect()
             };
-            let metadata = found
+            let metadata = items
                 .into_iter()
                 .take(at_most(query.limit))
-                .map(|(name, set)| (name, cut(set)))
+                .map(|(name, set)| (name, limit_set(set)))
                 .collect();
-            Ok(sources.covered(metadata))
+            Ok(sources.with_coverage(metadata))
         })
         .await
     }

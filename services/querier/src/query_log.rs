@@ -1,8 +1,8 @@
-//! A line of JSON for each PromQL query, in a file, with the fields that
-//! Prometheus' query log has, the tenant and the caller's program.
+//! The query log: one line of JSON per PromQL query, with the fields of Prometheus' query log plus
+//! the tenant and the user agent.
 //!
-//! Lines are written by a thread of its own; when it does not keep up, lines
-//! are dropped and counted, as no query waits for its log.
+//! A dedicated thread writes the file, and queries never wait for that thread. If the thread falls
+//! behind, lines are dropped and counted.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,15 +13,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use prometheus::IntCounter;
 use serde_json::{Value, json};
-use varve_api::Caller;
 use varve_model::TenantId;
 use varve_promql::engine::Query;
 use varve_runtime::Clock;
+use varve_service::Caller;
 
-/// Lines that may wait for the disk.
-const WAITING: usize = 1024;
+/// Maximum number of lines queued for writing.
+const QUEUE_CAPACITY: usize = 1024;
 
-/// The log.
+/// A handle to the query log's writer thread.
 pub(crate) struct QueryLog {
     send: SyncSender<String>,
     clock: Arc<dyn Clock>,
@@ -29,23 +29,23 @@ pub(crate) struct QueryLog {
 }
 
 impl QueryLog {
-    /// Opens the file, at whose end lines are added.
+    /// Opens the log file for appending and starts the writer thread.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if the file cannot be opened for writing.
     pub(crate) fn open(
         path: &Path,
         clock: Arc<dyn Clock>,
         dropped: IntCounter,
     ) -> io::Result<Self> {
         let mut file = File::options().append(true).create(true).open(path)?;
-        let (send, receive) = sync_channel::<String>(WAITING);
+        let (send, receive) = sync_channel::<String>(QUEUE_CAPACITY);
         let lost = dropped.clone();
         let write = move || {
             for mut line in receive {
                 line.push('\n');
                 if let Err(error) = file.write_all(line.as_bytes()) {
-                    tracing::warn!(%error, "write the query log");
+                    tracing::warn!(%error, "failed to write the query log");
                     lost.inc();
                 }
             }
@@ -54,7 +54,7 @@ impl QueryLog {
         Ok(Self { send, clock, dropped })
     }
 
-    /// Adds a query that has ended.
+    /// Logs a completed query.
     pub(crate) fn add(
         &self,
         (tenant, caller): (&TenantId, &Caller),
@@ -75,7 +75,7 @@ impl QueryLog {
             "stats": stats,
             "tenant": tenant.as_str(),
         });
-        // Rules have none.
+        // Omit the HTTP request fields for rule evaluations, which have no client.
         if *caller != Caller::default() {
             let Caller { address, agent, .. } = caller;
             line["httpRequest"] = json!({"clientIP": address, "userAgent": agent});
@@ -89,11 +89,11 @@ impl QueryLog {
     }
 }
 
-/// A time as Prometheus writes it: RFC 3339 in UTC, with milliseconds. Years
-/// that it cannot write are cut to those that it can.
+/// Formats a timestamp like Prometheus: RFC 3339 in UTC with milliseconds. Timestamps outside the
+/// years 1970 to 9999 are clamped.
 fn date(ms: i64) -> String {
-    const LAST: i64 = 253_402_300_799_999;
-    let since = Duration::from_millis(ms.clamp(0, LAST).unsigned_abs());
+    const MAX_MS: i64 = 253_402_300_799_999;
+    let since = Duration::from_millis(ms.clamp(0, MAX_MS).unsigned_abs());
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_prometheus_writes_them() {
+    fn timestamps_use_the_prometheus_format() {
         assert_eq!(date(1_518_566_907_133), "2018-02-14T00:08:27.133Z");
         assert_eq!(date(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(date(i64::MAX), "9999-12-31T23:59:59.999Z");

@@ -1,19 +1,19 @@
-//! Running one PromQL query: its turn, its thread, its end.
+//! Execution of one PromQL query: queueing, evaluation on a dedicated thread, and cancellation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use varve_api::{Answer, Caller, ClusterOptions, Stats};
 use varve_federation::{Execution, Union};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Cancel, Query};
 use varve_promql::source::{MemoryBudget, SeriesSource};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
+use varve_service::{Caller, ClusterOptions, QueryResponse, Stats};
 
 use crate::Service;
-use crate::cache::AnswerCache;
+use crate::cache::ResultsCache;
 use crate::sources::Sources;
 
 /// Cancels the evaluation when the request's future is dropped.
@@ -25,112 +25,118 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// What a request says beside its query.
+/// The options of a request that are not part of the engine query.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RequestOptions {
     pub(crate) stats: Stats,
     pub(crate) clusters: ClusterOptions,
     pub(crate) caller: Caller,
-    /// Whether steps of its answer may come from the cache, and go there.
+    /// Whether the results cache may be read and updated.
     pub(crate) is_cacheable: bool,
 }
 
-impl Asked {
-    pub(crate) fn of(query: &varve_api::Query) -> Self {
-        let varve_api::Query { stats, clusters, caller, .. } = query;
+impl RequestOptions {
+    pub(crate) fn of(query: &varve_service::Query) -> Self {
+        let varve_service::Query { stats, clusters, caller, .. } = query;
         let is_measured = *stats != Stats::None || query.analyze || query.limits.is_some();
         let is_cacheable = !is_measured && !caller.no_store && query.expr.is_stepwise();
         Self { stats: *stats, clusters: clusters.clone(), caller: caller.clone(), is_cacheable }
     }
 }
 
-/// Does what a call asks for, at most for so long: what is done later is refused
-/// even where the timer was not heard.
-pub(crate) async fn within<T>(
+/// Runs `work` with the timeout `limit`. If `work` finishes late without giving the timer a chance
+/// to fire, a timeout error is still returned.
+pub(crate) async fn with_timeout<T>(
     call: &str,
     limit: Duration,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let begun = Instant::now();
+    let started = Instant::now();
     match tokio::time::timeout(limit, work).await {
-        Ok(done) if begun.elapsed() <= limit => done,
+        Ok(outcome) if started.elapsed() <= limit => outcome,
         _ => {
-            let text = format!("{call} timed out after {limit:?} (setting querier.timeout)");
+            let text = format!("{call} timed out after {limit:?} (querier.timeout)");
             Err(Error::new(ErrorKind::Timeout, text))
         }
     }
 }
 
 impl Service {
-    /// Runs a query to its end, at most for so long.
+    /// Runs a query with the timeout `limit`.
     pub(crate) async fn run(
         &self,
         tenant: TenantId,
         query: Query,
         limit: Duration,
-        asked: Asked,
-    ) -> Result<Answer<QueryValue>, Error> {
-        let sources = self.sources(&tenant, &asked.clusters);
-        self.run_over(&sources, tenant, query, (limit, &asked)).await
+        options: RequestOptions,
+    ) -> Result<QueryResponse<QueryValue>, Error> {
+        let sources = self.sources(&tenant, &options.clusters);
+        self.run_with_sources(&sources, tenant, query, (limit, &options)).await
     }
 
-    /// The same over sources that there are already.
-    pub(crate) async fn run_over(
+    /// Runs a query over existing sources.
+    pub(crate) async fn run_with_sources(
         &self,
         sources: &Sources,
         tenant: TenantId,
         query: Query,
-        (limit, asked): (Duration, &Asked),
-    ) -> Result<Answer<QueryValue>, Error> {
-        let stats = asked.stats;
-        let begun = Instant::now();
+        (limit, options): (Duration, &RequestOptions),
+    ) -> Result<QueryResponse<QueryValue>, Error> {
+        let stats = options.stats;
+        let started = Instant::now();
         let mut waited = Duration::ZERO;
         let work = async {
-            let _turn = self.turn(&tenant).await?;
-            waited = begun.elapsed();
+            let _permit = self.acquire_permit(&tenant).await?;
+            waited = started.elapsed();
             let execution = Execution::new(&query, self.engine.options());
             let evaluate = |query| {
                 let mut source = sources.source(Some(&execution));
                 if let Some(label) = &self.label {
                     source = Arc::new(Union::new(vec![(label.clone(), source)]));
                 }
-                let left = limit.saturating_sub(begun.elapsed());
-                self.evaluate(sources.session(), source, query, left)
+                let remaining = limit.saturating_sub(started.elapsed());
+                self.evaluate(sources.session(), source, query, remaining)
             };
-            match self.cache_for(&query).filter(|_| asked.is_cacheable) {
+            match self.cache_for(&query).filter(|_| options.is_cacheable) {
                 Some(cache) => {
-                    cache.answer((&tenant, sources.session()), &query, evaluate).boxed().await
+                    cache
+                        .get_or_evaluate((&tenant, sources.session()), &query, evaluate)
+                        .boxed()
+                        .await
                 }
-                None => sources.whole(|| evaluate(query.clone())).await,
+                None => sources.with_restarts(|| evaluate(query.clone())).await,
             }
         };
-        let done = within("query", limit, work).await;
-        let cost = done.as_ref().map(|output| output.stats.clone()).unwrap_or_default();
+        let outcome = with_timeout("query", limit, work).await;
+        let cost = outcome.as_ref().map(|output| output.stats.clone()).unwrap_or_default();
         let per_step = stats == Stats::All && self.engine.options().per_step_stats;
         let render = |per_step: bool| {
             let grid = per_step.then_some((query.start_ms, query.step_ms));
-            render_stats(&cost, grid, begun.elapsed(), waited)
+            render_stats(&cost, grid, started.elapsed(), waited)
         };
         if let Some(log) = &self.log {
-            let error = done.as_ref().err().map(|e| e.message.as_str());
-            log.add((&tenant, &asked.caller), &query, error, &render(false));
+            let error = outcome.as_ref().err().map(|e| e.message.as_str());
+            log.add((&tenant, &options.caller), &query, error, &render(false));
         }
         let stats = (stats != Stats::None).then(|| render(per_step));
-        let QueryOutput { value, warnings, infos, stats: _, plan: analysis } = done?;
-        let held = Some(crate::held::hold(sources.session(), &value)?);
-        let mut answer = sources.covered(value);
-        // What is missing goes first: a route shows so many warnings and no more.
-        answer.warnings.extend(warnings);
-        Ok(Answer { infos, stats, analysis, held, ..answer })
+        let QueryOutput { value, warnings, infos, stats: _, plan: analysis } = outcome?;
+        let reservation = Some(crate::result_memory::reserve(sources.session(), &value)?);
+        let mut response = sources.with_coverage(value);
+        // Warnings about missing data come first, because the API truncates the list.
+        response.warnings.extend(warnings);
+        Ok(QueryResponse { infos, stats, analysis, reservation, ..response })
     }
 
-    /// The cache, for range queries over this cluster's series of one tenant. Without any
-    /// lookback the first step is unlike the others.
-    fn cache_for(&self, query: &Query) -> Option<&AnswerCache> {
+    /// Returns the results cache if the query can use it: a range query over one tenant of the
+    /// local cluster.
+    ///
+    /// A lookback of zero also disables the cache, because the first step then behaves differently
+    /// from the others.
+    fn cache_for(&self, query: &Query) -> Option<&ResultsCache> {
         let lookback_ms = query.lookback_ms.unwrap_or(self.engine.options().lookback_ms);
         self.cache
             .as_deref()
-            .filter(|_| query.step_ms > 0 && lookback_ms > 0 && !self.has_several())
+            .filter(|_| query.step_ms > 0 && lookback_ms > 0 && !self.has_multiple_sources())
     }
 
     async fn evaluate(
@@ -146,7 +152,7 @@ impl Service {
         let budget: Arc<dyn MemoryBudget> = session.budget();
         let running = self.metrics.running.clone();
         let token = cancel.clone();
-        let evaluation = varve_runtime::spawn_alone(async move || {
+        let evaluation = varve_runtime::spawn_on_own_thread(async move || {
             running.inc();
             let result = engine.run(&query, source, budget, token).await;
             running.dec();
@@ -171,7 +177,8 @@ impl Service {
     }
 }
 
-/// Prometheus' statistics; by step when the grid's start and step are given.
+/// Renders query statistics in Prometheus' format. Per-step statistics are included if `grid`
+/// specifies the start and the step.
 fn render_stats(
     cost: &QueryStats,
     grid: Option<(i64, i64)>,

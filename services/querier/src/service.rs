@@ -1,4 +1,4 @@
-//! The querier: an engine, turns of tenants, a reader of the cluster.
+//! The querier service and its construction.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,54 +8,55 @@ use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
 use varve_query::Reader;
-use varve_runtime::{Clock, Outstanding, Turn, Turns};
+use varve_runtime::{Clock, FairPermit, FairSemaphore, TooManyOutstanding};
 
-use crate::cache::AnswerCache;
-use crate::last_asked::LastAsked;
+use crate::cache::ResultsCache;
+use crate::last_queried::LastQueried;
 use crate::metrics::Metrics;
 use crate::query_log::QueryLog;
 use crate::{Config, CostLimits};
 
-/// A querier: answers what [`varve_api::Querier`] asks.
+/// The querier, which implements [`varve_service::Querier`].
 #[derive(Clone)]
 pub struct Service {
     pub(crate) config: Config,
     pub(crate) limits: Arc<dyn CostLimits>,
     pub(crate) engine: Engine,
     pub(crate) reader: Reader,
-    pub(crate) cache: Option<Arc<AnswerCache>>,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) cache: Option<Arc<ResultsCache>>,
+    pub(crate) concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Metrics,
     pub(crate) log: Option<Arc<QueryLog>>,
-    pub(crate) last_asked: Arc<LastAsked>,
-    /// The other clusters that it answers for, and the same querier without them.
+    pub(crate) last_queried: Arc<LastQueried>,
+    /// The federated clusters, and a copy of this querier without federation.
     pub(crate) others: Option<(Arc<Federation>, Arc<Self>)>,
-    /// Answers for these tenants, whichever is asked for; none = for that one.
+    /// The tenants of a multi-tenant request. If empty, the request's own tenant is read.
     pub(crate) tenants: Arc<[TenantId]>,
-    /// What all series have for another cluster, while that is answered.
+    /// The label to add to all local series, if this querier evaluates part of a query for another
+    /// cluster.
     pub(crate) label: Option<SourceLabel>,
 }
 
-/// Why a querier cannot start.
+/// An error that prevents a querier from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its metrics are registered already.
+    /// The metrics are already registered.
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
-    /// The query log cannot be written.
-    #[error("query log {} cannot be written: {source} (setting querier.query_log_file)", path.display())]
+    /// The query log cannot be opened.
+    #[error("failed to open query log {} (querier.query_log_file): {source}", path.display())]
     Log {
-        /// The file.
+        /// The path of the log file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// Makes a querier, of `federation`'s clusters if there are others.
+/// Creates a querier. If `federation` is set, queries also read its clusters.
 ///
 /// # Errors
-/// When its metrics are registered already, or its log cannot be written.
+/// Fails if the metrics are already registered or the query log cannot be opened.
 pub fn start(
     config: Config,
     limits: Arc<dyn CostLimits>,
@@ -72,11 +73,11 @@ pub fn start(
     };
     config.features.apply(&mut options);
     let engine = Engine::new(options);
-    let bytes = usize::try_from(config.answer_cache.0).unwrap_or(usize::MAX);
-    let cache = (bytes > 0).then(|| Arc::new(AnswerCache::new(engine.clone(), bytes)));
-    let turns = Turns::new(config.max_concurrent, config.max_outstanding_per_tenant);
+    let bytes = usize::try_from(config.results_cache_size.0).unwrap_or(usize::MAX);
+    let cache = (bytes > 0).then(|| Arc::new(ResultsCache::new(engine.clone(), bytes)));
+    let concurrency = FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let metrics = Metrics::new(registry)?;
-    let last_asked = Arc::new(LastAsked::new(Arc::clone(&clock)));
+    let last_queried = Arc::new(LastQueried::new(Arc::clone(&clock)));
     let open = |path: &PathBuf| {
         QueryLog::open(path, clock, metrics.log_dropped.clone())
             .map(Arc::new)
@@ -89,10 +90,10 @@ pub fn start(
         engine,
         reader,
         cache,
-        turns,
+        concurrency,
         metrics,
         log,
-        last_asked,
+        last_queried,
         others: None,
         tenants: Arc::default(),
         label: None,
@@ -102,25 +103,26 @@ pub fn start(
 }
 
 impl Service {
-    /// Waits until a query of a tenant may run.
+    /// Waits for a permit to run a query for `tenant`.
     ///
     /// # Errors
-    /// When the tenant has too many queries outstanding already.
-    pub(crate) async fn turn(&self, tenant: &TenantId) -> Result<Turn, Error> {
-        self.turns.enter(tenant.as_str()).await.map_err(|Outstanding(count)| {
+    /// Fails if the tenant already has too many running and queued queries.
+    pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
+        self.concurrency.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
             let limit = self.config.max_outstanding_per_tenant;
             let text = format!(
-                "tenant {tenant} has {count} queries outstanding, the limit is {limit} (setting querier.max_outstanding_per_tenant)"
+                "tenant {tenant} has {count} queries outstanding, the limit is {limit} \
+                 (querier.max_outstanding_per_tenant)"
             );
             Error::new(ErrorKind::Unavailable, text)
         })
     }
 }
 
-/// As many threads as are asked for, or as the machine has.
-fn threads(asked: usize) -> usize {
-    match asked {
+/// Returns the configured number of threads, or the number of CPU cores if that is 0.
+fn threads(configured: usize) -> usize {
+    match configured {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
-        asked => asked,
+        configured => configured,
     }
 }

@@ -1,20 +1,20 @@
-//! What is stored, by the values of a label, beside what there was earlier.
+//! Storage usage grouped by the values of a label, compared with an earlier time range.
 
 use std::cmp::Reverse;
 
-use varve_api::{Answer, StorageUsage, UsageQuery, ValueUsage};
 use varve_model::{Error, METRIC_NAME, TenantId};
 use varve_query::Usage;
+use varve_service::{QueryResponse, StorageUsage, UsageQuery, ValueUsage};
 
 use crate::Service;
-use crate::sources::covered;
+use crate::sources::with_coverage;
 
 impl Service {
     pub(crate) async fn storage_usage(
         &self,
         tenant: TenantId,
         query: UsageQuery,
-    ) -> Result<Answer<StorageUsage>, Error> {
+    ) -> Result<QueryResponse<StorageUsage>, Error> {
         let UsageQuery { matchers, by, range, before, limit } = query;
         let session = self.reader.session(tenant.clone());
         let now = session.usage(&matchers, range, &by).await?;
@@ -26,29 +26,30 @@ impl Service {
             total.bytes += estimate.bytes;
         }
         total.series_before = before.by_value.values().map(|estimate| estimate.series).sum();
-        let mut values = most(&now, limit);
-        for of in &mut values {
-            of.series_before = before.by_value.get(&of.value).map_or(0, |of| of.series);
+        let mut values = top_values(&now, limit);
+        for entry in &mut values {
+            entry.series_before =
+                before.by_value.get(&entry.value).map_or(0, |earlier| earlier.series);
             if by == METRIC_NAME {
-                of.last_asked = self.last_asked.of(&tenant, &of.value);
+                entry.last_queried = self.last_queried.get(&tenant, &entry.value);
             }
         }
-        let asked_since = self.last_asked.since();
-        Ok(covered(&session, StorageUsage { total, count, values, asked_since }))
+        let queries_tracked_since = self.last_queried.since();
+        Ok(with_coverage(&session, StorageUsage { total, count, values, queries_tracked_since }))
     }
 }
 
-/// The values with most series.
-fn most(of: &Usage, limit: usize) -> Vec<ValueUsage> {
-    let mut all: Vec<_> = of.by_value.iter().collect();
-    all.sort_unstable_by_key(|(value, of)| (Reverse(of.series), *value));
+/// Returns the `limit` label values with the most series.
+fn top_values(usage: &Usage, limit: usize) -> Vec<ValueUsage> {
+    let mut all: Vec<_> = usage.by_value.iter().collect();
+    all.sort_unstable_by_key(|(value, entry)| (Reverse(entry.series), *value));
     all.truncate(limit);
-    let shown = |(value, of): (&String, &varve_query::Estimate)| ValueUsage {
+    let to_usage = |(value, entry): (&String, &varve_query::Estimate)| ValueUsage {
         value: value.clone(),
-        series: of.series,
-        samples: of.samples,
-        bytes: of.bytes,
+        series: entry.series,
+        samples: entry.samples,
+        bytes: entry.bytes,
         ..ValueUsage::default()
     };
-    all.into_iter().map(shown).collect()
+    all.into_iter().map(to_usage).collect()
 }

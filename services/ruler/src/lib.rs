@@ -1,31 +1,23 @@
-//! Evaluates recording and alerting rules, as Prometheus does, and tells Alertmanagers.
+//! Evaluates recording and alerting rules as Prometheus does.
 //!
-//! `rules` says which groups there are: of files, and of what is uploaded. Each group is
-//! evaluated by one ruler of the cluster (`owner`), in a task of its own (`group`), at
-//! times that follow from its name. Alerts outlive their process, as their state lies in the
-//! bucket (`state`). What is different from Prometheus is told in
-//! `docs/operations/rules.md`.
+//! `discovery` collects the rule groups from files and from the bucket. Each group is owned by
+//! one ruler of the cluster, which evaluates it in a dedicated task (`group`) at times derived
+//! from its name (`schedule`). Alert state is saved in the bucket (`state`), so it survives
+//! restarts and changes of owner. `docs/query/rules.md` lists the differences from Prometheus.
 
-mod alerts;
+mod api_types;
 mod check;
 mod config;
-mod evaluate;
+mod discovery;
 mod group;
 mod metrics;
-mod notify;
-mod owner;
-mod pushed;
-mod pushes;
 mod ruler;
 mod rules;
 mod schedule;
-mod senders;
 mod service;
-mod shown;
 mod state;
-mod wanted;
+mod storage;
 
 pub use check::check;
-pub use config::{AlertingConfig, AlertmanagerConfig, Config, RuleFiles};
-pub use owner::Members;
-pub use ruler::{Deps, Ruler, StartError, start};
+pub use config::{Config, RuleFiles};
+pub use ruler::{BuiltinGroupFn, Deps, PausedClusters, Ruler, StartError, start};

@@ -1,262 +1,257 @@
-//! The ruler: keeps a task for each group that is its own.
+//! The ruler's main loop, which keeps one task running for each rule group that this node owns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use varve_api::{Backfilled, Querier, Writer};
-use varve_bucket::{Bucket, ObjectPath};
-use varve_cluster::{Address, Pool};
+use varve_alerting::Notifier;
+use varve_bucket::Bucket;
+use varve_cluster::{Pool, RoleMembersFn};
 use varve_model::{TenantId, TimeRange};
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
-use varve_wire::v1::ClusterProblem;
+use varve_service::{BackfillReport, Querier, Writer};
+use varve_wire::v1::{ClusterProblem, RuleGroup};
 
-use crate::alerts::Alerts;
-use crate::evaluate::Storage;
-use crate::group::{Running, Shared};
+use crate::Config;
+use crate::discovery::DiscoveryCache;
+use crate::group::{GroupRunner, Shared};
 use crate::metrics::Metrics;
-use crate::notify::Notifier;
-use crate::owner::{AskMembers, Members};
-use crate::rules::{Group, GroupKey, Stored};
-use crate::senders::Watch;
-use crate::wanted::Known;
-use crate::{Config, pushed};
+use crate::rules::{Group, GroupKey, RuleStore};
+use crate::storage::Storage;
 
-/// How often files, other rulers and values of labels are looked at.
-const ROUND: Duration = Duration::from_secs(5);
+/// Interval between checks of rule files, `for_each` label values and group ownership.
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a ruler is given from outside.
+/// A receiver for the clusters whose `for_each: cluster` groups are paused because they have no
+/// recent samples. Each entry is a tenant and a `cluster` label value. The receiver holds `None`
+/// until the set has been determined for the first time.
+pub type PausedClusters = watch::Receiver<Option<BTreeSet<(TenantId, String)>>>;
+
+/// A function that returns a tenant's built-in alerts as a rule group, if this node has any.
+pub type BuiltinGroupFn = Box<dyn Fn(&TenantId) -> Option<RuleGroup> + Send + Sync>;
+
+/// The dependencies of a [`Ruler`].
 pub struct Deps {
-    /// Evaluates expressions.
+    /// The querier that evaluates rule expressions.
     pub querier: Arc<dyn Querier>,
-    /// Takes results.
+    /// The writer for rule results.
     pub writer: Arc<dyn Writer>,
-    /// Keeps uploaded rules, and alerts.
+    /// The notifier that sends alerts; see [`Config::notifier`].
+    pub notifier: Arc<Notifier>,
+    /// The bucket that stores uploaded rules and alert state.
     pub bucket: Bucket,
-    /// Says which rulers there are.
-    pub members: Arc<dyn Fn() -> Members + Send + Sync>,
-    /// The way to them.
+    /// The live nodes with the ruler role, among which the groups are distributed.
+    pub rulers: RoleMembersFn,
+    /// Connections to other rulers.
     pub pool: Arc<Pool>,
-    /// Tells the time.
+    /// The source of evaluation times.
     pub clock: Arc<dyn Clock>,
-    /// The address of this process in alerts, unless one is set.
-    pub external_url: String,
-    /// Where metrics go.
+    /// The clusters for which evaluation is paused.
+    pub paused_clusters: PausedClusters,
+    /// A function that returns the group of built-in alerts. The ruler lists this group in its API
+    /// but does not evaluate it.
+    pub builtin_group: BuiltinGroupFn,
+    /// The registry for the ruler's metrics.
     pub registry: Registry,
 }
 
-/// Why a ruler cannot start.
+/// An error from [`start`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its metrics are registered already.
+    /// The metrics are already registered.
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
-    /// A setting that cannot be used.
+    /// A setting is invalid.
     #[error("{0}")]
     Config(String),
 }
 
-/// Evaluates rules. Clones are the same one.
-#[derive(Clone)]
-pub struct Ruler(pub(crate) Arc<Inner>);
-
-pub(crate) struct Inner {
+/// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
+pub struct Ruler {
     pub(crate) config: Config,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) members: AskMembers,
+    pub(crate) rulers: RoleMembersFn,
     pub(crate) pool: Arc<Pool>,
-    /// The groups that are evaluated here.
-    tasks: Mutex<BTreeMap<GroupKey, Task>>,
-    known: tokio::sync::Mutex<Known>,
-    /// What is wrong with rules, so that they are not in force as they are written.
-    pub(crate) unreadable: Mutex<Vec<String>>,
-    /// What is known of senders, where this ruler watches them.
-    pub(crate) watch: tokio::sync::Mutex<Option<Watch>>,
-    /// Its alerts by tenant, as they were told last.
-    pub(crate) of_senders: Mutex<BTreeMap<String, Alerts>>,
-    pub(crate) asked_senders: AtomicI64,
-    /// What batch jobs have pushed, where this ruler writes it anew, and when that is due.
-    pub(crate) pushes: tokio::sync::Mutex<Option<BTreeMap<ObjectPath, pushed::Group>>>,
-    pub(crate) pushes_due: AtomicI64,
+    builtin_group: BuiltinGroupFn,
+    /// The tasks of the groups that this node evaluates.
+    tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
+    /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
+    discovery: tokio::sync::Mutex<DiscoveryCache>,
+    /// The errors of the last attempt to load the rules.
+    pub(crate) load_errors: Mutex<Vec<String>>,
 }
 
-struct Task {
-    running: Arc<Running>,
+struct GroupTask {
+    runner: Arc<GroupRunner>,
     stop: CancellationToken,
-    ended: JoinHandle<()>,
+    handle: JoinHandle<()>,
 }
 
-/// Makes a ruler; it evaluates nothing before [`Ruler::run`].
+/// Creates a ruler. Call [`Ruler::run`] to start evaluating rules.
 ///
 /// # Errors
-/// When a setting cannot be used, or its metrics are registered already.
+/// Fails if a setting is invalid or the metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
-    let metrics = Metrics::new(&deps.registry)?;
-    let external_url = match config.external_url.as_str() {
-        "" => deps.external_url,
-        url => url.to_owned(),
-    };
-    let notifier = Notifier::new(&config, &external_url, &metrics).map_err(StartError::Config)?;
     let shared = Shared {
         storage: Storage { querier: deps.querier, writer: deps.writer },
         bucket: deps.bucket.clone(),
-        notifier,
+        notifier: deps.notifier,
         clock: deps.clock,
-        metrics,
-        turns: Semaphore::new(config.concurrency),
-        failures: RateLimitedLog::new(Duration::from_secs(10)),
-        waiting: RwLock::default(),
+        metrics: Metrics::new(&deps.registry)?,
+        permits: Semaphore::new(config.concurrency),
+        failure_log: RateLimitedLog::new(Duration::from_secs(10)),
+        paused_clusters: deps.paused_clusters,
         external_labels: config.labels().map_err(StartError::Config)?,
-        external_url,
         resend_delay: config.resend_delay.as_ms(),
-        catch_up: config.catch_up.as_ms(),
+        catch_up_window: config.catch_up_window.as_ms(),
     };
-    Ok(Ruler(Arc::new(Inner {
+    Ok(Ruler {
         config,
         shared: Arc::new(shared),
-        members: deps.members,
+        rulers: deps.rulers,
         pool: deps.pool,
+        builtin_group: deps.builtin_group,
         tasks: Mutex::default(),
-        known: tokio::sync::Mutex::new(Known::new(Stored::new(deps.bucket))),
-        unreadable: Mutex::default(),
-        watch: tokio::sync::Mutex::default(),
-        of_senders: Mutex::default(),
-        asked_senders: AtomicI64::new(i64::MIN),
-        pushes: tokio::sync::Mutex::default(),
-        pushes_due: AtomicI64::new(i64::MIN),
-    })))
+        discovery: tokio::sync::Mutex::new(DiscoveryCache::new(RuleStore::new(deps.bucket))),
+        load_errors: Mutex::default(),
+    })
 }
 
 impl Ruler {
-    /// What keeps rules from being evaluated, or their alerts from being heard of, and what is wrong
-    /// with senders.
+    /// Returns one problem for each failing Alertmanager and each error in loading the rules.
     pub fn problems(&self) -> Vec<ClusterProblem> {
-        let problem = |what, hurts: &str, remedy: &str| ClusterProblem {
-            what,
-            hurts: hurts.to_owned(),
+        let problem = |summary, impact: &str, remedy: &str| ClusterProblem {
+            summary,
+            impact: impact.to_owned(),
             remedy: remedy.to_owned(),
         };
-        let unheard = self.0.shared.notifier.failing().into_iter().map(|(address, why)| {
-            let what = format!("{address} does not take alerts: {why}");
-            let remedy = "see that it runs, and that ruler.alerting names it";
-            problem(what, "whoever waits for alerts by it", remedy)
+        let send_errors = self.shared.notifier.failing().into_iter().map(|(address, error)| {
+            problem(
+                format!("failed to send alerts to {address}: {error}"),
+                "this Alertmanager does not receive alerts",
+                "check that the Alertmanager is running and that its address in ruler.alerting is \
+                 correct",
+            )
         });
-        let unreadable = self.0.unreadable.lock().clone().into_iter().map(|what| {
-            let hurts = "whoever waits for what these rules find; what was in force stays so";
-            problem(what, hurts, "mend it: it is read again by itself")
+        let load_errors = self.load_errors.lock().clone().into_iter().map(|summary| {
+            problem(
+                summary,
+                "these rules are not loaded; their last valid version, if any, stays in effect",
+                "fix the error; the rules are reloaded automatically",
+            )
         });
-        unheard.chain(unreadable).chain(self.sender_problems()).collect()
+        send_errors.chain(load_errors).collect()
     }
 
-    /// Evaluates the groups that are its own, until shutdown. What is under way then is
-    /// finished, and its state saved.
-    pub async fn run(&self, token: ShutdownToken) {
-        let round = async || {
-            self.look_at_senders().await;
-            self.repeat_pushes().await;
-            self.0.round().await;
-        };
-        while token.token().run_until_cancelled(round()).await.is_some() {
-            if token.token().run_until_cancelled(tokio::time::sleep(ROUND)).await.is_none() {
-                break;
+    /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then
+    /// finish, and the state of each group is saved.
+    pub async fn run(&self, shutdown: ShutdownToken) {
+        let work = async {
+            // Wait until the paused clusters are known, because evaluating a group whose cluster is
+            // down would resolve its alerts. If the channel is closed, continue without them.
+            let _ = self.shared.paused_clusters.clone().wait_for(Option::is_some).await;
+            loop {
+                self.sync_groups().await;
+                tokio::time::sleep(SYNC_INTERVAL).await;
             }
-        }
-        let tasks = std::mem::take(&mut *self.0.tasks.lock());
+        };
+        shutdown.token().run_until_cancelled(work).await;
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.values().for_each(|task| task.stop.cancel());
         for task in tasks.into_values() {
-            let _ = task.ended.await;
+            let _ = task.handle.await;
         }
     }
-}
 
-impl Inner {
-    /// The addresses of the other rulers.
-    pub(crate) fn others(&self) -> Vec<Address> {
-        (self.members)().others().cloned().collect()
+    /// Returns the tenant's groups that this node evaluates, and its built-in group. Handles the
+    /// `Groups` RPC.
+    pub fn local_groups(&self, tenant: &TenantId) -> Vec<RuleGroup> {
+        let runners = self.runners(tenant);
+        runners.iter().map(|runner| runner.to_api()).chain((self.builtin_group)(tenant)).collect()
     }
 
-    /// The groups of a tenant that are evaluated here.
-    pub(crate) fn groups_of(&self, tenant: &TenantId) -> Vec<Arc<Running>> {
+    /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
+    /// `Reload` RPC.
+    pub async fn reload(&self) {
+        self.discovery.lock().await.invalidate_uploaded();
+        self.sync_groups().await;
+    }
+
+    /// Returns the runners of the tenant's groups that this node evaluates.
+    pub(crate) fn runners(&self, tenant: &TenantId) -> Vec<Arc<GroupRunner>> {
         let tasks = self.tasks.lock();
-        let own = tasks.iter().filter(|(key, _)| key.tenant == *tenant);
-        own.map(|(_, task)| Arc::clone(&task.running)).collect()
+        let tenant_tasks = tasks.iter().filter(|(key, _)| key.tenant == *tenant);
+        tenant_tasks.map(|(_, task)| Arc::clone(&task.runner)).collect()
     }
 
-    /// Reads uploaded rules anew, and has them in force.
-    pub(crate) async fn reload(&self) {
-        self.known.lock().await.expire();
-        self.round().await;
-    }
-
-    /// Evaluates groups of a tenant, those of some names or all, over a range in the past.
-    pub(crate) async fn backfill(
+    /// Evaluates the tenant's groups over a past time range. Empty `names` selects all groups.
+    pub(crate) async fn backfill_groups(
         &self,
         tenant: &TenantId,
         names: &[String],
         range: TimeRange,
-    ) -> Backfilled {
-        let wanted = self.wanted(&mut *self.known.lock().await).await;
-        let is_meant = |key: &GroupKey| {
+    ) -> BackfillReport {
+        let groups = self.discover(&mut *self.discovery.lock().await).await;
+        let is_selected = |key: &GroupKey| {
             key.tenant == *tenant && (names.is_empty() || names.contains(&key.name))
         };
-        let meant = wanted.into_iter().filter(|(key, _)| is_meant(key));
-        let running = meant.map(|(_, group)| Running::new(Arc::clone(&self.shared), group));
-        let done = running.map(|group| async move { group.backfill(range).await });
-        let mut all = Backfilled::default();
-        for done in join_all(done).await {
-            all.evaluations += done.evaluations;
-            all.failures.extend(done.failures);
-            all.alerts.extend(done.alerts);
+        let selected = groups.into_iter().filter(|(key, _)| is_selected(key));
+        let runners = selected.map(|(_, group)| GroupRunner::new(Arc::clone(&self.shared), group));
+        let backfills = runners.map(|runner| async move { runner.backfill(range).await });
+        let mut total = BackfillReport::default();
+        for report in join_all(backfills).await {
+            total.evaluations += report.evaluations;
+            total.failures.extend(report.failures);
+            total.alerts.extend(report.alerts);
         }
-        all
+        total
     }
 
-    /// Looks at what there is to evaluate, and has tasks do so.
-    async fn round(&self) {
-        let mut known = self.known.lock().await;
-        let wanted = self.wanted(&mut known).await;
-        let members = (self.members)();
-        let mut ended = Vec::new();
+    /// Starts, updates and stops tasks to match the groups that this node currently owns.
+    async fn sync_groups(&self) {
+        let mut cache = self.discovery.lock().await;
+        let groups = self.discover(&mut cache).await;
+        let rulers = (self.rulers)();
+        let mut to_stop = Vec::new();
         {
             let mut tasks = self.tasks.lock();
-            let is_own = |key: &GroupKey| wanted.contains_key(key) && members.owns(&key.text());
-            let left: Vec<GroupKey> = tasks.keys().filter(|key| !is_own(key)).cloned().collect();
-            for key in left {
+            let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.owns(&key.id());
+            let lost: Vec<GroupKey> = tasks.keys().filter(|key| !is_owned(key)).cloned().collect();
+            for key in lost {
                 let task = tasks.remove(&key);
-                ended.extend(task.map(|task| (task, !wanted.contains_key(&key))));
+                to_stop.extend(task.map(|task| (task, !groups.contains_key(&key))));
             }
-            for (key, group) in wanted.into_iter().filter(|(key, _)| members.owns(&key.text())) {
+            for (key, group) in groups.into_iter().filter(|(key, _)| rulers.owns(&key.id())) {
                 match tasks.get(&key) {
-                    Some(task) if Arc::ptr_eq(&task.running.group(), &group) => {}
-                    Some(task) => task.running.replace(group),
-                    None => drop(tasks.insert(key, Task::new(&self.shared, group))),
+                    Some(task) if Arc::ptr_eq(&task.runner.group(), &group) => {}
+                    Some(task) => task.runner.replace(group),
+                    None => drop(tasks.insert(key, GroupTask::spawn(&self.shared, group))),
                 }
             }
             self.shared.metrics.groups.set(tasks.len() as i64);
         }
-        for (task, is_gone) in ended {
+        for (task, is_deleted) in to_stop {
             task.stop.cancel();
-            let _ = task.ended.await;
-            if is_gone {
-                task.running.end().await;
+            let _ = task.handle.await;
+            if is_deleted {
+                task.runner.clean_up().await;
             }
         }
     }
 }
 
-impl Task {
-    fn new(shared: &Arc<Shared>, group: Arc<Group>) -> Self {
-        let running = Arc::new(Running::new(Arc::clone(shared), group));
+impl GroupTask {
+    fn spawn(shared: &Arc<Shared>, group: Arc<Group>) -> Self {
+        let runner = Arc::new(GroupRunner::new(Arc::clone(shared), group));
         let stop = CancellationToken::new();
-        let (works, until) = (Arc::clone(&running), stop.clone());
-        let ended = tokio::spawn(async move { works.run_until(until).await });
-        Self { running, stop, ended }
+        let (task_runner, task_stop) = (Arc::clone(&runner), stop.clone());
+        let handle = tokio::spawn(async move { task_runner.run_until(task_stop).await });
+        Self { runner, stop, handle }
     }
 }

@@ -1,21 +1,23 @@
-//! When a group is evaluated: at times that follow from its name, so that all processes agree
-//! on them and groups do not begin at once.
+//! The evaluation times (slots) of a group.
+//!
+//! Slots are derived from the group's name, so all rulers agree on them and groups are spread over
+//! the interval.
 
 use xxhash_rust::xxh64::xxh64;
 
-const NS: i64 = 1_000_000;
+const NS_PER_MS: i64 = 1_000_000;
 
-/// The times of a group: one an interval.
+/// The slots of a group, one per interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
-    /// Nanoseconds between two.
+    /// Interval between slots, in nanoseconds.
     interval: i64,
-    /// That of the first after the epoch, in nanoseconds.
+    /// Time of the first slot after the epoch, in nanoseconds.
     phase: i64,
 }
 
 impl Schedule {
-    /// The one that Prometheus gives a group, by its file and name.
+    /// Creates the schedule that Prometheus would use for a group with this file and name.
     pub(crate) fn new(interval_ms: i64, file: &str, group: &str) -> Self {
         let mut key = Vec::new();
         for text in ["file", file, "name", group] {
@@ -28,22 +30,22 @@ impl Schedule {
             }
             key.extend_from_slice(text.as_bytes());
         }
-        let interval = interval_ms.max(1).saturating_mul(NS);
+        let interval = interval_ms.max(1).saturating_mul(NS_PER_MS);
         let phase = (xxh64(&key, 0) % interval.unsigned_abs()).cast_signed();
         Self { interval, phase }
     }
 
-    /// Its last time that is not after `now`, in milliseconds since the epoch.
+    /// Returns the latest slot at or before `now_ms`, in milliseconds since the epoch.
     pub(crate) fn last(&self, now_ms: i64) -> i64 {
-        // A time is cut to milliseconds, so one within the present millisecond has come.
-        let now = now_ms.saturating_mul(NS) + NS - 1;
+        // Slots are truncated to milliseconds, so a slot within the current millisecond is due.
+        let now = now_ms.saturating_mul(NS_PER_MS) + NS_PER_MS - 1;
         let number = (now - self.phase).div_euclid(self.interval);
-        (number * self.interval + self.phase).div_euclid(NS)
+        (number * self.interval + self.phase).div_euclid(NS_PER_MS)
     }
 
-    /// The one after a time of its own.
+    /// Returns the slot that follows `slot_ms`, which must be a slot of this schedule.
     pub(crate) fn after(&self, slot_ms: i64) -> i64 {
-        self.last(slot_ms + (self.interval + NS - 1) / NS)
+        self.last(slot_ms + (self.interval + NS_PER_MS - 1) / NS_PER_MS)
     }
 }
 
@@ -52,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_have_the_times_that_prometheus_gives_them() {
+    fn slots_match_prometheus() {
         let cases = [
             (60_000, "rules.yml", "g", 17_426),
             (60_000, "/etc/prometheus/rules/a.yml", "node", 29_204),

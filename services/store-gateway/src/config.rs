@@ -1,23 +1,22 @@
-//! Settings of a store-gateway.
+//! Store-gateway settings.
 
 use serde::{Deserialize, Serialize};
 use varve_bucket::CacheConfig;
 use varve_runtime::config::ByteSize;
 
-/// Settings of a store-gateway.
+/// Store-gateway settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// The cache of block files in memory and on local disk.
+    /// Settings for the block file cache, in memory and on local disk.
     pub cache: CacheConfig,
-    /// Memory for what is parsed and decoded of blocks that were asked for
-    /// lately: footers, the tables of series of those asked for again (some
-    /// 100 bytes a series), and the labels of the series that were found, once
-    /// for all blocks.
-    pub reader_memory: ByteSize,
-    /// Blocks of one request that are read at once, by requests of labels and
-    /// series four times as many. More answer sooner from a distant bucket and
-    /// hold more memory.
+    /// Maximum memory for parsed data of recently queried blocks. The cache holds file footers, the
+    /// series tables of blocks queried more than once (about 100 bytes per series), and the labels
+    /// of returned series. Labels are stored once for all blocks.
+    pub reader_cache_size: ByteSize,
+    /// Maximum number of blocks read concurrently per request. Label and series requests read four
+    /// times as many. Higher values reduce latency if the bucket is slow to respond, but use more
+    /// memory.
     pub blocks_in_flight: usize,
 }
 
@@ -25,17 +24,17 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             cache: CacheConfig::default(),
-            reader_memory: ByteSize::of_memory(4),
+            reader_cache_size: ByteSize::memory_share(4),
             blocks_in_flight: 8,
         }
     }
 }
 
 impl Config {
-    /// Checks what types cannot.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// Names the setting.
+    /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
         if self.blocks_in_flight == 0 {
             return Err("store_gateway.blocks_in_flight must be at least 1".to_owned());

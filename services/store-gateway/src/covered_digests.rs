@@ -1,67 +1,69 @@
-//! Digests of series and vocabularies that earlier blocks of a lookup have
-//! covered.
+//! Lets a label or series lookup skip blocks that cannot add to its result.
 //!
-//! A block with the series of another, or the vocabulary where that is asked
-//! for, says what that one says, and is not read: the catalog has digests of
-//! both. Few labels get new values from block to block; one whose vocabulary
-//! holds nothing else has nothing to add, whatever the selector takes of it, and
-//! is not scanned.
+//! A block's *vocabulary* is the set of its label names, or the set of its values for one label.
+//! The catalog stores a digest (hash) of each block's series and of its vocabularies. A block with
+//! the same digest as an earlier block gives the same result and is not read. Few labels gain new
+//! values between blocks, so a block's series are also not scanned if its entire vocabulary is
+//! already in the result.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
 use varve_model::Page;
 
-/// So many vocabularies are read in vain: then most blocks have something new,
-/// or the selector takes few of their strings.
-const MISSES: usize = 16;
+/// Maximum number of vocabulary checks that fail to skip a block. The check is then disabled,
+/// because either most blocks add new values or the selector matches few of the values.
+const MAX_MISSES: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct CoveredDigests(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Of series and vocabularies that can add nothing any more.
+    /// Digests of series sets and vocabularies that cannot add to the result.
     digests: HashSet<u64>,
     strings: HashSet<String>,
     misses: usize,
 }
 
 impl CoveredDigests {
-    /// Whether a block with this digest can add nothing.
-    pub(crate) fn knows(&self, digest: Option<u64>) -> bool {
+    /// Returns whether a block with this digest can be skipped.
+    pub(crate) fn contains(&self, digest: Option<u64>) -> bool {
         digest.is_some_and(|digest| self.with(|state| state.digests.contains(&digest)))
     }
 
-    /// Remembers a digest of which nothing more need be read; whether it is new,
-    /// as a block without one always is. It may be remembered before the block is
-    /// read: when that fails, the lookup does.
-    pub(crate) fn remember(&self, digest: Option<u64>) -> bool {
+    /// Marks a digest as covered, so that later blocks with this digest are skipped. Returns
+    /// whether the digest is new. A missing digest is always new.
+    ///
+    /// A digest can be marked before its block is read, because a failed read fails the whole
+    /// lookup.
+    pub(crate) fn insert(&self, digest: Option<u64>) -> bool {
         digest.is_none_or(|digest| self.with(|state| state.digests.insert(digest)))
     }
 
-    /// Whether a block with this vocabulary can add nothing. It is read only
-    /// when that is likely.
+    /// Returns whether the result already contains every value in a block's `vocabulary`, so that
+    /// the block can be skipped. Returns `false` without reading the vocabulary if the result is
+    /// empty or the check is disabled.
     pub(crate) async fn covers<E>(
         &self,
         vocabulary: impl Future<Output = Result<Page, E>>,
     ) -> Result<bool, E> {
-        if !self.with(|state| !state.strings.is_empty() && state.misses < MISSES) {
+        if !self.with(|state| !state.strings.is_empty() && state.misses < MAX_MISSES) {
             return Ok(false);
         }
         let Page { values, more } = vocabulary.await?;
         Ok(self.with(|state| {
-            // Of what lies behind the page nothing is known.
+            // If the page is incomplete, the remaining values are unknown.
             let all = !more && values.iter().all(|value| state.strings.contains(value));
             state.misses += usize::from(!all);
             all
         }))
     }
 
-    /// Remembers what a block told, as long as that may be of use.
+    /// Records the values returned by a block, unless the vocabulary check is disabled.
     pub(crate) fn add(&self, page: &Page) {
         self.with(|state| {
-            if state.misses < MISSES {
+            if state.misses < MAX_MISSES {
                 state.strings.extend(page.values.iter().cloned());
             } else {
                 state.strings = HashSet::new();
@@ -86,18 +88,18 @@ mod tests {
 
     use super::*;
 
-    /// A block has strings, and the selector takes some of them.
+    /// A block's label values, each paired with a flag for whether the selector matches it.
     type Block = Vec<(String, bool)>;
 
     fn page(block: &Block, limit: usize, selected: bool) -> Page {
         let mut page = PageBuilder::new("", limit, usize::MAX);
-        for (string, _) in block.iter().filter(|(_, taken)| *taken || !selected) {
+        for (string, _) in block.iter().filter(|(_, matched)| *matched || !selected) {
             page.add(string);
         }
         page.into_page()
     }
 
-    /// One that tells blocks with different strings apart.
+    /// Returns a digest of the block's set of strings.
     fn digest(block: &Block) -> Option<u64> {
         let strings: BTreeSet<&str> = block.iter().map(|(string, _)| &**string).collect();
         let mut hasher = DefaultHasher::new();
@@ -105,46 +107,46 @@ mod tests {
         Some(hasher.finish())
     }
 
-    /// The merged page, and how many blocks were scanned for it.
-    fn lookup(blocks: &[Block], limit: usize, told: Option<&CoveredDigests>) -> (Page, usize) {
+    /// Returns the merged page and the number of blocks scanned.
+    fn lookup(blocks: &[Block], limit: usize, covered: Option<&CoveredDigests>) -> (Page, usize) {
         let (mut all, mut scanned) = (PageBuilder::new("", limit, usize::MAX), 0);
         for block in blocks {
-            if told.is_some_and(|told| told.knows(digest(block))) {
+            if covered.is_some_and(|covered| covered.contains(digest(block))) {
                 continue;
             }
             let vocabulary = async { Ok::<_, Infallible>(page(block, limit, false)) };
-            if let Some(told) = told
-                && block_on(told.covers(vocabulary)) == Ok(true)
+            if let Some(covered) = covered
+                && block_on(covered.covers(vocabulary)) == Ok(true)
             {
-                told.remember(digest(block));
+                covered.insert(digest(block));
                 continue;
             }
-            let found = page(block, limit, true);
-            told.iter().for_each(|told| told.add(&found));
-            all.merge(&found);
+            let result = page(block, limit, true);
+            covered.iter().for_each(|covered| covered.add(&result));
+            all.merge(&result);
             scanned += 1;
         }
         (all.into_page(), scanned)
     }
 
     #[test]
-    fn blocks_that_say_the_same_are_scanned_once() {
+    fn identical_blocks_are_scanned_once() {
         let same = vec![("a".to_owned(), true), ("b".to_owned(), true)];
         assert_eq!(lookup(&vec![same; 100], 10, Some(&CoveredDigests::default())).1, 1);
     }
 
     #[test]
-    fn vocabularies_are_not_read_for_ever_in_vain() {
-        let told = CoveredDigests::default();
+    fn vocabulary_check_is_disabled_after_repeated_misses() {
+        let covered = CoveredDigests::default();
         let block = |i: usize| vec![("a".to_owned(), true), (format!("b{i}"), false)];
         let blocks: Vec<Block> = (0..100).map(block).collect();
-        assert_eq!(lookup(&blocks, 1000, Some(&told)).1, 100);
-        assert_eq!(told.with(|state| (state.misses, state.strings.len())), (MISSES, 0));
+        assert_eq!(lookup(&blocks, 1000, Some(&covered)).1, 100);
+        assert_eq!(covered.with(|state| (state.misses, state.strings.len())), (MAX_MISSES, 0));
     }
 
     proptest! {
         #[test]
-        fn no_string_is_lost(
+        fn skipping_blocks_does_not_change_the_result(
             blocks in prop::collection::vec(
                 prop::collection::vec(("[a-d]", any::<bool>()), 0..5), 0..30),
             limit in 1_usize..6,

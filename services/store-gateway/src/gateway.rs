@@ -1,4 +1,4 @@
-//! Starting a store-gateway: the service over a cache of the bucket.
+//! Creates the store-gateway service on top of a bucket cache.
 
 use prometheus::Registry;
 use varve_bucket::FileCache;
@@ -7,7 +7,7 @@ use crate::Config;
 use crate::metrics::Metrics;
 use crate::readers::Readers;
 
-/// A store-gateway. It has no state but its cache.
+/// A store-gateway. Its only state is its caches.
 #[derive(Clone)]
 pub struct Gateway {
     pub(crate) readers: Readers,
@@ -15,17 +15,17 @@ pub struct Gateway {
     pub(crate) blocks_in_flight: usize,
 }
 
-/// Makes a store-gateway; it implements the gRPC service `Store`.
+/// Creates a store-gateway, which implements the `Store` gRPC service.
 ///
 /// # Errors
-/// When its metrics are registered already.
+/// Fails if its metrics are already registered.
 pub fn start(
     config: &Config,
     cache: FileCache,
     registry: &Registry,
 ) -> Result<Gateway, prometheus::Error> {
     let metrics = Metrics::new(registry)?;
-    let limit = usize::try_from(config.reader_memory.0).unwrap_or(usize::MAX);
+    let limit = usize::try_from(config.reader_cache_size.0).unwrap_or(usize::MAX);
     let readers = Readers::new(cache, limit);
     Ok(Gateway { readers, metrics, blocks_in_flight: config.blocks_in_flight.max(1) })
 }

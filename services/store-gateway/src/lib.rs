@@ -1,12 +1,12 @@
-//! Serves series out of blocks in the bucket, through byte-bounded caches.
+//! The store-gateway serves series from blocks in the bucket, using size-limited caches.
 //!
 //! ```text
 //! querier ── Store.Select(blocks) ─▶ Gateway ─ Readers ─ BlockReader ─▶ FileCache ─▶ bucket
 //! ```
 //!
-//! A gateway owns nothing: any of them can read any block, and which one is
-//! asked is only a hint to its cache. It keeps no list of blocks, so it is
-//! ready as soon as it listens, however many there are.
+//! Gateways do not own blocks. Any gateway can read any block, and the querier's choice only
+//! affects cache locality. A gateway keeps no block list, so it is ready as soon as it listens,
+//! regardless of the number of blocks.
 
 mod config;
 mod covered_digests;

@@ -1,5 +1,4 @@
-//! Lookups in blocks: estimates, label sets, names, values, exemplars and
-//! metadata.
+//! Lookups in blocks: estimates, label sets, label names and values, exemplars and metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,16 +13,17 @@ use varve_wire::{convert, v1};
 
 use crate::Gateway;
 use crate::covered_digests::CoveredDigests;
-use crate::parallel::{Stop, put, side_by_side};
+use crate::parallel::{StopReason, put, read_concurrently};
 use crate::scope::{from_block, read_matchers};
 
-/// How much less of a block a lookup reads than a select.
-const LESS: usize = 4;
+/// Multiplier applied to `blocks_in_flight` for lookups, which read less of each block than
+/// selects.
+const LOOKUP_CONCURRENCY_FACTOR: usize = 4;
 
 impl Gateway {
-    /// Blocks of one lookup that are read at once.
-    fn lookups_at_once(&self) -> usize {
-        LESS * self.blocks_in_flight
+    /// Returns the number of blocks that one lookup reads concurrently.
+    fn lookup_concurrency(&self) -> usize {
+        LOOKUP_CONCURRENCY_FACTOR * self.blocks_in_flight
     }
 
     pub(crate) fn run_series(
@@ -32,10 +32,10 @@ impl Gateway {
     ) -> Result<Frames<v1::SeriesFrame>, Status> {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &matchers)?;
-        let (limit, told) = (at_most(request.limit), CoveredDigests::default());
+        let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
         let mut batches =
-            side_by_side(scope.readers, self.lookups_at_once(), move |reader, send| {
-                let new = told.remember(reader.digests().map(|d| d.series));
+            read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
+                let new = covered.insert(reader.digests().map(|d| d.series));
                 let matchers = matchers.clone();
                 async move {
                     if new {
@@ -75,11 +75,15 @@ impl Gateway {
     ) -> Result<v1::EstimateResponse, Status> {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &matchers)?;
-        let at_once = self.lookups_at_once();
-        let mut all = side_by_side(scope.timed(), at_once, move |(reader, times), send| {
-            let matchers = matchers.clone();
-            async move { put(&send, reader.estimate(matchers, times).await.map_err(failed)?).await }
-        });
+        let concurrency = self.lookup_concurrency();
+        let mut all = read_concurrently(
+            scope.timed(),
+            concurrency,
+            move |(reader, times), send| {
+                let matchers = matchers.clone();
+                async move { put(&send, reader.estimate(matchers, times).await.map_err(failed)?).await }
+            },
+        );
         let mut sum = Estimate::default();
         while let Some(estimate) = all.recv().await {
             sum += estimate?;
@@ -102,7 +106,7 @@ impl Gateway {
         request: v1::LabelValuesRequest,
     ) -> Result<v1::LabelsResponse, Status> {
         let mut matchers = read_matchers(&request.matchers)?;
-        // Only series that have the label can add a value.
+        // Only series that have the label can contribute a value.
         if let Ok(present) = Matcher::new(varve_model::MatchOp::NotEqual, &request.name, "")
             && !matchers.is_empty()
         {
@@ -112,7 +116,7 @@ impl Gateway {
         self.strings(request.scope, Some(request.name), matchers, all).await
     }
 
-    /// One page of the values of a label, or of all names.
+    /// Returns one page of the values of `label`, or of all label names if `label` is `None`.
     async fn strings(
         &self,
         scope: Option<v1::Scope>,
@@ -121,32 +125,34 @@ impl Gateway {
         all: PageBuilder,
     ) -> Result<v1::LabelsResponse, Status> {
         let scope = self.open(scope, &matchers)?;
-        let (page, told) = (all.clone(), Arc::new(CoveredDigests::default()));
-        let pages = side_by_side(scope.readers, self.lookups_at_once(), move |reader, send| {
-            let (label, matchers) = (label.clone(), matchers.clone());
-            let (page, told) = (page.clone(), Arc::clone(&told));
-            async move {
-                let label = label.as_deref();
-                let digests = reader.digests();
-                let strings = digests.and_then(|d| d.strings(label));
-                let selects = !matchers.is_empty();
-                // Which strings a selector takes depends on the series.
-                let whole = if selects { digests.map(|d| d.series) } else { strings };
-                if told.knows(strings) || !told.remember(whole) {
-                    return Ok(());
+        let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
+        let pages =
+            read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
+                let (label, matchers) = (label.clone(), matchers.clone());
+                let (page, covered) = (page.clone(), Arc::clone(&covered));
+                async move {
+                    let label = label.as_deref();
+                    let digests = reader.digests();
+                    let strings = digests.and_then(|d| d.strings(label));
+                    let selects = !matchers.is_empty();
+                    // With matchers, the result depends on the block's series, not only on its
+                    // vocabulary.
+                    let result_digest = if selects { digests.map(|d| d.series) } else { strings };
+                    if covered.contains(strings) || !covered.insert(result_digest) {
+                        return Ok(());
+                    }
+                    let vocabulary = read(&reader, label, Vec::new(), page.clone());
+                    if selects && covered.covers(vocabulary).await? {
+                        covered.insert(strings);
+                        return Ok(());
+                    }
+                    let items = read(&reader, label, matchers, page).await?;
+                    if selects {
+                        covered.add(&items);
+                    }
+                    put(&send, items).await
                 }
-                let vocabulary = read(&reader, label, Vec::new(), page.clone());
-                if selects && told.covers(vocabulary).await? {
-                    told.remember(strings);
-                    return Ok(());
-                }
-                let found = read(&reader, label, matchers, page).await?;
-                if selects {
-                    told.add(&found);
-                }
-                put(&send, found).await
-            }
-        });
+            });
         merged(pages, all).await
     }
 
@@ -161,15 +167,15 @@ impl Gateway {
             .collect::<Result<_, _>>()?;
         let scope = self.open(request.scope, &[])?;
         let range = scope.range;
-        let mut answers = stream::iter(scope.readers)
+        let mut results = stream::iter(scope.readers)
             .map(|r| {
                 let selectors = selectors.clone();
                 async move { r.exemplars(selectors, range).await }
             })
             .buffer_unordered(self.blocks_in_flight);
         let mut series = Vec::new();
-        while let Some(found) = answers.try_next().await.map_err(from_block)? {
-            series.extend(found.into_iter().map(|s| v1::SeriesExemplars {
+        while let Some(items) = results.try_next().await.map_err(from_block)? {
+            series.extend(items.into_iter().map(|s| v1::SeriesExemplars {
                 labels: convert::labels(&s.labels),
                 exemplars: s.exemplars.iter().map(convert::exemplar).collect(),
             }));
@@ -182,12 +188,12 @@ impl Gateway {
         request: v1::MetadataRequest,
     ) -> Result<v1::MetadataResponse, Status> {
         let scope = self.open(request.scope, &[])?;
-        let mut answers = stream::iter(scope.readers)
+        let mut results = stream::iter(scope.readers)
             .map(|r| async move { r.metadata().await })
             .buffer_unordered(self.blocks_in_flight);
         let mut all: BTreeMap<String, BTreeSet<varve_model::Metadata>> = BTreeMap::new();
-        while let Some(found) = answers.try_next().await.map_err(from_block)? {
-            for (metric, metadata) in found {
+        while let Some(items) = results.try_next().await.map_err(from_block)? {
+            for (metric, metadata) in items {
                 if request.metric.is_empty() || request.metric == metric {
                     all.entry(metric).or_default().insert(metadata);
                 }
@@ -202,18 +208,18 @@ impl Gateway {
     }
 }
 
-pub(crate) fn failed(e: varve_block::BlockError) -> Stop {
-    Stop::Failed(from_block(e))
+pub(crate) fn failed(e: varve_block::BlockError) -> StopReason {
+    StopReason::Failed(from_block(e))
 }
 
-/// What a block adds to a page of the values of a label, or of all names.
-/// Without matchers that is its vocabulary.
+/// Reads one block's page of label values, or of label names if `label` is `None`. Without
+/// matchers, this is the block's vocabulary.
 async fn read(
     reader: &BlockReader,
     label: Option<&str>,
     matchers: Vec<Matcher>,
     mut page: PageBuilder,
-) -> Result<Page, Stop> {
+) -> Result<Page, StopReason> {
     let read = match label {
         None => reader.label_names(matchers, &mut page).await,
         Some(name) => reader.label_values(name, matchers, &mut page).await,
@@ -222,7 +228,7 @@ async fn read(
     Ok(page.into_page())
 }
 
-/// Makes one page of those of all blocks.
+/// Merges the pages of all blocks into one.
 async fn merged(
     mut pages: Frames<Page>,
     mut all: PageBuilder,
@@ -230,7 +236,7 @@ async fn merged(
     let mut last = Page::default();
     while let Some(page) = pages.recv().await {
         let page = page?;
-        // Most blocks say what their neighbour says.
+        // Consecutive blocks usually return the same page.
         if page != last {
             all.merge(&page);
             last = page;

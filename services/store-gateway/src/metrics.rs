@@ -1,30 +1,40 @@
-//! Metrics of a store-gateway.
+//! Store-gateway metrics.
 
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
-/// Metrics of a store-gateway.
+/// Store-gateway metrics.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     /// Requests by call and outcome.
     pub requests: IntCounterVec,
     /// Blocks opened for requests.
     pub blocks: IntCounter,
-    /// Series sent.
+    /// Series sent to queriers.
     pub series: IntCounter,
 }
 
 impl Metrics {
-    /// Registers them.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// Fails if they are already registered.
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let requests = IntCounterVec::new(
-            Opts::new("varve_store_gateway_requests_total", "Requests by call and outcome."),
+            Opts::new(
+                "varve_store_gateway_requests_total",
+                "Total number of store-gateway requests, by call and outcome (ok or a gRPC \
+                 status description).",
+            ),
             &["call", "outcome"],
         )?;
-        let blocks = IntCounter::new("varve_store_gateway_blocks_read_total", "Blocks opened.")?;
-        let series = IntCounter::new("varve_store_gateway_series_sent_total", "Series sent.")?;
+        let blocks = IntCounter::new(
+            "varve_store_gateway_blocks_read_total",
+            "Total number of blocks opened for requests.",
+        )?;
+        let series = IntCounter::new(
+            "varve_store_gateway_series_sent_total",
+            "Total number of series sent to queriers.",
+        )?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(blocks.clone()))?;
         registry.register(Box::new(series.clone()))?;
@@ -32,8 +42,8 @@ impl Metrics {
     }
 
     /// Counts a request's outcome.
-    pub(crate) fn request<T>(&self, call: &str, answer: &Result<T, tonic::Status>) {
-        let outcome = answer.as_ref().map_or_else(|s| s.code().description(), |_| "ok");
+    pub(crate) fn request<T>(&self, call: &str, result: &Result<T, tonic::Status>) {
+        let outcome = result.as_ref().map_or_else(|s| s.code().description(), |_| "ok");
         self.requests.with_label_values(&[call, outcome]).inc();
     }
 }

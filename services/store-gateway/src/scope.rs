@@ -1,4 +1,4 @@
-//! The scope of a request, checked: tenant, range and blocks.
+//! Validates the scope of a request: tenant, time range and blocks.
 
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader};
@@ -7,26 +7,26 @@ use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
 
-/// A checked request: readers of the blocks that may have an answer.
+/// A validated scope, with readers for the blocks that may contain matching data.
 pub(crate) struct Scope {
     pub readers: Vec<BlockReader>,
     pub range: TimeRange,
-    /// When each of them is wanted.
+    /// The requested time ranges of each block, parallel to `readers`.
     times: Vec<TimeRanges>,
 }
 
 impl Scope {
-    /// The readers, each with the times at which it is wanted.
+    /// Returns each reader with its requested time ranges.
     pub(crate) fn timed(self) -> Vec<(BlockReader, TimeRanges)> {
         self.readers.into_iter().zip(self.times).collect()
     }
 }
 
 impl Gateway {
-    /// Opens the blocks that a request names, less those that cannot match.
+    /// Opens the blocks listed in a request, skipping blocks that cannot match.
     ///
     /// # Errors
-    /// When the scope names no tenant or an entry is not one.
+    /// Fails if the scope has no valid tenant or contains an invalid block entry.
     pub(crate) fn open(
         &self,
         scope: Option<v1::Scope>,
@@ -36,21 +36,21 @@ impl Gateway {
         let scope = scope.unwrap_or_default();
         let deletions = scope.deletions.iter().map(convert::read_deletion);
         let deletions = deletions.collect::<Result<Vec<_>, _>>()?;
-        let (named, wanted) = (scope.blocks, scope.times);
-        let (mut entries, mut times) = (Vec::with_capacity(named.len()), Vec::new());
-        for (at, bytes) in named.into_iter().enumerate() {
+        let (listed, requested) = (scope.blocks, scope.times);
+        let (mut entries, mut times) = (Vec::with_capacity(listed.len()), Vec::new());
+        for (at, bytes) in listed.into_iter().enumerate() {
             let entry: BlockEntry = serde_json::from_slice(&bytes).map_err(|e| {
-                status::status(ErrorKind::Invalid, format!("read manifest entry: {e}"))
+                status::status(ErrorKind::Invalid, format!("failed to decode block entry: {e}"))
             })?;
-            let wanted = wanted.get(at).map_or(range.into(), convert::read_times);
-            if entry.matches_names(matchers) && wanted.overlaps(entry.span()) {
+            let requested = requested.get(at).map_or(range.into(), convert::read_times);
+            if entry.matches_names(matchers) && requested.overlaps(entry.span()) {
                 entries.push(entry);
-                times.push(wanted);
+                times.push(requested);
             }
         }
-        let mut readers = self.readers.of(&tenant, entries);
+        let mut readers = self.readers.get(&tenant, entries);
         if !deletions.is_empty() {
-            readers.iter_mut().for_each(|reader| *reader = reader.without(&deletions));
+            readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));
         }
         self.metrics.blocks.inc_by(readers.len() as u64);
         Ok(Scope { readers, range, times })

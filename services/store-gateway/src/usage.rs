@@ -1,4 +1,4 @@
-//! What the series of blocks take, by the values of a label.
+//! Reports the storage usage of series in blocks, grouped by the values of a label.
 
 use futures::TryStreamExt;
 use tonic::Status;
@@ -8,7 +8,7 @@ use varve_wire::v1;
 
 use crate::Gateway;
 use crate::lookups::failed;
-use crate::parallel::{put, side_by_side};
+use crate::parallel::{put, read_concurrently};
 use crate::scope::read_matchers;
 
 impl Gateway {
@@ -19,7 +19,7 @@ impl Gateway {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &matchers)?;
         let by = request.by;
-        let tell = move |(reader, times): (varve_block::BlockReader, _), send| {
+        let read_block = move |(reader, times): (varve_block::BlockReader, _), send| {
             let (matchers, by) = (matchers.clone(), by.clone());
             async move {
                 let mut batches = reader.usage(matchers, times).map_err(failed);
@@ -31,6 +31,6 @@ impl Gateway {
                 Ok(())
             }
         };
-        Ok(side_by_side(scope.timed(), self.blocks_in_flight, tell))
+        Ok(read_concurrently(scope.timed(), self.blocks_in_flight, read_block))
     }
 }

@@ -1,13 +1,14 @@
-//! The process' allocator, and what makes it give memory back.
+//! The global allocator, and the background work that returns free memory to the operating system.
 //!
-//! mimalloc frees as it allocates: a thread looks for pages of its own that
-//! others have emptied, and hands pages that were free for a second back to
-//! the system, when it needs memory next. After a burst of queries nobody does,
-//! and hundreds of MiB stay resident. So each worker has a look before it goes
-//! to sleep, once a second, and an idle thread of blocking work ends.
+//! mimalloc cleans up a thread's memory only when that thread allocates. It then reclaims the pages
+//! that other threads have emptied, and releases pages that have been free for a second. An idle
+//! process does not allocate, so hundreds of MiB would stay resident after a burst of queries.
 //!
-//! Nothing of that is forced: what was freed a moment ago is kept for the thread that
-//! asks next, and a thread with work to do is not held up.
+//! To prevent that, each worker thread triggers this cleanup (a *collection*) before it parks, at
+//! most once per second. Idle blocking threads exit.
+//!
+//! Collections never use mimalloc's `force` option. Recently freed memory stays available for
+//! reuse, and busy threads are not delayed.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,65 +16,75 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 
-/// Many small buffers come and go by the second: the system's allocator spends
-/// a third of a write on them and keeps the holes (docs/performance.md).
+/// The global allocator. The write path allocates many small, short-lived buffers. With the system
+/// allocator, they take a third of the write time and fragment the heap.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How often a thread has a look; a page that is kept for its next user is
-/// given up after 4 (large) to 16 looks.
-const ROUND: Duration = Duration::from_secs(1);
-/// How long a thread of blocking work waits for the next piece. (Ten seconds
-/// are tokio's default; starting a thread takes some 50 µs.)
-const IDLE: Duration = Duration::from_secs(2);
+/// Interval between collections on each thread. mimalloc retains an empty page for reuse for up to
+/// 16 collections, or 4 if the page is large.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an idle blocking thread stays alive. Tokio's default is ten seconds; starting a thread
+/// takes about 50 µs.
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
 
-/// The round that it is.
-static NOW: AtomicU64 = AtomicU64::new(0);
+/// The number of collection intervals that have elapsed.
+static EPOCH: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// The round in which this thread had its last look.
-    static LAST: Cell<u64> = const { Cell::new(0) };
+    /// The value of `EPOCH` at this thread's last collection.
+    static LAST_EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The allocator asks for huge pages, each of which counts whole as soon as a
-/// byte of it is used: a quarter of the memory after a seal was such holes.
-/// An old kernel that refuses keeps them.
-pub(crate) fn take_small_pages() {
+/// Disables transparent huge pages for this process.
+///
+/// mimalloc requests huge pages, and a huge page is fully resident as soon as one byte of it is
+/// used. In measurements after a seal, huge pages wasted a quarter of the memory. Old kernels do
+/// not support this call, and the failure is ignored.
+pub(crate) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_thp_disable(true);
 }
 
-/// A runtime whose threads look after their memory; it needs [`rounds`].
+/// Builds a runtime whose worker threads collect free memory before they park. The caller must also
+/// spawn [`collect_periodically`].
 pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = Builder::new_multi_thread();
-    builder.enable_all().thread_keep_alive(IDLE).on_thread_park(look).build()
+    builder
+        .enable_all()
+        .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
+        .on_thread_park(collect_if_due)
+        .build()
 }
 
-/// Begins the rounds, and wakes the workers so that each goes to sleep anew.
-pub(crate) async fn rounds() {
+/// Advances the epoch at every interval and wakes the workers, so that each one collects before it
+/// parks again.
+pub(crate) async fn collect_periodically() {
     let workers = Handle::current().metrics().num_workers();
-    let mut rounds = tokio::time::interval(ROUND);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(COLLECT_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        rounds.tick().await;
-        NOW.fetch_add(1, Ordering::Relaxed);
-        // One that finds others asleep wakes one of them, and so on.
-        (0..2 * workers).for_each(|_| drop(tokio::spawn(async { look() })));
+        ticks.tick().await;
+        EPOCH.fetch_add(1, Ordering::Relaxed);
+        // Spawn tasks to wake the workers. Each woken worker wakes another idle worker, so all of
+        // them wake up.
+        (0..2 * workers).for_each(|_| drop(tokio::spawn(async { collect_if_due() })));
     }
 }
 
-/// Frees what this thread has empty, and what any thread freed a second ago.
-fn look() {
-    let now = NOW.load(Ordering::Relaxed);
-    if LAST.replace(now) != now {
+/// Releases this thread's empty pages, and memory that any thread freed over a second ago. Runs at
+/// most once per epoch.
+fn collect_if_due() {
+    let now = EPOCH.load(Ordering::Relaxed);
+    if LAST_EPOCH.replace(now) != now {
         collect();
     }
 }
 
-#[expect(unsafe_code, reason = "the allocator's crate does not offer the call")]
+#[expect(unsafe_code, reason = "the mimalloc crate does not expose this function")]
 fn collect() {
     unsafe extern "C" {
-        /// `force` would also free what is most likely needed again.
+        /// With `force`, this would also release memory that is likely to be reused.
         safe fn mi_collect(force: bool);
     }
     mi_collect(false);

@@ -1,23 +1,23 @@
-//! The command line.
+//! The command-line interface.
 //!
-//! Flags win over environment variables (`VARVE_…`), those over the
-//! configuration file, that over defaults.
+//! Flags take precedence over `VARVE_*` environment variables, which take precedence over the
+//! configuration file.
 
-use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use varve_runtime::config::{HumanDuration, ListenAddress, Settings};
 
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
 use crate::{run, tools};
 
-/// What a command fails with: a sentence for people.
+/// The error type of commands. Its message is shown to the user.
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// A long-term home for Prometheus metrics.
+/// Horizontally scalable long-term storage for Prometheus.
 #[derive(Debug, Parser)]
-#[command(name = "varve", version, about, max_term_width = 100)]
+#[command(name = "varve", version, max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -27,19 +27,19 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run roles until stopped; the default command.
+    /// Run the server (the default command).
     Run(RunFlags),
-    /// Look at the configuration.
+    /// Inspect the configuration.
     Config {
         #[command(subcommand)]
         command: ConfigCommand,
     },
-    /// Look at the cluster, or change who is in it.
+    /// Inspect the cluster and remove nodes.
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Work on stored data.
+    /// Import, export, compare and repair stored data.
     Tools {
         #[command(subcommand)]
         command: tools::ToolsCommand,
@@ -48,51 +48,55 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check the configuration and the files that it names, and print it as it would be in force.
+    /// Validate the configuration and the files that it references, then print the effective
+    /// configuration.
     Check(RunFlags),
 }
 
-/// Flags of `varve run`.
+/// The flags that determine the configuration.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RunFlags {
-    /// Roles to run, separated by commas: distributor, ingester, querier,
-    /// store-gateway, compactor, ruler; or all.
+    /// Comma-separated roles to run: distributor, ingester, querier, store-gateway, compactor,
+    /// ruler, or all [default: all].
     #[arg(long, env = "VARVE_ROLES", value_delimiter = ',')]
     roles: Vec<String>,
-    /// Configuration file (YAML).
+    /// Path of the YAML configuration file.
     #[arg(long, env = "VARVE_CONFIG_FILE")]
     pub(crate) config_file: Option<PathBuf>,
-    /// Folder for everything that this process keeps on local disk.
+    /// Directory for local data, such as the WAL and caches [default: varve-data].
     #[arg(long, env = "VARVE_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// Address of the HTTP API [default: port 9009 of 127.0.0.1, and of the
-    /// address by which a bucket on other machines is reached].
-    #[arg(long, env = "VARVE_HTTP_LISTEN", value_parser = socket_address)]
-    http_listen: Option<SocketAddr>,
-    /// Address of gRPC between processes [default: port 9095, or another free
-    /// one, of the address by which the bucket is reached].
-    #[arg(long, env = "VARVE_GRPC_LISTEN", value_parser = socket_address)]
-    grpc_listen: Option<SocketAddr>,
-    /// Where blocks are kept: file:///path, s3://bucket/prefix,
-    /// az://container/prefix, gs://bucket/prefix, memory://name
-    /// [default: a folder in the data folder].
+    /// Listen address of the HTTP API, such as :9009 or localhost:9009 [default: port 9009 on
+    /// 127.0.0.1 and, with a remote bucket, on the network interface used to connect to the
+    /// bucket].
+    #[arg(long, env = "VARVE_HTTP_LISTEN")]
+    http_listen: Option<ListenAddress>,
+    /// Listen address for gRPC between Varve processes [default: port 9095, or a free port if 9095
+    /// is in use, on the network interface used to connect to the bucket].
+    #[arg(long, env = "VARVE_GRPC_LISTEN")]
+    grpc_listen: Option<ListenAddress>,
+    /// URL of the object storage bucket: file:///path, s3://bucket/prefix, az://container/prefix,
+    /// gs://bucket/prefix or memory://name [default: a directory inside the data directory].
     #[arg(long, env = "VARVE_BUCKET_URL")]
     bucket_url: Option<String>,
-    /// Where this process stands, such as its availability zone; cluster.zone.
+    /// How long samples are kept, such as 90d or 1y; 0 keeps them forever. Overrides the default
+    /// retention in the limits, but not the retention of individual tenants [default: 0].
+    #[arg(long, env = "VARVE_RETENTION")]
+    retention: Option<HumanDuration>,
+    /// Failure domain of this process, such as its availability zone. Sets cluster.zone.
     #[arg(long, env = "VARVE_ZONE")]
     zone: Option<String>,
-    /// What queries may use beside the defaults, by Prometheus' names and
-    /// separated by commas, such as promql-experimental-functions; adds to
-    /// querier.features.
+    /// Comma-separated Prometheus feature flags to enable, such as promql-experimental-functions.
+    /// Adds to querier.features.
     #[arg(long, env = "VARVE_ENABLE_FEATURE", value_delimiter = ',')]
     enable_feature: Vec<String>,
-    /// Which log lines to show, such as info or warn,varve_head=debug.
+    /// Log filter, such as info or warn,varve_head=debug. Sets log.filter.
     #[arg(long, env = "VARVE_LOG")]
     log: Option<String>,
 }
 
 impl Cli {
-    /// Does what was asked.
+    /// Runs the selected command.
     pub(crate) fn execute(self) -> Result<(), Failure> {
         match self.command {
             None => run::run(&self.run),
@@ -109,11 +113,21 @@ impl Cli {
 }
 
 impl RunFlags {
-    /// The configuration that these flags, the environment and the file make.
+    /// Returns the effective configuration and prints its deprecation warnings to standard error.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
-        let mut config = match &self.config_file {
+        let Settings { value: config, warnings } = self.load_config()?;
+        warnings.iter().for_each(|warning| print_warning(warning));
+        Ok(config)
+    }
+
+    /// Combines the flags, the environment and the configuration file, and validates the result.
+    ///
+    /// Deprecation warnings are returned instead of logged, because logging can only be
+    /// initialized after the configuration is loaded.
+    pub(crate) fn load_config(&self) -> Result<Settings<Config>, Failure> {
+        let Settings { value: mut config, warnings } = match &self.config_file {
             Some(path) => Config::read(path)?,
-            None => Config::default(),
+            None => Settings::default(),
         };
         if !self.roles.is_empty() {
             config.roles =
@@ -122,14 +136,18 @@ impl RunFlags {
         if let Some(dir) = &self.data_dir {
             config.data_dir.clone_from(dir);
         }
-        if let Some(address) = self.http_listen {
-            config.server.http_listen = Some(address);
+        if let Some(address) = &self.http_listen {
+            config.server.http_listen = Some(address.clone());
         }
-        if let Some(address) = self.grpc_listen {
-            config.server.grpc_listen = Some(address);
+        if let Some(address) = &self.grpc_listen {
+            config.server.grpc_listen = Some(address.clone());
         }
         if let Some(url) = &self.bucket_url {
             config.bucket.url.clone_from(url);
+        }
+        if let Some(retention) = self.retention {
+            config.limits.inline.defaults.retention = Some(retention);
+            config.retention_flag = Some(retention);
         }
         if let Some(zone) = &self.zone {
             config.cluster.zone.clone_from(zone);
@@ -141,11 +159,11 @@ impl RunFlags {
             config.log.filter.clone_from(filter);
         }
         config.validate()?;
-        Ok(config)
+        Ok(Settings { value: config, warnings })
     }
 }
 
-/// Prints to standard output, where a closed pipe is no error of ours.
+/// Prints a line to standard output. A closed pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     use std::io::Write;
     match writeln!(std::io::stdout(), "{}", text.trim_end()) {
@@ -154,13 +172,8 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
-/// An IP address and a port. One of IPv6 may lack its brackets, as the pod's does to which
-/// Kubernetes has only appended the port.
-fn socket_address(text: &str) -> Result<SocketAddr, String> {
-    let bare = || {
-        let (ip, port) = text.rsplit_once(':')?;
-        Some(SocketAddr::new(ip.parse::<Ipv6Addr>().ok()?.into(), port.parse().ok()?))
-    };
-    let address = text.parse().ok().or_else(bare);
-    address.ok_or_else(|| "use an IP address and a port, such as 0.0.0.0:9009".to_owned())
+/// Prints a warning to standard error. Commands other than `run` do not initialize logging.
+#[expect(clippy::print_stderr, reason = "standard output is reserved for the command's result")]
+pub(crate) fn print_warning(warning: &str) {
+    eprintln!("varve: warning: {warning}");
 }

@@ -1,8 +1,8 @@
-//! The one binary: roles, configuration, tools.
+//! The `varve` binary: flags, configuration and the wiring of roles.
 //!
-//! `varve` alone runs every role in this process on a local folder. Read
-//! `cli.rs` for the commands, `config.rs` for the settings, `run/` for how the
-//! roles are put together.
+//! Without arguments, it runs all roles in one process and stores data in a local directory. See
+//! `cli.rs` for the commands, `config/` for the settings and `run/` for how the roles are
+//! connected.
 
 mod allocator;
 mod cli;
@@ -16,9 +16,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-#[expect(clippy::print_stderr, reason = "the last word of a command that failed")]
+#[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 fn main() -> ExitCode {
-    allocator::take_small_pages();
+    allocator::disable_huge_pages();
     match cli::Cli::parse().execute() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

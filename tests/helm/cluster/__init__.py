@@ -1,14 +1,14 @@
-"""A Kubernetes cluster on one machine, for as long as a test runs.
+"""A single-machine Kubernetes cluster that exists for the duration of a test run.
 
-Real are etcd, the API server, the controller manager, the scheduler, kube-proxy, the Prometheus
-Operator and runc. This package stands in for the rest:
+The cluster runs the real etcd, API server, controller manager, scheduler, kube-proxy, Prometheus
+Operator and runc. This package simulates the other components:
 
     kubelet, pod, container, mounts   the kubelet
-    images                            a registry
-    network                           the network plugin and the cluster's DNS
+    images                            an image registry
+    network                           the network plugin and cluster DNS
     disks                             a storage driver
-    cloud, identities                 buckets, and who lets pods use them
+    cloud, identities                 object storage and cloud identity providers
 
-It must run in network, mount and process namespaces of its own, as run.sh sees to: it reaches
-nothing outside, and what it starts or mounts ends with it.
+The cluster must run in its own network, mount and PID namespaces, which run.sh creates. It then has
+no external network access, and its processes and mounts are removed when the test run ends.
 """

@@ -1,10 +1,10 @@
-"""The API server, for the stand-ins, which ask too often to start kubectl each time."""
+"""A Kubernetes API client for the simulated components, which poll too often to use kubectl."""
 
 import secrets
 
 import requests
 
-from .certificates import AUTHORITY
+from .certificates import CA_CERT
 from .network import HOST
 
 URL = f"https://{HOST}:6443"
@@ -14,19 +14,19 @@ _session = requests.Session()
 
 
 def call(method, path, body=None):
-    """The answer to a request below /api/v1, or None if the object is gone or another by now."""
+    """Returns the response for a path under /api/v1, or None if the status is 404 or 409."""
     kind = "merge-patch+json" if method == "PATCH" else "json"
     headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": f"application/{kind}"}
     url = f"{URL}/api/v1/{path}"
-    answer = _session.request(method, url, json=body, headers=headers, verify=str(AUTHORITY))
-    if answer.status_code in (404, 409):
+    response = _session.request(method, url, json=body, headers=headers, verify=str(CA_CERT))
+    if response.status_code in (404, 409):
         return None
-    if not answer.ok:
-        raise RuntimeError(f"{method} {path}: {answer.text}")
-    return answer.json()
+    if not response.ok:
+        raise RuntimeError(f"{method} {path}: {response.text}")
+    return response.json()
 
 
-def every(kind):
+def list_all(kind):
     return call("GET", kind)["items"]
 
 

@@ -1,21 +1,28 @@
-"""The one authority that everybody in the cluster trusts."""
+"""The certificate authority that all components of the cluster trust."""
 
 from .host import STATE, run
 
-AUTHORITY = STATE / "ca.crt"
-_KEY = STATE / "ca.key"
-_NEW = "openssl req -x509 -days 1 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256".split()
+CA_CERT = STATE / "ca.crt"
+_CA_KEY = STATE / "ca.key"
+_NEW_CERTIFICATE = (
+    "openssl req -x509 -days 1 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256".split()
+)
 
 
-def issue(name, *names):
-    """The files of a new certificate and its key, for names such as DNS:a or IP:127.0.0.1."""
-    if not AUTHORITY.exists():
-        run(*_NEW, "-subj", "/CN=authority", "-out", AUTHORITY, "-keyout", _KEY)
+def issue(name, *alt_names):
+    """Returns the paths of a new certificate and key for names such as DNS:a or IP:127.0.0.1."""
+    if not CA_CERT.exists():
+        run(*_NEW_CERTIFICATE, "-subj", "/CN=authority", "-out", CA_CERT, "-keyout", _CA_KEY)
     certificate, key = STATE / f"{name}.crt", STATE / f"{name}.key"
     run(
-        *_NEW,
-        *("-subj", f"/CN={name}", "-CA", AUTHORITY, "-CAkey", _KEY),
-        *("-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName={','.join(names)}"),
+        *_NEW_CERTIFICATE,
+        *("-subj", f"/CN={name}", "-CA", CA_CERT, "-CAkey", _CA_KEY),
+        *(
+            "-addext",
+            "basicConstraints=CA:FALSE",
+            "-addext",
+            f"subjectAltName={','.join(alt_names)}",
+        ),
         *("-out", certificate, "-keyout", key),
     )
     return certificate, key

@@ -1,24 +1,26 @@
-"""S3 (moto) and Azure's blobs (Azurite) behind a Service, with TLS.
+"""Emulators for S3 (moto) and Azure Blob Storage (Azurite), behind a Service with TLS.
 
-Whoever reaches them has found a name by DNS and trusted an authority.
+A pod can reach them only if DNS resolution and its CA certificates work.
 """
 
 import sys
 
 import requests
 
-from .certificates import AUTHORITY, issue
+from .certificates import CA_CERT, issue
 from .control_plane import apply
-from .host import start, until
+from .host import start, wait_until
 from .identities import azure_token
 from .network import HOST
 
 S3 = "https://cloud.default.svc"
 AZURE = "https://cloud.default.svc:10000/devstoreaccount1"
 
-# moto shakes hands while it accepts, so that a pod that goes just then would stop it for good. It
-# takes the first part of a host's name for a bucket. And it looks whether an object is there and
-# then writes it, which S3 does in one step.
+# Starts moto with three workarounds:
+# - moto performs the TLS handshake in its accept loop, so a pod that disappears during a handshake
+#   would block it forever.
+# - moto treats the first label of the host name as a bucket name.
+# - moto's conditional PUT checks for the object and then writes it, whereas S3's is atomic.
 _MOTO = """
 import functools, os, ssl, threading
 ssl.SSLContext.wrap_socket = functools.partialmethod(
@@ -27,10 +29,10 @@ os.environ["S3_IGNORE_SUBDOMAIN_BUCKETNAME"] = "true"
 from moto.s3.responses import S3Response
 from moto.server import main
 lock, put = threading.Lock(), S3Response.put_object
-def put_alone(self):
+def locked_put(self):
     with lock:
         return put(self)
-S3Response.put_object = put_alone
+S3Response.put_object = locked_put
 main()
 """
 
@@ -57,26 +59,26 @@ def start_cloud():
             "ports": ports,
         },
     )
-    until("S3 answers", lambda: _ask("GET", S3))
-    until("Azure answers", lambda: _ask("GET", f"{AZURE}?comp=list"))
+    wait_until("the S3 emulator is ready", lambda: _request("GET", S3))
+    wait_until("the Azure emulator is ready", lambda: _request("GET", f"{AZURE}?comp=list"))
 
 
-def empty():
-    """Leaves an empty bucket and an empty container, both named metrics."""
-    _ask("POST", f"{S3}/moto-api/reset")
-    _ask("PUT", f"{S3}/metrics")
-    if "<Name>metrics<" in _ask("GET", f"{AZURE}?comp=list").text:
-        _ask("DELETE", f"{AZURE}/metrics?restype=container")
-    _ask("PUT", f"{AZURE}/metrics?restype=container")
+def reset_buckets():
+    """Recreates an empty S3 bucket and an empty Azure container, both named `metrics`."""
+    _request("POST", f"{S3}/moto-api/reset")
+    _request("PUT", f"{S3}/metrics")
+    if "<Name>metrics<" in _request("GET", f"{AZURE}?comp=list").text:
+        _request("DELETE", f"{AZURE}/metrics?restype=container")
+    _request("PUT", f"{AZURE}/metrics?restype=container")
 
 
 def has_blocks(store):
     listing = "list-type=2" if store == S3 else "restype=container&comp=list"
-    return ".parquet" in _ask("GET", f"{store}/metrics?{listing}").text
+    return ".parquet" in _request("GET", f"{store}/metrics?{listing}").text
 
 
-def _ask(method, url):
+def _request(method, url):
     headers = {"Authorization": f"Bearer {azure_token()}"} if url.startswith(AZURE) else {}
-    answer = requests.request(method, url, headers=headers, verify=str(AUTHORITY), timeout=60)
-    answer.raise_for_status()
-    return answer
+    response = requests.request(method, url, headers=headers, verify=str(CA_CERT), timeout=60)
+    response.raise_for_status()
+    return response

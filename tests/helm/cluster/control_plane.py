@@ -1,11 +1,11 @@
-"""Starts the real programs of Kubernetes, and the Prometheus Operator."""
+"""Starts the real Kubernetes components and the Prometheus Operator."""
 
 import json
 import os
 
 from . import api
-from .certificates import AUTHORITY, issue
-from .host import STATE, run, start, until
+from .certificates import CA_CERT, issue
+from .host import STATE, run, start, wait_until
 from .network import HOST, PODS, SERVICES
 
 _KUBECONFIG = STATE / "kubeconfig"
@@ -36,22 +36,22 @@ def start_kubernetes():
         f"--service-account-issuer={api.URL}",
         f"--service-account-key-file={certificate}",
         f"--service-account-signing-key-file={key}",
-        # Pods get the zone of their machine as a label, as they do by default from 1.35 on.
+        # Label each pod with its machine's zone. This is the default since Kubernetes 1.35.
         "--feature-gates=PodTopologyLabelsAdmission=true",
-        # This needs a newer etcd.
+        # This feature requires a newer etcd.
         "--feature-gates=SizeBasedListCostEstimate=false",
-        # Machines send no heartbeats here: they are ready until they are deleted.
+        # The simulated machines send no heartbeats and stay ready until they are deleted.
         "--disable-admission-plugins=TaintNodesByCondition",
     )
-    until("the API server is ready", lambda: run("kubectl", "get", "--raw", "/readyz"))
-    alone = (f"--kubeconfig={_KUBECONFIG}", "--leader-elect=false", "--secure-port=0")
-    start("kube-scheduler", "kube-scheduler", *alone)
+    wait_until("the API server is ready", lambda: run("kubectl", "get", "--raw", "/readyz"))
+    common_flags = (f"--kubeconfig={_KUBECONFIG}", "--leader-elect=false", "--secure-port=0")
+    start("kube-scheduler", "kube-scheduler", *common_flags)
     start(
         "kube-controller-manager",
         "kube-controller-manager",
-        *alone,
+        *common_flags,
         "--controllers=*,-node-lifecycle-controller",
-        f"--root-ca-file={AUTHORITY}",
+        f"--root-ca-file={CA_CERT}",
     )
     start(
         "kube-proxy",
@@ -60,7 +60,7 @@ def start_kubernetes():
         "--hostname-override=machine-0",
         "--proxy-mode=nftables",
         f"--cluster-cidr={PODS}",
-        # These would reach beyond the test's namespaces.
+        # The defaults would change host settings outside the test's namespaces.
         "--conntrack-max-per-core=0",
         "--oom-score-adj=0",
     )
@@ -78,7 +78,7 @@ def start_operator():
 
 
 def _write_kubeconfig():
-    cluster = {"server": api.URL, "certificate-authority": str(AUTHORITY)}
+    cluster = {"server": api.URL, "certificate-authority": str(CA_CERT)}
     context = {"cluster": "test", "user": "admin", "namespace": "monitoring"}
     config = {
         "apiVersion": "v1",

@@ -1,4 +1,4 @@
-"""Volumes for claims: each a file system of the size asked for, on one machine. They can grow."""
+"""A simulated storage driver. Each claim gets an expandable tmpfs that is bound to one machine."""
 
 from . import api
 from .control_plane import apply
@@ -7,7 +7,7 @@ from .host import STATE, run
 _DRIVER = "example.org/disks"
 
 
-def offer():
+def create_storage_class():
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
     apply(
         {
@@ -21,26 +21,28 @@ def offer():
     )
 
 
-def folder(claim):
+def directory(claim):
     return STATE / f"disk-{claim['metadata']['uid']}"
 
 
-def provide(claim):
-    """Makes the claim's volume once the scheduler has chosen a machine, or enlarges it."""
+def provision(claim):
+    """Creates the claim's volume after the scheduler selects a machine, or expands the volume."""
     machine = claim["metadata"].get("annotations", {}).get("volume.kubernetes.io/selected-node")
-    size, disk = claim["spec"]["resources"]["requests"], folder(claim)
+    size, disk = claim["spec"]["resources"]["requests"], directory(claim)
     option = f"size={size['storage'].removesuffix('i')}"
     if machine and not disk.exists():
         disk.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"{option},mode=755", "disk", disk)
-        here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [machine]}
+        on_machine = {"key": "kubernetes.io/hostname", "operator": "In", "values": [machine]}
         spec = {
             "capacity": size,
             "accessModes": claim["spec"]["accessModes"],
             "storageClassName": claim["spec"]["storageClassName"],
             "claimRef": {key: claim["metadata"][key] for key in ("namespace", "name", "uid")},
             "local": {"path": str(disk)},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            "nodeAffinity": {
+                "required": {"nodeSelectorTerms": [{"matchExpressions": [on_machine]}]}
+            },
         }
         api.call("POST", "persistentvolumes", {"metadata": {"name": disk.name}, "spec": spec})
     elif claim["status"].get("capacity", size) != size:

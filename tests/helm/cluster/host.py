@@ -1,4 +1,4 @@
-"""Commands, daemons and waiting, on the machine that the test runs on."""
+"""Helpers that run commands, start daemons and wait for conditions on the test host."""
 
 import os
 import pathlib
@@ -8,55 +8,59 @@ import time
 import traceback
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
-# What goes with the test, and what stays for whoever has to find out why it failed.
+# STATE is deleted after the test run. LOGS is kept for debugging.
 STATE = pathlib.Path(os.environ["STATE"])
 LOGS = pathlib.Path(os.environ["LOGS"])
 
-_processes, _faults = [], []
+_processes, _thread_errors = [], []
 
 
 def run(*command, stdin=None):
-    """What a command prints; an error with all that it said if it fails."""
-    words = [str(word) for word in command]
-    done = subprocess.run(words, input=stdin, capture_output=True, text=True, cwd=REPOSITORY)
-    if done.returncode != 0:
-        raise RuntimeError(f"{' '.join(words)}: {done.stdout}{done.stderr}")
-    return done.stdout
+    """Runs a command and returns its stdout. Raises RuntimeError with all output if it fails."""
+    args = [str(arg) for arg in command]
+    result = subprocess.run(args, input=stdin, capture_output=True, text=True, cwd=REPOSITORY)
+    if result.returncode != 0:
+        raise RuntimeError(f"{' '.join(args)}: {result.stdout}{result.stderr}")
+    return result.stdout
 
 
 def start(name, *command):
-    """A process that writes to the log of this name. It ends with the test at the latest."""
+    """Starts a process that logs to `name`.log. It is killed when the test run ends."""
     with open(LOGS / f"{name}.log", "ab") as log:
-        words = [str(word) for word in command]
-        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        args = [str(arg) for arg in command]
+        process = subprocess.Popen(args, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     _processes.append(process)
     return process
 
 
-def background(work):
-    """A thread. If it fails, so does whoever waits for anything afterwards."""
+def background(target):
+    """Runs `target` in a thread. If it raises an exception, the next `wait_until` fails."""
 
     def guarded():
         try:
-            work()
+            target()
         except Exception:
-            _faults.append(traceback.format_exc())
+            _thread_errors.append(traceback.format_exc())
 
     thread = threading.Thread(target=guarded, daemon=True)
     thread.start()
     return thread
 
 
-def until(what, look, seconds=300):
-    """The first true result of `look`, which may fail meanwhile."""
+def wait_until(description, condition, seconds=300):
+    """Polls `condition` and returns its first truthy result. Retries OSError and RuntimeError."""
     deadline = time.monotonic() + seconds
-    while not _faults:
+    while not _thread_errors:
         try:
-            if last := look():
+            if last := condition():
                 return last
         except (OSError, RuntimeError) as error:
             last = error
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds} s: {what} ({last!r}); logs are in {LOGS}")
+            raise AssertionError(
+                f"timed out after {seconds} s waiting until {description} ({last!r}); see {LOGS}"
+            )
         time.sleep(1)
-    raise AssertionError(f"while waiting until {what}: {_faults.pop()}")
+    raise AssertionError(
+        f"a thread failed while waiting until {description}: {_thread_errors.pop()}"
+    )

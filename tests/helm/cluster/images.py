@@ -1,4 +1,4 @@
-"""Images, as folders. Varve's is what the last stage of the Containerfile says, and no more."""
+"""Container images as directories. The Varve image is exactly the Containerfile's last stage."""
 
 import dataclasses
 import functools
@@ -8,10 +8,10 @@ import pathlib
 import shutil
 import threading
 
-from .certificates import AUTHORITY
+from .certificates import CA_CERT
 from .host import REPOSITORY, STATE
 
-_pulling = threading.Lock()
+_pull_lock = threading.Lock()
 
 
 @dataclasses.dataclass
@@ -23,7 +23,7 @@ class Image:
     workdir: str = "/"
 
     def copy(self, source, target):
-        """Puts a file there, or an empty folder if there is no source."""
+        """Copies a file into the image, or creates an empty directory if `source` is None."""
         path = self.root / target.lstrip("/")
         path.parent.mkdir(parents=True, exist_ok=True)
         if source:
@@ -34,19 +34,19 @@ class Image:
 
 
 def pull(reference):
-    """The image by the last part of its name, whatever its registry and tag are."""
-    with _pulling:
-        return _make(reference)
+    """Returns the image for the last path component of `reference`, for any registry and tag."""
+    with _pull_lock:
+        return _create_image(reference)
 
 
 @functools.cache
-def _make(reference):
+def _create_image(reference):
     name = reference.rpartition("/")[2].partition(":")[0]
     image = Image(STATE / "images" / reference.replace(":", "@"))
     if name == "varve":
-        _build(image)
+        _apply_containerfile(image)
     else:
-        # The others are one static program each, of the same name.
+        # Every other image contains one static binary with the same name as the image.
         image.entrypoint = [f"/bin/{name}"]
         image.copy(shutil.which(name), f"/bin/{name}")
         if name == "prometheus":
@@ -54,20 +54,20 @@ def _make(reference):
     return image
 
 
-def _build(image):
-    built = {
+def _apply_containerfile(image):
+    build_outputs = {
         "/varve/target/release/varve": os.environ["VARVE"],
-        "/etc/ssl/certs/ca-certificates.crt": AUTHORITY,
+        "/etc/ssl/certs/ca-certificates.crt": CA_CERT,
         "/empty": None,
     }
     _, stage = (REPOSITORY / "Containerfile").read_text().split("\nFROM scratch\n")
     for line in stage.splitlines():
         match line.split():
             case ["COPY", "--from=build", source, target]:
-                image.copy(built[source], target)
+                image.copy(build_outputs[source], target)
             case ["COPY", "--from=build", owner, source, target]:
                 ids = map(int, owner.removeprefix("--chown=").split(":"))
-                os.chown(image.copy(built[source], target), *ids)
+                os.chown(image.copy(build_outputs[source], target), *ids)
             case ["ENV", variable]:
                 image.environment.update([variable.split("=", 1)])
             case ["USER", user]:
@@ -79,4 +79,4 @@ def _build(image):
             case ["EXPOSE", *_] | ["#", *_] | []:
                 pass
             case _:
-                raise ValueError(f"Containerfile: not known here: {line}")
+                raise ValueError(f"unsupported Containerfile instruction: {line}")

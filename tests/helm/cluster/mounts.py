@@ -1,4 +1,4 @@
-"""What a pod's volumes and variables hold, by its manifest and the objects that it names."""
+"""Builds a pod's volumes and environment from its manifest, ConfigMaps and Secrets."""
 
 import base64
 import os
@@ -24,32 +24,32 @@ def environment(pod, container):
             case {"secretKeyRef": {"name": name, "key": key}}:
                 value = _data(pod, "secrets", name)[key].decode()
             case other:
-                raise ValueError(f"not known here: {other}")
+                raise ValueError(f"unsupported valueFrom source: {other}")
         variables[variable["name"]] = value
     return variables
 
 
 def expand(text, variables):
-    return re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), text)
+    return re.sub(r"\$\((\w+)\)", lambda match: variables.get(match[1], match[0]), text)
 
 
 class Volume:
-    def __init__(self, pod, spec, folder):
+    def __init__(self, pod, spec, directory):
         self._pod, self._spec, self._files = pod, spec, None
         if claim := spec.get("persistentVolumeClaim"):
-            folder = disks.folder(_get(pod, "persistentvolumeclaims", claim["claimName"]))
-        self.folder = folder
+            directory = disks.directory(_get(pod, "persistentvolumeclaims", claim["claimName"]))
+        self.directory = directory
         self.is_writable = bool(claim) or "emptyDir" in spec
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         if "emptyDir" in spec:
-            folder.chmod(0o777)
+            directory.chmod(0o777)
         elif claim and (group := pod["spec"]["securityContext"].get("fsGroup")):
-            os.chown(folder, -1, group)
-            folder.chmod(0o2775)
+            os.chown(directory, -1, group)
+            directory.chmod(0o2775)
         self.refresh()
 
     def refresh(self):
-        """Changes all files at once, by one link, as the kubelet does."""
+        """Updates all files atomically by replacing one symlink, as the kubelet does."""
         if self.is_writable or (self._files and "kube-api-access" in self._spec["name"]):
             return
         sources = self._spec.get("projected", {}).get("sources", [self._spec])
@@ -57,22 +57,24 @@ class Volume:
         if files == self._files:
             return
         self._files = files
-        version = pathlib.Path(tempfile.mkdtemp(prefix="..", dir=self.folder))
+        version = pathlib.Path(tempfile.mkdtemp(prefix="..", dir=self.directory))
         version.chmod(0o755)
         for name, data in files.items():
             (version / name).write_bytes(data)
-            if not (self.folder / name).is_symlink():
-                (self.folder / name).symlink_to(f"..data/{name}")
-        (self.folder / "..next").symlink_to(version.name)
-        (self.folder / "..next").replace(self.folder / "..data")
+            if not (self.directory / name).is_symlink():
+                (self.directory / name).symlink_to(f"..data/{name}")
+        (self.directory / "..next").symlink_to(version.name)
+        (self.directory / "..next").replace(self.directory / "..data")
 
 
 def _files(pod, source):
     match source:
-        case {"configMap": {"name": name} as chosen}:
-            data = _data(pod, "configmaps", name, chosen.get("optional"))
-        case {"secret": {"secretName": name} as chosen} | {"secret": {"name": name} as chosen}:
-            data = _data(pod, "secrets", name, chosen.get("optional"))
+        case {"configMap": {"name": name} as selection}:
+            data = _data(pod, "configmaps", name, selection.get("optional"))
+        case {"secret": {"secretName": name} as selection} | {
+            "secret": {"name": name} as selection
+        }:
+            data = _data(pod, "secrets", name, selection.get("optional"))
         case {"downwardAPI": {"items": items}}:
             return {i["path"]: _field(pod, i["fieldRef"]["fieldPath"]).encode() for i in items}
         case {"serviceAccountToken": {"path": path}}:
@@ -82,8 +84,8 @@ def _files(pod, source):
             )
             return {path: token["status"]["token"].encode()}
         case other:
-            raise ValueError(f"not known here: {other}")
-    return {i["path"]: data[i["key"]] for i in chosen["items"]} if "items" in chosen else data
+            raise ValueError(f"unsupported volume source: {other}")
+    return {i["path"]: data[i["key"]] for i in selection["items"]} if "items" in selection else data
 
 
 def _get(pod, kind, name):
@@ -91,14 +93,14 @@ def _get(pod, kind, name):
 
 
 def _data(pod, kind, name, optional=False):
-    found = _get(pod, kind, name)
-    if not found and not optional:
+    resource = _get(pod, kind, name)
+    if not resource and not optional:
         raise FileNotFoundError(f"{kind}/{name}")
     decode = base64.b64decode if kind == "secrets" else str.encode
-    return {key: decode(value) for key, value in (found or {}).get("data", {}).items()}
+    return {key: decode(value) for key, value in (resource or {}).get("data", {}).items()}
 
 
 def _field(pod, path):
-    """Such as status.podIP or metadata.labels['a']."""
+    """Returns the pod field at a path such as status.podIP or metadata.labels['a']."""
     part, name, key = re.fullmatch(r"(\w+)\.(\w+)(?:\['(.+)'\])?", path).groups()
     return pod[part].get(name, {}).get(key, "") if key else pod[part][name]

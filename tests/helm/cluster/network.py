@@ -1,4 +1,4 @@
-"""Addresses and names. Each pod has a network namespace, between which the test's own routes."""
+"""Pod networking and DNS. Each pod has a network namespace, and the test routes between them."""
 
 import itertools
 import signal
@@ -10,12 +10,12 @@ PODS = "10.244.0.0/16"
 SERVICES = "10.96.0.0/16"
 
 _HOSTS = STATE / "hosts"
-# No address is given twice, so that a pod that comes back has another.
-_numbers = itertools.count(2)
+# Addresses are never reused, so a recreated pod always gets a new address.
+_address_numbers = itertools.count(2)
 
 
 def resolver(namespace):
-    """The file resolv.conf of a namespace's pods, as the kubelet writes it."""
+    """Returns the path of resolv.conf for a namespace's pods, with the kubelet's content."""
     path = STATE / f"resolv.{namespace}.conf"
     if not path.exists():
         search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
@@ -29,7 +29,7 @@ class Network:
         run("ip", "address", "add", f"{HOST}/32", "dev", "lo")
         run("ip", "route", "add", SERVICES, "dev", "lo", "src", HOST)
         run("sysctl", "net.ipv4.ip_forward=1")
-        # The test asks for names as a pod does.
+        # Resolve names in the test process in the same way as in a pod.
         run("mount", "--bind", resolver("default"), "/etc/resolv.conf")
         _HOSTS.touch()
         self._dns = start(
@@ -38,8 +38,8 @@ class Network:
             *(f"--addn-hosts={_HOSTS}", f"--listen-address={HOST}", "--bind-interfaces"),
         )
 
-    def name(self, services):
-        """Has DNS know these Services."""
+    def update_dns(self, services):
+        """Replaces the DNS records with the addresses of these Services."""
         hosts = "".join(
             f"{address} {meta['name']}.{meta['namespace']}.svc.cluster.local\n"
             for meta, address in ((s["metadata"], s["spec"]["clusterIP"]) for s in services)
@@ -54,30 +54,30 @@ class Link:
     """The network namespace of one pod."""
 
     def __init__(self):
-        number = next(_numbers)
+        number = next(_address_numbers)
         self.address = f"10.244.{number // 256}.{number % 256}"
         self.namespace = STATE / f"network-{number}"
         self._device = f"pod{number}"
         self.namespace.touch()
         run("unshare", f"--net={self.namespace}", "true")
-        outside = f"""
+        host_commands = f"""
             link add {self._device} up type veth peer name eth0 netns {self.namespace}
             address add {HOST}/32 dev {self._device}
             route add {self.address} dev {self._device}"""
-        inside = f"""
+        pod_commands = f"""
             link set lo up
             link set eth0 up
             address add {self.address}/32 dev eth0
             route add default via {HOST} dev eth0 onlink"""
-        run("ip", "-batch", "-", stdin=outside)
-        run("nsenter", f"--net={self.namespace}", "ip", "-batch", "-", stdin=inside)
+        run("ip", "-batch", "-", stdin=host_commands)
+        run("nsenter", f"--net={self.namespace}", "ip", "-batch", "-", stdin=pod_commands)
 
     def hosts(self, name):
-        """The file hosts of the pod, as the kubelet writes it."""
+        """Writes the pod's hosts file as the kubelet does, and returns its path."""
         path = self.namespace.with_suffix(".hosts")
         path.write_text(f"127.0.0.1 localhost\n::1 localhost\n{self.address} {name}\n")
         return path
 
-    def cut(self):
+    def delete(self):
         run("ip", "link", "delete", self._device)
         run("umount", self.namespace)

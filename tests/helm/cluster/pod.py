@@ -1,4 +1,4 @@
-"""The life of one pod on its machine, from its binding until it is deleted or the machine lost."""
+"""The lifecycle of a pod, from scheduling until it is deleted or its machine fails."""
 
 import contextlib
 import datetime
@@ -14,87 +14,89 @@ from .network import Link
 
 
 class Pod:
-    def __init__(self, manifest, on_end):
-        """`on_end` is told the pod's name and the status of each container that ends."""
-        self.manifest, self._on_end = manifest, on_end
+    def __init__(self, manifest, on_exit):
+        """Starts the pod. Calls `on_exit(pod_name, status)` whenever a container exits."""
+        self.manifest, self._on_exit = manifest, on_exit
         self.name, self._uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
-        self.containers, self._volumes, self._reported = [], {}, None
-        self._ending, self._is_lost = threading.Event(), False
+        self.containers, self._volumes, self._reported_readiness = [], {}, None
+        self._stopping, self._machine_failed = threading.Event(), False
         self._link = Link()
         manifest["status"]["podIP"] = self._link.address
-        self.thread = background(self._live)
+        self.thread = background(self._run)
 
     def delete(self):
-        self._ending.set()
+        self._stopping.set()
 
-    def lose(self):
-        """No process gets to say goodbye, and no connection is closed."""
-        self._is_lost = True
-        self._ending.set()
+    def fail(self):
+        """Simulates a machine failure: kills all containers without closing their connections."""
+        self._machine_failed = True
+        self._stopping.set()
         self.thread.join()
 
-    def _live(self):
-        while not self.containers and not self._ending.wait(0.2):
-            # It waits for the ConfigMaps and Secrets that it names.
+    def _run(self):
+        while not self.containers and not self._stopping.wait(0.2):
+            # Retry until all referenced ConfigMaps and Secrets exist.
             with contextlib.suppress(FileNotFoundError):
-                self._begin()
-        while not self._ending.is_set():
-            self._tend()
-            self._ending.wait(1)
-        if self._is_lost:
-            self._link.cut()
+                self._start_containers()
+        while not self._stopping.is_set():
+            self._sync()
+            self._stopping.wait(1)
+        if self._machine_failed:
+            self._link.delete()
             for container in self.containers:
                 container.signal("KILL")
                 container.process.wait()
-            # The node controller would, after some fifty seconds.
-            self._report(False)
+            # In a real cluster, the node controller marks the pod as not ready after about 50 s.
+            self._report_readiness(False)
             return
-        for stopping in [background(lambda c=c: self._stop(c)) for c in self.containers]:
-            stopping.join()
-        self._link.cut()
+        for thread in [background(lambda c=c: self._stop(c)) for c in self.containers]:
+            thread.join()
+        self._link.delete()
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}}
         api.call("DELETE", api.path("pods", self.manifest), options)
 
-    def _begin(self):
+    def _start_containers(self):
         spec = self.manifest["spec"]
         self._volumes = {
             volume["name"]: Volume(self.manifest, volume, STATE / self._uid / volume["name"])
             for volume in spec["volumes"]
         }
         for container in spec.get("initContainers", []):
-            self._on_end(self.name, self._start(container).process.wait())
+            self._on_exit(self.name, self._start(container).process.wait())
         self.containers = [self._start(container) for container in spec["containers"]]
 
     def _start(self, spec):
         return Container(self.manifest, spec, self._volumes, self._link)
 
-    def _tend(self):
+    def _sync(self):
         for volume in self._volumes.values():
             with contextlib.suppress(FileNotFoundError):
                 volume.refresh()
         for index, container in enumerate(self.containers):
             if (status := container.process.poll()) is not None:
-                self._on_end(self.name, status)
-                self._report(False)
+                self._on_exit(self.name, status)
+                self._report_readiness(False)
                 time.sleep(3)
                 self.containers[index] = self._start(container.spec)
-        self._report(all([container.probe() for container in self.containers]))
+        self._report_readiness(all([container.probe() for container in self.containers]))
 
     def _stop(self, container):
         hook = container.spec.get("lifecycle", {}).get("preStop")
-        pause = hook["sleep"]["seconds"] if hook else 0
-        time.sleep(pause)
+        pre_stop_delay = hook["sleep"]["seconds"] if hook else 0
+        time.sleep(pre_stop_delay)
         container.signal("TERM")
         try:
-            container.process.wait(self.manifest["spec"]["terminationGracePeriodSeconds"] - pause)
+            container.process.wait(
+                self.manifest["spec"]["terminationGracePeriodSeconds"] - pre_stop_delay
+            )
         except subprocess.TimeoutExpired:
             container.signal("KILL")
-        self._on_end(self.name, container.process.wait())
+        self._on_exit(self.name, container.process.wait())
 
-    def _report(self, is_ready):
-        if self._reported == is_ready:
+    def _report_readiness(self, is_ready):
+        if self._reported_readiness == is_ready:
             return
-        self._reported = is_ready
+        self._reported_readiness = is_ready
         now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
         status = {
             "phase": "Running",

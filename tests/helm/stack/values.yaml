@@ -1,8 +1,8 @@
 prometheus:
   prometheusSpec:
-    # That of install.sh.
+    # Must match the version that install.sh builds.
     version: v3.16.0
-    # So that tests need not wait.
+    # Short intervals keep the tests fast.
     scrapeInterval: 5s
     evaluationInterval: 5s
     securityContext:

@@ -1,57 +1,60 @@
-//! `varve-differ`: the differential fuzzer by hand. It starts Varve and the
-//! judge itself, or asks any two addresses that speak Prometheus' API and take
-//! remote write 2.0. `--help` has every setting.
+//! Command-line interface to the differential fuzzer.
+//!
+//! `varve-differ` starts Varve and the oracle itself, or compares two running servers that serve
+//! the Prometheus API and accept remote write 2.0. See `--help` for all flags.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
 use varve_promql::parse::Options;
-use varve_tests::differ::court::{Court, Pair, Server};
 use varve_tests::differ::data::Data;
 use varve_tests::differ::round::{self, Report, Round};
+use varve_tests::differ::servers::{Server, ServerPair, Targets};
 
-/// Asks random PromQL of two servers and prints where their answers differ.
+/// Runs random PromQL queries against two servers and prints the differences between their results.
 #[derive(Debug, Parser)]
 #[command(name = "varve-differ", version, max_term_width = 100)]
 struct Flags {
-    /// The first seed; a seed decides data and queries.
+    /// First seed. A seed determines the data and the queries.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Seeds to run, one after the other.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     rounds: u64,
-    /// Queries of each seed.
+    /// Number of queries per seed.
     #[arg(long, default_value_t = 1000)]
     queries: u64,
-    /// Only the query of this number.
+    /// Run only the query with this number.
     #[arg(long)]
     query: Option<u64>,
-    /// Queries with mistakes, most of which do not parse.
+    /// Insert mistakes into the queries, so that most of them fail to parse.
     #[arg(long)]
     broken: bool,
-    /// Only stable parts of the language.
+    /// Use only stable PromQL features.
     #[arg(long)]
     stable: bool,
-    /// Ask once the data are in blocks; by default of odd seeds only.
+    /// Ship the data to blocks before querying. By default, only rounds with odd seeds do this.
     #[arg(long)]
     shipped: bool,
-    /// Queries at once.
+    /// Number of concurrent queries.
     #[arg(long, default_value_t = 3)]
     threads: usize,
-    /// The varve binary to start, when no addresses are given.
+    /// Path of the varve binary to start if no server URLs are given.
     #[arg(long, default_value = "target/release/varve")]
     binary: String,
-    /// Base URL of a running server to be judged, without features unless it has them on.
-    #[arg(long, requires = "judge")]
+    /// Base URL of a running server to test. Use --stable unless it has the experimental PromQL
+    /// features enabled.
+    #[arg(long, requires = "oracle")]
     ours: Option<String>,
-    /// Base URL of the running judge.
+    /// Base URL of a running server that provides the expected results.
     #[arg(long, requires = "ours")]
-    judge: Option<String>,
-    /// Where the judge takes remote write; the oracle takes more on /append.
+    oracle: Option<String>,
+    /// Remote write path of the oracle. The server in tests/oracle accepts more kinds of data on
+    /// /append.
     #[arg(long, default_value = "/api/v1/write")]
-    judge_write: String,
-    /// Both addresses hold the seed's data already.
+    oracle_write: String,
+    /// Skip writing, because both servers already have the seed's data.
     #[arg(long)]
     written: bool,
 }
@@ -61,41 +64,42 @@ impl Flags {
         if self.stable { Options::default() } else { Options::all() }
     }
 
-    fn ask(&self, court: &Court<'_>, data: &Data, seed: u64) -> Report {
+    fn run_queries(&self, targets: &Targets<'_>, data: &Data, seed: u64) -> Report {
         let numbers = self.query.map_or(0..self.queries, |n| n..n + 1);
         let (options, broken, threads) = (self.options(), self.broken, self.threads);
-        round::ask(court, data, &Round { seed, numbers, options, broken, threads })
+        round::run(targets, data, &Round { seed, numbers, options, broken, threads })
     }
 
-    /// One seed, with processes of its own or with the addresses given.
+    /// Runs the round for one seed, against the given URLs or against newly started processes.
     fn round(&self, seed: u64) -> Result<Report, String> {
         let data = Data::new(seed);
-        if let (Some(ours), Some(judge)) = (&self.ours, &self.judge) {
+        if let (Some(ours), Some(oracle)) = (&self.ours, &self.oracle) {
             let ours = Server { url: ours.clone(), write_path: "/api/v1/write".to_owned() };
-            let judge = Server { url: judge.clone(), write_path: self.judge_write.clone() };
+            let oracle = Server { url: oracle.clone(), write_path: self.oracle_write.clone() };
             if !self.written {
                 ours.write(&data.requests())?;
-                judge.write(&data.requests())?;
+                oracle.write(&data.requests())?;
             }
-            return Ok(self.ask(&Court::new(ours, judge, Vec::new), &data, seed));
+            return Ok(self.run_queries(&Targets::new(ours, oracle, Vec::new), &data, seed));
         }
-        let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
-        let pair = Pair::start(&self.binary, dir.path(), &data, !self.stable)
-            .ok_or("there is no Go to build the judge")?;
+        let dir = tempfile::tempdir()
+            .map_err(|e| format!("failed to create a temporary directory: {e}"))?;
+        let pair = ServerPair::start(&self.binary, dir.path(), &data, !self.stable)
+            .ok_or("failed to build the oracle: Go is not installed")?;
         pair.ours().write(&data.requests())?;
-        pair.judge().write(&data.requests())?;
+        pair.oracle().write(&data.requests())?;
         if self.shipped || seed % 2 == 1 {
             pair.ship();
         }
-        let court = Court::new(pair.ours(), pair.judge(), || pair.jury());
-        Ok(self.ask(&court, &data, seed))
+        let targets = Targets::new(pair.ours(), pair.oracle(), || pair.start_perturbed_oracles());
+        Ok(self.run_queries(&targets, &data, seed))
     }
 }
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
     let mut out = io::stdout();
-    let mut whole = Report::default();
+    let mut total = Report::default();
     for seed in flags.seed..flags.seed + flags.rounds {
         match flags.round(seed) {
             Ok(report) => {
@@ -104,7 +108,7 @@ fn main() -> ExitCode {
                     let _ = writeln!(out, "\n{finding}");
                 }
                 let _ = out.flush();
-                whole.merge(report);
+                total.merge(report);
             }
             Err(e) => {
                 let _ = writeln!(io::stderr(), "seed {seed}: {e}");
@@ -112,10 +116,14 @@ fn main() -> ExitCode {
             }
         }
     }
-    let _ = writeln!(out, "\n{}", whole.summary());
-    let _ = writeln!(out, "not asked with data: {:?}", whole.coverage.lacking(1));
-    for (name, count) in whole.coverage.poorest(12) {
-        let _ = writeln!(out, "  {name}: {} of {} with data", count.with_data, count.asked);
+    let _ = writeln!(out, "\n{}", total.summary());
+    let _ = writeln!(out, "features that never returned data: {:?}", total.coverage.uncovered(1));
+    for (name, count) in total.coverage.least_covered(12) {
+        let _ = writeln!(
+            out,
+            "  {name}: {} of {} queries returned data",
+            count.with_data, count.queries
+        );
     }
-    if whole.findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if total.findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,9 +1,8 @@
-//! The data of one seed: about eighty series of every kind, an hour long, in
-//! a slice of time that is the seed's own, so that seeds share a server.
+//! Generates the data for one seed: about 80 series of all types, covering one hour.
 //!
-//! Each metric is drawn to have most of its samples, and all of what upsets
-//! engines: resets, gaps, NaN, infinities, stale markers, series that come,
-//! go, and change between floats and histograms.
+//! Each seed uses its own time slice, so that several seeds can share a server. Most series are
+//! dense, but include the edge cases that break query engines: counter resets, gaps, NaN,
+//! infinities, stale markers, series churn, and changes between floats and histograms.
 
 use std::sync::Arc;
 
@@ -13,86 +12,84 @@ use varve_wire::prompb::{RequestV2, compress};
 use super::histograms::{self, Kind, Observer};
 use super::random::Random;
 
-/// The time of the first seed's data, in milliseconds.
+/// The start of the first time slice, in milliseconds.
 const T0: i64 = 1_700_000_000_000 / SLICE_MS * SLICE_MS;
-/// How far the data of neighbouring seeds lie apart.
+/// The time between the data of consecutive seeds, in milliseconds.
 const SLICE_MS: i64 = 4 * 3_600_000;
-/// How long before the data every series is called once.
-const CALL_MS: i64 = 5 * 3_600_000 / 2;
-/// After so many seeds times begin anew.
+/// How long before the data each series is created with a stale marker, in milliseconds.
+const CREATION_OFFSET_MS: i64 = 5 * 3_600_000 / 2;
+/// The number of time slices. Larger seeds wrap around.
 const SLICES: u64 = 4000;
-/// Samples of a request; a series keeps its kind meanwhile.
-const REQUEST: usize = 8;
+/// The number of scrapes per request. A series does not change its sample type within a request.
+const SCRAPES_PER_REQUEST: usize = 8;
 
-/// One sample.
+/// A generated sample.
 #[derive(Clone, Debug)]
 pub struct Sample {
     time: i64,
-    /// When the counter began, 0 for unknown.
-    began: i64,
-    held: Held,
+    /// The start timestamp in milliseconds, or 0 if it is unknown.
+    start_time: i64,
+    value: SampleValue,
 }
 
-/// What a sample holds.
 #[derive(Clone, Debug)]
-enum Held {
+enum SampleValue {
     Float(f64),
     Histogram(Arc<Histogram>),
 }
 
-/// One series; its samples in order of time.
+/// A generated series, with its samples in timestamp order.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct GeneratedSeries {
     labels: Labels,
     samples: Vec<Sample>,
 }
 
-/// All data of a seed.
+/// All generated series of one seed.
 #[derive(Clone, Debug)]
 pub struct Data {
-    /// Time of the first sample, in milliseconds.
+    /// The start of the data's time range, in milliseconds.
     pub start: i64,
-    /// Time of the last sample, in milliseconds.
+    /// The end of the data's time range, in milliseconds.
     pub end: i64,
     step: i64,
-    lines: Vec<Line>,
+    lines: Vec<GeneratedSeries>,
 }
 
 impl Data {
-    /// The data of this seed.
+    /// Generates the data for `seed`.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 1);
         let step = random.choose(&[15_000, 30_000, 30_000, 60_000]);
         let start = T0 + (seed % SLICES) as i64 * SLICE_MS;
         let count = 3_600_000 / step;
-        let mut maker = Maker { random, start, step, count, lines: Vec::new() };
-        maker.floats();
-        maker.counters();
-        maker.classic();
-        maker.native();
-        maker.mixed();
-        maker.information();
-        let mut lines = maker.lines;
+        let mut generator = DataGenerator { random, start, step, count, lines: Vec::new() };
+        generator.floats();
+        generator.counters();
+        generator.classic();
+        generator.native();
+        generator.mixed();
+        generator.info_metrics();
+        let mut lines = generator.lines;
         lines.sort_by(|a, b| a.labels.cmp(&b.labels));
         Self { start, end: start + count * step, step, lines }
     }
 
-    /// The same with every float moved by at most one unit in the last place,
-    /// and series in another order. What a judge makes of it shows how much
-    /// its own answer means.
-    pub fn moved(&self, seed: u64) -> Self {
+    /// Returns a copy with the series shuffled and every float changed by at most one unit in the
+    /// last place. The oracle's results for the copy show how sensitive a query is to rounding.
+    pub fn perturbed(&self, seed: u64) -> Self {
         let mut random = Random::new(seed, 3);
-        let mut moved = self.clone();
-        for sample in moved.lines.iter_mut().flat_map(|l| &mut l.samples) {
+        let mut perturbed = self.clone();
+        for sample in perturbed.lines.iter_mut().flat_map(|l| &mut l.samples) {
             let mut shift = |v: f64| match random.below(3) {
                 0 if v.is_finite() => v.next_up(),
                 1 if v.is_finite() => v.next_down(),
                 _ => v,
             };
-            match &mut sample.held {
-                Held::Float(v) if *v != 0.0 => *v = shift(*v),
-                Held::Float(_) => {}
-                Held::Histogram(h) => {
+            match &mut sample.value {
+                SampleValue::Float(v) if *v != 0.0 => *v = shift(*v),
+                SampleValue::Float(_) => {}
+                SampleValue::Histogram(h) => {
                     let h = Arc::make_mut(h);
                     h.sum = shift(h.sum);
                     if let Counts::Float { positive, negative, .. } = &mut h.counts {
@@ -102,41 +99,42 @@ impl Data {
                 }
             }
         }
-        random.shuffle(&mut moved.lines);
-        moved
+        random.shuffle(&mut perturbed.lines);
+        perturbed
     }
 
-    /// Its series that have a label.
+    /// Keeps only the series that have the label `name`.
     #[must_use]
     pub fn with_label(mut self, name: &str) -> Self {
         self.lines.retain(|line| !line.labels.get(name).is_empty());
         self
     }
 
-    /// Its series with this value of a label, without it.
+    /// Returns the series whose label `name` equals `value`, with that label removed.
     pub fn without_label(&self, name: &str, value: &str) -> Self {
-        let mut some = self.clone();
-        some.lines.retain(|line| line.labels.get(name) == value);
-        for line in &mut some.lines {
+        let mut subset = self.clone();
+        subset.lines.retain(|line| line.labels.get(name) == value);
+        for line in &mut subset.lines {
             line.labels = line.labels.filter(|other| other != name);
         }
-        some
+        subset
     }
 
-    /// Remote-write 2.0 requests that hold it all, in order of time. Before
-    /// that every series is called once, hours earlier, with a stale marker:
-    /// the judge reads series in the order in which it met them.
+    /// Encodes all samples as compressed remote write 2.0 requests, in timestamp order.
+    ///
+    /// The first request creates every series with a stale marker, hours before the data. This
+    /// fixes the series order, because the oracle reads series in creation order.
     pub fn requests(&self) -> Vec<Vec<u8>> {
-        let mut call = RequestV2::new();
+        let mut creation = RequestV2::new();
         for line in &self.lines {
             let mut series = Series { labels: line.labels.clone(), ..Series::default() };
-            series.floats.push(self.start - CALL_MS, stale_nan(), 0);
-            call.push(&series, &[], None);
+            series.floats.push(self.start - CREATION_OFFSET_MS, stale_nan(), 0);
+            creation.push(&series, &[], None);
         }
-        let span = REQUEST as i64 * self.step;
+        let span = SCRAPES_PER_REQUEST as i64 * self.step;
         let rest = (0..=(self.end - self.start) / span)
             .map(|i| self.request(self.start + i * span, self.start + (i + 1) * span));
-        std::iter::once(compress(&call.finish())).chain(rest.flatten()).collect()
+        std::iter::once(compress(&creation.finish())).chain(rest.flatten()).collect()
     }
 
     fn request(&self, from: i64, to: i64) -> Option<Vec<u8>> {
@@ -145,9 +143,11 @@ impl Data {
         for line in &self.lines {
             let mut series = Series { labels: line.labels.clone(), ..Series::default() };
             for s in line.samples.iter().filter(|s| s.time >= from && s.time < to) {
-                match &s.held {
-                    Held::Float(v) => series.floats.push(s.time, *v, s.began),
-                    Held::Histogram(h) => series.histograms.push(s.time, Arc::clone(h), s.began),
+                match &s.value {
+                    SampleValue::Float(v) => series.floats.push(s.time, *v, s.start_time),
+                    SampleValue::Histogram(h) => {
+                        series.histograms.push(s.time, Arc::clone(h), s.start_time);
+                    }
                 }
             }
             if !series.is_empty() {
@@ -159,22 +159,22 @@ impl Data {
     }
 }
 
-/// Draws the series of a seed.
-struct Maker {
+/// Generates the series of one seed.
+struct DataGenerator {
     random: Random,
     start: i64,
     step: i64,
     count: i64,
-    lines: Vec<Line>,
+    lines: Vec<GeneratedSeries>,
 }
 
-impl Maker {
-    /// Adds a series: `value` gives what it holds at each scrape, if anything.
-    /// Before that it is decided when the series lives and where it has gaps.
+impl DataGenerator {
+    /// Adds a series with a random lifetime and random gaps. `next_value` returns the value and start
+    /// timestamp for each scrape, or `None` to skip the scrape.
     fn line(
         &mut self,
         labels: &[(&str, &str)],
-        mut value: impl FnMut(&mut Random, i64) -> Option<(Held, i64)>,
+        mut next_value: impl FnMut(&mut Random, i64) -> Option<(SampleValue, i64)>,
     ) {
         let random = &mut self.random;
         let first = if random.percent(25) { random.between(0, self.count / 2) } else { 0 };
@@ -186,26 +186,30 @@ impl Maker {
         for i in first..=last {
             let time =
                 self.start + i * self.step + if jitter > 0 { random.between(0, jitter) } else { 0 };
-            let Some((held, began)) = value(random, i) else { continue };
+            let Some((value, start_time)) = next_value(random, i) else { continue };
             let in_gap = gap >= 0 && i > gap && i <= gap + gap_length;
-            // Half of the gaps begin with a marker, most ends are one.
-            let marked = in_gap && gap % 2 == 0 && i == gap + 1
+            // Half of the gaps start with a stale marker, and most series that end early end with
+            // one.
+            let is_stale_marker = in_gap && gap % 2 == 0 && i == gap + 1
                 || i == last && last < self.count && last % 3 > 0;
-            if in_gap && !marked || random.percent(1) {
+            if in_gap && !is_stale_marker || random.percent(1) {
                 continue;
             }
-            let held = match held {
-                Held::Float(_) if marked => Held::Float(stale_nan()),
-                Held::Histogram(_) if marked => Held::Histogram(Arc::new(histograms::stale())),
-                held => held,
+            let value = match value {
+                SampleValue::Float(_) if is_stale_marker => SampleValue::Float(stale_nan()),
+                SampleValue::Histogram(_) if is_stale_marker => {
+                    SampleValue::Histogram(Arc::new(histograms::stale()))
+                }
+                value => value,
             };
-            samples.push(Sample { time, began, held });
+            samples.push(Sample { time, start_time, value });
         }
         let labels = Labels::from_pairs(labels.iter().copied()).expect("valid labels");
-        self.lines.push(Line { labels, samples });
+        self.lines.push(GeneratedSeries { labels, samples });
     }
 
-    /// Gauges: walks, small whole numbers that tie, special values, few samples.
+    /// Adds gauges: random walks with special values, small integers that cause ties, and sparse
+    /// series.
     fn floats(&mut self) {
         for a in ["0", "1", "2"] {
             for b in ["x", "y"] {
@@ -224,33 +228,33 @@ impl Maker {
                         5 => 1e300,
                         _ => level,
                     };
-                    Some((Held::Float(value), 0))
+                    Some((SampleValue::Float(value), 0))
                 });
                 self.line(&labels("fuzz_small"), |random, _| {
-                    Some((Held::Float(random.between(-1, 4) as f64), 0))
+                    Some((SampleValue::Float(random.between(-1, 4) as f64), 0))
                 });
                 let share = self.random.choose(&[5, 15, 40]);
                 self.line(&labels("fuzz_sparse"), |random, i| {
-                    random.percent(share).then(|| (Held::Float(i as f64 / 10.0), 0))
+                    random.percent(share).then(|| (SampleValue::Float(i as f64 / 10.0), 0))
                 });
             }
         }
         for (x, by) in [("ä", "1"), ("b c", "2"), ("", "10")] {
             self.line(
                 &[("__name__", "fuzz.utf8/é"), ("label.x", x), ("by", by), ("a", "0")],
-                |random, i| Some((Held::Float(i as f64 * 0.1 + random.float(0.0, 0.3)), 0)),
+                |random, i| Some((SampleValue::Float(i as f64 * 0.1 + random.float(0.0, 0.3)), 0)),
             );
         }
     }
 
-    /// Counters with resets; some know when they began.
+    /// Adds counters with resets. Some have start timestamps.
     fn counters(&mut self) {
         for a in ["0", "1", "2"] {
             for b in ["x", "y"] {
                 let (start, step) = (self.start, self.step);
-                let knows = self.random.percent(50);
-                let whole = self.random.percent(50);
-                let (mut total, mut began) = (self.random.float(0.0, 1e3).floor(), start - 1);
+                let has_start_time = self.random.percent(50);
+                let is_integer = self.random.percent(50);
+                let (mut total, mut start_time) = (self.random.float(0.0, 1e3).floor(), start - 1);
                 let labels = [
                     ("__name__", "fuzz_requests_total"),
                     ("job", "api"),
@@ -261,17 +265,17 @@ impl Maker {
                 self.line(&labels, |random, i| {
                     if random.percent(4) {
                         total = 0.0;
-                        began = start + i * step - random.between(1, step);
+                        start_time = start + i * step - random.between(1, step);
                     }
-                    let more = random.choose(&[0.0, 1.0, 3.0, 17.0]);
-                    total += if whole { more } else { more * 1.1 };
-                    Some((Held::Float(total), if knows { began } else { 0 }))
+                    let increase = random.choose(&[0.0, 1.0, 3.0, 17.0]);
+                    total += if is_integer { increase } else { increase * 1.1 };
+                    Some((SampleValue::Float(total), if has_start_time { start_time } else { 0 }))
                 });
             }
         }
     }
 
-    /// Classic histograms; one lacks its last bucket, one has buckets that are none.
+    /// Adds classic histograms. One has no `+Inf` bucket, and one has invalid `le` values.
     fn classic(&mut self) {
         for (a, bounds) in [
             ("0", &["0.1", "0.5", "1", "5", "+Inf"][..]),
@@ -293,14 +297,14 @@ impl Maker {
                         }
                         total +=
                             rate * if float { 0.3 } else { 1.0 } * random.choose(&[1.0, 1.0, 2.0]);
-                        Some((Held::Float(total), 0))
+                        Some((SampleValue::Float(total), 0))
                     },
                 );
             }
         }
     }
 
-    /// Native histograms of each kind.
+    /// Adds native histograms of each kind.
     fn native(&mut self) {
         for (name, custom, float, gauge) in [
             ("fuzz_native", false, false, false),
@@ -315,28 +319,28 @@ impl Maker {
             for (a, b) in [("0", "x"), ("0", "y"), ("1", "x"), ("2", "x")] {
                 let mut observer = Observer::new(kind, &mut self.random);
                 let steady = self.random.percent(40);
-                let knows = self.random.percent(30);
+                let has_start_time = self.random.percent(30);
                 let (start, step) = (self.start, self.step);
-                let mut began = start - 1;
+                let mut start_time = start - 1;
                 self.line(&[("__name__", name), ("a", a), ("b", b)], |random, i| {
-                    let fate = random.below(if steady { 1000 } else { 40 });
-                    if fate == 0 {
+                    let event = random.below(if steady { 1000 } else { 40 });
+                    if event == 0 {
                         observer.change_layout(random);
-                    } else if fate == 1 {
+                    } else if event == 1 {
                         observer.reset();
                     }
-                    if fate < 2 {
-                        began = start + i * step - random.between(1, step);
+                    if event < 2 {
+                        start_time = start + i * step - random.between(1, step);
                     }
                     observer.observe(random);
-                    let began = if knows { began } else { 0 };
-                    Some((Held::Histogram(Arc::new(observer.histogram())), began))
+                    let start_time = if has_start_time { start_time } else { 0 };
+                    Some((SampleValue::Histogram(Arc::new(observer.histogram())), start_time))
                 });
             }
         }
     }
 
-    /// Series that change their kind, at the bounds of requests.
+    /// Adds series that switch between floats and histograms at request boundaries.
     fn mixed(&mut self) {
         for a in ["0", "1", "2"] {
             let mut kinds = Vec::new();
@@ -346,24 +350,24 @@ impl Maker {
             }
             let (mut now, mut total) = (self.random.below(3), 0.0);
             self.line(&[("__name__", "fuzz_mixed"), ("a", a), ("b", "x")], |random, i| {
-                if i % REQUEST as i64 == 0 && random.percent(40) {
+                if i % SCRAPES_PER_REQUEST as i64 == 0 && random.percent(40) {
                     now = random.below(3);
                 }
                 total += 1.5;
-                let held = match kinds.get_mut(now) {
-                    None => Held::Float(total),
+                let value = match kinds.get_mut(now) {
+                    None => SampleValue::Float(total),
                     Some(observer) => {
                         observer.observe(random);
-                        Held::Histogram(Arc::new(observer.histogram()))
+                        SampleValue::Histogram(Arc::new(observer.histogram()))
                     }
                 };
-                Some((held, 0))
+                Some((value, 0))
             });
         }
     }
 
-    /// What `info` joins; versions change in the middle.
-    fn information(&mut self) {
+    /// Adds the info metrics that `info` joins. The `version` label changes partway through.
+    fn info_metrics(&mut self) {
         let middle = self.random.between(1, self.count);
         for instance in ["0", "1"] {
             for (version, old) in [("1.0", true), ("2.0", false)] {
@@ -375,9 +379,9 @@ impl Maker {
                     ("env", "prod"),
                 ];
                 self.line(&labels, |_, i| match (old, i - middle) {
-                    (true, 0) if instance == "0" => Some((Held::Float(stale_nan()), 0)),
-                    (true, n) if n < 0 => Some((Held::Float(1.0), 0)),
-                    (false, n) if n >= 0 => Some((Held::Float(1.0), 0)),
+                    (true, 0) if instance == "0" => Some((SampleValue::Float(stale_nan()), 0)),
+                    (true, n) if n < 0 => Some((SampleValue::Float(1.0), 0)),
+                    (false, n) if n >= 0 => Some((SampleValue::Float(1.0), 0)),
                     _ => None,
                 });
             }
@@ -387,18 +391,18 @@ impl Maker {
                 ("instance", instance),
                 ("go", "1.26"),
             ];
-            self.line(&labels, |_, _| Some((Held::Float(1.0), 0)));
+            self.line(&labels, |_, _| Some((SampleValue::Float(1.0), 0)));
         }
     }
 }
 
-impl Line {
-    /// Whether it holds any value that is no marker.
+impl GeneratedSeries {
+    /// Returns whether the series has a sample that is not a stale marker.
     #[cfg(test)]
     fn has_values(&self) -> bool {
-        self.samples.iter().any(|s| match &s.held {
-            Held::Float(v) => !varve_model::is_stale(*v),
-            Held::Histogram(h) => !h.is_stale(),
+        self.samples.iter().any(|s| match &s.value {
+            SampleValue::Float(v) => !varve_model::is_stale(*v),
+            SampleValue::Histogram(h) => !h.is_stale(),
         })
     }
 }
@@ -408,22 +412,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_are_valid_and_of_every_kind() {
+    fn generated_data_is_valid_and_deterministic() {
         for seed in 0..50 {
             let data = Data::new(seed);
             assert!(data.lines.len() > 70, "{} series", data.lines.len());
             assert!(data.lines.windows(2).all(|w| w[0].labels < w[1].labels));
             let alive = data.lines.iter().filter(|l| l.has_values()).count();
             assert!(alive * 10 > data.lines.len() * 8, "{alive} of {}", data.lines.len());
-            for line in data.lines.iter().chain(&data.moved(1).lines) {
+            for line in data.lines.iter().chain(&data.perturbed(1).lines) {
                 assert!(line.samples.windows(2).all(|w| w[0].time < w[1].time));
                 for s in &line.samples {
-                    if let Held::Histogram(h) = &s.held {
+                    if let SampleValue::Histogram(h) = &s.value {
                         h.validate().unwrap_or_else(|e| panic!("{}: {e}", line.labels));
                     }
                 }
             }
-            assert_eq!(data.requests(), Data::new(seed).requests(), "one seed, one data");
+            assert_eq!(
+                data.requests(),
+                Data::new(seed).requests(),
+                "the same seed must generate the same data"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Native histograms that live through time as a real one does: they count
-//! up, are reset, change resolution, hold observations that are no numbers.
+//! Generates native histograms that evolve like real ones. They accumulate observations, reset,
+//! change resolution and occasionally observe NaN.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,22 @@ use varve_model::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, Span};
 
 use super::random::Random;
 
-/// The sets of bounds between which custom buckets change.
+/// The sets of custom bucket bounds that a histogram can switch between.
 const BOUNDS: [&[f64]; 4] =
     [&[0.5, 2.5, 10.0], &[0.5, 1.0, 2.5, 10.0, 25.0], &[-1.0, 2.5, 7.5], &[1.0]];
 
-/// What kind a series of histograms is.
+/// The type of a histogram series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind {
-    /// Bounds of its own rather than exponential ones.
+    /// Whether the histogram has custom buckets instead of exponential buckets.
     pub(crate) custom: bool,
-    /// Float counts.
+    /// Whether the counts are floats.
     pub(crate) float: bool,
-    /// A gauge: counts go up and down, and it says so.
+    /// Whether it is a gauge histogram, whose counts can decrease. This sets the reset hint.
     pub(crate) gauge: bool,
 }
 
-/// A histogram that observes.
+/// A histogram that accumulates random observations.
 #[derive(Debug)]
 pub(crate) struct Observer {
     kind: Kind,
@@ -32,15 +32,15 @@ pub(crate) struct Observer {
     zero: u64,
     positive: BTreeMap<i32, u64>,
     negative: BTreeMap<i32, u64>,
-    /// Observations that are not a number.
+    /// The number of NaN observations.
     nan: u64,
     sum: f64,
-    /// What one observation of a float histogram counts.
+    /// The weight of one observation in a float histogram.
     weight: f64,
 }
 
 impl Observer {
-    /// One that has seen nothing yet.
+    /// Creates an empty histogram with a random layout.
     pub(crate) fn new(kind: Kind, random: &mut Random) -> Self {
         let mut new = Self {
             kind,
@@ -58,7 +58,8 @@ impl Observer {
         new
     }
 
-    /// Another resolution, zero bucket or set of bounds; counts begin anew.
+    /// Resets the histogram and picks a random schema, custom bounds and, sometimes, zero
+    /// threshold.
     pub(crate) fn change_layout(&mut self, random: &mut Random) {
         self.reset();
         self.schema = random.choose(&[0, 1, 2, 3, -1, 0]);
@@ -68,14 +69,14 @@ impl Observer {
         }
     }
 
-    /// A counter that begins anew.
+    /// Resets all counts and the sum to zero.
     pub(crate) fn reset(&mut self) {
         (self.zero, self.nan, self.sum) = (0, 0, 0.0);
         self.positive.clear();
         self.negative.clear();
     }
 
-    /// Some more observations; now and then none, or one that is no number.
+    /// Adds a random number of observations, possibly none. Occasionally adds a NaN.
     pub(crate) fn observe(&mut self, random: &mut Random) {
         if self.kind.gauge {
             self.reset();
@@ -86,15 +87,15 @@ impl Observer {
                 let bucket = random.below(self.bounds.len() + 1) as i32;
                 *self.positive.entry(bucket).or_default() += n;
             } else {
-                let (side, far) = match random.weighted(&[1, 6, 2]) {
+                let (side, index) = match random.weighted(&[1, 6, 2]) {
                     0 => (None, 0),
                     1 => (Some(&mut self.positive), random.between(-2, 7)),
                     _ => (Some(&mut self.negative), random.between(-1, 3)),
                 };
-                // No bucket lies within the zero bucket.
-                let near = 2f64.powf((far - 1) as f64 * 2f64.powi(-self.schema));
-                match side.filter(|_| near >= self.zero_threshold) {
-                    Some(side) => *side.entry(far as i32).or_default() += n,
+                // Regular buckets must not overlap the zero bucket.
+                let lower_bound = 2f64.powf((index - 1) as f64 * 2f64.powi(-self.schema));
+                match side.filter(|_| lower_bound >= self.zero_threshold) {
+                    Some(side) => *side.entry(index as i32).or_default() += n,
                     None => self.zero += n,
                 }
             }
@@ -105,7 +106,7 @@ impl Observer {
         }
     }
 
-    /// The histogram as it stands.
+    /// Returns the current state as a [`Histogram`].
     pub(crate) fn histogram(&self) -> Histogram {
         let (positive_spans, positive) = spans(&self.positive);
         let (negative_spans, negative) = spans(&self.negative);
@@ -138,7 +139,7 @@ impl Observer {
     }
 }
 
-/// Buckets by index as spans and counts.
+/// Converts a map from bucket index to count into spans and counts.
 fn spans(buckets: &BTreeMap<i32, u64>) -> (Vec<Span>, Vec<u64>) {
     let mut spans: Vec<Span> = Vec::new();
     let mut next = 0;
@@ -152,7 +153,7 @@ fn spans(buckets: &BTreeMap<i32, u64>) -> (Vec<Span>, Vec<u64>) {
     (spans, buckets.values().copied().collect())
 }
 
-/// The marker that a series of histograms is gone.
+/// Returns a histogram stale marker.
 pub(crate) fn stale() -> Histogram {
     Histogram {
         schema: 0,

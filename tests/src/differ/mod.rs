@@ -1,18 +1,18 @@
-//! The differential fuzzer: random data and random queries of the whole
-//! language, asked of Varve and of Prometheus 3.16.
+//! The differential fuzzer. It runs random queries over random data against Varve and Prometheus
+//! 3.16, covering all of PromQL.
 //!
-//! [`data`] draws the series of a seed, [`query`] its queries; [`round`] asks
-//! both ([`court`]) and holds the answers against each other ([`answer`]);
-//! what differs is shrunk to its smallest part. [`coverage`] shows that all of
-//! the language was asked. The program `varve-differ` runs it by hand,
-//! tests/system/differential.rs in CI.
+//! [`data`] generates the series for a seed, and [`query`] generates the queries. [`round`] sends
+//! them to both [`servers`], checks the responses with [`compare`], and shrinks each mismatch to
+//! its smallest subexpression. [`coverage`] tracks which PromQL features were exercised.
+//!
+//! Run the fuzzer manually with `varve-differ`. CI runs it in tests/system/differential.rs.
 
-pub mod answer;
-pub mod court;
+pub mod compare;
 pub mod coverage;
 pub mod data;
 mod histograms;
-mod nudge;
+mod perturb;
 pub mod query;
 mod random;
 pub mod round;
+pub mod servers;

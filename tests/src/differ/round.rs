@@ -1,5 +1,5 @@
-//! A round: many queries over the data of one seed, asked of both; every
-//! difference is shrunk to the smallest expression that shows it.
+//! Runs one round: many queries over the data of one seed, sent to both servers. Each mismatch is
+//! shrunk to the smallest expression that reproduces it.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -8,75 +8,80 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use varve_promql::ast::ExprKind;
 use varve_promql::parse::{Options, parse_expr};
 
-use super::answer::{Difference, Order, has_data, same, same_places, tie, within_spread};
-use super::court::{Court, client};
+use super::compare::{
+    Difference, Order, compare_responses, differs_only_in_ties, has_data, same_cell_positions,
+    within_spread,
+};
 use super::coverage::Coverage;
 use super::data::Data;
-use super::nudge::{apart, nudged};
-use super::query::{Query, parts};
+use super::perturb::{per_sample_variants, scaled_variants};
+use super::query::{Query, subexpressions};
+use super::servers::{Targets, client};
 use crate::client::Client;
 use crate::http::Response;
 
-/// How often the judge is asked the same again. `limitk` of a range query over a
-/// hash map may take series that become one in nearly all orders.
-const AGAIN: usize = 100;
+/// The number of times a query is repeated to detect nondeterminism in the oracle. The number is
+/// high because, in a range query, `limitk` may select colliding series for nearly all hash map
+/// orders.
+const ORACLE_REPEATS: usize = 100;
 
-/// What a round has shown.
+/// The results of a round.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Queries asked.
-    pub asked: u64,
-    /// Answers that held something.
+    /// The number of queries run.
+    pub queries: u64,
+    /// The number of queries for which the oracle returned data.
     pub with_data: u64,
-    /// Queries that both refused alike.
+    /// The number of queries that both servers rejected with the same error.
     pub refused: u64,
-    /// Answers within the spread of the judge's own.
-    pub spread: u64,
-    /// Answers that took another of equal elements.
+    /// The number of results that differed, but within the variation of the oracle's own results.
+    pub within_spread: u64,
+    /// The number of results that differed only in tie-breaking.
     pub ties: u64,
-    /// What of the language was asked.
+    /// The PromQL features that the queries used.
     pub coverage: Coverage,
-    /// Queries that differ.
+    /// The queries whose results differed.
     pub findings: Vec<Finding>,
 }
 
-/// A query that Varve answers in another way than the judge.
+/// A query for which Varve and the oracle return different responses.
 #[derive(Debug)]
 pub struct Finding {
-    /// The seed of its data.
+    /// The seed of the round.
     pub seed: u64,
-    /// Its number within the seed.
+    /// The query's number within the round.
     pub number: u64,
-    /// Whether mistakes were put into it.
+    /// Whether the query was generated with deliberate mistakes.
     pub broken: bool,
-    /// As it was asked.
+    /// The original query.
     pub query: Query,
-    /// Its smallest part that differs.
+    /// The smallest subexpression that still shows a difference.
     pub smallest: Query,
-    /// How that differs.
-    pub what: String,
+    /// A description of the difference for `smallest`.
+    pub description: String,
 }
 
 impl Report {
-    /// Adds another round's.
+    /// Adds the results of another round.
     pub fn merge(&mut self, other: Self) {
-        self.asked += other.asked;
+        self.queries += other.queries;
         self.with_data += other.with_data;
         self.refused += other.refused;
-        self.spread += other.spread;
+        self.within_spread += other.within_spread;
         self.ties += other.ties;
         self.coverage.merge(&other.coverage);
         self.findings.extend(other.findings);
     }
 
-    /// One line of figures.
+    /// Returns a one-line summary of the counts.
     pub fn summary(&self) -> String {
         format!(
-            "{} queries, {:.1} % with data, {} refused alike, {} within the judge's spread, {} ties, {} differ",
-            self.asked,
-            self.with_data as f64 * 100.0 / self.asked.max(1) as f64,
+            "{} queries, {:.1} % with data, {} rejected by both, {} within the oracle's spread, \
+             {} ties, {} differ",
+            self.queries,
+            self.with_data as f64 * 100.0 / self.queries.max(1) as f64,
             self.refused,
-            self.spread,
+            self.within_spread,
             self.ties,
             self.findings.len()
         )
@@ -88,173 +93,184 @@ impl std::fmt::Display for Finding {
         let Query { text, start, end, step, lookback } = &self.smallest;
         writeln!(f, "{text}")?;
         writeln!(f, "  start {start} end {end} step {step} lookback {lookback:?} (ms)")?;
-        writeln!(f, "  {}", self.what.replace('\n', "\n  "))?;
-        writeln!(f, "  part of: {}", self.query.text)?;
+        writeln!(f, "  {}", self.description.replace('\n', "\n  "))?;
+        writeln!(f, "  original query: {}", self.query.text)?;
         let broken = if self.broken { " --broken" } else { "" };
         write!(f, "  replay: varve-differ --seed {} --query {}{broken}", self.seed, self.number)
     }
 }
 
-/// What is asked.
+/// The parameters of a round.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// The seed of data and queries.
+    /// The seed for the data and the queries.
     pub seed: u64,
-    /// The numbers of the queries.
+    /// The numbers of the queries to run.
     pub numbers: Range<u64>,
-    /// What of the language.
+    /// The enabled PromQL features.
     pub options: Options,
-    /// Queries with mistakes rather than valid ones.
+    /// Whether to generate queries with deliberate mistakes.
     pub broken: bool,
-    /// How many are asked at once.
+    /// The number of concurrent queries.
     pub threads: usize,
 }
 
 impl Round {
     fn query(&self, data: &Data, number: u64) -> Query {
-        let make = if self.broken { Query::broken } else { Query::random };
-        make(data, self.seed, number, &self.options)
+        let generate = if self.broken { Query::broken } else { Query::random };
+        generate(data, self.seed, number, &self.options)
     }
 }
 
-/// Asks the queries of a round over its data, which both hold.
-pub fn ask(court: &Court<'_>, data: &Data, round: &Round) -> Report {
+/// Runs the queries of a round and compares the responses. Both servers must already store `data`.
+pub fn run(targets: &Targets<'_>, data: &Data, round: &Round) -> Report {
     let Round { numbers, options, threads, .. } = round;
     let next = AtomicU64::new(numbers.start);
-    let whole = Mutex::new(Report::default());
+    let total = Mutex::new(Report::default());
     std::thread::scope(|scope| {
         for _ in 0..*threads {
             scope.spawn(|| {
-                let asker = Asker { court, client: client(), options };
+                let checker = Checker { targets, client: client(), options };
                 let mut report = Report::default();
                 loop {
                     let number = next.fetch_add(1, Relaxed);
                     if number >= numbers.end {
                         break;
                     }
-                    asker.check(round, number, round.query(data, number), &mut report);
+                    checker.check(round, number, round.query(data, number), &mut report);
                 }
-                whole.lock().unwrap_or_else(std::sync::PoisonError::into_inner).merge(report);
+                total.lock().unwrap_or_else(std::sync::PoisonError::into_inner).merge(report);
             });
         }
     });
-    let mut report = whole.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut report = total.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     report.findings.sort_by_key(|f| f.number);
     report
 }
 
-/// What came of holding two answers against each other.
+/// The outcome of comparing two responses.
 enum Verdict {
     Equal,
-    Spread,
+    WithinSpread,
     Differs(Difference),
 }
 
-struct Asker<'a> {
-    court: &'a Court<'a>,
+struct Checker<'a> {
+    targets: &'a Targets<'a>,
     client: Client,
     options: &'a Options,
 }
 
-impl Asker<'_> {
-    fn ask(&self, url: &str, query: &Query) -> Response {
+impl Checker<'_> {
+    fn send(&self, url: &str, query: &Query) -> Response {
         let (path, params) = query.request();
         let params: Vec<(&str, &str)> = params.iter().map(|(k, v)| (*k, v.as_str())).collect();
         self.client.post_form(&format!("{url}{path}"), &params)
     }
 
-    fn both(&self, query: &Query) -> (Response, Response) {
-        (self.ask(&self.court.ours.url, query), self.ask(&self.court.judge.url, query))
+    fn send_to_both(&self, query: &Query) -> (Response, Response) {
+        (self.send(&self.targets.ours.url, query), self.send(&self.targets.oracle.url, query))
     }
 
     fn order(&self, query: &Query) -> Order {
-        parse_expr(&query.text, self.options).map_or(Order::Free, |e| Order::of(&e))
+        parse_expr(&query.text, self.options).map_or(Order::Any, |e| Order::of(&e))
     }
 
-    fn verdict(&self, query: &Query, ours: &Response, judge: &Response) -> Verdict {
+    fn verdict(&self, query: &Query, ours: &Response, oracle: &Response) -> Verdict {
         let order = self.order(query);
-        let Err(difference) = same(ours, judge, order) else { return Verdict::Equal };
-        let spread = |said: &[Response]| within_spread(ours, judge, said, order, &difference);
+        let Err(difference) = compare_responses(ours, oracle, order) else { return Verdict::Equal };
+        let spread =
+            |variants: &[Response]| within_spread(ours, oracle, variants, order, &difference);
         let expr = parse_expr(&query.text, self.options);
-        let moved = |text| self.ask(&self.court.judge.url, &Query { text, ..query.clone() });
-        let mut said: Vec<Response> = expr.iter().flat_map(nudged).map(moved).collect();
-        if spread(&said) {
-            return Verdict::Spread;
+        let query_oracle =
+            |text| self.send(&self.targets.oracle.url, &Query { text, ..query.clone() });
+        let mut variants: Vec<Response> =
+            expr.iter().flat_map(scaled_variants).map(query_oracle).collect();
+        if spread(&variants) {
+            return Verdict::WithinSpread;
         }
-        // What moves results apart may lose samples that it cannot pair.
-        let apart = expr.iter().flat_map(apart).map(moved);
-        said.extend(apart.filter(|answer| same_places(judge, answer)));
-        if spread(&said) {
-            return Verdict::Spread;
+        // Per-sample perturbation can drop samples that it cannot match, so ignore such results.
+        let per_sample = expr.iter().flat_map(per_sample_variants).map(query_oracle);
+        variants.extend(per_sample.filter(|response| same_cell_positions(oracle, response)));
+        if spread(&variants) {
+            return Verdict::WithinSpread;
         }
-        // The jury comes last, as it has to be started.
-        said.extend(self.court.jury().iter().map(|url| self.ask(url, query)));
-        if spread(&said) {
-            return Verdict::Spread;
+        // Try the perturbed oracles only now, because they must be started first.
+        variants.extend(self.targets.perturbed_oracles().iter().map(|url| self.send(url, query)));
+        if spread(&variants) {
+            return Verdict::WithinSpread;
         }
-        // The judge gathers some series in a hash map (those of a range query,
-        // of `count_values`, of classic histograms), and goes through them in
-        // another order when it is asked again.
-        let again: Vec<Response> =
-            (0..AGAIN).map(|_| self.ask(&self.court.judge.url, query)).collect();
-        said.extend(again.iter().cloned());
-        let held = |judge: &Response| match same(ours, judge, order) {
+        // The oracle collects some series in hash maps (for range queries, `count_values` and
+        // classic histograms), so their order changes when the query is repeated.
+        let repeats: Vec<Response> =
+            (0..ORACLE_REPEATS).map(|_| self.send(&self.targets.oracle.url, query)).collect();
+        variants.extend(repeats.iter().cloned());
+        let explains = |oracle: &Response| match compare_responses(ours, oracle, order) {
             Ok(()) => true,
-            Err(difference) => within_spread(ours, judge, &said, order, &difference),
+            Err(difference) => within_spread(ours, oracle, &variants, order, &difference),
         };
-        if held(judge) || again.iter().any(held) {
-            return Verdict::Spread;
+        if explains(oracle) || repeats.iter().any(explains) {
+            return Verdict::WithinSpread;
         }
         Verdict::Differs(difference)
     }
 
     fn check(&self, round: &Round, number: u64, query: Query, report: &mut Report) {
-        let (ours, judge) = self.both(&query);
-        let has_data = has_data(&judge);
-        report.asked += 1;
+        let (ours, oracle) = self.send_to_both(&query);
+        let has_data = has_data(&oracle);
+        report.queries += 1;
         report.with_data += u64::from(has_data);
         if let Ok(expr) = parse_expr(&query.text, self.options) {
             report.coverage.add(&expr, has_data);
         }
-        match self.verdict(&query, &ours, &judge) {
-            Verdict::Equal if judge.status != 200 => report.refused += 1,
+        match self.verdict(&query, &ours, &oracle) {
+            Verdict::Equal if oracle.status != 200 => report.refused += 1,
             Verdict::Equal => {}
-            Verdict::Spread => report.spread += 1,
+            Verdict::WithinSpread => report.within_spread += 1,
             Verdict::Differs(difference) => {
                 let (smallest, difference) = self.shrink(&query, difference);
                 if self.is_tie(&smallest) {
                     report.ties += 1;
                     return;
                 }
-                let what = difference.what;
+                let description = difference.description;
                 let (seed, broken) = (round.seed, round.broken);
-                report.findings.push(Finding { seed, number, broken, query, smallest, what });
+                report.findings.push(Finding {
+                    seed,
+                    number,
+                    broken,
+                    query,
+                    smallest,
+                    description,
+                });
             }
         }
     }
 
-    /// The smallest part of a query that differs, at one step if it does there.
+    /// Returns the smallest subexpression of `query` that shows a difference. A range query is
+    /// reduced to an instant query if a single step also differs.
     fn shrink(&self, query: &Query, difference: Difference) -> (Query, Difference) {
         let mut smallest = (query.clone(), difference);
         let Ok(expr) = parse_expr(&query.text, self.options) else { return smallest };
-        let mut texts: Vec<String> = parts(&expr).into_iter().map(ToString::to_string).collect();
+        let mut texts: Vec<String> =
+            subexpressions(&expr).into_iter().map(ToString::to_string).collect();
         texts.sort_by_key(String::len);
         for text in texts {
             if text.len() >= query.text.len() {
                 break;
             }
-            let part = Query { text, ..query.clone() };
-            if let Some(difference) = self.differs(&part) {
-                smallest = (part, difference);
+            let candidate = Query { text, ..query.clone() };
+            if let Some(difference) = self.differs(&candidate) {
+                smallest = (candidate, difference);
                 break;
             }
         }
         if smallest.0.step > 0 {
             let Query { start, end, step, .. } = smallest.0;
             for time in (start..=end).step_by(step as usize) {
-                let once = Query { start: time, end: time, step: 0, ..smallest.0.clone() };
-                if let Some(difference) = self.differs(&once) {
-                    return (once, difference);
+                let instant = Query { start: time, end: time, step: 0, ..smallest.0.clone() };
+                if let Some(difference) = self.differs(&instant) {
+                    return (instant, difference);
                 }
             }
         }
@@ -262,10 +278,10 @@ impl Asker<'_> {
     }
 
     fn differs(&self, query: &Query) -> Option<Difference> {
-        let (ours, judge) = self.both(query);
-        match self.verdict(query, &ours, &judge) {
+        let (ours, oracle) = self.send_to_both(query);
+        match self.verdict(query, &ours, &oracle) {
             Verdict::Differs(difference) => Some(difference),
-            Verdict::Equal | Verdict::Spread => None,
+            Verdict::Equal | Verdict::WithinSpread => None,
         }
     }
 
@@ -276,9 +292,9 @@ impl Asker<'_> {
         if !matches!(a.op, Topk | Bottomk | Limitk) {
             return false;
         }
-        let (ours, judge) = self.both(query);
-        let input =
-            self.ask(&self.court.judge.url, &Query { text: a.expr.to_string(), ..query.clone() });
-        tie(a.op, &ours, &judge, &input)
+        let (ours, oracle) = self.send_to_both(query);
+        let input = self
+            .send(&self.targets.oracle.url, &Query { text: a.expr.to_string(), ..query.clone() });
+        differs_only_in_ties(a.op, &ours, &oracle, &input)
     }
 }

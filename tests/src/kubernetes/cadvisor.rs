@@ -1,9 +1,9 @@
-//! A kubelet's cAdvisor page: what each container on its node uses.
+//! Simulated cAdvisor metrics: the resource usage of each container on a node.
 
 use super::cluster::{Node, Pod, pods};
-use super::page::{Labels, Page, count, share, wave};
+use super::page::{Labels, Page, counter_value, gauge_value, hash_fraction};
 
-/// The page of a node at a moment.
+/// Renders the cAdvisor metrics of `node` at `seconds` after the cluster's start.
 pub(super) fn page(node: &Node, seconds: f64) -> String {
     let mut page = Page::default();
     let pods: Vec<Pod> = pods(seconds).into_iter().filter(|p| p.node.name == node.name).collect();
@@ -17,25 +17,31 @@ pub(super) fn page(node: &Node, seconds: f64) -> String {
 }
 
 fn containers(page: &mut Page, pods: &[Pod], seconds: f64) {
-    let cores =
-        |pod: &Pod, c: &str| pod.of.cores * (0.3 + 0.9 * share(&format!("{}{c}", pod.name)));
-    let name = |pod: &Pod, c: &str| format!("{}/{c}", pod.name);
-    let bytes = |pod: &Pod, c: &str, part: f64| {
-        (wave(&name(pod, c), pod.of.bytes * part, seconds) / 4096.0).floor() * 4096.0
+    let cores = |pod: &Pod, c: &str| {
+        pod.workload.cores * (0.3 + 0.9 * hash_fraction(&format!("{}{c}", pod.name)))
     };
-    let runs = |pod: &Pod, c: &str| pod.runs(c, seconds);
+    let name = |pod: &Pod, c: &str| format!("{}/{c}", pod.name);
+    let bytes = |pod: &Pod, c: &str, fraction: f64| {
+        (gauge_value(&name(pod, c), pod.workload.bytes * fraction, seconds) / 4096.0).floor()
+            * 4096.0
+    };
+    let uptime = |pod: &Pod, c: &str| pod.uptime(c, seconds);
 
     page.family("container_cpu_usage_seconds_total", "counter");
-    each(page, pods, &[("cpu", "total")], |p, c| count(&name(p, c), cores(p, c), runs(p, c)));
+    container_samples(page, pods, &[("cpu", "total")], |p, c| {
+        counter_value(&name(p, c), cores(p, c), uptime(p, c))
+    });
     page.family("container_cpu_cfs_periods_total", "counter");
-    each(page, pods, &[], |p, c| (10.0 * runs(p, c)).floor());
+    container_samples(page, pods, &[], |p, c| (10.0 * uptime(p, c)).floor());
     page.family("container_cpu_cfs_throttled_periods_total", "counter");
-    each(page, pods, &[], |p, c| (10.0 * share(&name(p, c)).powi(2) * runs(p, c)).floor());
+    container_samples(page, pods, &[], |p, c| {
+        (10.0 * hash_fraction(&name(p, c)).powi(2) * uptime(p, c)).floor()
+    });
     page.family("container_spec_cpu_quota", "gauge");
-    each(page, pods, &[], |p, _| p.of.cores * 200_000.0);
+    container_samples(page, pods, &[], |p, _| p.workload.cores * 200_000.0);
     page.family("container_spec_memory_limit_bytes", "gauge");
-    each(page, pods, &[], |p, _| p.of.bytes * 2.0);
-    for (family, part) in [
+    container_samples(page, pods, &[], |p, _| p.workload.bytes * 2.0);
+    for (family, fraction) in [
         ("container_memory_working_set_bytes", 0.8),
         ("container_memory_rss", 0.6),
         ("container_memory_cache", 0.3),
@@ -43,7 +49,7 @@ fn containers(page: &mut Page, pods: &[Pod], seconds: f64) {
         ("container_memory_swap", 0.0),
     ] {
         page.family(family, "gauge");
-        each(page, pods, &[], |p, c| bytes(p, c, part));
+        container_samples(page, pods, &[], |p, c| bytes(p, c, fraction));
     }
     for (family, rate) in [
         ("container_fs_reads_total", 4.0),
@@ -52,27 +58,36 @@ fn containers(page: &mut Page, pods: &[Pod], seconds: f64) {
         ("container_fs_writes_bytes_total", 150_000.0),
     ] {
         page.family(family, "counter");
-        each(page, pods, &[("device", "/dev/sda")], |p, c| {
-            count(&name(p, c), rate * (0.2 + share(&name(p, c))), runs(p, c)).floor()
+        container_samples(page, pods, &[("device", "/dev/sda")], |p, c| {
+            counter_value(&name(p, c), rate * (0.2 + hash_fraction(&name(p, c))), uptime(p, c))
+                .floor()
         });
     }
     page.family("container_start_time_seconds", "gauge");
-    each(page, pods, &[], |p, _| 1_763_900_000.0 + p.began);
+    container_samples(page, pods, &[], |p, _| 1_763_900_000.0 + p.start_time);
 }
 
-/// A sample for each container, and one for the pod as a whole.
-fn each(page: &mut Page, pods: &[Pod], more: Labels<'_>, value: impl Fn(&Pod, &str) -> f64) {
+/// Writes one sample per container, and one per pod with the sum of its containers.
+fn container_samples(
+    page: &mut Page,
+    pods: &[Pod],
+    extra_labels: Labels<'_>,
+    value: impl Fn(&Pod, &str) -> f64,
+) {
     for pod in pods {
-        let of = [("namespace", pod.of.namespace), ("pod", &*pod.name)];
-        for container in pod.of.containers {
+        let pod_labels = [("namespace", pod.workload.namespace), ("pod", &*pod.name)];
+        for container in pod.workload.containers {
             let id = format!("/kubepods/pod{}/{container}", pod.uid);
-            let own =
+            let container_labels =
                 [("container", *container), ("id", &id), ("image", "registry.example/app:1.4")];
-            page.sample(&[&of, &own, more], value(pod, container));
+            page.sample(&[&pod_labels, &container_labels, extra_labels], value(pod, container));
         }
         let id = format!("/kubepods/pod{}", pod.uid);
-        let all = pod.of.containers.iter().map(|c| value(pod, c)).sum();
-        page.sample(&[&of, &[("container", ""), ("id", &id), ("image", "")], more], all);
+        let all = pod.workload.containers.iter().map(|c| value(pod, c)).sum();
+        page.sample(
+            &[&pod_labels, &[("container", ""), ("id", &id), ("image", "")], extra_labels],
+            all,
+        );
     }
 }
 
@@ -89,13 +104,16 @@ fn networks(page: &mut Page, pods: &[Pod], seconds: f64) {
         for pod in pods {
             let id = format!("/kubepods/pod{}", pod.uid);
             let labels = [
-                ("namespace", pod.of.namespace),
+                ("namespace", pod.workload.namespace),
                 ("pod", &*pod.name),
                 ("interface", "eth0"),
                 ("id", &id),
             ];
-            let rate = rate * (0.2 + share(&pod.name));
-            page.sample(&[&labels], count(&pod.name, rate, seconds - pod.began).floor());
+            let rate = rate * (0.2 + hash_fraction(&pod.name));
+            page.sample(
+                &[&labels],
+                counter_value(&pod.name, rate, seconds - pod.start_time).floor(),
+            );
         }
     }
 }

@@ -1,23 +1,23 @@
-//! Who is in the cluster: nodes, workloads, and their pods at a moment.
+//! The objects of the simulated cluster: nodes, workloads and pods.
 
-use super::page::share;
+use super::page::hash_fraction;
 
-/// A node: its name and address.
+/// A Kubernetes node.
 pub struct Node {
-    /// The name that Kubernetes has for it.
+    /// The node name.
     pub name: &'static str,
-    /// Its address.
+    /// The node's IP address.
     pub address: &'static str,
 }
 
-/// The nodes.
+/// The nodes of the simulated cluster.
 pub const NODES: [Node; 3] = [
     Node { name: "node-a", address: "10.0.0.1" },
     Node { name: "node-b", address: "10.0.0.2" },
     Node { name: "node-c", address: "10.0.0.3" },
 ];
 
-/// What runs pods.
+/// The type of a workload's controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Deployment,
@@ -25,16 +25,16 @@ pub(super) enum Kind {
     DaemonSet,
 }
 
-/// A workload.
+/// A set of identical pods that one controller manages.
 pub(super) struct Workload {
     pub(super) namespace: &'static str,
     pub(super) kind: Kind,
     pub(super) name: &'static str,
     pub(super) replicas: usize,
     pub(super) containers: &'static [&'static str],
-    /// Cores that each container asks for; the limit is twice that.
+    /// The CPU request of each container, in cores. The limit is twice the request.
     pub(super) cores: f64,
-    /// Bytes that each container asks for; the limit is twice that.
+    /// The memory request of each container, in bytes. The limit is twice the request.
     pub(super) bytes: f64,
 }
 
@@ -52,7 +52,6 @@ const fn workload(
     Workload { namespace, kind, name, replicas, containers, cores, bytes: mib * MIB }
 }
 
-/// The workloads.
 pub(super) const WORKLOADS: [Workload; 10] = [
     workload("kube-system", Kind::Deployment, "coredns", 2, &["coredns"], 0.1, 70.0),
     workload("kube-system", Kind::DaemonSet, "kube-proxy", 3, &["kube-proxy"], 0.05, 64.0),
@@ -74,65 +73,63 @@ pub(super) const WORKLOADS: [Workload; 10] = [
     workload("shop", Kind::StatefulSet, "database", 2, &["postgres"], 1.0, 1024.0),
 ];
 
-/// The namespaces.
 pub(super) const NAMESPACES: [&str; 4] = ["kube-system", "monitoring", "payments", "shop"];
 
-/// When a pod of `cart` is replaced, in seconds.
+/// The time at which a `cart` pod is replaced, in seconds after the cluster's start.
 const REPLACED_AT: f64 = 30.0;
-/// When a container of `checkout` restarts, in seconds.
+/// The time at which a `checkout` container restarts, in seconds after the cluster's start.
 const RESTARTED_AT: f64 = 36.0;
 
-/// A pod.
 pub(super) struct Pod {
-    pub(super) of: &'static Workload,
+    pub(super) workload: &'static Workload,
     pub(super) name: String,
     pub(super) uid: String,
     pub(super) node: &'static Node,
-    /// Seconds from the cluster's beginning to its own.
-    pub(super) began: f64,
+    /// The pod's start time, in seconds after the cluster's start.
+    pub(super) start_time: f64,
 }
 
-/// The pods at a moment.
+/// Returns the pods that exist at `seconds` after the cluster's start.
 pub(super) fn pods(seconds: f64) -> Vec<Pod> {
     let mut all = Vec::new();
-    for of in &WORKLOADS {
-        for i in 0..of.replicas {
-            let replaced = of.name == "cart" && i == 1 && seconds >= REPLACED_AT;
-            let name = match of.kind {
-                Kind::StatefulSet => format!("{}-{i}", of.name),
-                Kind::DaemonSet => format!("{}-{}", of.name, ["2xk7p", "9fhwq", "tz4md"][i % 3]),
+    for spec in &WORKLOADS {
+        for i in 0..spec.replicas {
+            let replaced = spec.name == "cart" && i == 1 && seconds >= REPLACED_AT;
+            let name = match spec.kind {
+                Kind::StatefulSet => format!("{}-{i}", spec.name),
+                Kind::DaemonSet => format!("{}-{}", spec.name, ["2xk7p", "9fhwq", "tz4md"][i % 3]),
                 Kind::Deployment => {
                     let suffix = ["8jq2m", "c5vnw", "x7rkd", "p4zhs"][if replaced { 3 } else { i }];
-                    format!("{}-{suffix}", replica_set(of))
+                    format!("{}-{suffix}", replica_set(spec))
                 }
             };
-            let uid = format!("{:08x}-0000-4000-8000-{:012x}", hash(&name), hash(of.name));
-            let node = &NODES[(i + of.name.len()) % NODES.len()];
-            let began = if replaced { REPLACED_AT } else { 0.0 };
-            all.push(Pod { of, name, uid, node, began });
+            let uid = format!("{:08x}-0000-4000-8000-{:012x}", hash(&name), hash(spec.name));
+            let node = &NODES[(i + spec.name.len()) % NODES.len()];
+            let start_time = if replaced { REPLACED_AT } else { 0.0 };
+            all.push(Pod { workload: spec, name, uid, node, start_time });
         }
     }
     all
 }
 
 fn hash(name: &str) -> u64 {
-    (share(name) * f64::from(u32::MAX)) as u64
+    (hash_fraction(name) * f64::from(u32::MAX)) as u64
 }
 
-/// The replica set of a deployment.
-pub(super) fn replica_set(of: &Workload) -> String {
-    format!("{}-{:x}", of.name, hash(of.name) % 0xffff_ffff)
+/// Returns the name of a Deployment's ReplicaSet.
+pub(super) fn replica_set(spec: &Workload) -> String {
+    format!("{}-{:x}", spec.name, hash(spec.name) % 0xffff_ffff)
 }
 
 impl Pod {
-    /// Whether it never gets ready: its rollout is stuck.
-    pub(super) fn crashes(&self) -> bool {
-        self.of.name == "ledger" && self.name.ends_with("c5vnw")
+    /// Returns whether the pod is crash looping, which blocks its rollout.
+    pub(super) fn is_crash_looping(&self) -> bool {
+        self.workload.name == "ledger" && self.name.ends_with("c5vnw")
     }
 
-    /// How often a container has been restarted.
+    /// Returns the container's restart count at `seconds`.
     pub(super) fn restarts(&self, container: &str, seconds: f64) -> f64 {
-        if self.crashes() {
+        if self.is_crash_looping() {
             3.0 + (seconds / 10.0).floor()
         } else if self.restarted(container) && seconds >= RESTARTED_AT {
             1.0
@@ -141,24 +138,24 @@ impl Pod {
         }
     }
 
-    /// Seconds that a container has run, as its counters see it.
-    pub(super) fn runs(&self, container: &str, seconds: f64) -> f64 {
+    /// Returns the time in seconds since the container last started and its counters were reset.
+    pub(super) fn uptime(&self, container: &str, seconds: f64) -> f64 {
         if self.restarted(container) && seconds >= RESTARTED_AT {
             return seconds - RESTARTED_AT;
         }
-        seconds - self.began
+        seconds - self.start_time
     }
 
     fn restarted(&self, container: &str) -> bool {
-        self.of.name == "checkout" && self.name.ends_with("8jq2m") && container == "app"
+        self.workload.name == "checkout" && self.name.ends_with("8jq2m") && container == "app"
     }
 
-    /// Who made it: kind and name.
+    /// Returns the kind and name of the pod's owner.
     pub(super) fn owner(&self) -> (&'static str, String) {
-        match self.of.kind {
-            Kind::Deployment => ("ReplicaSet", replica_set(self.of)),
-            Kind::StatefulSet => ("StatefulSet", self.of.name.to_owned()),
-            Kind::DaemonSet => ("DaemonSet", self.of.name.to_owned()),
+        match self.workload.kind {
+            Kind::Deployment => ("ReplicaSet", replica_set(self.workload)),
+            Kind::StatefulSet => ("StatefulSet", self.workload.name.to_owned()),
+            Kind::DaemonSet => ("DaemonSet", self.workload.name.to_owned()),
         }
     }
 }

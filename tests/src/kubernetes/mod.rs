@@ -1,20 +1,21 @@
-//! A small Kubernetes cluster that only exists in what it exposes: the pages
-//! of kube-state-metrics, of each kubelet (cAdvisor included), of a
-//! node_exporter a node, and of the API server and the DNS, in the text format,
-//! served over HTTP on loopback.
+//! Simulates the metrics endpoints of a small Kubernetes cluster.
 //!
-//! Everything on a page follows from the seconds since the cluster began, so
-//! pages of one moment agree. Things happen: a container restarts, a pod is
-//! replaced, a rollout gets stuck, a volume fills up, a job fails.
+//! It serves the metrics of kube-state-metrics, the API server and CoreDNS, and of the kubelet,
+//! cAdvisor and node_exporter on each node. The endpoints use the text exposition format and listen
+//! on loopback.
+//!
+//! Every value is a function of the time since the cluster started, so simultaneous scrapes are
+//! consistent. The scenario includes a container restart, a pod replacement, a stuck rollout, a
+//! volume that fills up and a failed job.
 
 mod cadvisor;
 mod cluster;
-mod control;
+mod control_plane;
 mod kubelet;
-mod node;
+mod node_exporter;
 mod page;
-mod serve;
-mod state;
+mod server;
+mod state_metrics;
 
 pub use cluster::NODES;
-pub use serve::Cluster;
+pub use server::Cluster;

@@ -1,11 +1,11 @@
-//! A page in the text format.
+//! Builds metrics pages in the Prometheus text format, and generates deterministic values for them.
 
 use std::fmt::Write;
 
-/// Labels of a sample, as they are written.
+/// Label name and value pairs, in output order.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A page that is being written.
+/// A builder for one metrics page.
 #[derive(Default)]
 pub(super) struct Page {
     text: String,
@@ -13,20 +13,20 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Begins a family; its samples follow.
+    /// Starts a metric family. Subsequent samples belong to it.
     pub(super) fn family(&mut self, name: &'static str, kind: &str) -> &mut Self {
         let _ = write!(self.text, "# HELP {name} Synthetic.\n# TYPE {name} {kind}\n");
         self.family = name;
         self
     }
 
-    /// A sample of the family.
+    /// Writes a sample of the current family.
     pub(super) fn sample(&mut self, labels: &[Labels<'_>], value: f64) -> &mut Self {
         self.line("", labels, value)
     }
 
-    /// The buckets, count and sum of a classic histogram, with `count`
-    /// observations of `mean` on average.
+    /// Writes the buckets, sum and count of a classic histogram that has `count` observations with
+    /// the given `mean`.
     pub(super) fn histogram(
         &mut self,
         labels: &[Labels<'_>],
@@ -35,7 +35,7 @@ impl Page {
         mean: f64,
     ) {
         for bound in bounds {
-            // As an exponential distribution has it, in whole observations.
+            // Use an exponential distribution, rounded down to whole observations.
             let below = (count * (1.0 - (-bound / mean).exp())).floor();
             let le = [("le", &*bound.to_string())];
             self.line("_bucket", &[labels, &[&le]].concat(), below);
@@ -57,29 +57,30 @@ impl Page {
         self
     }
 
-    /// The page.
+    /// Returns the page's text.
     pub(super) fn finish(self) -> String {
         self.text
     }
 }
 
-/// A number from 0 to 1 that belongs to a name.
-pub(super) fn share(name: &str) -> f64 {
+/// Hashes `name` to a number in `[0, 1)`.
+pub(super) fn hash_fraction(name: &str) -> f64 {
     let hash = name
         .bytes()
         .fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
     (hash >> 40) as f64 / f64::from(1 << 24)
 }
 
-/// A gauge around `middle` that belongs to a name.
-pub(super) fn wave(name: &str, middle: f64, seconds: f64) -> f64 {
-    let phase = share(name) * std::f64::consts::TAU;
+/// Returns a gauge value that oscillates around `middle`, with a phase derived from `name`.
+pub(super) fn gauge_value(name: &str, middle: f64, seconds: f64) -> f64 {
+    let phase = hash_fraction(name) * std::f64::consts::TAU;
     middle * (1.0 + 0.2 * (seconds / 9.0 + phase).sin())
 }
 
-/// A counter that grows by about `rate` a second, faster and slower by turns.
-pub(super) fn count(name: &str, rate: f64, seconds: f64) -> f64 {
-    let phase = share(name) * std::f64::consts::TAU;
-    // Its slope stays above 0.
+/// Returns a counter value whose rate oscillates around `rate` per second, with a phase derived
+/// from `name`.
+pub(super) fn counter_value(name: &str, rate: f64, seconds: f64) -> f64 {
+    let phase = hash_fraction(name) * std::f64::consts::TAU;
+    // The slope is always positive, so the counter never decreases.
     rate * (seconds + 2.0 * (1.0 - ((seconds / 4.0 + phase).sin())))
 }

@@ -1,8 +1,8 @@
-//! The running binary over HTTP: remote write 2.0 in, the query API out. A
-//! fresh tenant stands for a fresh storage.
+//! A backend that drives the Varve binary through remote write 2.0 and the HTTP query API. It
+//! clears the storage by switching to a new tenant.
 //!
-//! The API shows of a histogram neither schema nor reset hint; expectations
-//! are held against what it does show.
+//! The API returns neither the schema nor the reset hint of a histogram, so these fields are not
+//! compared.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use varve_model::{Labels, Series};
 use varve_promql::engine::Query;
 use varve_wire::prompb::{RequestV2, compress};
 
-use super::shown::{Shown, number};
-use super::{Answer, Place, Point, Reply};
+use super::api_histogram::{ApiHistogram, number};
+use super::{Backend, Point, QueryResult, ResultValue};
 use crate::client::{Client, V2};
 use crate::http::Response;
 use crate::varve::Varve;
 
-/// A tenant of a running Varve.
+/// A backend that uses a running Varve process.
 pub struct Http {
     url: String,
     client: Client,
@@ -25,35 +25,35 @@ pub struct Http {
 }
 
 impl Http {
-    /// A first tenant.
+    /// Creates a backend that starts with the tenant `script-0`.
     pub fn new(varve: &Varve) -> Self {
-        Self { url: varve.url(""), client: tenant(0), tenants: 0 }
+        Self { url: varve.url(""), client: tenant_client(0), tenants: 0 }
     }
 }
 
-fn tenant(number: usize) -> Client {
+fn tenant_client(number: usize) -> Client {
     Client::new(&format!("script-{number}"), Duration::from_secs(60))
 }
 
-impl Place for Http {
+impl Backend for Http {
     fn clear(&mut self) {
         self.tenants += 1;
-        self.client = tenant(self.tenants);
+        self.client = tenant_client(self.tenants);
     }
 
     fn load(&mut self, series: Vec<Series>) {
         let mut request = RequestV2::new();
         series.iter().for_each(|s| request.push(s, &[], None));
         let body = compress(&request.finish());
-        let answer = self.client.write(&format!("{}/api/v1/write", self.url), V2, body);
-        assert_eq!(answer.status, 204, "write: {}", answer.body);
+        let response = self.client.write(&format!("{}/api/v1/write", self.url), V2, body);
+        assert_eq!(response.status, 204, "failed to write samples: {}", response.body);
     }
 
-    fn ask(&mut self, query: &Query) -> Result<Reply, String> {
+    fn evaluate(&mut self, query: &Query) -> Result<QueryResult, String> {
         let seconds = |ms: i64| (ms as f64 / 1000.0).to_string();
         let (start, end) = (seconds(query.start_ms), seconds(query.end_ms));
         let step = seconds(query.step_ms);
-        let answer = match query.step_ms {
+        let response = match query.step_ms {
             0 => {
                 let params = [("query", query.text.as_str()), ("time", &start)];
                 self.client.get(&format!("{}/api/v1/query", self.url), &params)
@@ -68,42 +68,42 @@ impl Place for Http {
                 self.client.get(&format!("{}/api/v1/query_range", self.url), &params)
             }
         };
-        read(&answer)
+        parse_response(&response)
     }
 }
 
-fn read(response: &Response) -> Result<Reply, String> {
+fn parse_response(response: &Response) -> Result<QueryResult, String> {
     let json = response.json();
     if json["status"] != "success" {
         let error = json["error"].as_str();
         let error = error.ok_or_else(|| format!("{}: {}", response.status, response.body))?;
-        // The API says of which parameter the engine complains.
+        // The API prefixes the engine's error with the parameter name.
         return Err(error.trim_start_matches("invalid parameter \"query\": ").to_owned());
     }
     let data = &json["data"];
-    let answer = answer(data["resultType"].as_str().unwrap_or_default(), &data["result"]);
+    let value = parse_value(data["resultType"].as_str().unwrap_or_default(), &data["result"]);
     let texts = |key: &str| {
         let list = json[key].as_array().into_iter().flatten();
         list.filter_map(|t| t.as_str().map(str::to_owned)).collect()
     };
-    Ok(Reply {
-        answer: answer.ok_or_else(|| format!("the answer is malformed: {data}"))?,
+    Ok(QueryResult {
+        value: value.ok_or_else(|| format!("malformed result: {data}"))?,
         warnings: texts("warnings"),
         infos: texts("infos"),
     })
 }
 
-fn answer(kind: &str, result: &Value) -> Option<Answer> {
+fn parse_value(kind: &str, result: &Value) -> Option<ResultValue> {
     Some(match kind {
-        "scalar" => Answer::Scalar(number(&result[1])?),
-        "string" => Answer::String(result[1].as_str()?.to_owned()),
+        "scalar" => ResultValue::Scalar(number(&result[1])?),
+        "string" => ResultValue::String(result[1].as_str()?.to_owned()),
         "vector" => {
             let one = |s: &Value| Some((labels(&s["metric"])?, points(s)?.pop()?.1));
-            Answer::Vector(result.as_array()?.iter().map(one).collect::<Option<_>>()?)
+            ResultValue::Vector(result.as_array()?.iter().map(one).collect::<Option<_>>()?)
         }
         "matrix" => {
             let one = |s: &Value| Some((labels(&s["metric"])?, points(s)?));
-            Answer::Matrix(result.as_array()?.iter().map(one).collect::<Option<_>>()?)
+            ResultValue::Matrix(result.as_array()?.iter().map(one).collect::<Option<_>>()?)
         }
         _ => return None,
     })
@@ -114,10 +114,10 @@ fn labels(json: &Value) -> Option<Labels> {
     Labels::from_pairs(pairs.collect::<Option<Vec<_>>>()?).ok()
 }
 
-/// The points of a series, by time.
+/// Returns the points of a series, sorted by timestamp.
 fn points(series: &Value) -> Option<Vec<(i64, Point)>> {
     let float = |v: &Value| number(v).map(Point::Float);
-    let histogram = |v: &Value| Shown::read(v).map(Point::Shown);
+    let histogram = |v: &Value| ApiHistogram::from_json(v).map(Point::ApiHistogram);
     let mut all = Vec::new();
     let mut add = |point: &Value, read: &dyn Fn(&Value) -> Option<Point>| -> Option<()> {
         all.push(((point[0].as_f64()? * 1000.0).round() as i64, read(&point[1])?));

@@ -1,4 +1,4 @@
-//! The series of a load.
+//! Converts a `load` command to series.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use varve_promql::parse::SequenceValue;
 use super::nhcb;
 use super::script::Load;
 
-/// The series that a load describes, each once.
+/// Returns the distinct series that a `load` command defines.
 pub(crate) fn series(load: &Load) -> Vec<Series> {
     let mut all: Vec<Series> = Vec::new();
-    for (i, described) in load.series.iter().enumerate() {
-        // Of a series that is described twice the later description counts.
-        if load.series[i + 1..].iter().any(|later| later.labels == described.labels) {
+    for (i, definition) in load.series.iter().enumerate() {
+        // If a series is defined twice, the later definition wins.
+        if load.series[i + 1..].iter().any(|later| later.labels == definition.labels) {
             continue;
         }
-        let mut s = Series { labels: described.labels.clone(), ..Series::default() };
-        for (i, v) in described.values.iter().enumerate() {
-            let time = i as i64 * load.gap;
-            let start = described.starts.get(i).copied().flatten().map_or(0, |d| time + d);
+        let mut s = Series { labels: definition.labels.clone(), ..Series::default() };
+        for (i, v) in definition.values.iter().enumerate() {
+            let time = i as i64 * load.interval;
+            let start = definition.starts.get(i).copied().flatten().map_or(0, |d| time + d);
             match v {
                 SequenceValue::Omitted => {}
                 SequenceValue::Float(v) => s.floats.push(time, *v, start),

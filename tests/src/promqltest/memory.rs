@@ -1,5 +1,5 @@
-//! The engine over lists of series. Histograms are given the reset hints that
-//! Prometheus' storage would give them.
+//! A backend that runs the engine over in-memory series. Histograms get the same reset hints as in
+//! Prometheus' storage.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use varve_model::rollup::Windows;
 use varve_model::{Counts, Error, Histogram, ResetHint, Series};
 use varve_promql::engine::{Cancel, Engine, Query};
 use varve_promql::source::{
-    Decoded, Estimate, MemoryBudget, OverBudget, Reservation, SelectRequest, Selection,
+    DecodedBatch, Estimate, MemoryBudget, OverBudget, Reservation, SelectRequest, Selection,
     SeriesBatch, SeriesSource,
 };
 
-use super::rolled::rolled;
-use super::{Place, Reply};
+use super::rollup::read_with_rollups;
+use super::{Backend, QueryResult};
 
-/// A budget without a limit, which counts.
+/// An unlimited memory budget that tracks usage.
 #[derive(Default)]
 struct Unlimited(std::sync::atomic::AtomicI64);
 
 impl Unlimited {
-    /// Bytes that were taken and not given back.
+    /// Returns the number of bytes that are currently reserved.
     fn in_use(&self) -> i64 {
         self.0.load(std::sync::atomic::Ordering::SeqCst)
     }
@@ -40,28 +40,28 @@ impl MemoryBudget for Unlimited {
     }
 }
 
-/// Series in lists, and the engine over them.
+/// A backend that stores series in memory and queries them with the engine.
 pub struct Memory {
     engine: Engine,
     store: Store,
 }
 
-/// Stored series.
+/// An in-memory series source.
 #[derive(Clone, Default)]
 struct Store {
     series: Arc<Vec<Series>>,
-    /// Whether rollups answer where they may.
+    /// Whether to serve rollups wherever the selection allows them.
     rolled_up: bool,
     budget: Arc<Unlimited>,
 }
 
 impl Memory {
-    /// Without series.
+    /// Creates an empty backend that serves raw samples.
     pub fn new() -> Self {
         Self { engine: Engine::new(super::options()), store: Store::default() }
     }
 
-    /// The same, with rollups wherever these may answer.
+    /// Creates an empty backend that serves rollups wherever the selection allows them.
     pub fn rolled_up() -> Self {
         let store = Store { rolled_up: true, ..Store::default() };
         Self { store, ..Self::new() }
@@ -74,7 +74,7 @@ impl Default for Memory {
     }
 }
 
-impl Place for Memory {
+impl Backend for Memory {
     fn clear(&mut self) {
         self.store = Store { rolled_up: self.store.rolled_up, ..Store::default() };
     }
@@ -84,12 +84,17 @@ impl Place for Memory {
         series.into_iter().for_each(|s| append(all, s));
     }
 
-    fn ask(&mut self, query: &Query) -> Result<Reply, String> {
+    fn evaluate(&mut self, query: &Query) -> Result<QueryResult, String> {
         let (source, budget) = (Arc::new(self.store.clone()), Arc::clone(&self.store.budget));
-        let answer = block_on(self.engine.run(query, source, budget, Cancel::default()));
-        let answer = answer.map(Reply::from).map_err(|e| e.to_string());
-        assert_eq!(self.store.budget.in_use(), 0, "memory is still charged after {}", query.text);
-        answer
+        let result = block_on(self.engine.run(query, source, budget, Cancel::default()));
+        let result = result.map(QueryResult::from).map_err(|e| e.to_string());
+        assert_eq!(
+            self.store.budget.in_use(),
+            0,
+            "memory is still reserved after query {}",
+            query.text
+        );
+        result
     }
 }
 
@@ -101,16 +106,20 @@ fn append(all: &mut Vec<Series>, new: Series) {
     let series = &mut all[at];
     let newest = series.floats.times.last().max(series.histograms.times.last()).copied();
     let oldest = new.floats.times.first().into_iter().chain(new.histograms.times.first()).min();
-    assert!(oldest > newest.as_ref(), "{}: samples are not newer than what is there", new.labels);
+    assert!(
+        oldest > newest.as_ref(),
+        "{}: loaded samples must be newer than the stored samples",
+        new.labels
+    );
     let Series { floats, histograms, .. } = new;
     for i in 0..histograms.len() {
         let mut h = (*histograms.values[i]).clone();
         let t = histograms.times[i];
         let earlier = |times: &[i64]| times[..times.partition_point(|x| *x < t)].last().copied();
         let last_float = earlier(&floats.times).max(series.floats.times.last().copied());
-        let run = series.histograms.times.last().copied() > last_float;
-        let before = series.histograms.values.last().filter(|_| run);
-        h.reset_hint = hint(before.map(|b| &**b), &h);
+        let follows_histogram = series.histograms.times.last().copied() > last_float;
+        let previous = series.histograms.values.last().filter(|_| follows_histogram);
+        h.reset_hint = hint(previous.map(|b| &**b), &h);
         series.histograms.push(t, Arc::new(h), histograms.start(i));
     }
     for i in 0..floats.len() {
@@ -118,40 +127,41 @@ fn append(all: &mut Vec<Series>, new: Series) {
     }
 }
 
-/// Within a run of histograms without a reset it is known that there was none.
-fn hint(before: Option<&Histogram>, now: &Histogram) -> ResetHint {
-    match (before, now.reset_hint) {
+/// Returns the reset hint that Prometheus' storage would assign to `current`. Only a histogram that
+/// continues a chunk is known not to be a reset.
+fn hint(previous: Option<&Histogram>, current: &Histogram) -> ResetHint {
+    match (previous, current.reset_hint) {
         (_, ResetHint::Gauge) => ResetHint::Gauge,
         (_, ResetHint::CounterReset) | (None, _) => ResetHint::Unknown,
         (Some(b), _) if b.reset_hint == ResetHint::Gauge || b.is_stale() => ResetHint::Unknown,
-        (Some(b), _) if continues(b, now) => ResetHint::NotCounterReset,
+        (Some(b), _) if continues(b, current) => ResetHint::NotCounterReset,
         _ => ResetHint::Unknown,
     }
 }
 
-/// Whether Prometheus would append to the same chunk.
-fn continues(before: &Histogram, now: &Histogram) -> bool {
-    if now.is_stale() {
+/// Returns whether Prometheus would append `current` to the chunk that contains `previous`.
+fn continues(previous: &Histogram, current: &Histogram) -> bool {
+    if current.is_stale() {
         return true;
     }
-    let layout = before.schema == now.schema
-        && before.zero_threshold == now.zero_threshold
-        && before.custom_bounds == now.custom_bounds;
-    let (old, new) = (buckets(before), buckets(now));
+    let layout = previous.schema == current.schema
+        && previous.zero_threshold == current.zero_threshold
+        && previous.custom_bounds == current.custom_bounds;
+    let (old, new) = (buckets(previous), buckets(current));
     let at = |all: &[(bool, i64, f64)], key: (bool, i64)| {
         all.iter().find(|b| (b.0, b.1) == key).map_or(0.0, |b| b.2)
     };
     layout
-        && now.count() >= before.count()
-        && now.zero_count() >= before.zero_count()
+        && current.count() >= previous.count()
+        && current.zero_count() >= previous.zero_count()
         && old.iter().all(|(negative, i, c)| at(&new, (*negative, *i)) >= *c)
 }
 
-/// The populated buckets: side, index, count.
+/// Returns the non-empty buckets as `(is_negative, index, count)`.
 pub(crate) fn buckets(h: &Histogram) -> Vec<(bool, i64, f64)> {
     let (positive, negative) = match &h.to_float().counts {
         Counts::Float { positive, negative, .. } => (positive.clone(), negative.clone()),
-        Counts::Int { .. } => unreachable!("float counts were asked for"),
+        Counts::Int { .. } => unreachable!("to_float returns float counts"),
     };
     let mut out = Vec::new();
     for (is_negative, spans, counts) in
@@ -177,41 +187,42 @@ impl SeriesSource for Store {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
         let series = Arc::clone(&self.series);
         let budget = Arc::clone(&request.budget);
-        let taken: Vec<(Series, Windows)> = series
+        let selected: Vec<(Series, Windows)> = series
             .iter()
             .filter(|s| {
                 request.selection.matchers.iter().all(|m| m.matches(s.labels.get(m.name())))
             })
             .map(|s| match self.rolled_up {
-                true => rolled(s, &request.selection),
-                false => (cut(s, &request), Windows::default()),
+                true => read_with_rollups(s, &request.selection),
+                false => (samples_in_range(s, &request), Windows::default()),
             })
             .filter(|(s, _)| !s.is_empty())
             .collect();
-        // Small batches, so that operators see more than one.
-        let batches: Vec<_> = taken
+        // Use small batches, so that operators must handle several.
+        let batches: Vec<_> = selected
             .chunks(3)
-            .map(|part| {
-                let bytes = part.iter().map(|(s, _)| s.memory()).sum();
-                let reserved = Reservation::new(&budget, bytes).expect("no limit");
-                let (series, windows) = part.iter().cloned().unzip();
-                Ok(SeriesBatch::later(move || Ok(Decoded { series, windows, reserved })))
+            .map(|batch| {
+                let bytes = batch.iter().map(|(s, _)| s.memory()).sum();
+                let reserved = Reservation::new(&budget, bytes).expect("the budget is unlimited");
+                let (series, windows) = batch.iter().cloned().unzip();
+                Ok(SeriesBatch::lazy(move || Ok(DecodedBatch { series, windows, reserved })))
             })
             .collect();
         futures::stream::iter(batches).boxed()
     }
 
     fn count(&self, _: Selection) -> BoxFuture<'static, Result<u64, Error>> {
-        unreachable!("scripts count nothing")
+        unreachable!("test scripts do not count series")
     }
 
     fn estimate(&self, _: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
-        unreachable!("scripts explain nothing")
+        unreachable!("test scripts do not explain queries")
     }
 }
 
-/// Only what was asked for, so that a request for too little is noticed.
-fn cut(s: &Series, request: &SelectRequest) -> Series {
+/// Returns only the samples in the requested range, so that tests fail if the engine requests too
+/// little.
+fn samples_in_range(s: &Series, request: &SelectRequest) -> Series {
     let mut out = Series { labels: s.labels.clone(), ..Series::default() };
     for i in (0..s.floats.len()).filter(|i| request.selection.range.contains(s.floats.times[*i])) {
         out.floats.push(s.floats.times[i], s.floats.values[i], s.floats.start(i));

@@ -1,57 +1,58 @@
-//! Prometheus' test scripts of the language, run against whatever keeps
-//! series and answers queries.
+//! Runs PromQL test scripts in Prometheus' format against any [`Backend`].
 //!
-//! ```text
-//! script.rs  text ─▶ commands           vary.rs     one query ─▶ those with the same answer
-//! load.rs    a load ─▶ series           check.rs    errors, warnings, infos
-//! run.rs     commands ─▶ report         compare.rs  values
-//! ```
+//! | File | Purpose |
+//! |---|---|
+//! | `script.rs` | Parses a script into commands |
+//! | `run.rs` | Executes the commands |
+//! | `load.rs` | Converts `load` commands to series |
+//! | `variations.rs` | Derives queries that must return the same result |
+//! | `check.rs` | Checks errors, warnings and infos |
+//! | `compare.rs` | Checks values |
 //!
-//! A [`Place`] keeps the series and answers: [`memory`] is the engine over
-//! lists, [`services`] the engine over a head or over shipped blocks, [`http`]
-//! the running binary. Source of the rules: Prometheus, promql/promqltest
-//! (README.md and test.go).
+//! The [`memory`] backend runs the engine over in-memory series, [`services`] runs it over a head
+//! or shipped blocks, and [`http`] uses the Varve binary. The script semantics follow Prometheus'
+//! promql/promqltest (README.md and test.go).
 
 pub mod http;
 pub mod memory;
 pub mod services;
 
-mod answer;
+mod api_histogram;
 mod check;
 mod compare;
 mod load;
 mod nhcb;
-mod rolled;
+mod result;
+mod rollup;
 mod run;
 mod script;
-mod shown;
-mod vary;
+mod variations;
 
 use std::path::{Path, PathBuf};
 
-pub use answer::{Answer, Point, Reply};
+pub use result::{Point, QueryResult, ResultValue};
 use varve_model::Series;
 use varve_promql::engine::{EngineOptions, Query};
 use varve_promql::parse;
 
 use crate::report::report;
 
-/// Where series are kept, and who answers.
-pub trait Place {
-    /// Forgets all series.
+/// A storage and query engine that test scripts run against.
+pub trait Backend {
+    /// Removes all series.
     fn clear(&mut self);
 
-    /// Keeps series. Their samples are newer than those kept before.
+    /// Stores series. Their samples must be newer than any samples already stored for them.
     fn load(&mut self, series: Vec<Series>);
 
-    /// Answers a query, or says why not.
+    /// Evaluates a query.
     ///
     /// # Errors
-    /// What Prometheus' engine would say.
-    fn ask(&mut self, query: &Query) -> Result<Reply, String>;
+    /// Returns the error message, worded as in Prometheus' engine.
+    fn evaluate(&mut self, query: &Query) -> Result<QueryResult, String>;
 }
 
-/// The engine as the scripts expect it.
+/// Returns the engine options that the scripts require.
 pub fn options() -> EngineOptions {
     EngineOptions {
         delayed_name_removal: true,
@@ -62,21 +63,20 @@ pub fn options() -> EngineOptions {
     }
 }
 
-/// The scripts of Prometheus (from the folder that `VARVE_PROMQLTEST_DIR`
-/// names; skipped loudly without it) and our own.
+/// Returns Varve's own scripts and, if Go is installed, Prometheus' conformance scripts.
 pub fn scripts() -> Vec<PathBuf> {
-    let mut all = in_folder(&Path::new(env!("CARGO_MANIFEST_DIR")).join("promqltest"));
-    match std::env::var_os("VARVE_PROMQLTEST_DIR") {
-        Some(dir) => all.extend(in_folder(Path::new(&dir))),
-        None => report("SKIPPED: VARVE_PROMQLTEST_DIR does not name a folder of test scripts"),
+    let mut all = scripts_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("promqltest"));
+    if let Some(dir) = varve_testkit::conformance::promql_scripts_dir() {
+        all.extend(scripts_in(&dir));
     }
     all
 }
 
-fn in_folder(dir: &Path) -> Vec<PathBuf> {
-    let list = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("read {}: {e}", dir.display()));
+fn scripts_in(dir: &Path) -> Vec<PathBuf> {
+    let list =
+        std::fs::read_dir(dir).unwrap_or_else(|e| panic!("failed to read {}: {e}", dir.display()));
     let mut files: Vec<PathBuf> = list
-        .map(|f| f.expect("the folder can be listed").path())
+        .map(|f| f.expect("read a directory entry").path())
         .filter(|f| f.extension().is_some_and(|e| e == "test"))
         .collect();
     files.sort();
@@ -84,18 +84,26 @@ fn in_folder(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Runs all scripts; panics unless every evaluation gives what its script
-/// expects.
-pub fn check(place: &mut dyn Place, what: &str) {
-    let (mut passed, mut wrong) = (0, Vec::new());
+/// Runs all scripts against `backend` and panics if any evaluation fails. `backend_name` labels the
+/// output.
+pub fn check(backend: &mut dyn Backend, backend_name: &str) {
+    let (mut passed, mut failures) = (0, Vec::new());
     for path in scripts() {
-        let name = path.file_name().expect("a file").to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(&path).expect("a script is text");
+        let name =
+            path.file_name().expect("the path has a file name").to_string_lossy().into_owned();
+        let text = std::fs::read_to_string(&path).expect("read the script");
         let commands = script::parse(&text).unwrap_or_else(|e| panic!("{name}: {e}"));
-        let outcome = run::run(place, &commands);
+        let outcome = run::run(backend, &commands);
         passed += outcome.passed;
-        wrong.extend(outcome.wrong.iter().map(|(line, why)| format!("{name}:{line}: {why}")));
+        failures.extend(
+            outcome.failures.iter().map(|(line, message)| format!("{name}:{line}: {message}")),
+        );
     }
-    report(format!("{what}: {passed} evaluations passed, {} did not", wrong.len()));
-    assert!(wrong.is_empty(), "{what}: {} failures:\n{}", wrong.len(), wrong.join("\n"));
+    report(format!("{backend_name}: {passed} evaluations passed, {} failed", failures.len()));
+    assert!(
+        failures.is_empty(),
+        "{backend_name}: {} failures:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
 }

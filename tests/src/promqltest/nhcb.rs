@@ -1,7 +1,7 @@
-//! `load_with_nhcb`: classic histograms stored as native ones with custom
-//! bounds, too.
+//! Implements `load_with_nhcb`, which also stores classic histograms as native histograms with
+//! custom buckets (NHCB).
 //!
-//! Source of the rules: Prometheus, util/convertnhcb.
+//! The conversion follows Prometheus' util/convertnhcb.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use varve_promql::parse::SequenceValue;
 use super::script::Load;
 
 #[derive(Default)]
-struct Classic {
-    /// Bounds and cumulative counts.
+struct ClassicHistogram {
+    /// Pairs of upper bound and cumulative count.
     buckets: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,
 }
 
-/// The native histograms of a load.
+/// Converts the classic histograms of a `load` command to native histograms.
 pub(crate) fn convert(load: &Load) -> Vec<(Labels, Vec<(i64, Histogram)>)> {
-    let mut all: BTreeMap<Labels, BTreeMap<i64, Classic>> = BTreeMap::new();
+    let mut all: BTreeMap<Labels, BTreeMap<i64, ClassicHistogram>> = BTreeMap::new();
     for s in &load.series {
         let name = s.labels.metric_name();
         let parts = ["_bucket", "_count", "_sum"]
@@ -36,7 +36,7 @@ pub(crate) fn convert(load: &Load) -> Vec<(Labels, Vec<(i64, Histogram)>)> {
         let times = all.entry(labels).or_default();
         for (i, v) in s.values.iter().enumerate() {
             let SequenceValue::Float(v) = v else { continue };
-            let classic = times.entry(i as i64 * load.gap).or_default();
+            let classic = times.entry(i as i64 * load.interval).or_default();
             match (suffix, &le) {
                 ("_bucket", Ok(le)) => classic.buckets.push((*le, *v)),
                 ("_count", _) => classic.count = Some(*v),
@@ -45,11 +45,13 @@ pub(crate) fn convert(load: &Load) -> Vec<(Labels, Vec<(i64, Histogram)>)> {
         }
     }
     all.into_iter()
-        .map(|(labels, times)| (labels, times.into_iter().map(|(t, c)| (t, native(c))).collect()))
+        .map(|(labels, times)| {
+            (labels, times.into_iter().map(|(t, c)| (t, to_native(c))).collect())
+        })
         .collect()
 }
 
-fn native(mut c: Classic) -> Histogram {
+fn to_native(mut c: ClassicHistogram) -> Histogram {
     c.buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
     c.buckets.dedup_by(|a, b| a.0 == b.0);
     let last = c.buckets.last().copied();
@@ -57,11 +59,11 @@ fn native(mut c: Classic) -> Histogram {
     if last.is_none_or(|b| b.0 != f64::INFINITY) {
         c.buckets.push((f64::INFINITY, count));
     }
-    let mut before = 0.0;
+    let mut previous = 0.0;
     let mut positive = Vec::new();
     for (_, cumulative) in &c.buckets {
-        positive.push(cumulative - before);
-        before = *cumulative;
+        positive.push(cumulative - previous);
+        previous = *cumulative;
     }
     let bounds = c.buckets.iter().map(|b| b.0).filter(|b| b.is_finite());
     Histogram {

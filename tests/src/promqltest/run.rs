@@ -1,90 +1,102 @@
-//! Runs the commands of a script.
+//! Executes the commands of a test script.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use varve_promql::engine::Query;
 
-use super::answer::{Answer, Reply};
-use super::compare::{Times, compare, sorted};
-use super::script::{Command, Eval, When};
-use super::vary::variations;
-use super::{Place, check, load};
+use super::compare::{Times, check_sorted, compare};
+use super::result::{QueryResult, ResultValue};
+use super::script::{Command, Eval, EvalTime};
+use super::variations::variations;
+use super::{Backend, check, load};
 
-/// What became of the evaluations of a script.
+/// The results of a script's evaluations.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) passed: usize,
-    /// By line: what was wrong.
-    pub(crate) wrong: Vec<(usize, String)>,
+    /// The line number and error message of each failed evaluation.
+    pub(crate) failures: Vec<(usize, String)>,
 }
 
-/// Runs a script.
-pub(crate) fn run(place: &mut dyn Place, commands: &[Command]) -> Outcome {
+/// Clears the backend and executes the commands in order.
+pub(crate) fn run(backend: &mut dyn Backend, commands: &[Command]) -> Outcome {
     let mut outcome = Outcome::default();
-    place.clear();
+    backend.clear();
     for command in commands {
         match command {
-            Command::Clear => place.clear(),
-            Command::Load(l) => place.load(load::series(l)),
-            Command::Eval(e) => match catch_unwind(AssertUnwindSafe(|| eval(place, e))) {
+            Command::Clear => backend.clear(),
+            Command::Load(l) => backend.load(load::series(l)),
+            Command::Eval(e) => match catch_unwind(AssertUnwindSafe(|| eval(backend, e))) {
                 Ok(Ok(())) => outcome.passed += 1,
-                Ok(Err(why)) => outcome.wrong.push((e.line, why)),
-                Err(_) => outcome.wrong.push((e.line, format!("panicked: {}", e.expr))),
+                Ok(Err(message)) => outcome.failures.push((e.line, message)),
+                Err(_) => outcome.failures.push((e.line, format!("panicked: {}", e.expr))),
             },
         }
     }
     outcome
 }
 
-fn eval(place: &mut dyn Place, e: &Eval) -> Result<(), String> {
-    match e.when {
-        When::Range { start, end, step } => {
+fn eval(backend: &mut dyn Backend, e: &Eval) -> Result<(), String> {
+    match e.time {
+        EvalTime::Range { start, end, step } => {
             let query = Query::range(&e.expr, start, end, step);
-            let Some(reply) = reply(place, e, &query)? else { return Ok(()) };
-            compare(e, &reply.answer, &Times { start, step })
+            let Some(result) = evaluate_and_check(backend, e, &query)? else { return Ok(()) };
+            compare(e, &result.value, &Times { start, step })
                 .map_err(|w| format!("{}: {w}", e.expr))
         }
-        When::Instant(time) => {
+        EvalTime::Instant(time) => {
             variations(&e.expr, time).into_iter().try_for_each(|(expr, time)| {
-                instant(place, e, &expr, time).map_err(|w| format!("{expr} at {time}: {w}"))
+                instant(backend, e, &expr, time).map_err(|w| format!("{expr} at {time}: {w}"))
             })
         }
     }
 }
 
-/// The reply, or nothing when the query fails as expected.
-fn reply(place: &mut dyn Place, e: &Eval, query: &Query) -> Result<Option<Reply>, String> {
-    match place.ask(query) {
+/// Evaluates the query and checks its error or annotations. Returns `None` if it fails as expected.
+fn evaluate_and_check(
+    backend: &mut dyn Backend,
+    e: &Eval,
+    query: &Query,
+) -> Result<Option<QueryResult>, String> {
+    match backend.evaluate(query) {
         Err(message) => check::failure(e, &message).map(|()| None),
-        Ok(_) if e.fail => Err("expected a failure".to_owned()),
-        Ok(reply) => check::annotations(e, &reply).map(|()| Some(reply)),
+        Ok(_) if e.fail => Err("expected the query to fail".to_owned()),
+        Ok(result) => check::annotations(e, &result).map(|()| Some(result)),
     }
 }
 
-fn instant(place: &mut dyn Place, e: &Eval, expr: &str, time: i64) -> Result<(), String> {
-    let Some(reply) = reply(place, e, &Query::instant(expr, time))? else { return Ok(()) };
+fn instant(backend: &mut dyn Backend, e: &Eval, expr: &str, time: i64) -> Result<(), String> {
+    let Some(result) = evaluate_and_check(backend, e, &Query::instant(expr, time))? else {
+        return Ok(());
+    };
     let (start, _, step) = e.matrix.unwrap_or((time, time, 1));
-    compare(e, &reply.answer, &Times { start, step })?;
-    let context = ["start()", "end()", "range()", "step()"].iter().any(|f| expr.contains(f));
-    let ranges = matches!(reply.answer, Answer::Vector(_) | Answer::Scalar(_));
-    if !ranges || context {
+    compare(e, &result.value, &Times { start, step })?;
+    let uses_query_range =
+        ["start()", "end()", "range()", "step()"].iter().any(|f| expr.contains(f));
+    let supports_range_query =
+        matches!(result.value, ResultValue::Vector(_) | ResultValue::Scalar(_));
+    if !supports_range_query || uses_query_range {
         return Ok(());
     }
-    // The middle step of a range query has to be the same.
+    // The middle step of a range query must equal the instant result.
     let minute = 60_000;
-    let ranged = place
-        .ask(&Query::range(expr, time - minute, time + minute, minute))
+    let range_result = backend
+        .evaluate(&Query::range(expr, time - minute, time + minute, minute))
         .map_err(|e| format!("in range mode: {e}"))?;
-    sorted(&ranged.answer)?;
+    check_sorted(&range_result.value)?;
     if e.ordered {
         return Ok(());
     }
-    let answer = match (reply.answer, ranged.answer.at(time)) {
-        (Answer::Scalar(_), Answer::Vector(all)) => match all.as_slice() {
-            [(_, super::Point::Float(v))] => Answer::Scalar(*v),
-            other => return Err(format!("in range mode: a scalar became {other:?}")),
+    let value = match (result.value, range_result.value.at(time)) {
+        (ResultValue::Scalar(_), ResultValue::Vector(all)) => match all.as_slice() {
+            [(_, super::Point::Float(v))] => ResultValue::Scalar(*v),
+            other => {
+                return Err(format!(
+                    "in range mode: expected a single float for a scalar, got {other:?}"
+                ));
+            }
         },
-        (_, answer) => answer,
+        (_, value) => value,
     };
-    compare(e, &answer, &Times { start: time, step: 1 }).map_err(|w| format!("in range mode: {w}"))
+    compare(e, &value, &Times { start: time, step: 1 }).map_err(|w| format!("in range mode: {w}"))
 }

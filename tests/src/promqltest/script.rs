@@ -1,28 +1,28 @@
-//! The language of the scripts: `clear`, `load`, `eval`, and what they expect.
+//! Parses test scripts: the `clear`, `load` and `eval` commands and their expectations.
 //!
-//! Source of the rules: Prometheus, promql/promqltest (README.md and test.go).
+//! The syntax follows Prometheus' promql/promqltest (README.md and test.go).
 
 use regex::Regex;
 use varve_model::Labels;
 use varve_promql::parse::{SequenceValue, parse_duration, parse_series_desc};
 
-/// One command.
+/// A script command.
 pub(crate) enum Command {
     Clear,
     Load(Load),
     Eval(Box<Eval>),
 }
 
-/// Series that are stored.
+/// A `load` command, which stores series.
 pub(crate) struct Load {
-    /// Milliseconds between samples.
-    pub(crate) gap: i64,
-    /// Whether classic histograms are also stored as native ones.
+    /// The interval between samples, in milliseconds.
+    pub(crate) interval: i64,
+    /// Whether classic histograms are also stored as native histograms.
     pub(crate) with_nhcb: bool,
     pub(crate) series: Vec<LoadedSeries>,
 }
 
-/// One series of a load.
+/// One series of a `load` command.
 pub(crate) struct LoadedSeries {
     pub(crate) labels: Labels,
     pub(crate) values: Vec<SequenceValue>,
@@ -30,21 +30,21 @@ pub(crate) struct LoadedSeries {
     pub(crate) starts: Vec<Option<i64>>,
 }
 
-/// When a query is evaluated.
+/// The evaluation time or range of a query, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum When {
+pub(crate) enum EvalTime {
     Instant(i64),
     Range { start: i64, end: i64, step: i64 },
 }
 
-/// A query and what is expected of it.
+/// An `eval` command: a query and its expectations.
 pub(crate) struct Eval {
     pub(crate) line: usize,
     pub(crate) expr: String,
-    pub(crate) when: When,
+    pub(crate) time: EvalTime,
     pub(crate) ordered: bool,
     pub(crate) fail: bool,
-    /// At least one is expected, whichever.
+    /// Whether at least one warning is expected, regardless of its text.
     pub(crate) warn: bool,
     pub(crate) info: bool,
     pub(crate) fail_pattern: Option<Pattern>,
@@ -53,18 +53,18 @@ pub(crate) struct Eval {
     pub(crate) no_warn: bool,
     pub(crate) no_info: bool,
     pub(crate) expected: Expected,
-    /// Set by `expect range vector`: the times of the values.
+    /// The start, end and step of the expected values, set by `expect range vector`.
     pub(crate) matrix: Option<(i64, i64, i64)>,
 }
 
-/// The expected answer.
+/// The expected result of a query.
 pub(crate) enum Expected {
     Scalar(f64),
     String(String),
     Series(Vec<(Labels, Vec<SequenceValue>)>),
 }
 
-/// An expected text.
+/// A pattern for an expected error or annotation.
 pub(crate) enum Pattern {
     Any,
     Exact(String),
@@ -72,7 +72,7 @@ pub(crate) enum Pattern {
 }
 
 impl Pattern {
-    pub(crate) fn holds(&self, text: &str) -> bool {
+    pub(crate) fn is_match(&self, text: &str) -> bool {
         match self {
             Self::Any => true,
             Self::Exact(t) => t == text,
@@ -92,10 +92,10 @@ impl std::fmt::Display for Pattern {
 }
 
 fn regex(pattern: &str) -> Regex {
-    Regex::new(pattern).expect("a valid pattern")
+    Regex::new(pattern).expect("compile the regex")
 }
 
-/// Reads a script.
+/// Parses a script. Errors include the line number.
 pub(crate) fn parse(text: &str) -> Result<Vec<Command>, String> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).map(|l| if l.starts_with('#') { "" } else { l }).collect();
@@ -131,9 +131,9 @@ fn duration(text: &str) -> Result<i64, String> {
 
 fn load(line: &str, body: &[&str]) -> Result<Load, String> {
     let parts = regex(r"^load(?:_(with_nhcb))?\s+(.+?)$").captures(line);
-    let parts = parts.ok_or("load needs a step")?;
+    let parts = parts.ok_or("load requires an interval")?;
     let mut load =
-        Load { gap: duration(&parts[2])?, with_nhcb: parts.get(1).is_some(), series: vec![] };
+        Load { interval: duration(&parts[2])?, with_nhcb: parts.get(1).is_some(), series: vec![] };
     let mut starts: Option<(Labels, Vec<Option<i64>>)> = None;
     for line in body {
         let head = line.split([' ', '\t']).next().unwrap_or("");
@@ -144,8 +144,17 @@ fn load(line: &str, body: &[&str]) -> Result<Load, String> {
         }
         let (labels, values) = series(line)?;
         let starts = match starts.take() {
-            Some((of, starts)) if of == labels && starts.len() == values.len() => starts,
-            Some(_) => return Err("@st does not fit the line after it".to_owned()),
+            Some((start_labels, starts))
+                if start_labels == labels && starts.len() == values.len() =>
+            {
+                starts
+            }
+            Some(_) => {
+                return Err(
+                    "@st line must have the same labels and number of values as the next line"
+                        .to_owned(),
+                );
+            }
             None => Vec::new(),
         };
         load.series.push(LoadedSeries { labels, values, starts });
@@ -157,18 +166,20 @@ fn series(line: &str) -> Result<(Labels, Vec<SequenceValue>), String> {
     parse_series_desc(line).map_err(|e| format!("{line}: {e}"))
 }
 
-/// `_`, `_x3`, `-1m`, `-1mx3`, `-1m+10sx3`
+/// Parses a sequence of start timestamp offsets, such as `_`, `_x3`, `-1m`, `-1mx3` or `-1m+10sx3`.
 fn start_sequence(text: &str) -> Result<Vec<Option<i64>>, String> {
     let pattern = regex(r"^([+-]?)(\d+[a-w]*)(?:([+-])(\d+[a-w]*))?(?:x(\d+))?$");
     let mut out = Vec::new();
     for item in text.split_whitespace() {
         if let Some(times) = item.strip_prefix('_') {
             let n = times.strip_prefix('x').map_or(Ok(1), str::parse);
-            let n: usize = n.map_err(|_| format!("{item:?} is not a start"))?;
+            let n: usize = n.map_err(|_| format!("invalid start timestamp offset {item:?}"))?;
             out.extend(std::iter::repeat_n(None, n));
             continue;
         }
-        let parts = pattern.captures(item).ok_or_else(|| format!("{item:?} is not a start"))?;
+        let parts = pattern
+            .captures(item)
+            .ok_or_else(|| format!("invalid start timestamp offset {item:?}"))?;
         let signed =
             |sign: &str, text: &str| duration(text).map(|d| if sign == "-" { -d } else { d });
         let base = signed(&parts[1], &parts[2])?;
@@ -182,27 +193,27 @@ fn start_sequence(text: &str) -> Result<Vec<Option<i64>>, String> {
     Ok(out)
 }
 
-/// Returns the evaluation and how many lines of the body belong to it.
+/// Parses an `eval` command. Also returns the number of `body` lines that it consumed.
 fn eval(line: &str, number: usize, body: &[&str]) -> Result<(Eval, usize), String> {
     let instant = regex(r"^eval(?:_(fail|warn|ordered|info))?\s+instant\s+(?:at\s+(.+?))?\s+(.+)$");
     let range = regex(
         r"^eval(?:_(fail|warn|info))?\s+range\s+from\s+(.+)\s+to\s+(.+)\s+step\s+(.+?)\s+(.+)$",
     );
-    let (modifier, expr, when) = if let Some(p) = instant.captures(line) {
+    let (modifier, expr, time) = if let Some(p) = instant.captures(line) {
         let at = p.get(2).map_or(Ok(0), |at| duration(at.as_str()))?;
-        (p.get(1).map(|m| m.as_str().to_owned()), p[3].to_owned(), When::Instant(at))
+        (p.get(1).map(|m| m.as_str().to_owned()), p[3].to_owned(), EvalTime::Instant(at))
     } else if let Some(p) = range.captures(line) {
         let (start, end, step) = (duration(&p[2])?, duration(&p[3])?, duration(&p[4])?);
-        let when = When::Range { start, end, step };
-        (p.get(1).map(|m| m.as_str().to_owned()), p[5].to_owned(), when)
+        let time = EvalTime::Range { start, end, step };
+        (p.get(1).map(|m| m.as_str().to_owned()), p[5].to_owned(), time)
     } else {
-        return Err("eval is neither instant nor range".to_owned());
+        return Err("expected `eval instant` or `eval range`".to_owned());
     };
     let modifier = modifier.unwrap_or_default();
     let mut eval = Eval {
         line: number,
         expr,
-        when,
+        time,
         ordered: modifier == "ordered",
         fail: modifier == "fail",
         warn: modifier == "warn",
@@ -228,19 +239,19 @@ fn eval(line: &str, number: usize, body: &[&str]) -> Result<(Eval, usize), Strin
         }
         if let Some(times) = line.strip_prefix("expect range vector") {
             let p = regex(r"^\s+from\s+(.+)\s+to\s+(.+)\s+step\s+(.+)$").captures(times);
-            let p = p.ok_or("expect range vector needs times")?;
+            let p = p.ok_or("`expect range vector` requires `from`, `to` and `step`")?;
             eval.matrix = Some((duration(&p[1])?, duration(&p[2])?, duration(&p[3])?));
         } else if let Some(text) = line.strip_prefix("expect string ") {
             eval.expected = Expected::String(unquote(text)?);
         } else if line.split(' ').next() == Some("expect") {
             expect(line, &mut eval)?;
-        } else if let Some(v) = number_of(line) {
+        } else if let Some(v) = parse_number(line) {
             eval.expected = Expected::Scalar(v);
             return Ok((eval, i + 1));
         } else {
-            let described = series(line)?;
+            let parsed = series(line)?;
             if let Expected::Series(all) = &mut eval.expected {
-                all.push(described);
+                all.push(parsed);
             }
         }
     }
@@ -250,7 +261,7 @@ fn eval(line: &str, number: usize, body: &[&str]) -> Result<(Eval, usize), Strin
 fn expect(line: &str, eval: &mut Eval) -> Result<(), String> {
     let pattern =
         regex(r"^expect\s+(ordered|fail|warn|no_warn|info|no_info)(?:\s+(regex|msg):(.+))?$");
-    let p = pattern.captures(line).ok_or_else(|| format!("{line:?} is not understood"))?;
+    let p = pattern.captures(line).ok_or_else(|| format!("invalid expectation {line:?}"))?;
     let text = match (p.get(2).map(|m| m.as_str()), p.get(3).map(|m| m.as_str().trim())) {
         (Some("msg"), Some(t)) => Pattern::Exact(t.to_owned()),
         (Some(_), Some(t)) => Pattern::Matches(regex(t)),
@@ -270,8 +281,8 @@ fn expect(line: &str, eval: &mut Eval) -> Result<(), String> {
     Ok(())
 }
 
-/// Go's `ParseInt` with base 0, or `ParseFloat`.
-fn number_of(text: &str) -> Option<f64> {
+/// Parses a decimal or hexadecimal number, like Go's `ParseInt` with base 0 or `ParseFloat`.
+fn parse_number(text: &str) -> Option<f64> {
     let hex = text.strip_prefix("0x").and_then(|t| i64::from_str_radix(t, 16).ok());
     hex.map(|v| v as f64).or_else(|| text.parse().ok())
 }

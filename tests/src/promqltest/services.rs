@@ -1,6 +1,5 @@
-//! The engine over Varve's own roles in this process: an ingester and a
-//! store-gateway, reached as a querier reaches them. A fresh tenant stands for
-//! a fresh storage.
+//! A backend that runs the engine over an in-process ingester and store-gateway, using the
+//! querier's read path. It clears the storage by switching to a new tenant.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,15 +26,15 @@ use varve_wire::v1;
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::store_server::StoreServer;
 
-use super::{Place, Reply};
+use super::{Backend, QueryResult};
 
-/// Never, for what happens only when it is asked for.
+/// An interval long enough to disable a periodic task, so that it runs only on request.
 const NEVER: HumanDuration = HumanDuration::from_secs(365 * 24 * 3600);
 
-/// How long what a failed query had begun may hold its memory.
-const MEMORY_BACK: Duration = Duration::from_secs(1);
+/// The maximum time for a failed query's pending reads to release their memory.
+const MEMORY_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An ingester, a store-gateway and a reader of both.
+/// A backend that consists of an ingester, a store-gateway and a reader that queries both.
 pub struct Services {
     runtime: Runtime,
     engine: Engine,
@@ -45,19 +44,19 @@ pub struct Services {
     registry: Registry,
     shutdown: Shutdown,
     tenants: usize,
-    /// Whether samples are shipped before they are asked for.
+    /// Whether samples are shipped before they are queried.
     ship: bool,
     unshipped: bool,
     _dir: TempDir,
 }
 
 impl Services {
-    /// Answers from the head.
+    /// Creates a backend that serves queries from the head.
     pub fn head() -> Self {
         Self::start(false)
     }
 
-    /// Answers from shipped blocks; nothing is left in the head.
+    /// Creates a backend that serves queries from shipped blocks, with no samples left in the head.
     pub fn blocks() -> Self {
         Self::start(true)
     }
@@ -68,9 +67,9 @@ impl Services {
             .enable_all()
             .build()
             .expect("build a runtime");
-        let dir = tempfile::tempdir().expect("make a folder");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let (registry, shutdown) = (Registry::new(), Shutdown::new());
-        let (reader, pool, heads) = runtime.block_on(roles(&dir, &registry, &shutdown));
+        let (reader, pool, heads) = runtime.block_on(start_roles(&dir, &registry, &shutdown));
         let engine = Engine::new(super::options());
         let (tenants, unshipped) = (0, false);
         Self {
@@ -88,12 +87,12 @@ impl Services {
         }
     }
 
-    /// Series that the ingester and the store-gateway have sent so far.
+    /// Returns the number of series sent so far by the ingester and by the store-gateway.
     pub fn series_sent(&self) -> (u64, u64) {
         let counter = |name: &str| {
             let families = self.registry.gather();
             let family = families.iter().find(|f| f.name() == name);
-            let family = family.unwrap_or_else(|| panic!("there is no metric {name}"));
+            let family = family.unwrap_or_else(|| panic!("metric {name} is not registered"));
             family.get_metric().iter().map(|m| m.get_counter().get_value()).sum::<f64>() as u64
         };
         (
@@ -103,19 +102,20 @@ impl Services {
     }
 
     fn tenant(&self) -> TenantId {
-        TenantId::new(&format!("script-{}", self.tenants)).expect("is a name")
+        TenantId::new(&format!("script-{}", self.tenants)).expect("valid tenant ID")
     }
 
     fn ingester(&self) -> IngestClient<varve_cluster::Channel> {
-        // A channel that is made starts a task.
-        let _inside = self.runtime.enter();
-        let channel = self.pool.channel(&Address::Local).expect("is an address");
+        // Creating a channel spawns a task, which requires a runtime context.
+        let _guard = self.runtime.enter();
+        let channel = self.pool.channel(&Address::Local).expect("create a channel");
         IngestClient::new(channel).max_encoding_message_size(MAX_MESSAGE)
     }
 }
 
-/// Starts the roles over a bucket in memory; returns the way to them.
-async fn roles(
+/// Starts the roles with an in-memory bucket. Returns a reader, the connection pool and the
+/// ingester.
+async fn start_roles(
     dir: &TempDir,
     registry: &Registry,
     shutdown: &Shutdown,
@@ -142,7 +142,7 @@ async fn roles(
     let config = varve_ingester::Config {
         seal_interval: NEVER,
         ship_check_interval: NEVER,
-        hold: HumanDuration::from_secs(0),
+        shipped_retention: HumanDuration::from_secs(0),
         ..Default::default()
     };
     let ingester = varve_ingester::start(config, deps).await.expect("start an ingester");
@@ -151,9 +151,9 @@ async fn roles(
     let gateway = varve_store_gateway::start(&Default::default(), cache, registry);
     let gateway = gateway.expect("start a store-gateway");
 
-    // The process' own network has one listener, so the gateway has a socket.
+    // The in-process network supports only one listener, so the store-gateway uses a TCP socket.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen on loopback");
-    let address = listener.local_addr().expect("has an address").to_string();
+    let address = listener.local_addr().expect("get the local address").to_string();
     let mut ingest = Routes::builder();
     ingest.add_service(ingester.ingest).add_service(ingester.store);
     let gateway = StoreServer::new(gateway).max_encoding_message_size(MAX_MESSAGE);
@@ -166,14 +166,14 @@ async fn roles(
         shutdown.register(0, "store"),
     ));
 
-    let gateway = address.parse().expect("is an address");
+    let gateway = address.parse().expect("parse the address");
     let topology = Arc::new(Topology::fixed([(Address::Local, vec![0])], [gateway]));
     let metrics = varve_query::Metrics::new(registry).expect("register metrics");
-    let (config, way) = (QueryConfig::default(), Arc::clone(&pool));
-    (Reader::new(config, watch::channel(topology).1, way, catalog, metrics), pool, heads)
+    let (config, reader_pool) = (QueryConfig::default(), Arc::clone(&pool));
+    (Reader::new(config, watch::channel(topology).1, reader_pool, catalog, metrics), pool, heads)
 }
 
-impl Place for Services {
+impl Backend for Services {
     fn clear(&mut self) {
         self.tenants += 1;
     }
@@ -198,31 +198,36 @@ impl Place for Services {
             tenant: self.tenant().to_string(),
             ..Default::default()
         };
-        let answer = self.runtime.block_on(self.ingester().append(request));
-        let answer = answer.expect("append").into_inner();
-        assert!(answer.refusals.is_empty(), "{:?}", answer.refusals);
+        let response = self.runtime.block_on(self.ingester().append(request));
+        let response = response.expect("append").into_inner();
+        assert!(response.refusals.is_empty(), "{:?}", response.refusals);
         self.unshipped = true;
     }
 
-    fn ask(&mut self, query: &Query) -> Result<Reply, String> {
+    fn evaluate(&mut self, query: &Query) -> Result<QueryResult, String> {
         if self.ship && std::mem::take(&mut self.unshipped) {
             let shipped = self.runtime.block_on(self.ingester().ship(v1::ShipRequest::default()));
             shipped.expect("ship");
-            // A seal lets go of what has shipped.
+            // Sealing releases the shipped samples from the head.
             self.runtime.block_on(self.heads.seal_all());
         }
         let session = self.reader.session(self.tenant());
         let (source, budget) = (session.source(), session.budget());
-        let answer = self.engine.run(query, source, budget, Cancel::default());
-        let answer = self.runtime.block_on(answer).map(Reply::from).map_err(|e| e.to_string());
+        let result = self.engine.run(query, source, budget, Cancel::default());
+        let result =
+            self.runtime.block_on(result).map(QueryResult::from).map_err(|e| e.to_string());
         drop(session);
-        // What a failed query had begun to read ends a little later.
-        let until = Instant::now() + MEMORY_BACK;
+        // Reads that a failed query started may finish slightly later.
+        let deadline = Instant::now() + MEMORY_RELEASE_TIMEOUT;
         while self.reader.memory_used() > 0 {
-            assert!(Instant::now() < until, "memory is still charged after {}", query.text);
+            assert!(
+                Instant::now() < deadline,
+                "memory is still reserved after query {}",
+                query.text
+            );
             self.runtime.block_on(tokio::time::sleep(Duration::from_millis(1)));
         }
-        answer
+        result
     }
 }
 

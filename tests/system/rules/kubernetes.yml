@@ -1,5 +1,5 @@
-# Rules of the kinds that watch a Kubernetes cluster: shares of nodes and pods, quantiles,
-# joins, absence, and alerts that build on recorded series. None knows a label "cluster".
+# Typical Kubernetes monitoring rules: node and pod utilization ratios, quantiles, joins, absent
+# series, and alerts that depend on recorded series. No rule refers to the "cluster" label.
 groups:
 - name: nodes
   rules:

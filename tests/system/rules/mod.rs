@@ -1,7 +1,7 @@
-//! Rules: what they write, held against Prometheus' own rule manager, and whom they tell.
+//! Tests for the ruler: backfill, restarts, problem reporting and rule uploads.
 
-mod history;
+mod backfill;
+mod cluster_status;
+mod generator;
 mod restarts;
-mod troubles;
 mod uploads;
-mod world;

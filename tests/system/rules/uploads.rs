@@ -1,4 +1,4 @@
-//! Rules that are uploaded as to Mimir.
+//! Tests rule uploads through the Mimir-compatible ruler API.
 
 use varve_tests::http::{self, Response};
 use varve_tests::varve::Varve;
@@ -7,12 +7,12 @@ use crate::BINARY;
 
 fn call(varve: &Varve, method: &str, path: &str, body: &str) -> Response {
     let url = varve.url(&format!("/prometheus/config/v1/rules{path}"));
-    let method = method.parse().expect("a method");
+    let method = method.parse().expect("parse the HTTP method");
     let request = http::client().request(method, url).header("X-Scope-OrgID", "team-a");
     http::send(request.body(body.to_owned()))
 }
 
-/// A group whose expressions would not survive being printed anew.
+/// A rule group whose expressions would change if they were parsed and reformatted.
 const GROUP: &str = r#"name: my group
 interval: 2m
 rules:
@@ -32,31 +32,31 @@ rules:
 "#;
 
 #[test]
-fn uploaded_rules_come_back_as_they_were_and_are_in_force() {
-    let dir = tempfile::tempdir().expect("make a folder");
+fn uploaded_rules_are_returned_verbatim_and_evaluated() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
     assert_eq!(call(&varve, "GET", "", "").status, 404);
-    let answer = call(&varve, "POST", "/ns%2Fone", GROUP);
-    assert_eq!(answer.status, 202, "{}", answer.body);
-    for (body, part) in [
+    let response = call(&varve, "POST", "/ns%2Fone", GROUP);
+    assert_eq!(response.status, 202, "{}", response.body);
+    for (body, expected_error) in [
         ("name: g\nrules:\n- record: a\n  expr: sum(\n", "could not parse expression"),
         ("name: g\nrules:\n- record: a\n  exprr: a\n", "exprr"),
         ("name: g\nrules:\n- alert: a\n  expr: a\n  annotations: {a: '{{ nofunc }}'}\n", "nofunc"),
-        ("rules: []\n", "no name"),
+        ("rules: []\n", "group name must not be empty"),
     ] {
-        let answer = call(&varve, "POST", "/other", body);
-        assert_eq!(answer.status, 400, "{body}: {}", answer.body);
-        assert!(answer.body.contains(part), "{}", answer.body);
+        let response = call(&varve, "POST", "/other", body);
+        assert_eq!(response.status, 400, "{body}: {}", response.body);
+        assert!(response.body.contains(expected_error), "{}", response.body);
     }
 
     let expressions = |yaml: &str| -> Vec<String> {
-        let read: serde_json::Value = varve_runtime::config::parse(yaml).expect("YAML");
-        let groups = match read.get("rules") {
-            Some(_) => vec![read.clone()],
-            None => read["ns/one"].as_array().expect("a namespace").clone(),
+        let parsed: serde_json::Value = varve_runtime::config::parse(yaml).expect("YAML");
+        let groups = match parsed.get("rules") {
+            Some(_) => vec![parsed.clone()],
+            None => parsed["ns/one"].as_array().expect("the namespace is an array").clone(),
         };
         let rules = groups.iter().flat_map(|group| group["rules"].as_array().expect("rules"));
-        rules.map(|rule| rule["expr"].as_str().expect("a text").to_owned()).collect()
+        rules.map(|rule| rule["expr"].as_str().expect("expr is a string").to_owned()).collect()
     };
     let sent = expressions(GROUP);
     for restarted in [false, true] {
@@ -65,8 +65,12 @@ fn uploaded_rules_come_back_as_they_were_and_are_in_force() {
             varve.start();
         }
         for path in ["", "/ns%2Fone", "/ns%2Fone/my%20group"] {
-            let answer = call(&varve, "GET", path, "");
-            assert_eq!((answer.status, expressions(&answer.body)), (200, sent.clone()), "{path}");
+            let response = call(&varve, "GET", path, "");
+            assert_eq!(
+                (response.status, expressions(&response.body)),
+                (200, sent.clone()),
+                "{path}"
+            );
         }
         varve_tests::process::wait_for(
             "the group is evaluated",
@@ -81,8 +85,8 @@ fn uploaded_rules_come_back_as_they_were_and_are_in_force() {
         );
     }
 
-    let answer = call(&varve, "DELETE", "/ns%2Fone/my%20group", "");
-    assert_eq!(answer.status, 202, "{}", answer.body);
+    let response = call(&varve, "DELETE", "/ns%2Fone/my%20group", "");
+    assert_eq!(response.status, 202, "{}", response.body);
     assert_eq!(call(&varve, "DELETE", "/ns%2Fone", "").status, 404);
     assert_eq!(call(&varve, "GET", "", "").status, 404);
 }

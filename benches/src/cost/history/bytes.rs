@@ -1,41 +1,41 @@
-//! Bytes of raw samples beside the others', and of rollups beside raw samples.
+//! Compares the size of raw samples between servers, and the size of rollups with raw samples.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use serde_json::Value;
 
-use super::Shape;
-use super::compactors::rolled;
-use super::data::Data;
-use super::fill::{filled, setup};
-use super::page::{Section, cells};
-use crate::cost::bench::{Bench, say};
-use crate::cost::process::folder_bytes;
+use super::Params;
+use super::compactors::compacted_setup;
+use super::dataset::Dataset;
+use super::populate::{populate, setup};
+use super::report::{Section, cells};
+use crate::cost::bench::{Bench, log_progress};
+use crate::cost::process::dir_size;
 use crate::cost::server::{Kind, Server};
 
-/// The file of a rollup that few queries read.
-const SUMS: &str = "sums.parquet";
+/// The rollup file that only a few queries read. Its size is reported separately.
+const SUMS_FILE: &str = "sums.parquet";
 
-pub(super) fn ask(bench: &Bench, shape: &Shape) -> io::Result<Vec<Section>> {
-    let month = shape.month(shape.shipped().series);
-    Ok(vec![raw(bench, shape)?, rollups(bench, &[shape.shipped(), month])?])
+pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
+    let month = params.month(params.shipped().series);
+    Ok(vec![raw(bench, params)?, rollups(bench, &[params.shipped(), month])?])
 }
 
-fn raw(bench: &Bench, shape: &Shape) -> io::Result<Section> {
+fn raw(bench: &Bench, params: &Params) -> io::Result<Section> {
     let mut rows = Vec::new();
-    for series in &shape.series {
-        let data = shape.month(*series);
+    for series in &params.series {
+        let data = params.month(*series);
         let samples = data.blocks(bench)?.samples();
         let mut all = Vec::new();
         for kind in &bench.servers {
             let name = format!("{}-filled", data.name());
-            let server_data = filled(bench, &data, setup(bench, *kind, &name))?.dir.join("data");
+            let server_data = populate(bench, &data, setup(bench, *kind, &name))?.dir.join("data");
             let bytes = match kind {
-                Kind::Varve => folder_bytes(&server_data.join("bucket")),
-                Kind::Prometheus => folder_bytes(&data.blocks(bench)?.folder),
+                Kind::Varve => dir_size(&server_data.join("bucket")),
+                Kind::Prometheus => dir_size(&data.blocks(bench)?.dir),
                 Kind::Victoria => {
-                    ["data", "indexdb"].map(|f| folder_bytes(&server_data.join(f))).iter().sum()
+                    ["data", "indexdb"].map(|f| dir_size(&server_data.join(f))).iter().sum()
                 }
             };
             all.push((*kind, bytes));
@@ -51,63 +51,70 @@ fn raw(bench: &Bench, shape: &Shape) -> io::Result<Section> {
                 format!("{:.3}", bytes as f64 / samples as f64),
                 ratio.unwrap_or_default(),
             ];
-            say(&row.join(" | "));
+            log_progress(&row.join(" | "));
             rows.push(row);
         }
     }
     let notes = vec![
-        "All bytes of the bucket (Varve, a block a day, catalog included), of data and indexdb after \
-         the final merge (VictoriaMetrics), of the blocks of a day (Prometheus)."
+        "For Varve, the size is the whole bucket with one block per day, including the catalog. \
+         For VictoriaMetrics, it is `data` and `indexdb` after the final merge. For Prometheus, \
+         it is the one-day blocks."
             .to_owned(),
     ];
-    let head = cells(["data", "server", "MB", "B/sample", "/ VictoriaMetrics"]);
-    Ok(Section { title: "Bytes of raw samples".to_owned(), notes, head, rows })
+    let header = cells(["Data", "Server", "Size (MB)", "B/sample", "Ratio to VictoriaMetrics"]);
+    Ok(Section { title: "Size of raw samples".to_owned(), notes, header, rows })
 }
 
-/// Bytes of the blocks of one resolution.
+/// The size of all blocks of one resolution, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Bytes {
-    all: u64,
+struct BlockSizes {
+    total: u64,
     sums: u64,
 }
 
-fn rollups(bench: &Bench, histories: &[Data]) -> io::Result<Section> {
+fn rollups(bench: &Bench, datasets: &[Dataset]) -> io::Result<Section> {
     let mut rows = Vec::new();
-    for data in histories {
-        let server = Server::open(rolled(bench, data)?)?;
-        let found = listed(&server)?;
-        server.end()?;
-        let of = |resolution: i64| found.get(&resolution).copied().unwrap_or_default();
-        let (raw, minutes, hours) = (of(0), of(300_000), of(3_600_000));
-        let share = |bytes: u64| format!("{:.3}", bytes as f64 / raw.all as f64);
+    for data in datasets {
+        let server = Server::open(compacted_setup(bench, data)?)?;
+        let sizes = sizes_by_resolution(&server)?;
+        server.stop()?;
+        let size_of_resolution =
+            |resolution: i64| sizes.get(&resolution).copied().unwrap_or_default();
+        let (raw, minutes, hours) =
+            (size_of_resolution(0), size_of_resolution(300_000), size_of_resolution(3_600_000));
+        let relative = |bytes: u64| format!("{:.3}", bytes as f64 / raw.total as f64);
         let row = vec![
             data.describe(),
-            format!("{:.1}", raw.all as f64 / 1e6),
-            share(minutes.all - minutes.sums),
-            share(hours.all - hours.sums),
-            share(minutes.sums + hours.sums),
-            share(raw.all + minutes.all + hours.all),
+            format!("{:.1}", raw.total as f64 / 1e6),
+            relative(minutes.total - minutes.sums),
+            relative(hours.total - hours.sums),
+            relative(minutes.sums + hours.sums),
+            relative(raw.total + minutes.total + hours.total),
         ];
-        say(&row.join(" | "));
+        log_progress(&row.join(" | "));
         rows.push(row);
     }
-    let notes =
-        vec!["Shares of the raw samples' bytes, of the blocks that the catalog lists.".to_owned()];
-    let head = ["data", "raw MB", "5 min", "1 h", "file of sums", "raw and rollups together"];
-    Ok(Section { title: "Bytes of rollups".to_owned(), notes, head: cells(head), rows })
+    let notes = vec![
+        "Sizes are relative to the raw samples, and include only the blocks listed in the \
+             catalog."
+            .to_owned(),
+    ];
+    let header =
+        ["Data", "Raw (MB)", "5 min rollups", "1 h rollups", "Sums files", "Raw and rollups"];
+    Ok(Section { title: "Size of rollups".to_owned(), notes, header: cells(header), rows })
 }
 
-/// The blocks in the newest version of the catalog, by milliseconds of a window.
-fn listed(server: &Server) -> io::Result<BTreeMap<i64, Bytes>> {
-    let answer: Value = serde_json::from_str(&server.get("/api/v1/status/tsdb/blocks")?.body)?;
+/// Returns the size of the blocks in the latest catalog version, by resolution in milliseconds.
+fn sizes_by_resolution(server: &Server) -> io::Result<BTreeMap<i64, BlockSizes>> {
+    let response: Value = serde_json::from_str(&server.get("/api/v1/status/tsdb/blocks")?.body)?;
     let blocks = server.setup.dir.join("data/bucket/anonymous/blocks");
-    let mut all = BTreeMap::<i64, Bytes>::new();
-    for block in answer["data"]["blocks"].as_array().into_iter().flatten() {
-        let folder = blocks.join(block["ulid"].as_str().unwrap_or_default());
-        let meta: Value = serde_json::from_slice(&std::fs::read(folder.join("block.json"))?)?;
+    let mut all = BTreeMap::<i64, BlockSizes>::new();
+    for block in response["data"]["blocks"].as_array().into_iter().flatten() {
+        let dir = blocks.join(block["ulid"].as_str().unwrap_or_default());
+        let meta: Value = serde_json::from_slice(&std::fs::read(dir.join("block.json"))?)?;
         let bytes = all.entry(meta["resolution"].as_i64().unwrap_or(0)).or_default();
-        bytes.all += folder_bytes(&folder);
-        bytes.sums += std::fs::metadata(folder.join(SUMS)).map_or(0, |file| file.len());
+        bytes.total += dir_size(&dir);
+        bytes.sums += std::fs::metadata(dir.join(SUMS_FILE)).map_or(0, |file| file.len());
     }
     Ok(all)
 }

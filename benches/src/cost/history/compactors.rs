@@ -1,5 +1,5 @@
-//! What merging and rolling up takes, beside Thanos' compactor over the same
-//! blocks of two hours.
+//! Compares the cost of compaction and rollups with the Thanos compactor, on the same two-hour
+//! blocks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,119 +10,127 @@ use std::time::{Duration, Instant};
 
 use varve_tsdb::block::{BlockMeta, Downsample, META_JSON, ThanosMeta};
 
-use super::Shape;
-use super::data::{Blocks, Data};
-use super::fill::{filled, setup};
-use super::page::{Section, cells};
-use crate::cost::bench::{Bench, say};
+use super::Params;
+use super::dataset::{Blocks, Dataset};
+use super::populate::{populate, setup};
+use super::report::{Section, cells};
+use crate::cost::bench::{Bench, log_progress};
 use crate::cost::process::{Process, memory};
 use crate::cost::server::{Kind, Server, Setup};
 use crate::cpu;
 
-/// How often a process is looked at.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Interval between samples of a process' memory and CPU time.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a process took from its start to the end of its work.
+/// The resources that a process used, from its start to the end of its work.
 #[derive(Clone, Copy, Debug, Default)]
-struct Spent {
+struct ResourceUsage {
     wall: Duration,
     cpu: Duration,
-    /// The most memory, in bytes: with the files that are mapped, and without.
+    /// Peak resident memory in bytes, including mapped files. `anonymous` excludes them.
     peak: u64,
     anonymous: u64,
 }
 
-impl Spent {
+impl ResourceUsage {
     fn describe(&self) -> String {
         let [wall, cpu] = [self.wall, self.cpu].map(|time| time.as_secs_f64());
-        format!("{wall:.0} s, {cpu:.1} CPU s, {:.0} MB at most", self.peak as f64 / 1e6)
+        format!("{wall:.0} s, {cpu:.1} CPU s, peak {:.0} MB", self.peak as f64 / 1e6)
     }
 }
 
-pub(super) fn ask(bench: &Bench, shape: &Shape) -> io::Result<Vec<Section>> {
-    let data = shape.shipped();
+pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
+    let data = params.shipped();
     let blocks = data.blocks(bench)?;
-    forget(&setup(bench, Kind::Varve, &rolled_name(&data)))?;
-    let (_, ours) = roll(bench, &data)?;
-    let (theirs, made) = thanos(bench, &shape.thanos, &data, &blocks)?;
-    let row = |name: &str, spent: &Spent| {
-        let mega = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
+    invalidate(&setup(bench, Kind::Varve, &compacted_name(&data)))?;
+    let (_, ours) = compact(bench, &data)?;
+    let (theirs, output) = thanos(bench, &params.thanos, &data, &blocks)?;
+    let row = |name: &str, usage: &ResourceUsage| {
+        let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
         vec![
             name.to_owned(),
-            format!("{:.1}", spent.wall.as_secs_f64()),
-            format!("{:.1}", spent.cpu.as_secs_f64()),
-            mega(spent.peak),
-            mega(spent.anonymous),
+            format!("{:.1}", usage.wall.as_secs_f64()),
+            format!("{:.1}", usage.cpu.as_secs_f64()),
+            megabytes(usage.peak),
+            megabytes(usage.anonymous),
         ]
     };
     let notes = vec![
         format!(
-            "{:.0} M samples in {} blocks of two hours. Varve merges days and makes rollups of both \
-             resolutions; Thanos merges up to two weeks and downsamples to both. Each process does \
-             nothing else, with its defaults, over a local folder.",
+            "The input is {:.0} M samples in {} two-hour blocks. Varve compacts them into days \
+             and builds rollups at both resolutions. Thanos compacts them into blocks of up to \
+             two weeks and downsamples to both resolutions. Each process runs only its \
+             compactor, with default settings, on a local directory.",
             blocks.samples() as f64 / 1e6,
             blocks.metas.len()
         ),
         format!(
-            "Varve takes **{:.2} ×** the CPU and **{:.2} ×** the peak memory ({:.2} × without mapped \
-             files).",
+            "Varve uses **{:.2}×** the CPU time and **{:.2}×** the peak memory of Thanos ({:.2}× \
+             without mapped files).",
             ours.cpu.as_secs_f64() / theirs.cpu.as_secs_f64(),
             ours.peak as f64 / theirs.peak as f64,
             ours.anonymous as f64 / theirs.anonymous as f64
         ),
-        format!("Thanos left {made}."),
+        format!("Thanos produced {output}."),
     ];
-    notes.iter().for_each(|note| say(note));
-    let head = cells(["compactor", "s", "CPU s", "peak MB", "of it not files"]);
+    notes.iter().for_each(|note| log_progress(note));
+    let header = cells([
+        "Compactor",
+        "Duration (s)",
+        "CPU (s)",
+        "Peak memory (MB)",
+        "Without mapped files (MB)",
+    ]);
     let rows = vec![row("Varve", &ours), row("Thanos", &theirs)];
-    Ok(vec![Section { title: format!("Compactors: {}", data.describe()), notes, head, rows }])
+    Ok(vec![Section { title: format!("Compactors: {}", data.describe()), notes, header, rows }])
 }
 
-/// Varve's folder with this history, merged and rolled up.
-pub(super) fn rolled(bench: &Bench, data: &Data) -> io::Result<Setup> {
-    let setup = setup(bench, Kind::Varve, &rolled_name(data));
+/// Returns the setup of a Varve server with this dataset compacted and rolled up. Reuses the data
+/// of an earlier run if it exists.
+pub(super) fn compacted_setup(bench: &Bench, data: &Dataset) -> io::Result<Setup> {
+    let setup = setup(bench, Kind::Varve, &compacted_name(data));
     if setup.dir.with_extension("rolled").exists() {
         return Ok(Setup { rollups: true, ..setup });
     }
-    forget(&setup)?;
-    roll(bench, data).map(|(setup, _)| setup)
+    invalidate(&setup)?;
+    compact(bench, data).map(|(setup, _)| setup)
 }
 
-fn rolled_name(data: &Data) -> String {
+fn compacted_name(data: &Dataset) -> String {
     format!("{}-rolled", data.name())
 }
 
-/// Has a folder filled anew the next time.
-fn forget(setup: &Setup) -> io::Result<()> {
-    for mark in ["filled", "rolled"].map(|mark| setup.dir.with_extension(mark)) {
-        if mark.exists() {
-            std::fs::remove_file(mark)?;
+/// Removes the marker files, so that the data directory is populated again on its next use.
+fn invalidate(setup: &Setup) -> io::Result<()> {
+    for marker in ["filled", "rolled"].map(|marker| setup.dir.with_extension(marker)) {
+        if marker.exists() {
+            std::fs::remove_file(marker)?;
         }
     }
     Ok(())
 }
 
-fn roll(bench: &Bench, data: &Data) -> io::Result<(Setup, Spent)> {
-    let setup = filled(bench, data, setup(bench, Kind::Varve, &rolled_name(data)))?;
+fn compact(bench: &Bench, data: &Dataset) -> io::Result<(Setup, ResourceUsage)> {
+    let setup = populate(bench, data, setup(bench, Kind::Varve, &compacted_name(data)))?;
     let setup = Setup { rollups: true, ..setup };
-    let begun = Instant::now();
+    let started = Instant::now();
     let flags = ["--roles", "compactor"].map(str::to_owned).to_vec();
     let server = Server::open(Setup { flags, ..setup.clone() })?;
     let work = || server.post("/api/v1/admin/compact").map(|_| ());
-    let spent = measured(server.process.pid(), begun, work)?;
-    server.end()?;
-    say(&format!("{}: compacted with {}", data.describe(), spent.describe()));
+    let usage = measure_usage(server.process.pid(), started, work)?;
+    server.stop()?;
+    log_progress(&format!("{}: Varve compacted in {}", data.describe(), usage.describe()));
     std::fs::write(setup.dir.with_extension("rolled"), "")?;
-    Ok((setup, spent))
+    Ok((setup, usage))
 }
 
-/// Runs Thanos' compactor once over the blocks; returns what it has made, too.
+/// Runs the Thanos compactor once. Returns its resource usage and a description of its output.
 fn thanos(
     bench: &Bench,
     program: &Path,
-    data: &Data,
+    data: &Dataset,
     blocks: &Blocks,
-) -> io::Result<(Spent, String)> {
+) -> io::Result<(ResourceUsage, String)> {
     let dir = bench.temp.join(format!("{}-thanos", data.name()));
     if dir.exists() {
         std::fs::remove_dir_all(&dir)?;
@@ -130,28 +138,30 @@ fn thanos(
     let bucket = dir.join("bucket");
     blocks.link(&bucket)?;
     for meta in &blocks.metas {
-        // The file is shared with the others who have the block: it is replaced.
+        // The file is a hard link shared with other servers, so replace it instead of overwriting
+        // it.
         let path = bucket.join(&meta.ulid).join(META_JSON);
         std::fs::remove_file(&path)?;
         std::fs::write(path, serde_json::to_vec(&with_labels(meta))?)?;
     }
     let mut command = Command::new(program);
     command.arg("compact").arg(format!("--data-dir={}", dir.join("data").display()));
-    let place = bucket.display();
-    command
-        .arg(format!("--objstore.config={{type: FILESYSTEM, config: {{directory: '{place}'}}}}"));
-    // Blocks that are new need not be waited for: nobody writes them any more.
+    let bucket_path = bucket.display();
+    command.arg(format!(
+        "--objstore.config={{type: FILESYSTEM, config: {{directory: '{bucket_path}'}}}}"
+    ));
+    // The blocks are complete, so Thanos does not need to wait for uploads to finish.
     command.args(["--consistency-delay=0s", "--delete-delay=0s", "--http-address=127.0.0.1:0"]);
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut process = Process::start(&mut command, &dir.join("thanos.log"))?;
-    let spent = measured(process.pid(), begun, || process.wait())?;
-    say(&format!("{}: Thanos has ended with {}", data.describe(), spent.describe()));
-    let made = resolutions(&bucket)?;
+    let usage = measure_usage(process.pid(), started, || process.wait())?;
+    log_progress(&format!("{}: Thanos compacted in {}", data.describe(), usage.describe()));
+    let output = describe_blocks(&bucket)?;
     std::fs::remove_dir_all(&dir)?;
-    Ok((spent, made))
+    Ok((usage, output))
 }
 
-/// As a sidecar uploads it.
+/// Adds the metadata that a Thanos sidecar adds when it uploads a block.
 fn with_labels(meta: &BlockMeta) -> BlockMeta {
     let thanos = ThanosMeta {
         version: Some(1),
@@ -163,43 +173,48 @@ fn with_labels(meta: &BlockMeta) -> BlockMeta {
     BlockMeta { thanos: Some(thanos), ..meta.clone() }
 }
 
-/// Numbers of blocks by resolution, for people.
-fn resolutions(bucket: &Path) -> io::Result<String> {
+/// Describes the number of blocks at each resolution.
+fn describe_blocks(bucket: &Path) -> io::Result<String> {
     let mut all = BTreeMap::<i64, usize>::new();
     for entry in std::fs::read_dir(bucket)? {
-        // Blocks that are about to be deleted are gone, or have lost this file.
+        // A block that is being deleted may already have lost this file.
         let Ok(json) = std::fs::read(entry?.path().join(META_JSON)) else { continue };
         let meta = BlockMeta::from_json(&json).map_err(io::Error::other)?;
         *all.entry(meta.resolution()).or_default() += 1;
     }
-    let one = |(resolution, blocks): (&i64, &usize)| match resolution / 60_000 {
-        0 => format!("{blocks} blocks of raw samples"),
-        minutes => format!("{blocks} of windows of {minutes} minutes"),
+    let describe_count = |(resolution, blocks): (&i64, &usize)| match resolution / 60_000 {
+        0 => format!("{blocks} raw blocks"),
+        minutes => format!("{blocks} blocks at {minutes} min resolution"),
     };
-    Ok(all.iter().map(one).collect::<Vec<_>>().join(", "))
+    Ok(all.iter().map(describe_count).collect::<Vec<_>>().join(", "))
 }
 
-/// Watches a process while `work` lasts.
-fn measured(pid: u32, begun: Instant, work: impl FnOnce() -> io::Result<()>) -> io::Result<Spent> {
+/// Samples the resource usage of process `pid` while `work` runs.
+fn measure_usage(
+    pid: u32,
+    started: Instant,
+    work: impl FnOnce() -> io::Result<()>,
+) -> io::Result<ResourceUsage> {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let watch = scope.spawn(|| {
-            let mut most = Spent::default();
+        let sampler = scope.spawn(|| {
+            let mut maximum = ResourceUsage::default();
             loop {
                 let last = done.load(Ordering::Relaxed);
-                most.peak = most.peak.max(memory(pid, "VmHWM").unwrap_or(0));
-                most.anonymous = most.anonymous.max(memory(pid, "RssAnon").unwrap_or(0));
-                most.cpu = most.cpu.max(cpu::process(pid).unwrap_or_default());
+                maximum.peak = maximum.peak.max(memory(pid, "VmHWM").unwrap_or(0));
+                maximum.anonymous = maximum.anonymous.max(memory(pid, "RssAnon").unwrap_or(0));
+                maximum.cpu = maximum.cpu.max(cpu::process(pid).unwrap_or_default());
                 if last {
-                    return most;
+                    return maximum;
                 }
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(SAMPLE_INTERVAL);
             }
         });
-        let worked = work();
-        let wall = begun.elapsed();
+        let result = work();
+        let wall = started.elapsed();
         done.store(true, Ordering::Relaxed);
-        let most = watch.join().map_err(|_| io::Error::other("the watch has panicked"))?;
-        worked.map(|()| Spent { wall, ..most })
+        let maximum =
+            sampler.join().map_err(|_| io::Error::other("resource sampling thread panicked"))?;
+        result.map(|()| ResourceUsage { wall, ..maximum })
     })
 }

@@ -1,65 +1,66 @@
-//! What does a long history cost to keep, and to look at?
+//! Measures the storage and query cost of a long history.
 //!
-//! The history of a cluster is written once, as blocks of Prometheus, and every
-//! product is filled from them: all have the same samples. What was written and
-//! filled stays in the bench's folder for the next time.
+//! A cluster's history is generated once as Prometheus blocks. Every server is populated from these
+//! blocks, so all have the same samples. The blocks and the server data stay in the temporary
+//! directory for later runs.
 //!
 //! ```text
-//! data (blocks) ─▶ fill ─┬▶ months ──┬─ ask ◀─ questions ─┐
-//!                        ├▶ rollups ─┘                    ├▶ page
-//!                        └▶ compactors ─▶ bytes ──────────┘
+//! dataset ─▶ populate ─┬▶ months ──┬─ runner ◀─ queries ─┐
+//!                      ├▶ rollups ─┘                     ├▶ report
+//!                      └▶ compactors ─▶ bytes ───────────┘
 //! ```
 
-mod ask;
 mod bytes;
 mod compactors;
-mod data;
-mod fill;
+mod dataset;
 mod months;
-mod page;
-mod questions;
+mod populate;
+mod queries;
+mod report;
 mod rollups;
+mod runner;
 
 use std::io;
 use std::path::PathBuf;
 
-use self::data::Data;
-use super::bench::{Bench, say};
+use self::dataset::Dataset;
+use super::bench::{Bench, log_progress};
 
-/// What is measured.
+/// Parameters of the history benchmark.
 #[derive(Clone, Debug)]
-pub struct Shape {
-    /// What is measured now.
+pub struct Params {
+    /// Parts to measure in this run.
     pub parts: Vec<Part>,
-    /// Numbers of series that are asked for; rollups and compactors have the first.
+    /// Series counts to test. The rollups and compactors parts use the first count.
     pub series: Vec<u32>,
-    /// Days of their history.
+    /// Length of the history, in days.
     pub days: u32,
-    /// Series of the long history that is asked for from rollups alone.
+    /// Number of series in the long history, which is queried only from rollups.
     pub long_series: u32,
-    /// Days of it.
+    /// Length of the long history, in days.
     pub long_days: u32,
-    /// Repetitions of each question after the first.
+    /// Number of warm repetitions of each query.
     pub repetitions: usize,
-    /// Program of Thanos.
+    /// Path of the Thanos binary.
     pub thanos: PathBuf,
 }
 
-/// A part that can be measured by itself; the page keeps the others.
+/// A part of the benchmark that can run separately. The report keeps earlier results of the other
+/// parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
-    /// Merging and rolling up, beside Thanos' compactor.
+    /// Compaction and rollups, compared with the Thanos compactor.
     Compactors,
-    /// Questions over a month, beside VictoriaMetrics and Prometheus.
+    /// Queries over a month, compared with VictoriaMetrics and Prometheus.
     Months,
-    /// The same from rollups, and over a year.
+    /// Queries served from rollups, over a month and over a year.
     Rollups,
-    /// Bytes of raw samples and of rollups.
+    /// Stored size of raw samples and rollups.
     Bytes,
 }
 
 impl Part {
-    /// All of them, in the order of the page.
+    /// All parts, in report order.
     const ALL: [Self; 4] = [Self::Months, Self::Rollups, Self::Compactors, Self::Bytes];
 
     fn name(self) -> &'static str {
@@ -72,40 +73,42 @@ impl Part {
     }
 }
 
-impl Shape {
-    /// A month at a scrape a minute, as Prometheus has it after some days.
-    fn month(&self, series: u32) -> Data {
-        Data { series, interval: 60, days: self.days, block_hours: 24 }
+impl Params {
+    /// Returns a month of data at a 60 s interval, in one-day blocks like those that Prometheus
+    /// compacts to.
+    fn month(&self, series: u32) -> Dataset {
+        Dataset { series, interval: 60, days: self.days, block_hours: 24 }
     }
 
-    /// A month at two scrapes a minute, in blocks as they are shipped.
-    fn shipped(&self) -> Data {
+    /// Returns a month of data at a 30 s interval, in two-hour blocks like those that ingesters
+    /// ship.
+    fn shipped(&self) -> Dataset {
         let series = self.series.first().copied().unwrap_or(1000);
-        Data { series, interval: 30, days: self.days, block_hours: 2 }
+        Dataset { series, interval: 30, days: self.days, block_hours: 2 }
     }
 
-    /// A year or so at three scrapes an hour: the fewest of which a rollup keeps
-    /// as many samples of each hour as of a counter that is scraped often.
-    fn long(&self) -> Data {
-        Data { series: self.long_series, interval: 1200, days: self.long_days, block_hours: 24 }
+    /// Returns about a year of data at three scrapes per hour. This is the lowest rate at which a
+    /// rollup keeps as many samples per hour as it does for a frequently scraped counter.
+    fn long(&self) -> Dataset {
+        Dataset { series: self.long_series, interval: 1200, days: self.long_days, block_hours: 24 }
     }
 }
 
-/// Measures the parts that are asked for, and writes the page after each.
+/// Runs the requested parts, and updates the report after each.
 ///
 /// # Errors
-/// When a program fails, or Varve answers other than Prometheus.
-pub fn ask(bench: &Bench, shape: &Shape) -> io::Result<()> {
-    for part in &shape.parts {
-        say(&format!("{}: begins", part.name()));
+/// Fails if a process fails, or if Varve's results differ from Prometheus' results.
+pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    for part in &params.parts {
+        log_progress(&format!("{}: started", part.name()));
         let sections = match part {
-            Part::Compactors => compactors::ask(bench, shape),
-            Part::Months => months::ask(bench, shape),
-            Part::Rollups => rollups::ask(bench, shape),
-            Part::Bytes => bytes::ask(bench, shape),
+            Part::Compactors => compactors::run(bench, params),
+            Part::Months => months::run(bench, params),
+            Part::Rollups => rollups::run(bench, params),
+            Part::Bytes => bytes::run(bench, params),
         }?;
-        page::write(bench, shape, *part, &sections)?;
-        say(&format!("{}: written", part.name()));
+        report::write(bench, params, *part, &sections)?;
+        log_progress(&format!("{}: report written", part.name()));
     }
     Ok(())
 }

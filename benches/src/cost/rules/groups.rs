@@ -1,19 +1,22 @@
-//! Ten thousand rules in two hundred groups, of the kinds that teams write for
-//! their services and kube-prometheus for a cluster. They were fixed before
-//! anything was measured with them, and stay.
+//! Generates 10,000 rules in 200 groups, modeled on typical service rules and on kube-prometheus.
+//!
+//! The rules were chosen before the first measurement; do not change them.
 
 use std::fmt::Write;
 
 use crate::load::kube::SERVICES;
 
-/// Each rule is there once for each of these.
+/// Each rule is generated once for each of these ranges.
 const WINDOWS: [&str; 5] = ["2m", "5m", "10m", "15m", "30m"];
 
-/// Rules of a kind: `record` or `alert`, name, expression. `$w` is a window, `$p` the prefix of a
-/// service's own metrics, `$m` the matcher of what the group is about.
-type Kind = (&'static str, [(&'static str, &'static str, &'static str); 10]);
+/// A group name and ten rule templates, each with a type (`record` or `alert`), name and
+/// expression.
+///
+/// Templates use these placeholders: `$w` is the range, `$ws` is the range without its unit, `$p`
+/// is the service's metric prefix, and `$m` is the group's label matcher.
+type GroupTemplate = (&'static str, [(&'static str, &'static str, &'static str); 10]);
 
-const REQUESTS: Kind = (
+const REQUESTS: GroupTemplate = (
     "requests",
     [
         ("record", "code:http_requests:rate$w", "sum by (code) (rate($p_http_requests_total[$w]))"),
@@ -49,7 +52,7 @@ const REQUESTS: Kind = (
     ],
 );
 
-const DATABASE: Kind = (
+const DATABASE: GroupTemplate = (
     "database",
     [
         (
@@ -85,7 +88,7 @@ const DATABASE: Kind = (
     ],
 );
 
-const QUEUES: Kind = (
+const QUEUES: GroupTemplate = (
     "queues",
     [
         ("record", "service:queue_depth:max$w", "max(max_over_time($p_queue_depth[$w]))"),
@@ -117,7 +120,7 @@ const QUEUES: Kind = (
     ],
 );
 
-const RUNTIME: Kind = (
+const RUNTIME: GroupTemplate = (
     "runtime",
     [
         (
@@ -137,7 +140,7 @@ const RUNTIME: Kind = (
     ],
 );
 
-const CONTAINERS: Kind = (
+const CONTAINERS: GroupTemplate = (
     "containers",
     [
         (
@@ -180,7 +183,7 @@ const CONTAINERS: Kind = (
     ],
 );
 
-const CAPACITY: Kind = (
+const CAPACITY: GroupTemplate = (
     "capacity",
     [
         (
@@ -212,10 +215,10 @@ const CAPACITY: Kind = (
     ],
 );
 
-/// The series that each group writes last: the time that it was evaluated for.
+/// The metric that the last rule of each group records. Its value is the evaluation timestamp.
 pub(super) const EVALUATED: &str = "group:evaluated:seconds";
 
-/// All groups, as a rule file.
+/// Returns a rule file with all groups.
 pub(super) fn file() -> String {
     let mut out = "groups:\n".to_owned();
     for (_, service) in SERVICES {
@@ -239,25 +242,26 @@ pub(super) fn file() -> String {
     out
 }
 
-fn group(out: &mut String, (kind, rules): &Kind, about: &str, matcher: &str) {
-    let name = format!("{about}, {kind}");
+fn group(out: &mut String, (kind, rules): &GroupTemplate, subject: &str, matcher: &str) {
+    let name = format!("{subject}, {kind}");
     let _ = writeln!(
         out,
-        "- name: {name}\n  query_offset: 1m\n  labels: {{service: {about}}}\n  rules:"
+        "- name: {name}\n  query_offset: 1m\n  labels: {{service: {subject}}}\n  rules:"
     );
-    let prefix = about.replace('-', "_");
+    let prefix = subject.replace('-', "_");
     for window in WINDOWS {
-        for (what, name, expr) in rules {
-            // The last rule of a group says when it was evaluated.
+        for (rule_type, name, expr) in rules {
+            // Skip one rule to leave space for the final rule, which records the evaluation time.
             if window == "30m" && *name == rules[9].1 {
                 continue;
             }
-            let fill = |text: &str| {
+            let expand = |text: &str| {
                 let text = text.replace("$ws", window.trim_end_matches('m'));
                 text.replace("$w", window).replace("$p", &prefix).replace("$m", matcher)
             };
-            let _ = writeln!(out, "  - {what}: {}\n    expr: '{}'", fill(name), fill(expr));
-            if *what == "alert" {
+            let _ =
+                writeln!(out, "  - {rule_type}: {}\n    expr: '{}'", expand(name), expand(expr));
+            if *rule_type == "alert" {
                 let _ = writeln!(
                     out,
                     "    for: 5m\n    labels: {{severity: warning, window: {window}}}"
@@ -278,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_ten_thousand_rules_in_two_hundred_groups() {
+    fn file_has_10000_rules_in_200_groups() {
         let text = file();
         let count = |start: &str| text.lines().filter(|line| line.starts_with(start)).count();
         let rules = count("  - record: ") + count("  - alert: ");

@@ -1,8 +1,8 @@
-//! What do ten thousand rules cost?
+//! Measures the cost of evaluating 10,000 rules.
 //!
-//! Varve and Prometheus get the same samples and the same file of rules, at the
-//! same place, so that both evaluate each group at the same times. Both run at
-//! once, so that others on the machine disturb both.
+//! Varve and Prometheus receive the same samples and load the same rule file from the same path, so
+//! both evaluate each group at the same times. They run concurrently, so other load on the machine
+//! affects both equally.
 
 mod groups;
 
@@ -15,48 +15,48 @@ use serde_json::Value;
 use varve_model::date::days_since_epoch;
 
 use self::groups::EVALUATED;
-use super::answer::Points;
-use super::bench::{Bench, median, say};
+use super::bench::{Bench, log_progress, median};
 use super::dashboards::instant;
 use super::machine;
+use super::query_result::QueryResult;
 use super::server::{Kind, Server, Setup};
 use crate::clock::now_ms;
 
-/// Milliseconds between two evaluations of a group.
-const INTERVAL: i64 = 60_000;
-/// How old the samples are that an evaluation looks at, in milliseconds.
-const OFFSET: i64 = 60_000;
-/// Minutes of samples that are there before the first evaluation.
-const HISTORY: i64 = 35;
-/// How often groups are looked at.
-const LOOK: Duration = Duration::from_secs(20);
+/// Evaluation interval of each group.
+const EVALUATION_INTERVAL_MS: i64 = 60_000;
+/// The `query_offset` of each group.
+const QUERY_OFFSET_MS: i64 = 60_000;
+/// Minutes of samples that are loaded before the first evaluation.
+const HISTORY_MINUTES: i64 = 35;
+/// Interval between polls of the rules API.
+const POLL_INTERVAL: Duration = Duration::from_secs(20);
 
-/// What is measured.
+/// Parameters of the rules benchmark.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    /// Series.
+pub struct Params {
+    /// Number of series.
     pub series: u32,
-    /// Minutes of evaluations that are measured.
+    /// Duration of the measurement with rules, in minutes.
     pub minutes: u64,
-    /// Minutes without rules before.
+    /// Duration of the baseline without rules, in minutes.
     pub idle: u64,
 }
 
-/// A server under measurement.
-struct Measured {
+/// A running server and its measurements.
+struct MeasuredServer {
     server: Server,
-    /// CPU seconds a minute: while it takes samples only, and with rules.
-    idle: f64,
-    busy: f64,
-    /// By group, when an evaluation began and how long it took, in ms.
+    /// CPU seconds per minute with writes only. `total_cpu` also includes rule evaluation.
+    write_cpu: f64,
+    total_cpu: f64,
+    /// Evaluation durations by group name and start time, both in milliseconds.
     evaluations: BTreeMap<String, BTreeMap<i64, f64>>,
 }
 
-/// Measures, and writes the page.
+/// Runs the benchmark and writes the report.
 ///
 /// # Errors
-/// When a server fails, or does not evaluate all rules.
-pub fn ask(bench: &Bench, shape: Shape) -> io::Result<()> {
+/// Fails if a server or a request fails.
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let kinds: Vec<Kind> =
         bench.servers.iter().copied().filter(|kind| *kind != Kind::Victoria).collect();
     std::fs::create_dir_all(&bench.temp)?;
@@ -70,117 +70,128 @@ pub fn ask(bench: &Bench, shape: Shape) -> io::Result<()> {
         };
         let setup = Setup { config, flags, seal_seconds: 600, ..bench.setup(*kind, "rules") };
         let server = Server::start(setup)?;
-        Ok(Measured { server, idle: 0.0, busy: 0.0, evaluations: BTreeMap::new() })
+        Ok(MeasuredServer { server, write_cpu: 0.0, total_cpu: 0.0, evaluations: BTreeMap::new() })
     };
-    let mut all = kinds.iter().map(start).collect::<io::Result<Vec<Measured>>>()?;
+    let mut all = kinds.iter().map(start).collect::<io::Result<Vec<MeasuredServer>>>()?;
 
-    // What lies in the past is sent at once, the rest when its time comes.
-    let first = now_ms() - HISTORY * 60_000;
-    let ahead = 4 * (HISTORY as u64 + shape.idle + shape.minutes + 20);
+    // Past samples are sent immediately, and the rest in real time.
+    let first = now_ms() - HISTORY_MINUTES * 60_000;
+    let scrapes = 4 * (HISTORY_MINUTES as u64 + params.idle + params.minutes + 20);
     let flags = [
-        format!("--series={}", shape.series),
+        format!("--series={}", params.series),
         format!("--start={first}"),
-        format!("--scrapes={ahead}"),
+        format!("--scrapes={scrapes}"),
         "--speed=1".to_owned(),
     ];
-    let loads = all.iter().map(|one| bench.start_load(&one.server.write_url(), &flags));
+    let loads = all.iter().map(|measured| bench.start_load(&measured.server.write_url(), &flags));
     let mut loads = loads.collect::<io::Result<Vec<_>>>()?;
-    let done = measure(&mut all, shape, &file);
+    let outcome = measure(&mut all, params, &file);
     for load in &mut loads {
         load.kill()?;
         load.wait()?;
     }
-    let (others, answers) = done?;
-    page(bench, shape, &all, others, &answers)?;
+    let (others, recorded) = outcome?;
+    write_report(bench, params, &all, others, &recorded)?;
     drop(all);
     std::fs::remove_file(&file)
 }
 
-/// Measures all at once; returns what others took of the processors in CPU seconds a minute,
-/// and what rules have made at one time.
-fn measure(all: &mut [Measured], shape: Shape, file: &Path) -> io::Result<(f64, Vec<Points>)> {
+/// Measures all servers concurrently. Returns the CPU seconds per minute used by other processes,
+/// and each server's recorded series at one timestamp.
+fn measure(
+    all: &mut [MeasuredServer],
+    params: Params,
+    file: &Path,
+) -> io::Result<(f64, Vec<QueryResult>)> {
     let newest = instant("min(timestamp(up))");
-    for one in &mut *all {
-        while number(&one.server, &newest.path(now_ms(), 0))? * 1e3 < (now_ms() - 30_000) as f64 {
-            one.server.process.must_run()?;
+    for measured in &mut *all {
+        while query_value(&measured.server, &newest.path(now_ms(), 0))? * 1e3
+            < (now_ms() - 30_000) as f64
+        {
+            measured.server.process.check_running()?;
             std::thread::sleep(Duration::from_secs(1));
         }
     }
-    say("all have the samples of the past");
-    let used = |all: &[Measured]| -> Vec<f64> {
-        all.iter().map(|one| one.server.process.cpu().as_secs_f64()).collect()
+    log_progress("all servers have received the past samples");
+    let cpu_seconds = |all: &[MeasuredServer]| -> Vec<f64> {
+        all.iter().map(|measured| measured.server.process.cpu().as_secs_f64()).collect()
     };
-    let before = used(all);
-    std::thread::sleep(Duration::from_secs(60 * shape.idle));
-    let now = used(all);
-    for ((one, before), now) in all.iter_mut().zip(before).zip(now) {
-        one.idle = (now - before) / shape.idle.max(1) as f64;
+    let before = cpu_seconds(all);
+    std::thread::sleep(Duration::from_secs(60 * params.idle));
+    let now = cpu_seconds(all);
+    for ((measured, before), now) in all.iter_mut().zip(before).zip(now) {
+        measured.write_cpu = (now - before) / params.idle.max(1) as f64;
     }
     std::fs::write(file, groups::file())?;
-    for one in all.iter().filter(|one| one.server.setup.kind == Kind::Prometheus) {
-        one.server.post("/-/reload")?;
+    for measured in all.iter().filter(|measured| measured.server.setup.kind == Kind::Prometheus) {
+        measured.server.post("/-/reload")?;
     }
-    say("rules are there");
-    // The first evaluation of a rule makes series, which is another question.
+    log_progress("rule file written");
+    // Skip the first evaluations, which are dominated by series creation.
     std::thread::sleep(Duration::from_secs(150));
 
-    let (before, busy, begun) = (used(all), machine::busy(), Instant::now());
+    let (before, system_cpu_before, started) =
+        (cpu_seconds(all), machine::total_cpu_time(), Instant::now());
     let from = now_ms();
-    while begun.elapsed() < Duration::from_secs(60 * shape.minutes) {
-        std::thread::sleep(LOOK);
-        for one in &mut *all {
-            one.server.process.must_run()?;
-            one.look(from)?;
+    while started.elapsed() < Duration::from_secs(60 * params.minutes) {
+        std::thread::sleep(POLL_INTERVAL);
+        for measured in &mut *all {
+            measured.server.process.check_running()?;
+            measured.poll_evaluations(from)?;
         }
     }
-    let minutes = begun.elapsed().as_secs_f64() / 60.0;
-    let mut others = (machine::busy() - busy).as_secs_f64();
-    let now = used(all);
-    for ((one, before), now) in all.iter_mut().zip(before).zip(now) {
-        one.busy = (now - before) / minutes;
+    let minutes = started.elapsed().as_secs_f64() / 60.0;
+    let mut others = (machine::total_cpu_time() - system_cpu_before).as_secs_f64();
+    let now = cpu_seconds(all);
+    for ((measured, before), now) in all.iter_mut().zip(before).zip(now) {
+        measured.total_cpu = (now - before) / minutes;
         others -= now - before;
     }
-    // The results of slots that all have evaluated.
-    let results = instant("{__name__=~\".+:.+\"}").path(now_ms() - OFFSET - INTERVAL, 0);
-    let read = |one: &Measured| Points::read(&one.server.get(&results)?.body);
+    // Query a timestamp that every group has already been evaluated for.
+    let results = instant("{__name__=~\".+:.+\"}")
+        .path(now_ms() - QUERY_OFFSET_MS - EVALUATION_INTERVAL_MS, 0);
+    let read = |measured: &MeasuredServer| QueryResult::parse(&measured.server.get(&results)?.body);
     Ok((others / minutes, all.iter().map(read).collect::<io::Result<_>>()?))
 }
 
-impl Measured {
-    /// Takes over when groups were evaluated last.
-    fn look(&mut self, from: i64) -> io::Result<()> {
+impl MeasuredServer {
+    /// Records the latest evaluation of each group, unless it started before `from`.
+    fn poll_evaluations(&mut self, from: i64) -> io::Result<()> {
         let path = format!("/api/v1/rules?rule_name[]={EVALUATED}");
-        let answer = self.server.get(&path)?.body;
-        let answer: Value = serde_json::from_str(&answer).map_err(io::Error::other)?;
-        for group in answer["data"]["groups"].as_array().into_iter().flatten() {
+        let response = self.server.get(&path)?.body;
+        let response: Value = serde_json::from_str(&response).map_err(io::Error::other)?;
+        for group in response["data"]["groups"].as_array().into_iter().flatten() {
             let name = group["name"].as_str().unwrap_or_default().to_owned();
-            let begun = group["lastEvaluation"].as_str().and_then(time);
-            let Some(begun) = begun.filter(|begun| *begun >= from) else { continue };
-            let took = 1e3 * group["evaluationTime"].as_f64().unwrap_or(0.0);
-            self.evaluations.entry(name).or_default().insert(begun, took);
+            let started = group["lastEvaluation"].as_str().and_then(parse_timestamp);
+            let Some(started) = started.filter(|started| *started >= from) else { continue };
+            let duration_ms = 1e3 * group["evaluationTime"].as_f64().unwrap_or(0.0);
+            self.evaluations.entry(name).or_default().insert(started, duration_ms);
         }
         Ok(())
     }
 
-    /// How long after its time each evaluation was done, in seconds, sorted.
+    /// Returns the sorted lags in seconds, from the scheduled time of each evaluation to its end.
     fn lags(&self) -> io::Result<Vec<f64>> {
         let path = instant(EVALUATED).path(now_ms(), 0);
-        let answer = self.server.get(&path)?.body;
-        let answer: Value = serde_json::from_str(&answer).map_err(io::Error::other)?;
+        let response = self.server.get(&path)?.body;
+        let response: Value = serde_json::from_str(&response).map_err(io::Error::other)?;
         let mut lags = Vec::new();
-        for series in answer["data"]["result"].as_array().into_iter().flatten() {
+        for series in response["data"]["result"].as_array().into_iter().flatten() {
             let group = series["metric"]["group"].as_str().unwrap_or_default();
             let value = series["value"][1].as_str().and_then(|value| value.parse::<f64>().ok());
-            let slot = (1e3 * value.unwrap_or(0.0)).round() as i64 + OFFSET;
-            for (begun, took) in self.evaluations.get(group).into_iter().flatten() {
-                lags.push(((begun - slot).rem_euclid(INTERVAL) as f64 + took) / 1e3);
+            let slot = (1e3 * value.unwrap_or(0.0)).round() as i64 + QUERY_OFFSET_MS;
+            for (started, duration_ms) in self.evaluations.get(group).into_iter().flatten() {
+                lags.push(
+                    ((started - slot).rem_euclid(EVALUATION_INTERVAL_MS) as f64 + duration_ms)
+                        / 1e3,
+                );
             }
         }
         lags.sort_unstable_by(f64::total_cmp);
         Ok(lags)
     }
 
-    /// Evaluations that failed, and those that were left out.
+    /// Returns the numbers of failed and missed evaluations.
     fn failures(&self) -> io::Result<[f64; 2]> {
         let metrics = self.server.get("/metrics")?.body;
         let sum = |name: &str| -> f64 {
@@ -189,9 +200,10 @@ impl Measured {
             values.fold(0.0, |sum, value| sum + value)
         };
         Ok(match self.server.setup.kind {
-            Kind::Varve => {
-                ["varve_ruler_evaluations_total{outcome=\"failed\"}", "varve_ruler_missed_total"]
-            }
+            Kind::Varve => [
+                "varve_ruler_evaluations_total{outcome=\"failed\"}",
+                "varve_ruler_missed_evaluations_total",
+            ],
             _ => [
                 "prometheus_rule_evaluation_failures_total{",
                 "prometheus_rule_group_iterations_missed_total{",
@@ -201,14 +213,15 @@ impl Measured {
     }
 }
 
-fn number(server: &Server, path: &str) -> io::Result<f64> {
-    let answer: Value = serde_json::from_str(&server.get(path)?.body).map_err(io::Error::other)?;
-    let value = answer["data"]["result"][0]["value"][1].as_str();
+fn query_value(server: &Server, path: &str) -> io::Result<f64> {
+    let response: Value =
+        serde_json::from_str(&server.get(path)?.body).map_err(io::Error::other)?;
+    let value = response["data"]["result"][0]["value"][1].as_str();
     Ok(value.and_then(|value| value.parse().ok()).unwrap_or(0.0))
 }
 
-/// Milliseconds since the epoch of a time in UTC, as in `2026-01-31T23:59:59.123Z`.
-fn time(text: &str) -> Option<i64> {
+/// Parses a UTC timestamp such as `2026-01-31T23:59:59.123Z` into Unix milliseconds.
+fn parse_timestamp(text: &str) -> Option<i64> {
     let (date, clock) = text.strip_suffix('Z')?.split_once('T')?;
     let mut date = date.split('-').map(|part| part.parse::<i64>().ok());
     let days = days_since_epoch(date.next()??, date.next()??, date.next()??)?;
@@ -217,61 +230,62 @@ fn time(text: &str) -> Option<i64> {
     Some(days * 86_400_000 + (1e3 * seconds) as i64)
 }
 
-fn page(
+fn write_report(
     bench: &Bench,
-    shape: Shape,
-    all: &[Measured],
+    params: Params,
+    all: &[MeasuredServer],
     others: f64,
-    answers: &[Points],
+    recorded: &[QueryResult],
 ) -> io::Result<()> {
-    let mut report = bench.report("rules", "What do ten thousand rules cost?");
+    let mut report = bench.report("rules", "Cost of 10,000 rules");
     report.notes = vec![format!(
-        "10,000 recording and alerting rules in 200 groups, evaluated every minute over {} series \
-         at 15 s (`src/cost/rules/groups.rs`). All servers run at once, get the same samples by \
-         remote write, and evaluate each group at the same times, for samples of a minute before. \
-         CPU is that of the whole process over {} minutes; that of the {} minutes before, when \
-         there were no rules yet, is what writes take. Lag: from the time of a group's evaluation \
-         to its end, by the figures that `/api/v1/rules` gives of each. Others took {others:.0} \
-         CPU seconds a minute meanwhile, the load included.",
-        shape.series, shape.minutes, shape.idle
+        "10,000 recording and alerting rules in 200 groups (`src/cost/rules/groups.rs`) are \
+         evaluated every minute over {} series scraped at 15 s. All servers run at the same time \
+         and receive the same samples through remote write. They evaluate each group at the same \
+         times, with a query offset of one minute. CPU time covers the whole process over {} \
+         minutes. The cost of writes is measured in the preceding {} minutes, without rules. Lag \
+         is the time from a group's scheduled evaluation to its end, as reported by \
+         `/api/v1/rules`. Other processes, including the load generator, used {others:.0} CPU \
+         seconds per minute.",
+        params.series, params.minutes, params.idle
     )];
-    report.head = [
-        "server",
-        "CPU s / min",
-        "of it writes",
-        "lag p50 s",
-        "lag p99 s",
-        "evaluations seen",
-        "rules failed",
-        "evaluations left out",
+    report.header = [
+        "Server",
+        "CPU (s/min)",
+        "CPU for writes (s/min)",
+        "Lag p50 (s)",
+        "Lag p99 (s)",
+        "Observed evaluations",
+        "Failed rules",
+        "Missed evaluations",
     ]
     .map(str::to_owned)
     .to_vec();
     let mut figures = Vec::new();
-    for one in all {
-        let lags = one.lags()?;
+    for measured in all {
+        let lags = measured.lags()?;
         let p99 = lags.get(lags.len() * 99 / 100).copied().unwrap_or(f64::NAN);
-        let [failed, missed] = one.failures()?;
-        figures.push((one.busy, one.busy - one.idle, p99));
+        let [failed, missed] = measured.failures()?;
+        figures.push((measured.total_cpu, measured.total_cpu - measured.write_cpu, p99));
         let row = vec![
-            one.server.setup.kind.name().to_owned(),
-            format!("{:.2}", one.busy),
-            format!("{:.2}", one.idle),
+            measured.server.setup.kind.name().to_owned(),
+            format!("{:.2}", measured.total_cpu),
+            format!("{:.2}", measured.write_cpu),
             format!("{:.3}", median(lags.clone())),
             format!("{p99:.3}"),
             lags.len().to_string(),
             failed.to_string(),
             missed.to_string(),
         ];
-        say(&row.join(" | "));
+        log_progress(&row.join(" | "));
         report.rows.push(row);
     }
-    if let ([ours, theirs], [a, b]) = (&figures[..], answers) {
+    if let ([ours, theirs], [a, b]) = (&figures[..], recorded) {
         let difference = a.difference(b);
         report.notes.push(format!(
-            "{} takes {:.2} × the CPU of {} ({:.2} × without writes), and its lag p99 is {:.2} ×. Of \
-             {} series that rules had made at one time {} are of one of them only, and {:.2} % have \
-             values that differ by more than 1e-9.",
+            "{} uses {:.2}× the CPU time of {} ({:.2}× excluding writes) and has {:.2}× its p99 \
+             lag. Of the {} recorded series compared at one timestamp, {} exist on only one \
+             server, and {:.2}% have values that differ by more than 1e-9.",
             all[0].server.setup.kind.name(),
             ours.0 / theirs.0,
             all[1].server.setup.kind.name(),
@@ -281,7 +295,7 @@ fn page(
             difference.series,
             100.0 * difference.points,
         ));
-        say(&report.notes[1]);
+        log_progress(&report.notes[1]);
     }
     report.write(&bench.results)
 }
@@ -291,9 +305,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read() {
-        assert_eq!(time("2023-11-14T22:13:20.999Z"), Some(1_700_000_000_999));
-        assert_eq!(time("2023-11-14T22:13:20Z"), Some(1_700_000_000_000));
-        assert_eq!(time("yesterday"), None);
+    fn parse_timestamp_accepts_rfc3339_utc() {
+        assert_eq!(parse_timestamp("2023-11-14T22:13:20.999Z"), Some(1_700_000_000_999));
+        assert_eq!(parse_timestamp("2023-11-14T22:13:20Z"), Some(1_700_000_000_000));
+        assert_eq!(parse_timestamp("yesterday"), None);
     }
 }

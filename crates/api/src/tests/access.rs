@@ -1,4 +1,4 @@
-//! Who may call what: every route, as nobody and as those who may do something else.
+//! Tests for authentication and authorization on every route.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,16 +8,12 @@ use axum::body::Body;
 use http::{Method, Request};
 use varve_auth::{Authenticator, Config, Right, Section, UserConfig};
 
-use super::fakes::{Seen, fixture_with};
-use super::{Got, send};
-use crate::otlp::GRPC_PATH;
+use super::fakes::{CallLog, fixture_with};
+use super::{TestResponse, example_path, send};
+use crate::routes::routes;
 
-/// Where routes are written down.
-const SOURCES: [&str; 3] =
-    [include_str!("../routes.rs"), include_str!("../rules/mod.rs"), include_str!("../page.rs")];
-
-/// What answers without a login, all told.
-const OPEN: [&str; 12] = [
+/// All paths that are served without authentication.
+const PUBLIC_PATHS: [&str; 12] = [
     "/",
     "/-/healthy",
     "/-/ready",
@@ -32,57 +28,43 @@ const OPEN: [&str; 12] = [
     "/ui/licenses.txt",
 ];
 
-/// The paths of all routes, with something in place of parameters.
-fn routes() -> BTreeSet<String> {
-    let texts = SOURCES.iter().flat_map(|text| text.split(".route(").skip(1));
-    let literals = texts.filter_map(|text| text.trim_start().strip_prefix('"')?.split('"').next());
-    let mut all = BTreeSet::from([GRPC_PATH.to_owned(), "/".to_owned()]);
-    for name in ["query", "graph", "alerts", "health", "series"] {
-        all.insert(format!("/{name}"));
-    }
-    for path in literals.filter(|path| !path.contains("{name}\"")) {
-        let path = path.replace("{*group}", "job/a");
-        let path = ["{name}", "{namespace}", "{group}"]
-            .iter()
-            .fold(path, |path, parameter| path.replace(parameter, "x"));
-        all.insert(format!("/api/v1{path}"));
-        all.insert(path);
-    }
-    all
+/// Returns the paths of all routes with their parameters filled in.
+fn paths() -> BTreeSet<String> {
+    routes().iter().map(|route| example_path(route.path)).collect()
 }
 
-/// Callers by their tokens, and the routes for them.
-struct Gate {
+/// A router with authentication enabled, for users with static tokens.
+struct AuthFixture {
     router: Router,
-    seen: Seen,
-    _folder: tempfile::TempDir,
+    calls: CallLog,
+    _dir: tempfile::TempDir,
 }
 
-fn gate(users: &[(&str, UserConfig)]) -> Gate {
-    let folder = tempfile::tempdir().unwrap();
+fn auth_fixture(users: &[(&str, UserConfig)]) -> AuthFixture {
+    let dir = tempfile::tempdir().unwrap();
     let user = |(name, config): &(&str, UserConfig)| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, format!("{}\n", token(name))).unwrap();
         UserConfig { name: (*name).to_owned(), token_file: Some(path), ..config.clone() }
     };
     let inline = Config { users: users.iter().map(user).collect(), jwt: None };
     let section = Section { file: None, inline };
-    let callers = Authenticator::new(None, section).unwrap().map(Arc::new);
-    let (router, seen) = fixture_with(|services| services.callers = callers);
-    Gate { router, seen, _folder: folder }
+    let authenticator = Authenticator::new(None, section).unwrap().map(Arc::new);
+    let (router, calls) = fixture_with(|services| services.authenticator = authenticator);
+    AuthFixture { router, calls, _dir: dir }
 }
 
 fn token(name: &str) -> String {
     format!("token-of-{name}-0123456789")
 }
 
-fn may(allow: &[Right], tenant: &str) -> UserConfig {
+fn user_with(allow: &[Right], tenant: &str) -> UserConfig {
     let tenants = vec![tenant.to_owned()];
     UserConfig { allow: allow.to_vec(), tenants, ..UserConfig::default() }
 }
 
-impl Gate {
-    async fn call(&self, user: &str, method: &Method, uri: &str, tenant: &str) -> Got {
+impl AuthFixture {
+    async fn call(&self, user: &str, method: &Method, uri: &str, tenant: &str) -> TestResponse {
         let mut request = Request::builder().method(method).uri(uri);
         if !user.is_empty() {
             request = request.header("Authorization", format!("Bearer {}", token(user)));
@@ -94,45 +76,54 @@ impl Gate {
     }
 }
 
+#[test]
+fn routes_with_the_same_path_have_the_same_permission() {
+    let mut permissions = BTreeMap::new();
+    for route in routes() {
+        let first = *permissions.entry(route.path).or_insert(route.permission);
+        assert_eq!(route.permission, first, "{}", route.path);
+    }
+}
+
 #[tokio::test]
-async fn nobody_gets_further_than_the_door() {
-    let gate = gate(&[("ann", may(&[Right::Read], "*"))]);
+async fn only_public_routes_are_served_without_credentials() {
+    let server = auth_fixture(&[("ann", user_with(&[Right::Read], "*"))]);
     let mut open = BTreeSet::new();
-    let all = routes();
-    assert!(all.len() > 100, "{all:?}");
+    let all = paths();
+    assert!(all.len() > 70, "{all:?}");
     for path in &all {
         for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE] {
-            for below in ["", "/prometheus", "/tenant/t", "/tenant/t/prometheus"] {
-                let got = gate.call("", &method, &format!("{below}{path}"), "").await;
+            for prefix in ["", "/prometheus", "/tenant/t", "/tenant/t/prometheus"] {
+                let got = server.call("", &method, &format!("{prefix}{path}"), "").await;
                 match got.status.as_u16() {
                     401 => assert!(got.headers.contains_key("www-authenticate")),
-                    // There is no such route.
-                    404 if got.body.contains("there is no such route") => {}
+                    404 if got.body.contains("no such route") => {}
                     _ => drop(open.insert(path.as_str())),
                 }
             }
         }
     }
-    assert_eq!(open, BTreeSet::from(OPEN));
-    assert_eq!(gate.seen.count(), 0, "nobody was asked anything: {}", gate.seen.last());
-    let wrong = gate.call("bob", &Method::GET, "/api/v1/query?query=up", "").await;
+    assert_eq!(open, BTreeSet::from(PUBLIC_PATHS));
+    assert_eq!(server.calls.count(), 0, "no service may be called: {}", server.calls.last());
+    let wrong = server.call("bob", &Method::GET, "/api/v1/query?query=up", "").await;
     assert_eq!(wrong.status, 401, "{}", wrong.body);
 }
 
 #[tokio::test]
-async fn everybody_gets_as_far_as_they_may() {
+async fn routes_enforce_user_permissions() {
     let some = |matchers: &str| UserConfig {
         matchers: matchers.to_owned(),
-        ..may(&[Right::Read, Right::Write, Right::Admin], "*")
+        ..user_with(&[Right::Read, Right::Write, Right::Admin], "*")
     };
-    let gate = gate(&[
-        ("reader", may(&[Right::Read], "a")),
-        ("writer", may(&[Right::Write], "a")),
-        ("owner", may(&[Right::Read, Right::Write, Right::Admin], "a")),
-        ("root", may(&[Right::Read, Right::Write, Right::Admin], "*")),
+    let server = auth_fixture(&[
+        ("reader", user_with(&[Right::Read], "a")),
+        ("writer", user_with(&[Right::Write], "a")),
+        ("owner", user_with(&[Right::Read, Right::Write, Right::Admin], "a")),
+        ("root", user_with(&[Right::Read, Right::Write, Right::Admin], "*")),
         ("some", some("{cluster=\"x\"}")),
     ]);
-    // Who is refused where: the rest is let in, whatever becomes of it then.
+    // Each case lists the users who must get a 403. All other users must pass authorization, even
+    // if the request then fails.
     let (get, post) = (Method::GET, Method::POST);
     let cases = [
         (&get, "/api/v1/query?query=up", "writer"),
@@ -153,15 +144,15 @@ async fn everybody_gets_as_far_as_they_may() {
         (&post, "/api/v1/admin/cluster/forget?node=1", "reader writer owner some"),
         (&get, "/api/v1/status/buildinfo", ""),
     ];
-    for (method, uri, refused) in cases {
+    for (method, uri, denied) in cases {
         for user in ["reader", "writer", "owner", "root", "some"] {
-            let got = gate.call(user, method, uri, "").await;
-            let is_refused = got.status == 403;
-            let want = refused.split(' ').any(|name| name == user);
-            assert_eq!(is_refused, want, "{user} {method} {uri}: {} {}", got.status, got.body);
+            let got = server.call(user, method, uri, "").await;
+            let is_denied = got.status == 403;
+            let want = denied.split(' ').any(|name| name == user);
+            assert_eq!(is_denied, want, "{user} {method} {uri}: {} {}", got.status, got.body);
         }
     }
-    // Other tenants, however they are named.
+    // Access to other tenants is denied, regardless of how the request specifies them.
     let query = "/api/v1/query?query=up";
     for (uri, tenant) in [
         (query.to_owned(), "b"),
@@ -169,37 +160,47 @@ async fn everybody_gets_as_far_as_they_may() {
         (query.to_owned(), "b|a"),
         (format!("/tenant/b{query}"), ""),
     ] {
-        let before = gate.seen.count();
-        let got = gate.call("reader", &get, &uri, tenant).await;
-        assert_eq!((got.status.as_u16(), gate.seen.count()), (403, before), "{uri} {tenant}");
+        let before = server.calls.count();
+        let got = server.call("reader", &get, &uri, tenant).await;
+        assert_eq!((got.status.as_u16(), server.calls.count()), (403, before), "{uri} {tenant}");
     }
-    assert_eq!(gate.call("reader", &get, query, "").await.status, 200);
-    assert!(gate.seen.last().starts_with("a instant"), "who has one tenant need not name it");
+    assert_eq!(server.call("reader", &get, query, "").await.status, 200);
+    assert!(
+        server.calls.last().starts_with("a instant"),
+        "a user with one tenant defaults to that tenant"
+    );
 }
 
 #[tokio::test]
-async fn who_sees_some_series_sees_no_others_whatever_is_asked() {
+async fn user_matchers_are_added_to_every_selector() {
     let user = UserConfig {
         matchers: "{cluster=\"x\",env!=\"secret\"}".to_owned(),
-        ..may(&[Right::Read], "*")
+        ..user_with(&[Right::Read], "*")
     };
-    let gate = gate(&[("some", user)]);
-    let own = "cluster=\"x\",env!=\"secret\"";
+    let server = auth_fixture(&[("some", user)]);
+    let user_matchers = "cluster=\"x\",env!=\"secret\"";
     let cases = BTreeMap::from([
-        ("query?query=up", format!("up{{{own}}}")),
+        ("query?query=up", format!("up{{{user_matchers}}}")),
         (
             "query?query=up{cluster=\"y\"}",
             "up{cluster=\"x\",cluster=\"y\",env!=\"secret\"}".to_owned(),
         ),
-        ("query?query=up or topk(scalar(b),rate(c[5m:1m]))", format!("c{{{own}}}[5m:1m]")),
-        ("query_range?query=up&start=0&end=9&step=1", format!("up{{{own}}}")),
-        ("query?query=up&explain=true", format!("up{{{own}}}")),
+        (
+            "query?query=up or topk(scalar(b),rate(c[5m:1m]))",
+            format!("c{{{user_matchers}}}[5m:1m]"),
+        ),
+        ("query_range?query=up&start=0&end=9&step=1", format!("up{{{user_matchers}}}")),
+        ("query?query=up&explain=true", format!("up{{{user_matchers}}}")),
     ]);
     for (uri, want) in cases {
         let uri = format!("/api/v1/{}", uri.replace(' ', "%20").replace('"', "%22"));
-        let got = gate.call("some", &Method::GET, &uri, "").await;
+        let got = server.call("some", &Method::GET, &uri, "").await;
         assert_eq!(got.status, 200, "{uri}: {}", got.body);
-        assert!(gate.seen.last().contains(&want), "{uri}: {} has no {want}", gate.seen.last());
+        assert!(
+            server.calls.last().contains(&want),
+            "{uri}: {} does not contain {want}",
+            server.calls.last()
+        );
     }
     for uri in [
         "/api/v1/series?match[]=up&match[]=b",
@@ -209,15 +210,15 @@ async fn who_sees_some_series_sees_no_others_whatever_is_asked() {
         "/api/v1/query_exemplars?query=a%2bb",
         "/federate?match[]=up",
     ] {
-        gate.call("some", &Method::GET, uri, "").await;
-        let seen = gate.seen.last();
+        server.call("some", &Method::GET, uri, "").await;
+        let calls = server.calls.last();
         let (selectors, bound) =
-            (seen.matches("cluster=\"x\"").count(), seen.matches("secret").count());
+            (calls.matches("cluster=\"x\"").count(), calls.matches("secret").count());
         let want = if uri.contains("match[]=b") || uri.contains("a%2bb") { 2 } else { 1 };
-        assert_eq!((selectors, bound), (want, want), "{uri}: {seen}");
+        assert_eq!((selectors, bound), (want, want), "{uri}: {calls}");
     }
-    let info = gate.call("some", &Method::GET, "/api/v1/query?query=info(up)", "").await;
+    let info = server.call("some", &Method::GET, "/api/v1/query?query=info(up)", "").await;
     assert!(info.status.is_client_error(), "{}", info.body);
-    let metadata = gate.call("some", &Method::GET, "/api/v1/metadata", "").await;
+    let metadata = server.call("some", &Method::GET, "/api/v1/metadata", "").await;
     assert_eq!(metadata.body, super::ok("{}"));
 }

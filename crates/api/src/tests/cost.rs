@@ -1,27 +1,26 @@
-//! What queries may cost and do cost, and the header that turns start
-//! timestamps on.
+//! Tests for query cost limits, cost reporting and the start timestamps header.
 
 use axum::Router;
 use axum::body::Body;
 use http::Request;
 
-use super::{Got, error, fixture, get, ok, send};
+use super::{TestResponse, error, fixture, get, ok, send};
 
-/// Asks as a tenant of whom costs are neither limited nor told.
-async fn unlimited(router: &Router, uri: &str) -> Got {
+/// Sends a request as a tenant for which the `query-cost` feature is disabled.
+async fn unlimited(router: &Router, uri: &str) -> TestResponse {
     let request = Request::get(uri).header("X-Scope-OrgID", "unlimited");
     send(router, request.body(Body::empty()).expect("valid")).await
 }
 
 #[tokio::test]
-async fn limits_are_lowered_but_not_raised() {
-    let (router, seen) = fixture();
+async fn request_can_lower_but_not_raise_limits() {
+    let (router, calls) = fixture();
     let uri = "/api/v1/query_cost?query=up&max_series=5&max_samples_read=7&max_query_duration=30";
     let got = get(&router, uri).await;
     assert_eq!(got.body, ok("{\"estimate\":{\"samplesRead\":8,\"seriesTouched\":2}}"));
     let want = "anonymous cost up Some(QueryLimits { series: 5, samples: 7, duration: 30s })";
-    assert_eq!(seen.last(), want);
-    let asked = seen.count();
+    assert_eq!(calls.last(), want);
+    let calls_before = calls.count();
     for (params, why) in [
         ("max_series=11", "requested max_series of 11 exceeds the server limit of 10"),
         (
@@ -48,13 +47,13 @@ async fn limits_are_lowered_but_not_raised() {
             assert_eq!((got.status.as_u16(), got.body), (400, error("bad_data", why)), "{params}");
         }
     }
-    assert_eq!(seen.count(), asked);
+    assert_eq!(calls.count(), calls_before);
 }
 
 #[tokio::test]
-async fn the_cost_is_shown_beside_the_answer() {
+async fn cost_parameter_adds_estimated_and_actual_cost() {
     let (router, _) = fixture();
-    let cost = |got: &Got| -> serde_json::Value {
+    let cost = |got: &TestResponse| -> serde_json::Value {
         let mut body: serde_json::Value = serde_json::from_str(&got.body).expect("JSON");
         assert!(body["data"]["stats"].is_null(), "{body}");
         body["data"]["cost"].take()
@@ -65,7 +64,7 @@ async fn the_cost_is_shown_beside_the_answer() {
         "actual": {"seriesTouched": 1, "samplesRead": 4, "peakSamples": 9},
     });
     assert_eq!(cost(&got), want);
-    // Where costs are not told nobody can see that they could be.
+    // With the feature disabled, its parameters are ignored and its routes return 404.
     let got = unlimited(&router, "/api/v1/query?query=up&cost=x&max_series=x").await;
     assert_eq!((got.status.as_u16(), cost(&got)), (200, serde_json::Value::Null));
     let got = unlimited(&router, "/api/v1/query_cost").await;
@@ -73,14 +72,14 @@ async fn the_cost_is_shown_beside_the_answer() {
 }
 
 #[tokio::test]
-async fn start_timestamps_are_turned_on_by_a_header() {
-    let (router, seen) = fixture();
+async fn header_overrides_start_timestamps() {
+    let (router, calls) = fixture();
     for (value, want) in [("true", Some(true)), ("0", Some(false)), ("", None)] {
         let request = Request::get("/api/v1/query?query=up")
             .header("X-Prometheus-Use-Start-Timestamps", value)
             .body(Body::empty());
         assert_eq!(send(&router, request.expect("valid")).await.status.as_u16(), 200);
-        assert!(seen.last().ends_with(&format!("start timestamps {want:?}")), "{}", seen.last());
+        assert!(calls.last().ends_with(&format!("start timestamps {want:?}")), "{}", calls.last());
     }
     let request = Request::get("/api/v1/query?query=up")
         .header("X-Prometheus-Use-Start-Timestamps", "maybe")

@@ -1,4 +1,4 @@
-//! Fakes that remember what they were asked and answer what the query says.
+//! Fake services that record their calls. The query text or the tenant selects the response.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -15,27 +15,28 @@ use varve_model::{
 };
 use varve_promql::ast;
 use varve_promql::explain::{Cost, PlanNode};
-use varve_promql::source::{Decoded, MemoryBudget, OverBudget, Reservation};
+use varve_promql::source::{DecodedBatch, MemoryBudget, OverBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
 use varve_runtime::ManualClock;
+use varve_service::{
+    Admin, Admission, BackfillReport, Batches, BlockSummary, Cardinality, CompactionReport,
+    DeletionReceipt, InstantQuery, MetadataQuery, Push, PushStore, Querier, Query, QueryLimits,
+    QueryResponse, RangeQuery, ReadLimits, RefusalSummary, RequestMemory, Rules, SamplesQuery,
+    Senders, SeriesExemplars, SeriesQuery, SeriesStream, Settings, Stats, StorageUsage, UsageQuery,
+    ValueUsage, WriteFailure, WriteResult, Writer,
+};
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterStatus, NamedCount, NodeStatus, RuleGroup, Sender};
 
-use crate::{
-    Admin, Admission, Answer, Backfilled, Batches, BlockSummary, BuildInfo, Cardinality, Compacted,
-    DeletionReceipt, InstantQuery, MetadataQuery, ProcessInfo, Push, Querier, Query, QueryLimits,
-    RangeQuery, ReadLimits, Refused, RequestRoom, Rules, SamplesQuery, SeriesExemplars,
-    SeriesQuery, SeriesStream, Services, Settings, Stats, StorageUsage, UsageQuery, ValueUsage,
-    WriteFailure, Writer, Written, router,
-};
+use crate::{BuildInfo, ProcessInfo, Services, router};
 
-/// What the fakes were asked, newest last.
+/// A log of the calls to the fake services, oldest first.
 #[derive(Clone, Default)]
-pub(crate) struct Seen(Arc<Mutex<Vec<String>>>);
+pub(crate) struct CallLog(Arc<Mutex<Vec<String>>>);
 
-impl Seen {
-    fn push(&self, what: String) {
-        self.0.lock().unwrap().push(what);
+impl CallLog {
+    fn push(&self, text: String) {
+        self.0.lock().unwrap().push(text);
     }
 
     pub(crate) fn last(&self) -> String {
@@ -47,55 +48,63 @@ impl Seen {
     }
 }
 
-pub(crate) fn fixture() -> (Router, Seen) {
+pub(crate) fn fixture() -> (Router, CallLog) {
     fixture_with(|_| {})
 }
 
-/// The same with some services changed.
-pub(crate) fn fixture_with(change: impl FnOnce(&mut Services)) -> (Router, Seen) {
-    let seen = Seen::default();
-    let fake = Arc::new(Fake(seen.clone()));
+/// Like [`fixture`], but applies `change` to the services first.
+pub(crate) fn fixture_with(change: impl FnOnce(&mut Services)) -> (Router, CallLog) {
+    let calls = CallLog::default();
+    let fake = Arc::new(Fake(calls.clone()));
     let mut services = Services {
         writer: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Writer>))),
         querier: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Querier>))),
         rules: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Rules>))),
+        pushes: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn PushStore>))),
+        senders: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Senders>))),
         admin: fake,
         registry: Registry::new(),
         clock: Arc::new(ManualClock::new(1_700_000_000_123)),
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
-        process: ProcessInfo { folder: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
+        process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         max_write_body: 1000,
         tenant_from_basic_auth: false,
-        callers: None,
+        authenticator: None,
         path_prefix: String::new(),
     };
     change(&mut services);
-    (router(services).unwrap(), seen)
+    (router(services).unwrap(), calls)
 }
 
-struct Fake(Seen);
+struct Fake(CallLog);
 
 #[async_trait]
-impl Rules for Fake {
-    async fn groups(&self, _: TenantId) -> Result<Vec<RuleGroup>, Error> {
-        Ok(Vec::new())
-    }
-
+impl PushStore for Fake {
     async fn push(&self, _: TenantId, push: Push) -> Result<(), Error> {
         self.0.push(format!("{push:?}"));
         Ok(())
     }
 
-    async fn end_push(&self, _: TenantId, _: BTreeMap<String, String>) -> Result<(), Error> {
+    async fn delete_group(&self, _: TenantId, _: BTreeMap<String, String>) -> Result<(), Error> {
         Ok(())
     }
+}
 
+#[async_trait]
+impl Senders for Fake {
     async fn senders(&self, _: TenantId) -> Result<Vec<Sender>, Error> {
         Ok(Vec::new())
     }
 
     async fn forget_sender(&self, _: Sender) -> Result<(), Error> {
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Rules for Fake {
+    async fn groups(&self, _: TenantId) -> Result<Vec<RuleGroup>, Error> {
+        Ok(Vec::new())
     }
 
     fn alertmanagers(&self) -> Vec<String> {
@@ -107,11 +116,11 @@ impl Rules for Fake {
         _: TenantId,
         _: Vec<String>,
         _: TimeRange,
-    ) -> Result<Backfilled, Error> {
-        Ok(Backfilled::default())
+    ) -> Result<BackfillReport, Error> {
+        Ok(BackfillReport::default())
     }
 
-    async fn uploaded(
+    async fn uploaded_yaml(
         &self,
         _: TenantId,
         _: Option<String>,
@@ -150,7 +159,7 @@ fn sample(name: &str, time_ms: i64, value: Value) -> InstantSample {
     InstantSample { labels: labels(&[("__name__", name)]), time_ms, value }
 }
 
-/// Queries that are errors, by their text.
+/// Returns the error that a query with this text simulates, if any.
 fn failure(text: &str) -> Option<Error> {
     let kind = match text {
         "err_execution" => ErrorKind::Execution,
@@ -159,7 +168,7 @@ fn failure(text: &str) -> Option<Error> {
         "err_internal" => ErrorKind::Internal,
         "err_unavailable" => ErrorKind::Unavailable,
         "err_limited" => ErrorKind::Limited,
-        "err_panic" => panic!("on request"),
+        "err_panic" => panic!("simulated panic"),
         _ => return None,
     };
     Some(Error::new(kind, text))
@@ -182,18 +191,18 @@ fn plan(text: &str) -> PlanNode {
         steps: 1,
         estimated: cost,
         measured: Some(Cost { series: 1, ..cost }),
-        parts: Vec::new(),
+        children: Vec::new(),
     }
 }
 
-fn decorate(query: &Query, value: QueryValue) -> Answer<QueryValue> {
+fn decorate(query: &Query, value: QueryValue) -> QueryResponse<QueryValue> {
     let many = if query.text == "annotated" { 12 } else { 0 };
-    Answer {
+    QueryResponse {
         value,
         warnings: (0..many).map(|i| format!("PromQL warning: {i} (1:1)")).collect(),
         infos: if many > 0 { vec!["PromQL info: \"x\"".to_owned()] } else { Vec::new() },
         coverage: Some("{\"complete\":true}".to_owned()),
-        held: None,
+        reservation: None,
         stats: (query.stats != Stats::None).then(|| {
             let samples =
                 serde_json::json!({"seriesTouched": 1, "samplesRead": 4, "peakSamples": 9});
@@ -209,7 +218,7 @@ impl Querier for Fake {
         &self,
         tenant: TenantId,
         q: InstantQuery,
-    ) -> Result<Answer<QueryValue>, Error> {
+    ) -> Result<QueryResponse<QueryValue>, Error> {
         let query = &q.query;
         self.0.push(format!(
             "{tenant} instant {} at {} timeout {:?} lookback {:?} resolution {:?} start timestamps {:?}",
@@ -237,7 +246,11 @@ impl Querier for Fake {
         Ok(decorate(query, value))
     }
 
-    async fn range(&self, tenant: TenantId, q: RangeQuery) -> Result<Answer<QueryValue>, Error> {
+    async fn range(
+        &self,
+        tenant: TenantId,
+        q: RangeQuery,
+    ) -> Result<QueryResponse<QueryValue>, Error> {
         self.0.push(format!(
             "{tenant} range {} from {} to {} step {}",
             q.query.expr, q.start, q.end, q.step
@@ -260,19 +273,27 @@ impl Querier for Fake {
         Ok((tenant.as_str() != "unlimited").then_some(limits))
     }
 
-    async fn cost(&self, tenant: TenantId, q: RangeQuery) -> Result<Answer<ReadEstimate>, Error> {
+    async fn cost(
+        &self,
+        tenant: TenantId,
+        q: RangeQuery,
+    ) -> Result<QueryResponse<ReadEstimate>, Error> {
         self.0.push(format!("{tenant} cost {} {:?}", q.query.expr, q.query.limits));
         failure(&q.query.text).map_or(Ok(()), Err)?;
         Ok(ReadEstimate { series: 2, samples: 8, incomplete: false }.into())
     }
 
-    async fn explain(&self, tenant: TenantId, q: RangeQuery) -> Result<Answer<PlanNode>, Error> {
+    async fn explain(
+        &self,
+        tenant: TenantId,
+        q: RangeQuery,
+    ) -> Result<QueryResponse<PlanNode>, Error> {
         self.0.push(format!("{tenant} explain {} step {}", q.query.expr, q.step));
         Ok(plan(&q.query.text).into())
     }
 
     fn read_limits(&self) -> ReadLimits {
-        ReadLimits { max_samples: 500, frame_bytes: 300, stalled: Duration::from_secs(1) }
+        ReadLimits { max_samples: 500, frame_bytes: 300, stall_timeout: Duration::from_secs(1) }
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
@@ -282,19 +303,20 @@ impl Querier for Fake {
         if let Some(e) = names.first().and_then(|name| failure(name)) {
             return Err(e);
         }
-        let budget: Arc<dyn MemoryBudget> = Arc::new(Bytes(1 << 20));
+        let budget: Arc<dyn MemoryBudget> = Arc::new(PerReservationBudget(1 << 20));
         let charges = Arc::clone(&budget);
         let batch = move |name: String| {
-            let reserved = Reservation::new(&charges, 0).map_err(|e| over(e.to_string()))?;
+            let reserved =
+                Reservation::new(&charges, 0).map_err(|e| execution_error(e.to_string()))?;
             if name == "broken" {
-                return Err(over("broken".to_owned()));
+                return Err(execution_error("broken".to_owned()));
             }
             let mut floats = FloatSamples::default();
             (0..400).for_each(|i| floats.push(i * 1000, (i as f64).sin(), 0));
             let mut histograms = HistogramSamples::default();
             histograms.push(500_000, histogram(), 0);
             let series = Series { labels: labels(&[("__name__", &name)]), floats, histograms };
-            Ok(Decoded { series: vec![series], windows: Vec::new(), reserved })
+            Ok(DecodedBatch { series: vec![series], windows: Vec::new(), reserved })
         };
         let batches = futures::stream::iter(names.into_iter().map(batch)).boxed();
         Ok(SeriesStream { batches, budget, coverage: "{\"complete\":true}".to_owned() })
@@ -305,8 +327,8 @@ impl Querier for Fake {
         tenant: TenantId,
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
-        _: crate::ClusterOptions,
-    ) -> Result<Answer<Vec<SeriesExemplars>>, Error> {
+        _: varve_service::ClusterOptions,
+    ) -> Result<QueryResponse<Vec<SeriesExemplars>>, Error> {
         self.0.push(format!("{tenant} exemplars {selectors:?} {} {}", range.start, range.end));
         let exemplar =
             Exemplar { labels: labels(&[("trace_id", "t")]), value: 0.25, timestamp: 1500 };
@@ -319,7 +341,7 @@ impl Querier for Fake {
         &self,
         tenant: TenantId,
         q: SeriesQuery,
-    ) -> Result<Answer<Batches<Labels>>, Error> {
+    ) -> Result<QueryResponse<Batches<Labels>>, Error> {
         self.0.push(format!("{tenant} series {q:?}"));
         let all = [labels(&[("__name__", "a")]), labels(&[("__name__", "b"), ("l", "v")])];
         Ok(batches(all, None))
@@ -329,7 +351,7 @@ impl Querier for Fake {
         &self,
         tenant: TenantId,
         q: SeriesQuery,
-    ) -> Result<Answer<Batches<String>>, Error> {
+    ) -> Result<QueryResponse<Batches<String>>, Error> {
         self.0.push(format!("{tenant} labels {q:?}"));
         Ok(batches(["__name__".to_owned(), "l".to_owned()], None))
     }
@@ -339,25 +361,33 @@ impl Querier for Fake {
         tenant: TenantId,
         name: String,
         q: SeriesQuery,
-    ) -> Result<Answer<Batches<String>>, Error> {
+    ) -> Result<QueryResponse<Batches<String>>, Error> {
         self.0.push(format!("{tenant} values of {name} {q:?}"));
         match name.as_str() {
             "broken" => {
                 let all = (0..9).map(|i| format!("{i}").repeat(20_000));
-                Ok(batches(all, Some(over("a source has gone".to_owned()))))
+                Ok(batches(all, Some(execution_error("source is unavailable".to_owned()))))
             }
             _ => Ok(batches([], None)),
         }
     }
 
-    async fn blocks(&self, tenant: TenantId) -> Result<Answer<Vec<BlockSummary>>, Error> {
+    async fn blocks(&self, tenant: TenantId) -> Result<QueryResponse<Vec<BlockSummary>>, Error> {
         self.0.push(format!("{tenant} blocks"));
         let id = "01KABC".to_owned();
         let (min_time, max_time, samples, series) = (1000, 2000, 7, 3);
         let sources = vec![id.clone()];
-        let (level, set_aside) = (0, Some("it is \"odd\"".to_owned()));
-        let block =
-            BlockSummary { id, min_time, max_time, samples, series, level, sources, set_aside };
+        let (level, quarantine_reason) = (0, Some("it is \"odd\"".to_owned()));
+        let block = BlockSummary {
+            id,
+            min_time,
+            max_time,
+            samples,
+            series,
+            level,
+            sources,
+            quarantine_reason,
+        };
         Ok(vec![block].into())
     }
 
@@ -365,31 +395,36 @@ impl Querier for Fake {
         &self,
         tenant: TenantId,
         limit: usize,
-    ) -> Result<Answer<Cardinality>, Error> {
+    ) -> Result<QueryResponse<Cardinality>, Error> {
         self.0.push(format!("{tenant} cardinality {limit}"));
         let series_by_pair = vec![NamedCount { name: "a=\"".to_owned(), count: 7 }];
         Ok(Cardinality { series: 8, series_by_pair, ..Cardinality::default() }.into())
     }
 
-    async fn usage(&self, tenant: TenantId, q: UsageQuery) -> Result<Answer<StorageUsage>, Error> {
+    async fn usage(
+        &self,
+        tenant: TenantId,
+        q: UsageQuery,
+    ) -> Result<QueryResponse<StorageUsage>, Error> {
         self.0.push(format!("{tenant} usage {q:?}"));
-        let value = |value: &str, series, last_asked| ValueUsage {
+        let value = |value: &str, series, last_queried| ValueUsage {
             value: value.to_owned(),
             series,
             series_before: 3,
             samples: 40,
             bytes: 500,
-            last_asked,
+            last_queried,
         };
         let values = vec![value("a\"", 6, Some(9)), value("", 1, None)];
-        Ok(StorageUsage { total: value("", 7, None), count: 2, values, asked_since: 5 }.into())
+        Ok(StorageUsage { total: value("", 7, None), count: 2, values, queries_tracked_since: 5 }
+            .into())
     }
 
     async fn metadata(
         &self,
         tenant: TenantId,
         q: MetadataQuery,
-    ) -> Result<Answer<BTreeMap<String, Vec<Metadata>>>, Error> {
+    ) -> Result<QueryResponse<BTreeMap<String, Vec<Metadata>>>, Error> {
         self.0.push(format!("{tenant} metadata {q:?}"));
         let entry = |kind, help: &str| Metadata { kind, help: help.into(), unit: "s".into() };
         let a = vec![entry(MetricType::Counter, "one"), entry(MetricType::Gauge, "two")];
@@ -398,72 +433,73 @@ impl Querier for Fake {
     }
 }
 
-/// One result a batch, and then an error.
+/// Returns a stream with one item per batch, followed by `error` if it is given.
 fn batches<T: Send + 'static>(
     all: impl IntoIterator<Item = T>,
     error: Option<Error>,
-) -> Answer<Batches<T>> {
-    let budget: Arc<dyn MemoryBudget> = Arc::new(Bytes(0));
+) -> QueryResponse<Batches<T>> {
+    let budget: Arc<dyn MemoryBudget> = Arc::new(PerReservationBudget(0));
     let batch = |one| Ok((vec![one], Reservation::new(&budget, 0).unwrap()));
     let all: Vec<_> = all.into_iter().map(batch).chain(error.map(Err)).collect();
     futures::stream::iter(all).boxed().into()
 }
 
-fn over(what: String) -> Error {
-    Error::new(ErrorKind::Execution, what)
+fn execution_error(text: String) -> Error {
+    Error::new(ErrorKind::Execution, text)
 }
 
-/// A budget that only knows single requests.
-struct Bytes(usize);
+/// A budget that limits the size of each reservation, but not their sum.
+struct PerReservationBudget(usize);
 
-impl MemoryBudget for Bytes {
-    fn reserve(&self, asked: usize) -> Result<(), OverBudget> {
+impl MemoryBudget for PerReservationBudget {
+    fn reserve(&self, requested: usize) -> Result<(), OverBudget> {
         let (scope, limit, setting) = ("query", self.0, "fake.limit");
-        match asked <= limit {
+        match requested <= limit {
             true => Ok(()),
-            false => Err(OverBudget { scope, limit, used: 0, asked, setting, largest: None }),
+            false => Err(OverBudget { scope, limit, used: 0, requested, setting, largest: None }),
         }
     }
 
     fn release(&self, _: usize) {}
 }
 
-/// Room for so many bytes.
-struct Small(u64);
+/// Request memory with the given number of bytes remaining.
+struct FixedMemory(u64);
 
-impl RequestRoom for Small {
+impl RequestMemory for FixedMemory {
     fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure> {
-        let left = self.0.checked_sub(bytes).ok_or_else(|| WriteFailure {
-            error: Error::new(ErrorKind::Unavailable, "no room"),
+        let remaining = self.0.checked_sub(bytes).ok_or_else(|| WriteFailure {
+            error: Error::new(ErrorKind::Unavailable, "out of request memory"),
             retry_after: Some(Duration::from_secs(3)),
         });
-        left.map(|left| self.0 = left)
+        remaining.map(|remaining| self.0 = remaining)
     }
 }
 
 #[async_trait]
 impl Writer for Fake {
     fn admit(&self, _: &TenantId) -> Admission {
-        Admission { max_body: 800, max_decompressed: 4000, room: Box::new(Small(900)) }
+        Admission { max_body: 800, max_decompressed: 4000, memory: Box::new(FixedMemory(900)) }
     }
 
-    /// Answers by the tenant.
-    async fn write(&self, tenant: TenantId, request: RawRequest) -> Written {
+    /// Returns an outcome that depends on the tenant ID.
+    async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
         self.0.push(format!("{tenant} write {:?}", request.protocol()));
         let refused = |samples, exemplars| {
             let message = "out of order".to_owned();
-            Refused { samples, repeated: 0, exemplars, message }
+            RefusalSummary { samples, duplicates: 0, exemplars, message }
         };
         let busy = || WriteFailure {
             error: Error::new(ErrorKind::Unavailable, "no leader"),
             retry_after: Some(Duration::from_millis(1200)),
         };
-        let written = Written { samples: 3, histograms: 2, exemplars: 1, ..Written::default() };
+        let written =
+            WriteResult { samples: 3, histograms: 2, exemplars: 1, ..WriteResult::default() };
         match tenant.as_str() {
-            "late" => Written { refused: refused(1, 0), ..written },
-            "late-exemplar" => Written { refused: refused(0, 1), ..written },
+            "late" => WriteResult { refused: refused(1, 0), ..written },
+            "late-exemplar" => WriteResult { refused: refused(0, 1), ..written },
             "busy" => busy().into(),
-            "late-busy" => Written { refused: refused(1, 0), failure: Some(busy()), ..written },
+            "late-busy" => WriteResult { refused: refused(1, 0), failure: Some(busy()), ..written },
             _ => written,
         }
     }
@@ -472,7 +508,7 @@ impl Writer for Fake {
 #[async_trait]
 impl Admin for Fake {
     async fn ready(&self) -> Result<Option<String>, String> {
-        if self.0.count() == 0 { Err("replaying the log".to_owned()) } else { Ok(None) }
+        if self.0.count() == 0 { Err("replaying the WAL".to_owned()) } else { Ok(None) }
     }
 
     fn config_yaml(&self) -> String {
@@ -506,15 +542,15 @@ impl Admin for Fake {
         &self,
         tenant: Option<TenantId>,
         force: bool,
-    ) -> Result<Vec<Compacted>, Error> {
+    ) -> Result<Vec<CompactionReport>, Error> {
         self.0.push(format!("compact {tenant:?} {force}"));
-        let of = |id: &str| vec![id.to_owned()];
-        Ok(vec![Compacted {
+        let ids = |id: &str| vec![id.to_owned()];
+        Ok(vec![CompactionReport {
             tenant: "a".to_owned(),
-            replaced: of("01A"),
-            created: of("01B"),
-            set_aside: vec![("01C".to_owned(), "a \"reason\"".to_owned())],
-            expired: of("01D"),
+            replaced: ids("01A"),
+            created: ids("01B"),
+            quarantined: vec![("01C".to_owned(), "a \"reason\"".to_owned())],
+            expired: ids("01D"),
         }])
     }
 

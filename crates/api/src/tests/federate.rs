@@ -1,5 +1,5 @@
-//! Federation: what is read, in which form it is answered, and what ends it.
-//! tests/system/recent.rs holds the forms against Prometheus.
+//! Tests for `/federate`: selection, formats and errors. The system tests compare its output with
+//! Prometheus.
 
 use axum::body::to_bytes;
 use http::{Request, StatusCode};
@@ -12,17 +12,17 @@ const PROTOBUF: &str =
     "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited";
 
 #[tokio::test]
-async fn the_newest_samples_are_exposed() {
-    let (router, seen) = fixture();
+async fn federate_exposes_the_latest_samples() {
+    let (router, calls) = fixture();
     for path in ["/federate", "/prometheus/federate", "/tenant/anonymous/prometheus/federate"] {
-        // The newest sample is a native histogram, which text cannot say.
+        // The latest sample is a native histogram, which the text format cannot represent.
         let got = get(&router, &format!("{path}?match[]=a")).await;
         assert_eq!((got.status, got.body.as_str()), (StatusCode::OK, ""), "{path}");
         let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
         assert_eq!(got.headers["content-type"], kind);
         assert_eq!(got.headers["x-varve-coverage"], "{\"complete\":true}");
         let read = "anonymous read [[__name__=\"a\"]] 1699999700122 1700000000123";
-        assert_eq!(seen.last(), read);
+        assert_eq!(calls.last(), read);
     }
     let request = Request::get("/federate?match[]=a&match[]=b").header("accept", PROTOBUF);
     let response = router.oneshot(request.body(String::new()).unwrap()).await.unwrap();
@@ -37,7 +37,7 @@ async fn the_newest_samples_are_exposed() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_exposed_is_refused_in_text() {
+async fn federate_errors_are_plain_text_or_abort_the_body() {
     let (router, _) = fixture();
     for (query, status, want) in [
         ("match[]=a%7B", 400, "1:3: parse error: unexpected end of input inside braces\n"),
@@ -52,7 +52,7 @@ async fn what_cannot_be_exposed_is_refused_in_text() {
     let response = router.clone().oneshot(gzip).await.unwrap();
     assert_eq!(response.headers()["content-encoding"], "gzip");
     assert!(to_bytes(response.into_body(), 1 << 20).await.is_ok());
-    // What fails later ends the connection.
+    // An error after the headers aborts the body.
     let request = Request::get("/federate?match[]=a&match[]=broken").body(String::new()).unwrap();
     let response = router.oneshot(request).await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);

@@ -1,18 +1,20 @@
-//! The routes, driven through the router with fakes behind them.
+//! Tests that send requests through the router to fake services.
 
 mod access;
+mod active_queries;
 mod cost;
 mod deletions;
 pub(crate) mod fakes;
 mod federate;
+mod openapi;
 mod ops;
-mod page;
 mod query;
 mod read;
-mod running;
+mod reference;
 mod series;
 mod status;
 mod tenant;
+mod ui;
 mod write;
 
 use axum::Router;
@@ -22,26 +24,26 @@ use tower::ServiceExt;
 
 use fakes::fixture;
 
-/// An answer as a client sees it.
-pub(crate) struct Got {
+/// A response with its body collected.
+pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: String,
 }
 
-pub(crate) async fn send(router: &Router, request: Request<Body>) -> Got {
+pub(crate) async fn send(router: &Router, request: Request<Body>) -> TestResponse {
     let response = router.clone().oneshot(request).await.unwrap();
     let (parts, body) = response.into_parts();
     let bytes = to_bytes(body, 1 << 20).await.unwrap();
     let body = String::from_utf8_lossy(&bytes).into_owned();
-    Got { status: parts.status, headers: parts.headers, body }
+    TestResponse { status: parts.status, headers: parts.headers, body }
 }
 
-async fn get(router: &Router, uri: &str) -> Got {
+async fn get(router: &Router, uri: &str) -> TestResponse {
     send(router, Request::get(uri).body(Body::empty()).unwrap()).await
 }
 
-async fn post_form(router: &Router, uri: &str, form: &str) -> Got {
+async fn post_form(router: &Router, uri: &str, form: &str) -> TestResponse {
     let request = Request::post(uri)
         .header("content-type", "application/x-www-form-urlencoded; charset=utf-8")
         .body(Body::from(form.to_owned()))
@@ -49,7 +51,12 @@ async fn post_form(router: &Router, uri: &str, form: &str) -> Got {
     send(router, request).await
 }
 
-/// The error part of the envelope.
+/// Returns a path that matches the route pattern.
+fn example_path(pattern: &str) -> String {
+    pattern.replace("{*group}", "job/a").replace(['{', '}'], "")
+}
+
+/// Returns the expected body of an error response.
 fn error(kind: &str, message: &str) -> String {
     let message = serde_json::to_string(message).unwrap();
     format!("{{\"status\":\"error\",\"errorType\":\"{kind}\",\"error\":{message}}}")

@@ -1,36 +1,36 @@
-//! Operating the process, and what all answers have in common.
+//! Tests for the operational routes and for behavior common to all routes.
 
 use std::io::{Read, Write};
 
 use axum::body::Body;
 use http::Request;
+use varve_service::ServiceSlot;
 
 use super::fakes::fixture_with;
 use super::{error, fixture, get, ok, send};
-use crate::Starting;
 
 #[tokio::test]
-async fn operators_see_the_process() {
-    let (router, seen) = fixture();
+async fn operational_routes_report_state_and_trigger_maintenance() {
+    let (router, calls) = fixture();
     let got = get(&router, "/-/ready").await;
-    assert_eq!((got.status.as_u16(), got.body.as_str()), (503, "not ready: replaying the log\n"));
+    assert_eq!((got.status.as_u16(), got.body.as_str()), (503, "not ready: replaying the WAL\n"));
     let ship = Request::post("/api/v1/admin/ship").body(Body::empty()).unwrap();
     let got = send(&router, ship).await;
-    assert_eq!((got.body, seen.last().as_str()), (ok("{\"blocks\":[\"01J\"]}"), "ship"));
+    assert_eq!((got.body, calls.last().as_str()), (ok("{\"blocks\":[\"01J\"]}"), "ship"));
     let got = get(&router, "/-/ready").await;
     assert_eq!((got.status.as_u16(), got.body.as_str()), (200, "Varve is ready.\n"));
     assert_eq!(get(&router, "/-/healthy").await.status.as_u16(), 200);
     assert_eq!(get(&router, "/api/v1/admin/ship").await.status.as_u16(), 405);
     let done = concat!(
         r#"{"tenants":[{"tenant":"a","replaced":["01A"],"created":["01B"],"expired":["01D"],"#,
-        r#""setAside":[{"ulid":"01C","reason":"a \"reason\""}]}]}"#
+        r#""quarantined":[{"ulid":"01C","reason":"a \"reason\""}]}]}"#
     );
     for (path, want) in [
         ("/api/v1/admin/compact", "compact None false"),
         ("/tenant/b/api/v1/admin/compact?force=true", "compact Some(\"b\") true"),
     ] {
         let got = send(&router, Request::post(path).body(Body::empty()).unwrap()).await;
-        assert_eq!((got.body, seen.last().as_str()), (ok(done), want));
+        assert_eq!((got.body, calls.last().as_str()), (ok(done), want));
     }
     let got = get(&router, "/config").await;
     assert_eq!(got.body, "bucket: memory://\nsecret: <secret>\n");
@@ -42,12 +42,12 @@ async fn operators_see_the_process() {
     assert!(!got.body.contains("no/such"), "{}", got.body);
 }
 
-/// The listener answers from the first moment.
+/// The listener serves requests before the roles have started.
 #[tokio::test]
-async fn a_role_that_has_not_started_is_503() {
-    let (router, seen) = fixture_with(|services| {
-        services.writer = Some(Starting::default());
-        services.querier = Some(Starting::default());
+async fn routes_return_503_until_their_role_has_started() {
+    let (router, calls) = fixture_with(|services| {
+        services.writer = Some(ServiceSlot::default());
+        services.querier = Some(ServiceSlot::default());
     });
     assert_eq!(get(&router, "/-/healthy").await.status.as_u16(), 200);
     assert_eq!(get(&router, "/metrics").await.status.as_u16(), 200);
@@ -66,11 +66,11 @@ async fn a_role_that_has_not_started_is_503() {
         let got = send(&router, request.body(Body::from("ok")).unwrap()).await;
         assert_eq!((got.status.as_u16(), got.body), (503, want));
     }
-    assert_eq!(seen.count(), 0);
+    assert_eq!(calls.count(), 0);
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_truthfully_empty() {
+async fn rule_and_status_responses_match_the_prometheus_format() {
     let (router, _) = fixture();
     let cases = [
         ("rules", "{\"groups\":[]}"),
@@ -88,12 +88,12 @@ async fn what_is_not_there_is_truthfully_empty() {
     assert_eq!(body["data"]["revision"], "abc");
 }
 
-/// Wherever the API stands, clients look for the server there.
+/// Clients probe health and version relative to their base URL.
 #[tokio::test]
-async fn operators_are_served_below_every_prefix() {
+async fn operational_routes_are_served_under_every_prefix() {
     let (router, _) = fixture();
     for prefix in ["", "/prometheus", "/tenant/a", "/tenant/a/prometheus", "/", "/prometheus/"] {
-        for (path, says) in [
+        for (path, expected) in [
             ("/-/healthy", "Varve is healthy."),
             ("/-/ready", "not ready"),
             ("/version", "\"varveVersion\":\"9.9.9\""),
@@ -101,17 +101,17 @@ async fn operators_are_served_below_every_prefix() {
             ("/config", "bucket: memory://"),
         ] {
             let got = get(&router, &format!("{prefix}{path}")).await;
-            assert!(got.body.contains(says), "{prefix}{path}: {} {}", got.status, got.body);
+            assert!(got.body.contains(expected), "{prefix}{path}: {} {}", got.status, got.body);
         }
     }
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_may_ask() {
-    let (router, seen) = fixture();
+async fn cors_allows_cross_origin_requests() {
+    let (router, calls) = fixture();
     let preflight = Request::options("/api/v1/query").header("origin", "http://g");
     let got = send(&router, preflight.body(Body::empty()).unwrap()).await;
-    assert_eq!((got.status.as_u16(), seen.count()), (204, 0));
+    assert_eq!((got.status.as_u16(), calls.count()), (204, 0));
     assert_eq!(got.headers["access-control-allow-origin"], "*");
     let got = get(&router, "/api/v1/labels").await;
     assert!(!got.headers.contains_key("access-control-allow-origin"));
@@ -119,8 +119,8 @@ async fn pages_of_other_origins_may_ask() {
 }
 
 #[tokio::test]
-async fn bodies_may_be_compressed_both_ways() {
-    let (router, seen) = fixture();
+async fn requests_and_responses_support_gzip() {
+    let (router, calls) = fixture();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"query=up&time=7").unwrap();
     let request = Request::post("/api/v1/query")
@@ -130,7 +130,7 @@ async fn bodies_may_be_compressed_both_ways() {
         .body(Body::from(gzip.finish().unwrap()))
         .unwrap();
     let response = tower::ServiceExt::oneshot(router.clone(), request).await.unwrap();
-    assert!(seen.last().contains("instant up at 7000"), "{}", seen.last());
+    assert!(calls.last().contains("instant up at 7000"), "{}", calls.last());
     assert_eq!(response.headers()["content-encoding"], "gzip");
     let bytes = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
     let mut text = String::new();
@@ -139,8 +139,8 @@ async fn bodies_may_be_compressed_both_ways() {
 }
 
 #[tokio::test]
-async fn forms_that_are_too_large_or_not_forms_are_refused() {
-    let (router, seen) = fixture();
+async fn oversized_or_undecodable_forms_are_rejected() {
+    let (router, calls) = fixture();
     let form = |encoding: &str, body: Vec<u8>| {
         Request::post("/api/v1/query")
             .header("content-type", "application/x-www-form-urlencoded")
@@ -159,11 +159,11 @@ async fn forms_that_are_too_large_or_not_forms_are_refused() {
     for (request, status) in cases {
         assert_eq!(send(&router, request).await.status.as_u16(), status);
     }
-    assert_eq!(seen.count(), 0);
+    assert_eq!(calls.count(), 0);
 }
 
 #[tokio::test]
-async fn a_server_answers_and_stops() {
+async fn server_responds_and_shuts_down() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     let (router, _) = fixture();

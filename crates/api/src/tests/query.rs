@@ -1,4 +1,4 @@
-//! Queries: parameters, results, errors.
+//! Tests for the query routes: parameters, results and errors.
 
 use super::{error, fixture, get, ok, post_form};
 
@@ -8,8 +8,8 @@ const VECTOR: &str = "{\"resultType\":\"vector\",\"result\":[\
     \"buckets\":[[0,\"1\",\"2\",\"2\"]]}]}]}";
 
 #[tokio::test]
-async fn results_look_like_prometheus() {
-    let (router, seen) = fixture();
+async fn instant_results_match_the_prometheus_format() {
+    let (router, calls) = fixture();
     let cases = [
         ("query=up&time=1.5", VECTOR),
         ("query=scalar(x)&time=60", "{\"resultType\":\"scalar\",\"result\":[60,\"-Inf\"]}"),
@@ -32,12 +32,12 @@ async fn results_look_like_prometheus() {
     )
     .await;
     let want = "anonymous instant sum by (a) (up) at 1700000000123 timeout Some(60s) lookback Some(30s) resolution Some(FiveMinutes) start timestamps None";
-    assert_eq!(seen.last(), want);
+    assert_eq!(calls.last(), want);
 }
 
 #[tokio::test]
 async fn range_results_have_values_and_histograms() {
-    let (router, seen) = fixture();
+    let (router, calls) = fixture();
     let params = "query=up&start=1970-01-01T00:00:01Z&end=61.5&step=15s";
     let got = post_form(&router, "/api/v1/query_range", params).await;
     let series = |name| {
@@ -50,7 +50,7 @@ async fn range_results_have_values_and_histograms() {
     let want =
         format!("{{\"resultType\":\"matrix\",\"result\":[{},{}]}}", series("a"), series("b"));
     assert_eq!(got.body, ok(&want));
-    assert_eq!(seen.last(), "anonymous range up from 1000 to 61500 step 15000");
+    assert_eq!(calls.last(), "anonymous range up from 1000 to 61500 step 15000");
     let got = get(&router, &format!("/api/v1/query_range?{params}&limit=1")).await;
     let want = format!(
         "{{\"status\":\"success\",\"data\":{{\"resultType\":\"matrix\",\"result\":[{}]}},\"warnings\":[\"results truncated due to limit\"]}}",
@@ -60,8 +60,8 @@ async fn range_results_have_values_and_histograms() {
 }
 
 #[tokio::test]
-async fn plans_are_shown() {
-    let (router, seen) = fixture();
+async fn explain_and_analyze_return_the_plan() {
+    let (router, calls) = fixture();
     let cost = |series| {
         format!(
             "{{\"bytes\":9,\"memoryBytes\":64,\"requests\":1,\
@@ -70,7 +70,7 @@ async fn plans_are_shown() {
         )
     };
     let plan = format!(
-        "{{\"end\":2,\"estimated\":{},\"measured\":{},\"operator\":\"select\",\"parts\":[],\
+        "{{\"children\":[],\"end\":2,\"estimated\":{},\"measured\":{},\"operator\":\"select\",\
          \"start\":0,\"steps\":1,\"text\":\"up\"}}",
         cost(2),
         cost(1)
@@ -80,22 +80,22 @@ async fn plans_are_shown() {
         ("query?query=up&explain=true", "explain up step 0"),
         (&*format!("query_range?{range}&explain=1"), "explain up step 15000"),
     ];
-    for (params, asked) in cases {
+    for (params, call) in cases {
         let got = get(&router, &format!("/api/v1/{params}")).await;
         assert_eq!((got.status.as_u16(), got.body), (200, ok(&format!("{{\"explain\":{plan}}}"))));
-        assert_eq!(seen.last(), format!("anonymous {asked}"));
+        assert_eq!(calls.last(), format!("anonymous {call}"));
     }
-    // With both, there is an answer, too.
+    // `analyze` takes precedence over `explain`, so the query is evaluated.
     for params in ["analyze=true", "analyze=1&explain=true"] {
         let got = get(&router, &format!("/api/v1/query?query=up&time=1.5&{params}")).await;
-        let (answer, _) = VECTOR.rsplit_once('}').expect("an object");
-        assert_eq!(got.body, ok(&format!("{answer},\"analysis\":{plan}}}")), "{params}");
+        let (result, _) = VECTOR.rsplit_once('}').expect("an object");
+        assert_eq!(got.body, ok(&format!("{result},\"analysis\":{plan}}}")), "{params}");
     }
 }
 
 #[tokio::test]
-async fn bad_parameters_are_named() {
-    let (router, seen) = fixture();
+async fn errors_name_the_invalid_parameter() {
+    let (router, calls) = fixture();
     let query = "/api/v1/query?query=up";
     let range = "/api/v1/query_range?query=up";
     let cases = [
@@ -170,13 +170,13 @@ async fn bad_parameters_are_named() {
         let got = get(&router, &uri).await;
         assert_eq!((got.status.as_u16(), got.body), (400, error("bad_data", want)), "{uri}");
     }
-    assert_eq!(seen.count(), 0);
-    let fits = get(&router, &format!("{range}&start=0&end=11000&step=1")).await;
-    assert_eq!(fits.status.as_u16(), 200);
+    assert_eq!(calls.count(), 0);
+    let at_limit = get(&router, &format!("{range}&start=0&end=11000&step=1")).await;
+    assert_eq!(at_limit.status.as_u16(), 200);
 }
 
 #[tokio::test]
-async fn errors_have_prometheus_types() {
+async fn query_errors_use_prometheus_error_types() {
     let (router, _) = fixture();
     let cases = [
         ("err_execution", 422, "execution"),
@@ -199,14 +199,15 @@ async fn errors_have_prometheus_types() {
             404,
             error(
                 "not_found",
-                "there is no such route here: those of the API begin with /api/v1/, and a process has those of its roles"
+                "no such route: API paths start with /api/v1/, and a process serves only the \
+                 routes of its roles"
             )
         )
     );
 }
 
 #[tokio::test]
-async fn annotations_are_capped_and_stats_are_given() {
+async fn annotations_are_capped_and_stats_are_returned() {
     let (router, _) = fixture();
     let got = get(&router, "/api/v1/query?query=annotated&stats=all").await;
     let body: serde_json::Value = serde_json::from_str(&got.body).unwrap();
@@ -220,14 +221,14 @@ async fn annotations_are_capped_and_stats_are_given() {
 }
 
 #[tokio::test]
-async fn exemplars_and_formatting() {
-    let (router, seen) = fixture();
+async fn exemplar_format_and_parse_routes_return_results() {
+    let (router, calls) = fixture();
     let got = get(&router, "/api/v1/query_exemplars?query=rate(a%5B5m%5D)%2Bb&start=1&end=2").await;
     let want = "[{\"seriesLabels\":{\"__name__\":\"a\"},\"exemplars\":[{\"labels\":{\"trace_id\":\"t\"},\"value\":\"0.25\",\"timestamp\":1.500}]}]";
     assert_eq!(got.body, ok(want));
     let want = "anonymous exemplars [[__name__=\"a\"], [__name__=\"b\"]] 999 2000";
-    assert_eq!(seen.last(), want);
-    // Grafana probes with times in milliseconds.
+    assert_eq!(calls.last(), want);
+    // Grafana's probe request sends its times in milliseconds.
     let probe = "/api/v1/query_exemplars?query=test&start=1700000000000&end=1700000060000";
     assert_eq!(get(&router, probe).await.status.as_u16(), 200);
     assert_eq!(get(&router, "/api/v1/query_exemplars?query=1").await.status.as_u16(), 204);

@@ -1,4 +1,4 @@
-//! The routes about labels.
+//! Tests for the series, label and metadata routes.
 
 use axum::body::Body;
 use futures::StreamExt;
@@ -8,16 +8,16 @@ use tower::ServiceExt;
 use super::{error, fixture, get, ok, post_form};
 
 #[tokio::test]
-async fn series_and_labels() {
-    let (router, seen) = fixture();
+async fn series_and_label_routes_apply_selectors_and_limits() {
+    let (router, calls) = fixture();
     let a = "{\"__name__\":\"a\"}";
     let b = "{\"__name__\":\"b\",\"l\":\"v\"}";
-    let cut = format!(
+    let truncated = format!(
         "{{\"status\":\"success\",\"data\":[{a}],\"warnings\":[\"results truncated due to limit\"]}}"
     );
     let cases = [
         ("series?match[]=a&match[]=%7Bl=%22v%22%7D", ok(&format!("[{a},{b}]"))),
-        ("series?match[]=a&limit=1", cut),
+        ("series?match[]=a&limit=1", truncated),
         ("labels", ok("[\"__name__\",\"l\"]")),
         ("labels?limit=2", ok("[\"__name__\",\"l\"]")),
         ("label/l/values", ok("[]")),
@@ -27,19 +27,19 @@ async fn series_and_labels() {
         assert_eq!((got.status.as_u16(), got.body), (200, want), "{uri}");
     }
     get(&router, "/api/v1/labels?match[]=up&start=1&end=2&limit=5").await;
-    let want = "anonymous labels SeriesQuery { selectors: [[__name__=\"up\"]], range: Some(TimeRange { start: 999, end: 2000 }), limit: 6, clusters: ClusterOptions { may_lack: None, replica_labels: None } }";
-    assert_eq!(seen.last(), want);
+    let want = "anonymous labels SeriesQuery { selectors: [[__name__=\"up\"]], range: Some(TimeRange { start: 999, end: 2000 }), limit: 6, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    assert_eq!(calls.last(), want);
     post_form(&router, "/api/v1/series", "match[]=up").await;
-    let want = "anonymous series SeriesQuery { selectors: [[__name__=\"up\"]], range: None, limit: 0, clusters: ClusterOptions { may_lack: None, replica_labels: None } }";
-    assert_eq!(seen.last(), want);
+    let want = "anonymous series SeriesQuery { selectors: [[__name__=\"up\"]], range: None, limit: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    assert_eq!(calls.last(), want);
     for (path, name) in [("l", "l"), ("U__a_2e_b", "a.b"), ("a%2Fb", "a/b")] {
         get(&router, &format!("/api/v1/label/{path}/values")).await;
-        assert!(seen.last().starts_with(&format!("anonymous values of {name} ")), "{path}");
+        assert!(calls.last().starts_with(&format!("anonymous values of {name} ")), "{path}");
     }
 }
 
 #[tokio::test]
-async fn a_list_that_cannot_be_read_to_its_end_breaks_off() {
+async fn error_during_a_streamed_list_aborts_the_body() {
     let (router, _) = fixture();
     for encoding in ["identity", "gzip"] {
         let request = Request::get("/api/v1/label/broken/values")
@@ -51,18 +51,18 @@ async fn a_list_that_cannot_be_read_to_its_end_breaks_off() {
         let compressed = response.headers().contains_key("content-encoding");
         assert_eq!(compressed, encoding == "gzip");
         let mut body = response.into_body().into_data_stream();
-        let (mut pieces, mut broken) = (0, false);
-        while let Some(piece) = body.next().await {
-            pieces += usize::from(piece.is_ok());
-            broken |= piece.is_err();
+        let (mut chunks, mut broken) = (0, false);
+        while let Some(chunk) = body.next().await {
+            chunks += usize::from(chunk.is_ok());
+            broken |= chunk.is_err();
         }
-        assert!(pieces > 0 && broken, "{encoding}: {pieces} pieces");
+        assert!(chunks > 0 && broken, "{encoding}: {chunks} chunks");
     }
 }
 
 #[tokio::test]
-async fn bad_selectors_are_refused() {
-    let (router, seen) = fixture();
+async fn invalid_selectors_are_rejected() {
+    let (router, calls) = fixture();
     let cases = [
         ("series", "no match[] parameter provided"),
         (
@@ -84,12 +84,12 @@ async fn bad_selectors_are_refused() {
         let got = get(&router, &format!("/api/v1/{uri}")).await;
         assert_eq!((got.status.as_u16(), got.body), (400, error("bad_data", want)), "{uri}");
     }
-    assert_eq!(seen.count(), 0);
+    assert_eq!(calls.count(), 0);
 }
 
 #[tokio::test]
-async fn metadata_is_limited() {
-    let (router, seen) = fixture();
+async fn metadata_applies_both_limits() {
+    let (router, calls) = fixture();
     let one = "{\"type\":\"counter\",\"unit\":\"s\",\"help\":\"one\"}";
     let two = "{\"type\":\"gauge\",\"unit\":\"s\",\"help\":\"two\"}";
     let b = "{\"type\":\"gaugehistogram\",\"unit\":\"s\",\"help\":\"b\"}";
@@ -105,6 +105,6 @@ async fn metadata_is_limited() {
         assert_eq!(got.body, ok(&want), "{params}");
     }
     get(&router, "/api/v1/metadata?metric=a").await;
-    let want = "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0, clusters: ClusterOptions { may_lack: None, replica_labels: None } }";
-    assert_eq!(seen.last(), want);
+    let want = "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    assert_eq!(calls.last(), want);
 }

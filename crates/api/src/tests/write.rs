@@ -1,29 +1,29 @@
-//! Remote write.
+//! Tests for the remote write handler.
 
 use axum::body::Body;
 use http::Request;
 
 use varve_wire::prompb::compress;
 
-use super::{Got, fixture, send};
+use super::{TestResponse, fixture, send};
 
-/// A request without series, compressed.
-const NOTHING: &[u8] = &[0];
+/// An empty write request, compressed with snappy.
+const EMPTY_REQUEST: &[u8] = &[0];
 const V1: &str = "application/x-protobuf";
 const V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
-async fn write(path: &str, headers: &[(&str, &str)], body: &[u8]) -> (Got, String) {
-    let (router, seen) = fixture();
+async fn write(path: &str, headers: &[(&str, &str)], body: &[u8]) -> (TestResponse, String) {
+    let (router, calls) = fixture();
     let mut request = Request::post(path);
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let got = send(&router, request.body(Body::from(body.to_vec())).unwrap()).await;
-    (got, seen.last())
+    (got, calls.last())
 }
 
 #[tokio::test]
-async fn both_protocols_are_taken_on_every_path() {
+async fn both_protocol_versions_are_accepted_on_every_path() {
     let cases = [
         ("/api/v1/write", V1, "anonymous write V1"),
         ("/api/v1/push", V2, "anonymous write V2"),
@@ -36,8 +36,8 @@ async fn both_protocols_are_taken_on_every_path() {
     ];
     for (path, kind, want) in cases {
         let headers = [("content-type", kind), ("content-encoding", "snappy")];
-        let (got, seen) = write(path, &headers, NOTHING).await;
-        assert_eq!((got.status.as_u16(), got.body.as_str(), seen.as_str()), (204, "", want));
+        let (got, calls) = write(path, &headers, EMPTY_REQUEST).await;
+        assert_eq!((got.status.as_u16(), got.body.as_str(), calls.as_str()), (204, "", want));
         let written = |name: &str| {
             let name = format!("x-prometheus-remote-write-{name}-written");
             got.headers.get(name).map(|v| v.to_str().unwrap().to_owned())
@@ -50,14 +50,14 @@ async fn both_protocols_are_taken_on_every_path() {
         };
         assert_eq!(counts, want);
     }
-    let (got, seen) = write("/api/v1/write", &[], NOTHING).await;
-    assert_eq!((got.status.as_u16(), seen.as_str()), (204, "anonymous write V1"));
+    let (got, calls) = write("/api/v1/write", &[], EMPTY_REQUEST).await;
+    assert_eq!((got.status.as_u16(), calls.as_str()), (204, "anonymous write V1"));
 }
 
-/// What a sender does depends on the status; Prometheus logs the text.
+/// The status decides whether a sender retries. Prometheus logs the response text.
 #[tokio::test]
-async fn what_became_of_a_write_is_a_status() {
-    // A sender of 1.0 takes all samples of a 400 for lost.
+async fn write_outcome_determines_the_status_code() {
+    // A remote write 1.0 sender counts all samples of a 400 response as lost.
     let cases = [
         ("late", V1, 400, "out of order\n"),
         ("late", V2, 400, "out of order\n"),
@@ -68,7 +68,7 @@ async fn what_became_of_a_write_is_a_status() {
     ];
     for (tenant, kind, status, text) in cases {
         let headers = [("content-type", kind), ("x-scope-orgid", tenant)];
-        let (got, _) = write("/api/v1/write", &headers, NOTHING).await;
+        let (got, _) = write("/api/v1/write", &headers, EMPTY_REQUEST).await;
         assert_eq!((got.status.as_u16(), got.body.as_str()), (status, text), "{tenant}");
         let samples = got.headers.get("x-prometheus-remote-write-samples-written");
         assert_eq!(samples.is_some(), kind == V2);
@@ -78,11 +78,11 @@ async fn what_became_of_a_write_is_a_status() {
 }
 
 #[tokio::test]
-async fn bodies_are_bounded_before_they_are_kept() {
+async fn size_and_memory_limits_apply_before_the_write() {
     let text = |bytes: usize| compress(&"a".repeat(bytes));
     let cases = [
-        (vec![0; 901], 503, "no room\n"),
-        (text(450), 503, "no room\n"),
+        (vec![0; 901], 503, "out of request memory\n"),
+        (text(450), 503, "out of request memory\n"),
         (vec![0; 801], 413, "request body is 801 bytes long, the limit is 800 (max_request_bytes)"),
         (
             text(5000),
@@ -92,29 +92,29 @@ async fn bodies_are_bounded_before_they_are_kept() {
         (vec![3, 200, 1], 400, "body is not a snappy block: "),
         (text(400), 204, ""),
     ];
-    for (body, status, says) in cases {
-        let (got, seen) = write("/api/v1/write", &[("content-type", V1)], &body).await;
-        assert_eq!((got.status.as_u16(), seen.is_empty()), (status, status != 204), "{says}");
-        assert!(got.body.starts_with(says), "{says}: {}", got.body);
+    for (body, status, expected) in cases {
+        let (got, calls) = write("/api/v1/write", &[("content-type", V1)], &body).await;
+        assert_eq!((got.status.as_u16(), calls.is_empty()), (status, status != 204), "{expected}");
+        assert!(got.body.starts_with(expected), "{expected}: {}", got.body);
         assert_eq!(got.headers.contains_key("retry-after"), status == 503);
     }
 }
 
 #[tokio::test]
-async fn what_is_not_remote_write_is_refused_before_it_is_read() {
+async fn invalid_requests_do_not_reach_the_writer() {
     let long = vec![0; 1001];
     type Headers = [(&'static str, &'static str)];
     let cases: [(&Headers, &[u8], u16); 6] = [
-        (&[("content-type", "application/json")], NOTHING, 415),
-        (&[("content-type", "application/x-protobuf;proto=other")], NOTHING, 415),
-        (&[("content-type", V1), ("content-encoding", "gzip")], NOTHING, 415),
+        (&[("content-type", "application/json")], EMPTY_REQUEST, 415),
+        (&[("content-type", "application/x-protobuf;proto=other")], EMPTY_REQUEST, 415),
+        (&[("content-type", V1), ("content-encoding", "gzip")], EMPTY_REQUEST, 415),
         (&[("content-type", V1)], &long, 413),
-        (&[("content-type", V1), ("content-length", "99999999999")], NOTHING, 413),
-        (&[("content-type", V1), ("x-scope-orgid", "a|b")], NOTHING, 400),
+        (&[("content-type", V1), ("content-length", "99999999999")], EMPTY_REQUEST, 413),
+        (&[("content-type", V1), ("x-scope-orgid", "a|b")], EMPTY_REQUEST, 400),
     ];
     for (headers, body, status) in cases {
-        let (got, seen) = write("/api/v1/write", headers, body).await;
-        assert_eq!((got.status.as_u16(), seen.as_str()), (status, ""), "{headers:?}");
+        let (got, calls) = write("/api/v1/write", headers, body).await;
+        assert_eq!((got.status.as_u16(), calls.as_str()), (status, ""), "{headers:?}");
         assert!(got.body.ends_with('\n') && got.body.len() > 10, "{}", got.body);
     }
 }

@@ -1,76 +1,74 @@
-//! A cursor over the bytes of a chunk that never reads past their end.
+//! A bounds-checked cursor over the bytes of a chunk.
 
 use varve_model::varint::{VarintError, take_varint, unzigzag};
 
 use super::{ChunkError, VERSION};
 
-/// Reads a slice of bytes from the front.
+/// A cursor that reads a byte slice from the front. The `field` argument of its methods names the
+/// value in errors.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Cursor<'a> {
-    /// Starts at the first byte.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
 
-    /// Whether every byte has been read.
     pub(super) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next byte.
     #[inline]
-    pub(super) fn byte(&mut self, what: &'static str) -> Result<u8, ChunkError> {
-        let (first, rest) = self.bytes.split_first().ok_or(ChunkError::Truncated(what))?;
+    pub(super) fn byte(&mut self, field: &'static str) -> Result<u8, ChunkError> {
+        let (first, rest) = self.bytes.split_first().ok_or(ChunkError::Truncated(field))?;
         self.bytes = rest;
         Ok(*first)
     }
 
-    /// Steps over `len` bytes and returns them with all that follow.
+    /// Advances the cursor by `len` bytes. Returns all input that was unread before the call, not
+    /// only those `len` bytes, so that SIMD code can read ahead.
     #[inline]
-    pub(super) fn step_over(
+    pub(super) fn advance(
         &mut self,
         len: usize,
-        what: &'static str,
+        field: &'static str,
     ) -> Result<&'a [u8], ChunkError> {
         let all = self.bytes;
-        self.bytes = all.get(len..).ok_or(ChunkError::Truncated(what))?;
+        self.bytes = all.get(len..).ok_or(ChunkError::Truncated(field))?;
         Ok(all)
     }
 
-    /// The next varint.
     #[inline]
-    pub(super) fn varint(&mut self, what: &'static str) -> Result<u64, ChunkError> {
+    pub(super) fn varint(&mut self, field: &'static str) -> Result<u64, ChunkError> {
         take_varint(&mut self.bytes).map_err(|e| match e {
-            VarintError::Truncated => ChunkError::Truncated(what),
-            VarintError::Overlong => ChunkError::Field { field: what, value: u64::MAX },
+            VarintError::Truncated => ChunkError::Truncated(field),
+            VarintError::Overlong => ChunkError::Field { field, value: u64::MAX },
         })
     }
 
-    /// The next zigzag varint.
+    /// Reads a zigzag varint.
     #[inline]
-    pub(super) fn signed(&mut self, what: &'static str) -> Result<i64, ChunkError> {
-        self.varint(what).map(unzigzag)
+    pub(super) fn signed(&mut self, field: &'static str) -> Result<i64, ChunkError> {
+        self.varint(field).map(unzigzag)
     }
 
-    /// The next eight bytes, little-endian.
-    pub(super) fn word(&mut self, what: &'static str) -> Result<u64, ChunkError> {
+    /// Reads a little-endian `u64`.
+    pub(super) fn word(&mut self, field: &'static str) -> Result<u64, ChunkError> {
         let (word, rest) =
-            self.bytes.split_first_chunk::<8>().ok_or(ChunkError::Truncated(what))?;
+            self.bytes.split_first_chunk::<8>().ok_or(ChunkError::Truncated(field))?;
         self.bytes = rest;
         Ok(u64::from_le_bytes(*word))
     }
 
-    /// Steps over the next `count` pairs of a byte and a varint, if every varint
-    /// is one byte.
+    /// Reads `count` (byte, varint) pairs, provided that every varint is a single byte. Otherwise,
+    /// returns `None` and consumes nothing.
     #[inline]
     pub(super) fn short_pairs(&mut self, count: usize) -> Option<&'a [[u8; 2]]> {
         let (pairs, rest) = self.bytes.split_at_checked(2 * count)?;
@@ -82,17 +80,17 @@ impl<'a> Cursor<'a> {
         Some(pairs)
     }
 
-    /// A count of things of which at most `limit` are possible.
-    pub(super) fn count(&mut self, what: &'static str, limit: usize) -> Result<usize, ChunkError> {
-        let claimed = self.varint(what)?;
+    /// Reads a count and checks that it is at most `limit`.
+    pub(super) fn count(&mut self, field: &'static str, limit: usize) -> Result<usize, ChunkError> {
+        let claimed = self.varint(field)?;
         match usize::try_from(claimed) {
             Ok(count) if count <= limit => Ok(count),
             _ => Err(ChunkError::TooMany { claimed, limit: limit as u64 }),
         }
     }
 
-    /// The byte that opens a column: checks the version, returns the kind.
-    pub(super) fn opening(&mut self) -> Result<u8, ChunkError> {
+    /// Reads the header byte of a column, checks its version and returns its kind.
+    pub(super) fn read_header(&mut self) -> Result<u8, ChunkError> {
         let byte = self.byte("version")?;
         if byte >> 4 != VERSION {
             return Err(ChunkError::Version(byte >> 4));
@@ -100,18 +98,18 @@ impl<'a> Cursor<'a> {
         Ok(byte & 0x0f)
     }
 
-    /// Checks that nothing is left.
+    /// Checks that all input has been consumed.
     pub(super) fn finish(&self) -> Result<(), ChunkError> {
         if self.is_empty() { Ok(()) } else { Err(ChunkError::Trailing(self.bytes.len())) }
     }
 }
 
-/// The byte that opens a column of the given kind, 0 to 15.
-pub(super) fn opening(kind: u8) -> u8 {
+/// Returns the header byte for a column of the given kind (0 to 15).
+pub(super) fn header_byte(kind: u8) -> u8 {
     VERSION << 4 | kind
 }
 
-/// How many bits a number needs, 0 to 64.
+/// Returns the number of significant bits in `value`, from 0 to 64.
 pub(super) fn bit_length(value: u64) -> u32 {
     64 - value.leading_zeros()
 }

@@ -1,9 +1,9 @@
-//! A block: up to 128 residuals as a reference, a width, packed low bits, and
-//! patches for the few that need more.
+//! Patched frame-of-reference encoding for blocks of up to 128 residuals.
 //!
-//! A patch holds the signed bits above the width, so that outliers on either
-//! side of the reference cost little (Zukowski et al., "Super-Scalar RAM-CPU
-//! Cache Compression", 2006, is where patching comes from).
+//! A block stores a reference value, a bit width, the packed low bits of each residual, and patches
+//! for the few residuals that need more bits. A patch holds the signed bits above the width, so
+//! outliers on either side of the reference are cheap. See Zukowski et al., "Super-Scalar RAM-CPU
+//! Cache Compression", 2006.
 
 use super::ChunkError;
 use super::bits::{Cursor, bit_length};
@@ -11,21 +11,21 @@ use super::kernels::{Kernels, NARROW};
 use super::pack::{self, BLOCK};
 use varve_model::varint::{put_zigzag, unzigzag, zigzag};
 
-/// Set in the width's byte if patches follow.
+/// The flag in the width byte that indicates that patches follow.
 const PATCHED: u8 = 0x80;
 
-/// How a block would be laid out.
+/// Encoding parameters for a block, with its estimated size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// Subtracted from each residual.
+    /// The value subtracted from each residual.
     pub(super) reference: i64,
-    /// Bits a slot.
+    /// The number of bits per packed value.
     pub(super) width: u32,
-    /// About how many bits the block takes.
+    /// The estimated size of the block in bits.
     pub(super) bits: u64,
 }
 
-/// Finds a good reference and width.
+/// Chooses a reference and width that give a small encoding.
 pub(super) fn plan(residuals: &[i64]) -> Plan {
     let (mut min, mut max) = (i64::MAX, i64::MIN);
     for &r in residuals {
@@ -37,10 +37,10 @@ pub(super) fn plan(residuals: &[i64]) -> Plan {
     }
     let full = bit_length(max.wrapping_sub(min) as u64);
     if full <= 1 {
-        return whole(residuals.len(), min, full);
+        return unpatched(residuals.len(), min, full);
     }
     let best = plan_from(residuals, min, full);
-    // If most lie in a much narrower range, the least may be an outlier.
+    // If most residuals are in a much narrower range, the minimum may be an outlier.
     let (low, high) = core(residuals);
     if low == min || bit_length(high.wrapping_sub(low) as u64) + 2 > full {
         return best;
@@ -49,59 +49,61 @@ pub(super) fn plan(residuals: &[i64]) -> Plan {
     if other.bits < best.bits { other } else { best }
 }
 
-/// Bits that hold most residuals, roughly.
+/// Estimates the bit width that covers most residuals.
 pub(super) fn core_width(residuals: &[i64]) -> u32 {
     let (low, high) = core(residuals);
     bit_length(high.wrapping_sub(low) as u64)
 }
 
-/// A range that holds most residuals: the second least and second greatest of
-/// every eighth.
+/// Estimates a range that covers most residuals. Samples up to 16 evenly spaced residuals and
+/// returns the second smallest and the second largest.
 fn core(residuals: &[i64]) -> (i64, i64) {
-    let (mut least, mut low) = (i64::MAX, i64::MAX);
-    let (mut most, mut high) = (i64::MIN, i64::MIN);
+    let (mut min, mut low) = (i64::MAX, i64::MAX);
+    let (mut max, mut high) = (i64::MIN, i64::MIN);
     for &r in residuals.iter().step_by(residuals.len().div_ceil(16).max(1)) {
-        low = low.min(least.max(r));
-        least = least.min(r);
-        high = high.max(most.min(r));
-        most = most.max(r);
+        low = low.min(min.max(r));
+        min = min.min(r);
+        high = high.max(max.min(r));
+        max = max.max(r);
     }
-    if low > high { (least, most) } else { (low, high) }
+    if low > high { (min, max) } else { (low, high) }
 }
 
-/// A block without patches.
-fn whole(count: usize, reference: i64, width: u32) -> Plan {
-    let bits = head_bits(reference) + count as u64 * u64::from(width);
+/// Returns the plan for a block without patches.
+fn unpatched(count: usize, reference: i64, width: u32) -> Plan {
+    let bits = header_bits(reference) + count as u64 * u64::from(width);
     Plan { reference, width, bits }
 }
 
-/// Bits of the width and the reference.
-fn head_bits(reference: i64) -> u64 {
+/// Returns the size of the width and reference fields in bits.
+fn header_bits(reference: i64) -> u64 {
     8 + 8 * u64::from(bit_length(zigzag(reference)).max(1).div_ceil(7))
 }
 
-/// The best width for a reference, `full` being one without patches.
+/// Chooses the bit width that gives the smallest encoding for the given `reference`. `full` must be
+/// a width at which no residual needs a patch.
 fn plan_from(residuals: &[i64], reference: i64, full: u32) -> Plan {
-    // How many residuals need how many bits; below the reference, more than there are.
-    // Two tallies in turn, as neighbours often need the same.
+    // Count the residuals by required bit width. Residuals below the reference count as 64 bits.
+    // Alternate between two counter tables, because adjacent residuals often increment the same
+    // counter.
     let mut needs = [[0u16; 65]; 2];
-    let need = |r: &i64| bit_length(r.wrapping_sub(reference) as u64) as usize;
+    let bits_needed = |r: &i64| bit_length(r.wrapping_sub(reference) as u64) as usize;
     let (pairs, odd) = residuals.as_chunks::<2>();
     for [a, b] in pairs {
-        needs[0][need(a)] += 1;
-        needs[1][need(b)] += 1;
+        needs[0][bits_needed(a)] += 1;
+        needs[1][bits_needed(b)] += 1;
     }
     for r in odd {
-        needs[0][need(r)] += 1;
+        needs[0][bits_needed(r)] += 1;
     }
     let count = residuals.len() as u64;
-    let mut best = whole(residuals.len(), reference, full);
+    let mut best = unpatched(residuals.len(), reference, full);
     let base = best.bits - count * u64::from(full);
     let (mut patches, mut needed) = (0u64, 0u64);
     for width in (0..full).rev() {
         let more = u64::from(needs[0][width as usize + 1] + needs[1][width as usize + 1]);
         patches += more;
-        // One below the reference is held to need few bits more than the rest.
+        // Assume that a residual below the reference needs only 16 bits.
         needed += more * u64::from(if width == 63 { 16 } else { width + 1 });
         if patches * 2 > count {
             break;
@@ -115,7 +117,7 @@ fn plan_from(residuals: &[i64], reference: i64, full: u32) -> Plan {
     best
 }
 
-/// Appends a block of 1 to 128 residuals.
+/// Encodes a block of 1 to 128 residuals.
 pub(super) fn encode(residuals: &[i64], out: &mut Vec<u8>) {
     let Plan { reference, width, .. } = plan(residuals);
     let mut slots = [0u64; BLOCK];
@@ -141,8 +143,8 @@ pub(super) fn encode(residuals: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-/// Reads a block of `count` residuals and adds `base` to each; what lies
-/// behind them has no meaning.
+/// Decodes a block of `count` residuals and adds `base` to each. Entries past `count` are
+/// unspecified.
 pub(super) fn decode(
     kernels: Kernels,
     from: &mut Cursor<'_>,
@@ -150,8 +152,8 @@ pub(super) fn decode(
     base: i64,
     residuals: &mut [i64; BLOCK],
 ) -> Result<(), ChunkError> {
-    let Head { width, patched, reference } = Head::read(from)?;
-    let packed = from.step_over(pack::packed_len(count, width), "packed residuals")?;
+    let BlockHeader { width, patched, reference } = BlockHeader::read(from)?;
+    let packed = from.advance(pack::packed_len(count, width), "packed residuals")?;
     kernels.unpack(packed, count, width, reference.wrapping_add(base), residuals);
     if patched {
         patches(from, count, width, |at, above| {
@@ -161,8 +163,10 @@ pub(super) fn decode(
     Ok(())
 }
 
-/// Reads a block of `count` residuals if they, and all sums of neighbours, lie
-/// within a bound below 2^31, which is returned. If not, nothing is read.
+/// Decodes a block of `count` residuals as 32-bit integers.
+///
+/// Returns an upper bound on the absolute value of any sum of consecutive residuals. If the bound
+/// is 2^31 or more, returns `None` and consumes no input.
 #[inline(always)]
 pub(super) fn decode_narrow(
     kernels: Kernels,
@@ -171,11 +175,11 @@ pub(super) fn decode_narrow(
     residuals: &mut [i32; BLOCK],
 ) -> Result<Option<u64>, ChunkError> {
     let mut ahead = *from;
-    let Head { width, patched, reference } = Head::read(&mut ahead)?;
+    let BlockHeader { width, patched, reference } = BlockHeader::read(&mut ahead)?;
     if width > NARROW || reference.unsigned_abs() > 1 << NARROW {
         return Ok(None);
     }
-    let packed = ahead.step_over(pack::packed_len(count, width), "packed residuals")?;
+    let packed = ahead.advance(pack::packed_len(count, width), "packed residuals")?;
     kernels.unpack_narrow(packed, count, width, reference as i32, residuals);
     let mut bound = count as u64 * (reference.unsigned_abs() + pack::mask(width));
     if patched {
@@ -191,14 +195,14 @@ pub(super) fn decode_narrow(
     Ok(Some(bound))
 }
 
-/// What stands before the packed residuals.
-struct Head {
+/// The fields that precede the packed residuals.
+struct BlockHeader {
     width: u32,
     patched: bool,
     reference: i64,
 }
 
-impl Head {
+impl BlockHeader {
     #[inline(always)]
     fn read(from: &mut Cursor<'_>) -> Result<Self, ChunkError> {
         let head = from.byte("block width")?;
@@ -211,7 +215,8 @@ impl Head {
     }
 }
 
-/// Reads patches and calls `add` for each with its position and what it adds.
+/// Decodes the patches of a block. For each patch, calls `add` with the position of the residual
+/// and the amount to add to it.
 #[inline(always)]
 fn patches(
     from: &mut Cursor<'_>,
@@ -223,7 +228,7 @@ fn patches(
     if usize::from(patches) > count {
         return Err(ChunkError::Field { field: "patch count", value: patches.into() });
     }
-    // Most often all of them are short.
+    // Fast path: usually every patch fits in one byte.
     if let Some(pairs) = from.short_pairs(patches.into()) {
         let mut last = 0;
         for [at, above] in pairs {

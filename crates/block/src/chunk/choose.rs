@@ -1,52 +1,54 @@
-//! The choice of a transform: the one that leaves the fewest bits, found from a
-//! sample, in one pass a candidate.
+//! Selects the integer transform with the smallest estimated encoding.
 //!
-//! Up to 128 values are looked at whole, of more three stretches of 48. The
-//! price of a stretch is what [`block::plan`] says that it would take, so the
-//! estimate and the encoder agree.
+//! Inputs of up to 128 values are evaluated in full. Longer inputs are sampled in three segments of
+//! 48 values. The cost of a segment comes from [`block::plan`], so the estimate matches the
+//! encoder.
 
 use super::block;
 use super::pack::BLOCK;
 
-/// Binary places of a slope.
+/// The number of fractional bits in a fixed-point slope.
 pub(super) const SLOPE_BITS: u32 = 20;
-/// A sample is whole up to this length.
-const WHOLE: usize = BLOCK;
-/// Else it is this many stretches
-const STRETCHES: usize = 3;
-/// of this length.
-const STRETCH: usize = 48;
+/// The maximum input length that is evaluated in full.
+const MAX_UNSAMPLED_LEN: usize = BLOCK;
+/// The number of segments sampled from a longer input.
+const SEGMENTS: usize = 3;
+/// The length of each sampled segment.
+const SEGMENT_LEN: usize = 48;
 
-/// What turns offsets from the first value into residuals.
+/// A transform that turns offsets from the first value into residuals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transform {
     /// All offsets are zero.
     Constant,
-    /// The offsets themselves: a frame of reference.
+    /// The offsets are stored unchanged (frame of reference).
     Plain,
-    /// Differences of neighbours.
+    /// Differences between consecutive values.
     Delta,
-    /// Differences of differences; `step` is the first difference.
+    /// Delta of deltas, where `step` is the first delta.
     Delta2 { step: i64 },
-    /// Distance to a line through the first value; see [`predict`].
+    /// Distances from a line through the first value. See [`predict`].
     Linear { slope: i64 },
 }
 
-/// The line's height at `index`, the first value being at 0.
+/// Predicts the value at `index` from a line with the fixed-point `slope`. The result is an offset
+/// from the first value, which has index 0.
 pub(super) fn predict(slope: i64, index: i64) -> i64 {
     rounded(slope.wrapping_mul(index))
 }
 
-/// `scaled / 2^20`, rounded down. Where this wraps it is merely a bad
-/// prediction; the detour leaves a shift that vector units have.
+/// Returns `scaled / 2^20`, rounded down.
+///
+/// Adding a bias first allows the use of a logical shift, which SIMD units support. An overflow
+/// only makes the prediction less accurate.
 #[inline(always)]
 pub(super) fn rounded(scaled: i64) -> i64 {
-    const LIFT: i64 = 1 << 62;
-    (scaled.wrapping_add(LIFT) as u64 >> SLOPE_BITS) as i64 - (LIFT >> SLOPE_BITS)
+    const BIAS: i64 = 1 << 62;
+    (scaled.wrapping_add(BIAS) as u64 >> SLOPE_BITS) as i64 - (BIAS >> SLOPE_BITS)
 }
 
 impl Transform {
-    /// The number in the stream's first byte.
+    /// Returns the transform's code in the stream header.
     pub(super) fn kind(self) -> u8 {
         match self {
             Self::Constant => 0,
@@ -57,8 +59,8 @@ impl Transform {
         }
     }
 
-    /// Turns offsets into residuals in place; returns how many of the first
-    /// are held elsewhere in the stream.
+    /// Converts offsets to residuals in place. Returns the number of leading residuals to skip
+    /// because the stream header already holds them.
     pub(super) fn residuals(self, offsets: &mut [i64]) -> usize {
         match self {
             Self::Constant => offsets.len(),
@@ -82,7 +84,7 @@ impl Transform {
     }
 }
 
-/// Replaces values by their difference to the one before, the first to 0.
+/// Replaces each value with its difference from the previous one. The first is relative to 0.
 fn difference(values: &mut [i64]) {
     let mut last = 0i64;
     for v in values {
@@ -90,24 +92,23 @@ fn difference(values: &mut [i64]) {
     }
 }
 
-/// The cheapest transform of offsets from the first value.
+/// Returns the cheapest transform for the given offsets from the first value.
 pub(super) fn transform(offsets: &[i64]) -> Transform {
     let Some(&step) = offsets.first() else { return Transform::Constant };
     if step == 0 && offsets.iter().all(|o| *o == 0) {
         return Transform::Constant;
     }
     let slope = slope(offsets);
-    // In the order in which they are quick to undo; the second is what the
-    // stream holds beside its blocks.
+    // Candidates are ordered by decoding speed. Each is paired with its extra header size in bits.
     let candidates = [
         (Transform::Plain, 0),
         (Transform::Delta, 0),
         (Transform::Linear { slope }, 24),
         (Transform::Delta2 { step }, 8),
     ];
-    let mut prices = candidates.map(|(_, price)| price);
+    let mut costs = candidates.map(|(_, cost)| cost);
     if slope == 0 {
-        prices[2] = u64::MAX;
+        costs[2] = u64::MAX;
     }
     let mut scratch = [[0i64; BLOCK]; 4];
     sample(offsets.len(), |start, len| {
@@ -123,52 +124,52 @@ pub(super) fn transform(offsets: &[i64]) -> Transform {
             (last, last_step) = (v, step);
         }
         if start == 0 {
-            // The first difference is held elsewhere.
+            // The first delta is stored in the header.
             delta2[0] = 0;
         }
         let widths = [0, 1, 2, 3].map(|k| block::core_width(&scratch[k][..len]));
-        let least = widths.iter().min().copied().unwrap_or(0);
-        for ((price, residuals), width) in prices.iter_mut().zip(&scratch).zip(widths) {
-            // Far worse than another one: a rough price will do.
-            let far = width > least + 3;
+        let min_width = widths.iter().min().copied().unwrap_or(0);
+        for ((cost, residuals), width) in costs.iter_mut().zip(&scratch).zip(widths) {
+            // A rough cost is enough for a candidate that is clearly worse.
+            let far = width > min_width + 3;
             let rough = len as u64 * u64::from(width);
             let bits = if far { rough } else { block::plan(&residuals[..len]).bits };
-            *price = price.saturating_add(bits);
+            *cost = cost.saturating_add(bits);
         }
     });
     let mut best = 0;
-    for (k, price) in prices.iter().enumerate() {
-        if *price < prices[best] {
+    for (k, cost) in costs.iter().enumerate() {
+        if *cost < costs[best] {
             best = k;
         }
     }
     candidates[best].0
 }
 
-/// The offset of value `i`, the first value being 0.
+/// Returns the offset of value `i` from the first value. `offsets` starts at value 1.
 fn offset(offsets: &[i64], i: usize) -> i64 {
     if i == 0 { 0 } else { offsets[i - 1] }
 }
 
-/// Calls `with` for each stretch (start, length ≤ 128) to look at.
-fn sample(len: usize, mut with: impl FnMut(usize, usize)) {
-    if len <= WHOLE {
-        return with(0, len);
+/// Calls `visit` with the start and length (at most 128) of each segment to evaluate.
+fn sample(len: usize, mut visit: impl FnMut(usize, usize)) {
+    if len <= MAX_UNSAMPLED_LEN {
+        return visit(0, len);
     }
-    for i in 0..STRETCHES {
-        with((len - STRETCH) * i / (STRETCHES - 1), STRETCH);
+    for i in 0..SEGMENTS {
+        visit((len - SEGMENT_LEN) * i / (SEGMENTS - 1), SEGMENT_LEN);
     }
 }
 
-/// The slope of the least-squares line through up to 128 values, as [`predict`]
-/// wants it; 0 if there is none worth trying.
+/// Returns the fixed-point slope for [`predict`] from a least-squares fit of up to 128 values.
+/// Returns 0 if a line is not worth trying.
 fn slope(offsets: &[i64]) -> i64 {
     if offsets.len() < 4 {
         return 0;
     }
     let stride = offsets.len().div_ceil(128);
     let n = offsets.len().div_ceil(stride) as f64;
-    // Centred on the middle index, so that the sum of indexes is zero.
+    // Center on the middle index so that the indices sum to zero.
     let middle = (n - 1.0) / 2.0;
     let (mut sum, mut index) = (0.0, -middle);
     for &v in offsets.iter().step_by(stride) {
@@ -183,7 +184,7 @@ fn slope(offsets: &[i64]) -> i64 {
     scaled.round() as i64
 }
 
-/// The greatest common divisor of the offsets; 1 where one of them has wrapped.
+/// Returns the greatest common divisor of the offsets, or 1 if any offset overflowed.
 pub(super) fn divisor(first: i64, values: &[i64], offsets: &[i64]) -> i64 {
     let mut divisor = 0u64;
     for offset in offsets {

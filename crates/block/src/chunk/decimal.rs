@@ -1,70 +1,72 @@
-//! Detection of the form that a run of floats has: decimals of a few places,
-//! sums of such decimals with rounding errors piled up, or neither.
+//! Detects whether floats are short decimals, accumulated sums of decimals, or neither.
 //!
-//! A decimal of at most 15 digits is the integer `round(v × 10^e)`, and
-//! dividing that by 10^e gives back the very bits (both are exact, and
-//! division rounds correctly); this is checked for each value. A sum that
-//! was accumulated in floats lies a few units in the last place beside such a
-//! decimal: the distance is kept as a second, small integer.
+//! A decimal of at most 15 digits is stored as the integer `round(v × 10^e)`. Dividing that by 10^e
+//! restores the exact bits, because both operands are exact and division rounds correctly. The
+//! encoder verifies this for each value.
+//!
+//! A sum accumulated in floating point is a few units in the last place (ULPs) away from such a
+//! decimal. That distance is stored as a second, small integer.
 
 use super::bits::bit_length;
 use super::kernels::{MAX_EXPONENT, POWERS};
 use super::runs::{self, Run};
 use varve_model::varint::zigzag;
 
-/// Scaled decimals stay below this, 15 digits.
-const LIMIT: f64 = 1e15;
-/// How many values are looked at to find the exponent.
-const SAMPLE: usize = 32;
-/// Sums are not looked for with more places than this.
+/// The exclusive upper bound for scaled decimals, which limits them to 15 digits.
+const MAX_SCALED: f64 = 1e15;
+/// The number of values sampled to choose the exponent.
+const SAMPLE_LEN: usize = 32;
+/// The maximum number of decimal places tried for accumulated sums.
 const MAX_SUM_EXPONENT: u8 = 12;
 
-/// How values are to be written.
+/// The integer representation chosen for a column of floats.
 #[derive(Clone, Debug)]
 pub(super) enum Form {
-    /// Each is an integer divided by 10^exponent.
+    /// Each value is an integer divided by 10^exponent.
     Decimals { exponent: u8, scaled: Vec<i64> },
-    /// Each lies so many units in the last place above such a decimal.
+    /// Each value is a scaled decimal, as in `Decimals`, plus an error in units in the last place
+    /// (ULPs).
     Sums { exponent: u8, scaled: Vec<i64>, errors: Vec<i64> },
-    /// Their bits, as integers of the same order.
+    /// The raw bits of each value, mapped to order-preserving integers.
     Bits(Vec<i64>),
 }
 
-/// The bits of a float as an integer of the same order.
+/// Maps the bits of a float to an integer with the same ordering.
 #[inline(always)]
 pub(super) fn ordered(v: f64) -> i64 {
     let bits = v.to_bits() as i64;
     bits ^ ((bits >> 63) as u64 >> 1) as i64
 }
 
-/// Undoes [`ordered`].
+/// Converts an order-preserving integer back to its float. This is the inverse of [`ordered`].
 #[inline(always)]
 pub(super) fn from_ordered(i: i64) -> f64 {
     f64::from_bits((i ^ ((i >> 63) as u64 >> 1) as i64) as u64)
 }
 
-/// Finds the form of `values` and what does not fit it.
-pub(super) fn recognise(values: &[f64]) -> (Form, Vec<Run>) {
-    if let Some(found) = integers(values) {
-        return (found, Vec::new());
+/// Chooses the integer representation for `values`. Also returns the runs of exceptions, which are
+/// the values that it cannot represent.
+pub(super) fn detect_form(values: &[f64]) -> (Form, Vec<Run>) {
+    if let Some(result) = integers(values) {
+        return (result, Vec::new());
     }
-    if let Some(found) = scale(values, 0, 0) {
-        return found;
+    if let Some(result) = scale(values, 0, 0) {
+        return result;
     }
     if let Some(likely) = exponent(values) {
         let mut exponent = likely;
-        // A value outside the sample may have more places.
+        // A value outside the sample may have more decimal places.
         for _ in 0..3 {
-            if let Some(found) = scale(values, exponent, 0) {
-                return found;
+            if let Some(result) = scale(values, exponent, 0) {
+                return result;
             }
-            match more_places(values, exponent) {
+            match next_exponent(values, exponent) {
                 Some(more) => exponent = more,
                 None => break,
             }
         }
-        if let Some(found) = scale(values, likely, values.len() / 32) {
-            return found;
+        if let Some(result) = scale(values, likely, values.len() / 32) {
+            return result;
         }
     }
     match sum_exponent(values) {
@@ -73,7 +75,8 @@ pub(super) fn recognise(values: &[f64]) -> (Form, Vec<Run>) {
     }
 }
 
-/// The frequent case, in one plain loop: all values are integers.
+/// Converts the values to integers, or returns `None` if any value is not an integer. This is the
+/// fast path for the most common case.
 fn integers(values: &[f64]) -> Option<Form> {
     let mut scaled = Vec::with_capacity(values.len());
     for values in values.chunks(64) {
@@ -90,68 +93,71 @@ fn integers(values: &[f64]) -> Option<Form> {
     Some(Form::Decimals { exponent: 0, scaled })
 }
 
-/// Whether a value fits no decimal form, whatever the exponent.
-fn special(v: f64) -> bool {
+/// Returns whether `v` is NaN, infinite or -0.0, which no decimal can represent.
+fn is_special(v: f64) -> bool {
     !v.is_finite() || v.to_bits() == 1 << 63
 }
 
-/// The integer that 10^exponent makes of a value, if it gives back its bits.
+/// Returns `v × power` as an integer if dividing by `power` restores the exact bits.
 fn scaled(v: f64, power: f64) -> Option<i64> {
     let product = v * power;
-    if product.abs() >= LIMIT && power != 1.0 {
+    if product.abs() >= MAX_SCALED && power != 1.0 {
         return None;
     }
     let i = round(product);
     ((i as f64 / power).to_bits() == v.to_bits()).then_some(i)
 }
 
-/// Rounds to the nearest integer, saturating; NaN is 0.
+/// Rounds to the nearest integer, saturating. NaN becomes 0.
 fn round(v: f64) -> i64 {
-    // From 2^52 on there are only integers.
+    // All floats of magnitude 2^52 or more are integers.
     if v.abs() < 4_503_599_627_370_496.0 { (v + 0.5f64.copysign(v)) as i64 } else { v as i64 }
 }
 
-/// The fewest places with which a value is a decimal.
+/// Returns the smallest number of decimal places that represents `v` exactly.
 fn places(v: f64) -> Option<u8> {
     (0..=MAX_EXPONENT)
-        .take_while(|e| *e == 0 || (v * POWERS[usize::from(*e)]).abs() < LIMIT)
+        .take_while(|e| *e == 0 || (v * POWERS[usize::from(*e)]).abs() < MAX_SCALED)
         .find(|e| scaled(v, POWERS[usize::from(*e)]).is_some())
 }
 
-/// Evenly spread values, specials left out.
-fn spread(values: &[f64]) -> impl Iterator<Item = f64> {
-    let step = values.len().div_ceil(SAMPLE).max(1);
-    values.iter().step_by(step).copied().filter(|v| !special(*v))
+/// Returns an evenly spaced subset of the values, skipping NaNs, infinities and -0.0.
+fn sample_values(values: &[f64]) -> impl Iterator<Item = f64> {
+    let step = values.len().div_ceil(SAMPLE_LEN).max(1);
+    values.iter().step_by(step).copied().filter(|v| !is_special(*v))
 }
 
-/// The most places among a sample; none if many are no decimals.
+/// Returns the maximum number of decimal places in a subset of the values. Returns `None` if more
+/// than two values in the subset are not decimals.
 fn exponent(values: &[f64]) -> Option<u8> {
-    let (mut most, mut unfit) = (0, 0);
-    for v in spread(values) {
+    let (mut most, mut inexact) = (0, 0);
+    for v in sample_values(values) {
         match places(v) {
             Some(e) => most = most.max(e),
-            None => unfit += 1,
+            None => inexact += 1,
         }
-        if unfit > 2 {
+        if inexact > 2 {
             return None;
         }
     }
     Some(most)
 }
 
-/// Scales all values unless more than `allowed` finite ones do not fit.
+/// Scales all values by 10^exponent and records those without an exact result as exceptions.
+/// Returns `None` if there are more than `allowed` exceptions, not counting NaNs, infinities and
+/// -0.0.
 fn scale(values: &[f64], exponent: u8, allowed: usize) -> Option<(Form, Vec<Run>)> {
     let power = POWERS[usize::from(exponent)];
     let mut integers = Vec::with_capacity(values.len());
     let mut exceptions = Vec::new();
-    let (mut last, mut unfit) = (None, 0);
+    let (mut last, mut inexact) = (None, 0);
     for (i, &v) in values.iter().enumerate() {
-        let fit = if exponent == 0 { whole(v) } else { scaled(v, power) };
+        let fit = if exponent == 0 { exact_integer(v) } else { scaled(v, power) };
         if fit.is_some() {
             last = fit;
         } else {
-            unfit += usize::from(!special(v));
-            if unfit > allowed {
+            inexact += usize::from(!is_special(v));
+            if inexact > allowed {
                 return None;
             }
             runs::push(&mut exceptions, i, v.to_bits());
@@ -162,13 +168,14 @@ fn scale(values: &[f64], exponent: u8, allowed: usize) -> Option<(Form, Vec<Run>
     Some((Form::Decimals { exponent, scaled: integers }, exceptions))
 }
 
-/// The integer that a value is.
-fn whole(v: f64) -> Option<i64> {
+/// Returns `v` as an integer if the conversion is exact.
+fn exact_integer(v: f64) -> Option<i64> {
     let i = v as i64;
     ((i as f64).to_bits() == v.to_bits()).then_some(i)
 }
 
-/// Where the first values are exceptions, the first that is none stands in for them.
+/// Replaces the placeholders for exceptions at the start of the column with the first regular
+/// value.
 fn fill_front(integers: &mut [i64], exceptions: &[Run]) {
     let mut front = 0;
     for run in exceptions {
@@ -182,44 +189,45 @@ fn fill_front(integers: &mut [i64], exceptions: &[Run]) {
     }
 }
 
-/// With how many places it is worth to try again, after values did not fit.
-fn more_places(values: &[f64], exponent: u8) -> Option<u8> {
+/// Returns a larger exponent to try after some values could not be represented with `exponent`.
+fn next_exponent(values: &[f64], exponent: u8) -> Option<u8> {
     let power = POWERS[usize::from(exponent)];
     let mut most = None;
-    let unfit = values.iter().filter(|v| !special(**v) && scaled(**v, power).is_none());
-    for v in unfit.take(SAMPLE) {
+    let inexact = values.iter().filter(|v| !is_special(**v) && scaled(**v, power).is_none());
+    for v in inexact.take(SAMPLE_LEN) {
         most = most.max(Some(places(*v).filter(|e| *e > exponent)?));
     }
     most
 }
 
-/// The exponent with which values look like sums of decimals; none if their
-/// bits are as short.
+/// Returns the best exponent for encoding the values as accumulated sums. Returns `None` if this
+/// encoding would not be smaller than storing the raw bits.
 fn sum_exponent(values: &[f64]) -> Option<u8> {
-    let middle = (values.len() - values.len().min(SAMPLE)) / 2;
-    let near = &values[middle..values.len().min(middle + SAMPLE)];
-    let near: Vec<f64> = near.iter().copied().filter(|v| !special(*v)).collect();
+    let middle = (values.len() - values.len().min(SAMPLE_LEN)) / 2;
+    let near = &values[middle..values.len().min(middle + SAMPLE_LEN)];
+    let near: Vec<f64> = near.iter().copied().filter(|v| !is_special(*v)).collect();
     let length = |i: i64| u64::from(bit_length(zigzag(i)));
     let steps = |f: &dyn Fn(f64) -> i64| -> u64 {
         near.windows(2).map(|w| length(f(w[1]).wrapping_sub(f(w[0])))).sum()
     };
     let bits = steps(&ordered);
-    let price = |exponent: u8| -> u64 {
+    let cost = |exponent: u8| -> u64 {
         let power = POWERS[usize::from(exponent)];
         let errors: u64 = near.iter().map(|v| length(error(*v, power).1)).sum();
         errors + steps(&|v| round(v * power))
     };
-    let (price, exponent) = (0..=MAX_SUM_EXPONENT).map(|e| (price(e), e)).min()?;
-    (price < bits).then_some(exponent)
+    let (cost, exponent) = (0..=MAX_SUM_EXPONENT).map(|e| (cost(e), e)).min()?;
+    (cost < bits).then_some(exponent)
 }
 
-/// The nearest decimal and the distance to it in units in the last place.
+/// Returns the scaled decimal nearest to `v`, and the distance between the two in units in the last
+/// place (ULPs).
 fn error(v: f64, power: f64) -> (i64, i64) {
     let near = round(v * power);
     (near, ordered(v).wrapping_sub(ordered(near as f64 / power)))
 }
 
-/// Writes values as decimals and distances.
+/// Represents the values as scaled decimals plus errors in ULPs.
 fn sums(values: &[f64], exponent: u8) -> (Form, Vec<Run>) {
     let power = POWERS[usize::from(exponent)];
     let mut scaled = Vec::with_capacity(values.len());
@@ -227,7 +235,7 @@ fn sums(values: &[f64], exponent: u8) -> (Form, Vec<Run>) {
     let mut exceptions = Vec::new();
     let mut last = (0, 0);
     for (i, &v) in values.iter().enumerate() {
-        if special(v) {
+        if is_special(v) {
             runs::push(&mut exceptions, i, v.to_bits());
         } else {
             last = error(v, power);

@@ -1,48 +1,47 @@
-//! Errors of decoding a chunk. Every variant names the thing that is wrong and
-//! its value; none of them is worth a retry.
+//! Chunk decoding errors. All of them indicate corrupt or unsupported data, so none is retryable.
 
-/// Why bytes could not be decoded as a chunk.
+/// A chunk decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
-    /// The bytes end too early.
-    #[error("chunk ends inside its {0}")]
+    /// The input ends before the named field is complete.
+    #[error("truncated chunk: failed to read {0}")]
     Truncated(&'static str),
-    /// Bytes follow the end of the chunk.
+    /// Unexpected bytes follow the end of the chunk.
     #[error("chunk is followed by {0} unexpected bytes")]
     Trailing(usize),
-    /// The version is not known here.
-    #[error("chunk has version {0}, this program reads version 1")]
+    /// The format version is not supported.
+    #[error("unsupported chunk version {0}, this build reads version 1")]
     Version(u8),
-    /// A field holds a value that has no meaning.
-    #[error("chunk has the {field} {value}, which is not valid")]
+    /// A field has an invalid value.
+    #[error("chunk has an invalid {field}: {value}")]
     Field {
-        /// Which field.
+        /// The field name.
         field: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: u64,
     },
-    /// More samples than a chunk may hold, or than the times beside it.
-    #[error("chunk claims {claimed} samples, at most {limit} are possible")]
+    /// A count, such as the number of samples, exceeds its maximum.
+    #[error("chunk declares a count of {claimed}, the maximum is {limit}")]
     TooMany {
-        /// The number claimed.
+        /// The declared count.
         claimed: u64,
-        /// The number possible.
+        /// The maximum count.
         limit: u64,
     },
-    /// A time that is not after the one before it.
+    /// The timestamps are not strictly increasing.
     #[error("time {time} is not after {after}")]
     Order {
-        /// The time.
+        /// The out-of-order timestamp.
         time: i64,
-        /// The one before it.
+        /// The preceding timestamp.
         after: i64,
     },
-    /// Another number of samples than the column beside it.
+    /// A column's length differs from the length of the timestamp column.
     #[error("chunk holds {found} samples where {expected} were expected")]
     Count {
-        /// The number found.
+        /// The actual number of samples.
         found: usize,
-        /// The number expected.
+        /// The expected number of samples.
         expected: usize,
     },
 }

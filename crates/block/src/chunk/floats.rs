@@ -1,11 +1,10 @@
-//! The column of floats: integers, scaled decimals, accumulated sums, or the
-//! bits themselves as ordered integers; whichever the values are.
+//! The float column codec. Values are stored as integers, scaled decimals, accumulated sums or
+//! order-preserving raw bits.
 //!
-//! How values are recognised is in [`decimal`](super::decimal). What does not
-//! fit the recognised form (NaN payloads, stale markers, infinities, -0.0, an
-//! odd value) is kept apart as runs of exceptions, bit by bit.
+//! [`decimal`](super::decimal) chooses the form. Values that the form cannot represent (NaNs, stale
+//! markers, infinities, -0.0 and rare outliers) are stored bit-exactly as runs of exceptions.
 
-use super::bits::{Cursor, opening};
+use super::bits::{Cursor, header_byte};
 use super::decimal::{self, Form};
 use super::ints::{self, Sink};
 use super::kernels::{Kernels, Scale};
@@ -19,53 +18,53 @@ const SUMS: u8 = 2;
 const BITS: u8 = 3;
 const EXCEPTIONS: u8 = 8;
 
-/// Bits that are frequent among exceptions; the code is the place in the list.
-const FREQUENT: [u64; 7] = [
+/// Bit patterns of common exceptions. The index in this list is the exception's code.
+const COMMON_EXCEPTIONS: [u64; 7] = [
     varve_model::STALE_NAN_BITS,
-    0x7ff8_0000_0000_0001, // Prometheus' usual NaN
-    0x7ff8_0000_0000_0000, // the usual NaN elsewhere
+    0x7ff8_0000_0000_0001, // the standard NaN in Prometheus
+    0x7ff8_0000_0000_0000, // the standard NaN in most other software
     0xfff8_0000_0000_0000, // 0/0 on x86
     0x7ff0_0000_0000_0000, // +Inf
     0xfff0_0000_0000_0000, // -Inf
     0x8000_0000_0000_0000, // -0.0
 ];
-/// The code after which the bits themselves follow.
-const OTHER: u8 = FREQUENT.len() as u8;
+/// The code for an exception that is not in `COMMON_EXCEPTIONS`. The raw bits of the value follow
+/// the code.
+const RAW_EXCEPTION: u8 = COMMON_EXCEPTIONS.len() as u8;
 
-/// Appends a column of floats, bit exact for every one of them.
+/// Encodes a column of floats and appends it to `out`. Every value round-trips bit for bit.
 ///
 /// # Panics
 ///
-/// With more than [`MAX_CHUNK_SAMPLES`].
+/// Panics if there are more than [`MAX_CHUNK_SAMPLES`] values.
 pub fn encode_floats(values: &[f64], out: &mut Vec<u8>) {
     check_len(values.len());
-    let (form, exceptions) = decimal::recognise(values);
-    out.push(opening(kind(&form, &exceptions)));
+    let (form, exceptions) = decimal::detect_form(values);
+    out.push(header_byte(kind(&form, &exceptions)));
     put_varint(out, values.len() as u64);
     write(&form, &exceptions, out);
 }
 
-/// Appends the floats of a column to `out`. After an error `out` may hold
-/// some of them.
+/// Decodes a column of floats and appends them to `out`. On error, `out` may contain partial
+/// output.
 pub fn decode_floats(bytes: &[u8], out: &mut Vec<f64>) -> Result<(), ChunkError> {
     let mut from = Cursor::new(bytes);
-    let kind = from.opening()?;
+    let kind = from.read_header()?;
     let count = from.count("sample count", MAX_CHUNK_SAMPLES)?;
     read(kind, &mut from, count, out)?;
     from.finish()
 }
 
-/// Appends floats without version and count: what stands inside a column of
-/// another kind.
+/// Encodes floats without version and count, for embedding in another column.
 pub(super) fn encode_inner(values: &[f64], out: &mut Vec<u8>) {
-    let (form, exceptions) = decimal::recognise(values);
+    let (form, exceptions) = decimal::detect_form(values);
     out.push(kind(&form, &exceptions));
     write(&form, &exceptions, out);
 }
 
-/// Reads what [`encode_inner`] wrote.
+/// Decodes the output of [`encode_inner`].
 pub(super) fn decode_inner(from: &mut Cursor<'_>, count: usize) -> Result<Vec<f64>, ChunkError> {
-    let kind = from.byte("kind of floats")?;
+    let kind = from.byte("float column kind")?;
     let mut values = Vec::new();
     read(kind, from, count, &mut values)?;
     Ok(values)
@@ -97,11 +96,13 @@ fn write(form: &Form, exceptions: &[runs::Run], out: &mut Vec<u8>) {
         Form::Bits(ordered) => ints::encode(ordered, out),
     }
     if !exceptions.is_empty() {
-        runs::encode(exceptions, out, |out, bits| match FREQUENT.iter().position(|f| *f == bits) {
-            Some(code) => out.push(code as u8),
-            None => {
-                out.push(OTHER);
-                out.extend(bits.to_le_bytes());
+        runs::encode(exceptions, out, |out, bits| {
+            match COMMON_EXCEPTIONS.iter().position(|f| *f == bits) {
+                Some(code) => out.push(code as u8),
+                None => {
+                    out.push(RAW_EXCEPTION);
+                    out.extend(bits.to_le_bytes());
+                }
             }
         });
     }
@@ -116,14 +117,19 @@ fn read(
     let (base, kernels) = (out.len(), Kernels::best());
     out.reserve(count);
     let form = match kind & !EXCEPTIONS {
-        INTEGERS => Numbers::Integers,
-        DECIMALS | SUMS => Numbers::Decimals(scale(from)?),
-        BITS => Numbers::Ordered,
-        _ => return Err(kind_error("kind of floats", kind)),
+        INTEGERS => Conversion::Integers,
+        DECIMALS | SUMS => Conversion::Decimals(scale(from)?),
+        BITS => Conversion::Ordered,
+        _ => return Err(kind_error("float column kind", kind)),
     };
-    ints::decode(kernels, from, count, &mut Floats { kernels, form, out })?;
+    ints::decode(kernels, from, count, &mut FloatSink { kernels, form, out })?;
     if kind & !EXCEPTIONS == SUMS {
-        ints::decode(kernels, from, count, &mut Errors { kernels, floats: &mut out[base..] })?;
+        ints::decode(
+            kernels,
+            from,
+            count,
+            &mut UlpErrorSink { kernels, floats: &mut out[base..] },
+        )?;
     }
     if kind & EXCEPTIONS != 0 {
         let values = &mut out[base..];
@@ -134,31 +140,31 @@ fn read(
     Ok(())
 }
 
-/// What integers stand for.
+/// The conversion from decoded integers to floats.
 #[derive(Clone, Copy)]
-enum Numbers {
+enum Conversion {
     Integers,
     Decimals(Scale),
     Ordered,
 }
 
-/// Appends what integers stand for.
-struct Floats<'a> {
+/// A sink that converts decoded integers to floats.
+struct FloatSink<'a> {
     kernels: Kernels,
-    form: Numbers,
+    form: Conversion,
     out: &'a mut Vec<f64>,
 }
 
-impl Sink for Floats<'_> {
+impl Sink for FloatSink<'_> {
     #[inline]
     fn block(&mut self, block: &[i64; BLOCK], len: usize) {
         let at = self.out.len();
         self.out.resize(at + len, 0.0);
         let out = &mut self.out[at..];
         match self.form {
-            Numbers::Integers => self.kernels.floats(block, out),
-            Numbers::Decimals(scale) => self.kernels.decimals(block, scale, out),
-            Numbers::Ordered => self.kernels.ordered(block, out),
+            Conversion::Integers => self.kernels.floats(block, out),
+            Conversion::Decimals(scale) => self.kernels.decimals(block, scale, out),
+            Conversion::Ordered => self.kernels.ordered(block, out),
         }
     }
 
@@ -166,11 +172,11 @@ impl Sink for Floats<'_> {
     fn narrow(&mut self, block: &[i32; BLOCK], len: usize, base: i64, factor: i64) {
         let (kernels, first, step) = (self.kernels, base as f64, factor as f64);
         match self.form {
-            Numbers::Integers => kernels.floats_narrow(block, len, first, step, self.out),
-            Numbers::Decimals(scale) => {
+            Conversion::Integers => kernels.floats_narrow(block, len, first, step, self.out),
+            Conversion::Decimals(scale) => {
                 kernels.decimals_narrow(block, len, first, step, scale, self.out);
             }
-            Numbers::Ordered => self.out.extend(
+            Conversion::Ordered => self.out.extend(
                 block[..len].iter().map(|i| decimal::from_ordered(base + factor * i64::from(*i))),
             ),
         }
@@ -179,30 +185,31 @@ impl Sink for Floats<'_> {
     #[inline]
     fn repeat(&mut self, value: i64, times: usize) {
         let value = match self.form {
-            Numbers::Integers => value as f64,
-            Numbers::Decimals(scale) => scale.decimal(value),
-            Numbers::Ordered => decimal::from_ordered(value),
+            Conversion::Integers => value as f64,
+            Conversion::Decimals(scale) => scale.decimal(value),
+            Conversion::Ordered => decimal::from_ordered(value),
         };
         self.out.resize(self.out.len() + times, value);
     }
 }
 
-/// Moves floats by units in the last place.
-struct Errors<'a> {
+/// A sink that treats each decoded integer as an error in units in the last place (ULPs) and
+/// applies it to the corresponding float.
+struct UlpErrorSink<'a> {
     kernels: Kernels,
-    /// Those that are yet to be moved.
+    /// The floats that have not been adjusted yet.
     floats: &'a mut [f64],
 }
 
-impl Errors<'_> {
+impl UlpErrorSink<'_> {
     fn next(&mut self, len: usize) -> &mut [f64] {
         self.floats.split_off_mut(..len).unwrap_or_default()
     }
 }
 
-impl Sink for Errors<'_> {
+impl Sink for UlpErrorSink<'_> {
     fn block(&mut self, block: &[i64; BLOCK], len: usize) {
-        self.kernels.nudge(block, self.next(len));
+        self.kernels.adjust_ulps(block, self.next(len));
     }
 
     fn repeat(&mut self, value: i64, times: usize) {
@@ -215,16 +222,16 @@ impl Sink for Errors<'_> {
 /// Reads a decimal exponent.
 fn scale(from: &mut Cursor<'_>) -> Result<Scale, ChunkError> {
     let exponent = from.byte("decimal exponent")?;
-    let wrong = ChunkError::Field { field: "decimal exponent", value: exponent.into() };
-    Scale::new(exponent).ok_or(wrong)
+    let invalid = ChunkError::Field { field: "decimal exponent", value: exponent.into() };
+    Scale::new(exponent).ok_or(invalid)
 }
 
 /// Reads the bits of an exception.
 fn exception(from: &mut Cursor<'_>) -> Result<u64, ChunkError> {
     let code = from.byte("exception")?;
-    match FREQUENT.get(usize::from(code)) {
+    match COMMON_EXCEPTIONS.get(usize::from(code)) {
         Some(bits) => Ok(*bits),
-        None if code == OTHER => from.word("exception"),
+        None if code == RAW_EXCEPTION => from.word("exception"),
         None => Err(kind_error("exception", code)),
     }
 }

@@ -1,9 +1,8 @@
-//! The integer pipeline: a transform that leaves small residuals, a common
-//! divisor taken out, and patched blocks of 128.
+//! The integer stream codec. It divides out a common divisor, applies a transform that leaves small
+//! residuals, and packs those in patched blocks of 128.
 //!
-//! A stream does not hold its length; who holds the stream knows it. All
-//! arithmetic wraps, so that every `i64` round trips under every transform.
-//! How a transform is chosen is in [`choose`].
+//! A stream does not store its length, so the caller must supply it. All arithmetic wraps, so every
+//! `i64` round-trips under every transform. [`choose`] selects the transform.
 
 use std::cell::RefCell;
 
@@ -24,13 +23,13 @@ const KIND: u8 = 0b0_0111;
 const UNIFORM: u8 = 0b0_1000;
 const DIVISOR: u8 = 0b1_0000;
 
-/// 2^52: integers up to it, and more, are floats.
-const EXACT: f64 = 4_503_599_627_370_496.0;
+/// 2^52. Every integer up to this magnitude is exactly representable as an `f64`.
+const MAX_EXACT: f64 = 4_503_599_627_370_496.0;
 
-/// Appends a stream of integers; nothing if there are none.
+/// Encodes a stream of integers and appends it to `out`. An empty stream takes no bytes.
 pub(super) fn encode(values: &[i64], out: &mut Vec<u8>) {
     let Some((&first, rest)) = values.split_first() else { return };
-    // Offsets from the first value, divided by what they have in common.
+    // Compute the offsets from the first value and divide out their common divisor.
     let mut offsets: Vec<i64> = rest.iter().map(|v| v.wrapping_sub(first)).collect();
     let divisor = if offsets.len() > 1 { choose::divisor(first, rest, &offsets) } else { 1 };
     if divisor > 1 {
@@ -71,23 +70,23 @@ pub(super) fn encode(values: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-/// Takes the integers of a stream, in order.
+/// A consumer of the decoded integers of a stream, in order.
 pub(super) trait Sink {
-    /// The next `len` integers, the first of a block. What lies behind has no meaning.
+    /// Consumes the first `len` entries of `block`. The other entries are unspecified.
     fn block(&mut self, block: &[i64; BLOCK], len: usize);
 
-    /// The next `len` integers, which are `base + factor × i` for the first i of
-    /// a block; none of them, and none of the products, is beyond ±2^52.
+    /// Consumes `base + factor × i` for each of the first `len` entries `i` of `block`. All
+    /// products and results are within ±2^52.
     fn narrow(&mut self, block: &[i32; BLOCK], len: usize, base: i64, factor: i64) {
         let wide = block.map(|i| base.wrapping_add(factor.wrapping_mul(i.into())));
         self.block(&wide, len);
     }
 
-    /// The next `times` integers, all of them `value`.
+    /// Consumes `value` repeated `times` times.
     fn repeat(&mut self, value: i64, times: usize);
 }
 
-/// Integers as they are.
+/// Collects the integers unchanged.
 impl Sink for Vec<i64> {
     fn block(&mut self, block: &[i64; BLOCK], len: usize) {
         self.extend_from_slice(&block[..len]);
@@ -106,7 +105,7 @@ impl Sink for Vec<i64> {
     }
 }
 
-/// Reads a stream of `count` integers.
+/// Decodes a stream of `count` integers into `sink`.
 pub(super) fn decode(
     kernels: Kernels,
     from: &mut Cursor<'_>,
@@ -128,7 +127,7 @@ pub(super) fn decode(
         sink.repeat(value, left);
         return Ok(());
     }
-    BLOCKS.with_borrow_mut(|Blocks { narrow, wide }| {
+    SCRATCH.with_borrow_mut(|Scratch { narrow, wide }| {
         while left > 0 {
             let n = left.min(BLOCK);
             left -= n;
@@ -139,7 +138,7 @@ pub(super) fn decode(
                 Some(residual) => wide[..n].fill(residual.wrapping_add(stream.base)),
                 None => block::decode(kernels, from, n, stream.base, wide)?,
             }
-            stream.undo(kernels, wide, n);
+            stream.invert_transform(kernels, wide, n);
             sink.block(wide, n);
         }
         Ok(())
@@ -147,20 +146,20 @@ pub(super) fn decode(
 }
 
 thread_local! {
-    /// The block that is being decoded: to zero it for each stream would
-    /// cost a short one a tenth of its time.
-    static BLOCKS: RefCell<Blocks> =
-        const { RefCell::new(Blocks { narrow: [0; BLOCK], wide: [0; BLOCK] }) };
+    /// Reusable scratch blocks. Zeroing new ones would add a tenth to the decoding time of a short
+    /// stream.
+    static SCRATCH: RefCell<Scratch> =
+        const { RefCell::new(Scratch { narrow: [0; BLOCK], wide: [0; BLOCK] }) };
 }
 
-/// A block of either kind, aligned as vectors like it.
+/// Scratch blocks of 32-bit and 64-bit integers, aligned for SIMD.
 #[repr(align(64))]
-struct Blocks {
+struct Scratch {
     narrow: [i32; BLOCK],
     wide: [i64; BLOCK],
 }
 
-/// Reads a stream of `count` integers into a new vector.
+/// Decodes a stream of `count` integers into a new vector.
 pub(super) fn decode_vec(
     kernels: Kernels,
     from: &mut Cursor<'_>,
@@ -171,22 +170,23 @@ pub(super) fn decode_vec(
     Ok(values)
 }
 
-/// What stands before the blocks, and what undoing a transform carries from
-/// one to the next. Where a divisor was taken out, residuals are multiplied
-/// before they are summed up, so that `last` and `step` are of the values.
+/// The header of a stream and the decoder state carried between its blocks.
+///
+/// Residuals are multiplied by the divisor before they are summed, so `last` and `step` are in the
+/// units of the decoded values.
 struct Stream {
     kind: u8,
-    /// What all residuals are, where that stands in place of blocks.
+    /// The value shared by all residuals, if they are equal. Such a stream stores no packed blocks.
     uniform: Option<i64>,
     first: i64,
     divisor: i64,
-    /// What blocks add to their residuals.
+    /// The value added to each residual while unpacking.
     base: i64,
-    /// How many offsets have been undone.
+    /// The number of offsets decoded so far.
     index: i64,
-    /// The last value.
+    /// The last decoded value.
     last: i64,
-    /// The last difference of two values.
+    /// The last difference between two values.
     step: i64,
     slope: i64,
 }
@@ -219,9 +219,8 @@ impl Stream {
         Ok(Self { kind, uniform, first, divisor, base, index: 0, last, step, slope })
     }
 
-    /// Reads the next `len` residuals and hands on their values, if all of that
-    /// can be done with 32 bits beside a base and a factor. If not, nothing is
-    /// read.
+    /// Decodes the next `len` values into `sink` using 32-bit arithmetic plus a base and a factor.
+    /// If they do not fit, returns `false` and consumes nothing.
     #[inline]
     fn narrow(
         &mut self,
@@ -247,14 +246,16 @@ impl Stream {
         let Some(bound) = block::decode_narrow(kernels, &mut ahead, len, block)? else {
             return Ok(false);
         };
-        let (height, rise) = line.as_ref().map_or((0, 0), |line| (line.height, line.rise()));
-        if bound + rise >= 1 << 31 {
+        let (height, max_rise) =
+            line.as_ref().map_or((0, 0), |line| (line.height, line.max_rise()));
+        if bound + max_rise >= 1 << 31 {
             return Ok(false);
         }
-        // The greatest value that there may be; this is where nothing may wrap.
-        let most = from_base.unsigned_abs() as f64
-            + (bound + rise + height.unsigned_abs()) as f64 * self.divisor.unsigned_abs() as f64;
-        if most >= EXACT {
+        // This path must not overflow, so check an upper bound on the magnitude of the values.
+        let max_magnitude = from_base.unsigned_abs() as f64
+            + (bound + max_rise + height.unsigned_abs()) as f64
+                * self.divisor.unsigned_abs() as f64;
+        if max_magnitude >= MAX_EXACT {
             return Ok(false);
         }
         *from = ahead;
@@ -271,9 +272,9 @@ impl Stream {
         Ok(true)
     }
 
-    /// Turns the next residuals into values.
+    /// Inverts the transform, turning the next `len` residuals into values.
     #[inline]
-    fn undo(&mut self, kernels: Kernels, block: &mut [i64; BLOCK], len: usize) {
+    fn invert_transform(&mut self, kernels: Kernels, block: &mut [i64; BLOCK], len: usize) {
         let Self { first, divisor, .. } = *self;
         match self.kind {
             PLAIN if divisor == 1 => {}
@@ -302,15 +303,15 @@ impl Stream {
     }
 }
 
-/// The part of a line that lies under a block, if 32 bits hold it beside its
-/// height at the block's first integer.
+/// The linear prediction for one block: the first predicted value (`height`) and a 32-bit slope.
 struct Line {
     height: i64,
     slope: NarrowSlope,
 }
 
 impl Line {
-    /// `None` where the line is too steep, or may wrap.
+    /// Returns the linear prediction for the block that starts at `index`. Returns `None` if the
+    /// line is too steep for 32 bits or may overflow.
     fn narrow(slope: i64, index: i64) -> Option<Self> {
         let end = slope.checked_mul(index.checked_add(BLOCK as i64)?)?;
         if end.unsigned_abs() >= 1 << 62 {
@@ -319,12 +320,13 @@ impl Line {
         let whole = i32::try_from(slope >> SLOPE_BITS).ok()?;
         let below = |scaled: i64| scaled as u32 & ((1 << SLOPE_BITS) - 1);
         let height = choose::predict(slope, index);
-        let slope = NarrowSlope { whole, part: below(slope), from: below(slope * index) };
+        let slope =
+            NarrowSlope { whole, fraction: below(slope), initial_fraction: below(slope * index) };
         Some(Self { height, slope })
     }
 
-    /// How far from its height it gets within a block.
-    fn rise(&self) -> u64 {
+    /// Returns an upper bound on the change in the predicted value within one block.
+    fn max_rise(&self) -> u64 {
         (u64::from(self.slope.whole.unsigned_abs()) + 1) * BLOCK as u64
     }
 }

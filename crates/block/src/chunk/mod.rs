@@ -1,9 +1,9 @@
-//! The chunk codec: times, values and start timestamps of one series of one
-//! window, as bytes and back.
+//! The chunk codec, which encodes the timestamps, values and start timestamps of one series in one
+//! window.
 //!
-//! Every column is self-describing, opens with a version, and is bit exact
-//! for every `f64` and every histogram (reset hints excepted). The byte layout
-//! is drawn in `docs/formats/chunk.md`; all columns become integers first.
+//! Each column is self-describing and starts with a version. Every `f64` and histogram round-trips
+//! bit for bit, except for histogram reset hints. All columns are converted to integers before they
+//! are compressed. `docs/formats/chunk.md` describes the byte layout.
 
 mod bits;
 mod block;
@@ -15,35 +15,38 @@ mod histogram;
 mod ints;
 mod kernels;
 mod pack;
-mod recent;
 mod runs;
 mod starts;
 mod stream;
 mod times;
+mod times_cache;
 
 pub use error::ChunkError;
 pub use floats::{decode_floats, encode_floats};
-pub(crate) use histogram::verdict;
+pub(crate) use histogram::reset_hint;
 pub use histogram::{decode_histograms, encode_histograms};
-pub use recent::decode_increasing_times;
 pub use starts::{decode_starts, encode_starts};
 pub use stream::FloatStream;
 pub(crate) use stream::Samples;
 pub use times::{decode_times, encode_times};
+pub use times_cache::decode_increasing_times;
 
-/// The most samples a chunk holds. Encoders panic above it, as a caller that
-/// does not split at a window's end is at fault; decoders return an error.
+/// The maximum number of samples in a chunk. Callers must split larger inputs: encoders panic above
+/// this limit, and decoders return an error.
 pub const MAX_CHUNK_SAMPLES: usize = 1 << 20;
 
-/// The version of the layouts written here, in the high nibble of the first byte.
+/// The format version, stored in the high nibble of each column's first byte.
 const VERSION: u8 = 1;
 
-/// Panics on more samples than a chunk may hold.
+/// Panics if `len` exceeds [`MAX_CHUNK_SAMPLES`].
 fn check_len(len: usize) {
-    assert!(len <= MAX_CHUNK_SAMPLES, "a chunk holds at most {MAX_CHUNK_SAMPLES} samples: {len}");
+    assert!(
+        len <= MAX_CHUNK_SAMPLES,
+        "chunk has {len} samples, the maximum is {MAX_CHUNK_SAMPLES}"
+    );
 }
 
-/// The error for a kind byte that has no meaning.
+/// Returns the error for an invalid kind byte.
 fn kind_error(field: &'static str, value: u8) -> ChunkError {
     ChunkError::Field { field, value: value.into() }
 }

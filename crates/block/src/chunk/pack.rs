@@ -1,24 +1,23 @@
-//! Bit-packing of up to 128 numbers of one width, 0 to 64 bits.
+//! Bit packing of up to 128 integers with a fixed width of 0 to 64 bits.
 //!
-//! Value `i` lies at bit `i × width`, bits counted from the lowest of the first
-//! byte. A full block of 128 is `16 × width` bytes; each width has code of
-//! its own, in which every shift is a constant. A shorter block is the same
-//! cut off at the byte that holds its last bit.
+//! Value `i` starts at bit `i × width`, counted from the least significant bit of the first byte. A
+//! full block of 128 values takes `16 × width` bytes. A shorter block ends with the byte that holds
+//! its last bit. Each width has a specialized unpacking routine.
 
-/// Values in a full block.
+/// The number of values in a full block.
 pub(super) const BLOCK: usize = 128;
 
-/// The bytes of `count` values of `width` bits.
+/// Returns the size in bytes of `count` packed values of `width` bits.
 pub(super) fn packed_len(count: usize, width: u32) -> usize {
     (count * width as usize).div_ceil(8)
 }
 
-/// The low `width` bits.
+/// Returns a mask of the low `width` bits.
 pub(super) fn mask(width: u32) -> u64 {
     u64::MAX.checked_shr(64 - width).unwrap_or(0)
 }
 
-/// Appends `values`, none of which needs more than `width` bits.
+/// Packs `values` and appends them to `out`. Each value must fit in `width` bits.
 pub(super) fn pack(values: &[u64], width: u32, out: &mut Vec<u8>) {
     if width == 0 {
         return;
@@ -30,15 +29,15 @@ pub(super) fn pack(values: &[u64], width: u32, out: &mut Vec<u8>) {
         if fill >= 64 {
             out.extend_from_slice(&word.to_le_bytes());
             fill -= 64;
-            // What did not fit: the high `fill` bits of the value.
+            // Carry the high `fill` bits of the value into the next word.
             word = value.checked_shr(width - fill).unwrap_or(0);
         }
     }
     out.extend_from_slice(&word.to_le_bytes()[..fill.div_ceil(8) as usize]);
 }
 
-/// Unpacks `count` values from exactly their bytes and adds `reference` to
-/// each; what lies behind the last value in `out` has no meaning.
+/// Unpacks `count` values and adds `reference` to each. `bytes` must have exactly the packed
+/// length. Entries of `out` past `count` are unspecified.
 #[inline]
 pub(super) fn unpack(
     bytes: &[u8],
@@ -47,7 +46,7 @@ pub(super) fn unpack(
     reference: i64,
     out: &mut [i64; BLOCK],
 ) {
-    if count <= FEW && bytes.len() <= 8 {
+    if count <= MAX_SINGLE_WORD_VALUES && bytes.len() <= 8 {
         let mut word = bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
         let mask = mask(width);
         for out in &mut out[..count] {
@@ -59,12 +58,12 @@ pub(super) fn unpack(
     UNPACK[width as usize](bytes, reference, out);
 }
 
-/// Up to so many values that fit a word do not take the way of whole blocks.
-const FEW: usize = 8;
+/// The maximum number of values for the fast path that unpacks from a single word.
+const MAX_SINGLE_WORD_VALUES: usize = 8;
 
 type Unpack = fn(&[u8], i64, &mut [i64; BLOCK]);
 
-/// Value `i` of 64 that lie in `words`.
+/// Extracts value `i` of the 64 values packed in `words`.
 #[inline(always)]
 fn value<const W: usize>(words: &[u64; W], i: usize) -> u64 {
     let (word, shift) = (i * W / 64, i * W % 64);
@@ -73,7 +72,7 @@ fn value<const W: usize>(words: &[u64; W], i: usize) -> u64 {
     value & (u64::MAX >> (64 - W))
 }
 
-/// The words of 64 values, zeros where `bytes` ends.
+/// Loads the words that hold 64 values, padding with zeros at the end of `bytes`.
 #[inline(always)]
 fn words<const W: usize>(bytes: &[u8]) -> [u64; W] {
     let (whole, rest) = bytes.as_chunks::<8>();
@@ -90,7 +89,7 @@ fn words<const W: usize>(bytes: &[u8]) -> [u64; W] {
     words
 }
 
-/// The two halves of a block, the second empty in a short one.
+/// Splits a block into halves of 64 values. A short block has no second half.
 #[inline(always)]
 fn halves<'a, const W: usize>(
     bytes: &'a [u8],
@@ -105,7 +104,7 @@ macro_rules! unrolled {
     };
 }
 
-/// For narrow values: every shift is a constant.
+/// Unpacks small widths, fully unrolled so that every shift is a constant.
 #[rustfmt::skip]
 fn narrow<const W: usize>(bytes: &[u8], reference: i64, out: &mut [i64; BLOCK]) {
     for (bytes, out) in halves::<W>(bytes, out) {
@@ -117,7 +116,7 @@ fn narrow<const W: usize>(bytes: &[u8], reference: i64, out: &mut [i64; BLOCK]) 
     }
 }
 
-/// For wide values, which are rare.
+/// Unpacks large widths, which are rare, with a loop.
 fn wide<const W: usize>(bytes: &[u8], reference: i64, out: &mut [i64; BLOCK]) {
     for (bytes, out) in halves::<W>(bytes, out) {
         let words = words::<W>(bytes);
@@ -127,14 +126,14 @@ fn wide<const W: usize>(bytes: &[u8], reference: i64, out: &mut [i64; BLOCK]) {
     }
 }
 
-/// Values of no bits.
-fn none(_: &[u8], reference: i64, out: &mut [i64; BLOCK]) {
+/// Unpacks values of width 0.
+fn zero_width(_: &[u8], reference: i64, out: &mut [i64; BLOCK]) {
     out.fill(reference);
 }
 
 macro_rules! table {
     ($($narrow:literal)*; $($wide:literal)*) => {
-        [none, $(narrow::<$narrow>,)* $(wide::<$wide>),*]
+        [zero_width, $(narrow::<$narrow>,)* $(wide::<$wide>),*]
     };
 }
 
@@ -150,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_width_and_length_round_trips() {
+    fn bit_packing_round_trips_for_every_width_and_length() {
         for width in 0..=64 {
             for count in [0, 1, 2, 7, 8, 9, 63, 64, 65, 127, 128] {
                 let values: Vec<u64> = (1..=count as u64)

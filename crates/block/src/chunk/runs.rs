@@ -1,13 +1,13 @@
-//! Exceptions: runs of samples that hold something else than the column says.
+//! Exception lists: runs of samples whose value differs from the one stored in the column.
 //!
-//! A list is the number of runs, then for each the gap since the end of the
-//! one before, its length less one, and a payload that the caller knows.
+//! A list starts with the number of runs. Each run stores the gap since the previous run, its
+//! length minus one, and a caller-defined payload.
 
 use super::ChunkError;
 use super::bits::Cursor;
 use varve_model::varint::put_varint;
 
-/// Samples `start..start + len` hold `value`.
+/// A run in which samples `start..start + len` have `value`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) start: usize,
@@ -15,7 +15,7 @@ pub(super) struct Run {
     pub(super) value: u64,
 }
 
-/// Notes that sample `at` holds `value`; `at` grows from call to call.
+/// Records that sample `at` has `value`. `at` must increase between calls.
 pub(super) fn push(runs: &mut Vec<Run>, at: usize, value: u64) {
     match runs.last_mut() {
         Some(last) if last.value == value && last.start + last.len == at => last.len += 1,
@@ -23,7 +23,7 @@ pub(super) fn push(runs: &mut Vec<Run>, at: usize, value: u64) {
     }
 }
 
-/// Appends a list; `payload` appends a run's value.
+/// Encodes a list of runs. `payload` encodes the value of each run.
 pub(super) fn encode(runs: &[Run], out: &mut Vec<u8>, payload: impl Fn(&mut Vec<u8>, u64)) {
     put_varint(out, runs.len() as u64);
     let mut end = 0;
@@ -35,7 +35,7 @@ pub(super) fn encode(runs: &[Run], out: &mut Vec<u8>, payload: impl Fn(&mut Vec<
     }
 }
 
-/// Reads a list over `count` samples and hands on each run, in order.
+/// Decodes the list for a column of `count` samples and passes each run to `sink` in order.
 pub(super) fn decode(
     from: &mut Cursor<'_>,
     count: usize,
@@ -46,9 +46,9 @@ pub(super) fn decode(
     let mut end = 0;
     for _ in 0..runs {
         let start = end + from.count("gap between exceptions", count - end)?;
-        let len = from.count("length of an exception", count - start)? + 1;
+        let len = from.count("exception run length", count - start)? + 1;
         if len > count - start {
-            return Err(ChunkError::Field { field: "length of an exception", value: len as u64 });
+            return Err(ChunkError::Field { field: "exception run length", value: len as u64 });
         }
         sink(Run { start, len, value: payload(from)? });
         end = start + len;

@@ -1,41 +1,45 @@
-//! The column of start timestamps: as they are, or as the distance back from
-//! the sample's own time or from the time of the sample before it.
+//! The start timestamp column codec. Values are stored as absolute times, or relative to the
+//! sample's own timestamp or to the previous sample's timestamp.
 //!
-//! A start of 0 means none; runs of those are held apart, so that they do not
-//! disturb the rest. A column in which no sample has one takes no bytes.
+//! A start timestamp of 0 means none. Runs of zeros are stored separately so that they do not hurt
+//! compression. A column without any start timestamp takes no bytes.
 
-use super::bits::{Cursor, opening};
+use super::bits::{Cursor, header_byte};
 use super::kernels::Kernels;
 use super::{ChunkError, MAX_CHUNK_SAMPLES, check_len, ints, kind_error, runs};
 use varve_model::varint::put_varint;
 
-/// Cumulative counters: one start for long.
+/// The column kind that stores absolute times. It suits cumulative counters, whose start timestamp
+/// rarely changes.
 const ABSOLUTE: u8 = 0;
-/// Intervals of one length: the distance from the sample's own time.
+/// The column kind that stores times relative to the sample's own timestamp. It suits fixed-length
+/// intervals.
 const FROM_OWN: u8 = 1;
-/// Intervals without gaps: the distance from the time before.
-const FROM_LAST: u8 = 2;
-/// Some samples have none.
-const SOME_NONE: u8 = 8;
+/// The column kind that stores times relative to the previous sample's timestamp. It suits
+/// contiguous intervals.
+const FROM_PREVIOUS: u8 = 2;
+/// The flag set if some samples have no start timestamp.
+const HAS_MISSING: u8 = 8;
 
-/// Appends the start timestamps of samples at `times`; nothing if `starts` is empty.
+/// Encodes the start timestamps of the samples at `times` and appends them to `out`. Writes nothing
+/// if `starts` is empty.
 ///
 /// # Panics
 ///
-/// If `starts` is neither empty nor as long as `times`, or longer than
+/// Panics if `starts` is neither empty nor as long as `times`, or if it is longer than
 /// [`MAX_CHUNK_SAMPLES`].
 pub fn encode_starts(starts: &[i64], times: &[i64], out: &mut Vec<u8>) {
     if starts.is_empty() {
         return;
     }
-    assert_eq!(starts.len(), times.len(), "there is a start for each time");
+    assert_eq!(starts.len(), times.len(), "starts and times must have the same length");
     check_len(starts.len());
-    let mut none = Vec::new();
+    let mut missing = Vec::new();
     for (i, _) in starts.iter().enumerate().filter(|(_, s)| **s == 0) {
-        runs::push(&mut none, i, 0);
+        runs::push(&mut missing, i, 0);
     }
     let mut best: Option<(u8, Vec<u8>)> = None;
-    for kind in [ABSOLUTE, FROM_LAST, FROM_OWN] {
+    for kind in [ABSOLUTE, FROM_PREVIOUS, FROM_OWN] {
         let mut bytes = Vec::new();
         ints::encode(&differences(kind, starts, times), &mut bytes);
         if best.as_ref().is_none_or(|(_, b)| bytes.len() < b.len()) {
@@ -43,24 +47,25 @@ pub fn encode_starts(starts: &[i64], times: &[i64], out: &mut Vec<u8>) {
         }
     }
     let (kind, bytes) = best.expect("three kinds were tried");
-    out.push(opening(if none.is_empty() { kind } else { kind | SOME_NONE }));
+    out.push(header_byte(if missing.is_empty() { kind } else { kind | HAS_MISSING }));
     put_varint(out, starts.len() as u64);
     out.extend(bytes);
-    if !none.is_empty() {
-        runs::encode(&none, out, |_, _| {});
+    if !missing.is_empty() {
+        runs::encode(&missing, out, |_, _| {});
     }
 }
 
-/// What the starts are measured from: the time at `i` of the given kind.
+/// Returns the time relative to which a column of the given `kind` stores start timestamp `i`.
 fn origin(kind: u8, times: &[i64], i: usize) -> i64 {
     match kind {
         FROM_OWN => times[i],
-        FROM_LAST => times[i.saturating_sub(1)],
+        FROM_PREVIOUS => times[i.saturating_sub(1)],
         _ => 0,
     }
 }
 
-/// The integers to store; where there is no start, the one before again.
+/// Returns each start timestamp relative to its origin for the given `kind`. A sample without a
+/// start timestamp repeats the previous difference.
 fn differences(kind: u8, starts: &[i64], times: &[i64]) -> Vec<i64> {
     let difference = |i: usize| starts[i].wrapping_sub(origin(kind, times, i));
     let first = starts.iter().position(|s| *s != 0).map_or(0, difference);
@@ -74,17 +79,17 @@ fn differences(kind: u8, starts: &[i64], times: &[i64]) -> Vec<i64> {
     starts.iter().enumerate().map(each).collect()
 }
 
-/// Appends the start timestamps of samples at `times` to `out`; nothing if
-/// `bytes` is empty. After an error `out` may hold some of them.
+/// Decodes the start timestamps of the samples at `times` and appends them to `out`. Appends
+/// nothing if `bytes` is empty. On error, `out` may contain partial output.
 pub fn decode_starts(bytes: &[u8], times: &[i64], out: &mut Vec<i64>) -> Result<(), ChunkError> {
     if bytes.is_empty() {
         return Ok(());
     }
     let mut from = Cursor::new(bytes);
-    let opening = from.opening()?;
-    let kind = opening & !SOME_NONE;
-    if kind > FROM_LAST {
-        return Err(kind_error("kind of starts", opening));
+    let header = from.read_header()?;
+    let kind = header & !HAS_MISSING;
+    if kind > FROM_PREVIOUS {
+        return Err(kind_error("start timestamp column kind", header));
     }
     let found = from.count("sample count", MAX_CHUNK_SAMPLES)?;
     if found != times.len() {
@@ -99,7 +104,7 @@ pub fn decode_starts(bytes: &[u8], times: &[i64], out: &mut Vec<i64>) -> Result<
             *start = start.wrapping_add(origin(kind, times, i));
         }
     }
-    if opening & SOME_NONE != 0 {
+    if header & HAS_MISSING != 0 {
         runs::decode(
             &mut from,
             found,

@@ -1,39 +1,40 @@
-//! Float samples coded as they come: what a head holds of a series between two seals.
+//! An appendable encoding of float samples, which the head uses for a series between two seals.
 //!
-//! A scrape every 15 s leaves 40 samples between two seals; as two columns
-//! they would take 640 bytes, here a counter takes about 130 and a constant
-//! 80. Each sample is a control byte and up to three parts:
+//! A 15 s scrape interval yields 40 samples between seals. As plain columns they take 640 bytes. In
+//! this encoding, a counter takes about 130 bytes and a constant about 80. Each sample has a
+//! control byte, followed by up to three fields:
 //!
-//! | bits | what | values |
+//! | Bits | Field | Values |
 //! |---|---|---|
-//! | 0–1 | time, against the step before | 0 same step, 1 and 2 change of step in so many bytes, 3 step in 8 |
-//! | 2 | start timestamp | 0 as before, 1 follows in 8 bytes |
-//! | 3–6 | value, against the one before | 0 same bits, 1–8 so many low bytes of the XOR, 9–14 so many − 8 bytes of the difference of two whole numbers |
+//! | 0–1 | timestamp | 0: same step as before; 1 or 2: step change in that many bytes; 3: step in 8 bytes |
+//! | 2 | start timestamp | 0: unchanged; 1: new value in 8 bytes |
+//! | 3–6 | value | 0: unchanged; 1–8: that many low bytes of the XOR with the previous value; 9–14: an integer delta in 1 to 6 bytes |
 //!
-//! It never leaves the process: what is stored or sent is coded anew from the columns.
+//! This encoding never leaves the process. Samples are re-encoded as columns before they are stored
+//! or sent.
 
 use bytes::Bytes;
 use varve_model::FloatSamples;
 
 use crate::{ChunkKind, EncodedChunk};
 
-/// Whole numbers beyond this are not differenced.
-const MAX_WHOLE: i64 = 1 << 52;
-/// A full stream grows by at least this many bytes.
+/// The maximum magnitude of integers that are delta-encoded.
+const MAX_DELTA_INTEGER: i64 = 1 << 52;
+/// The minimum number of bytes by which a full buffer grows.
 const GROW_BYTES: usize = 32;
 
-/// Float samples in order of time, to which others can be added.
+/// A compact, appendable sequence of float samples in time order.
 #[derive(Clone, Debug, Default)]
 pub struct FloatStream {
     bytes: Vec<u8>,
     count: u32,
     has_starts: bool,
-    /// Time of the first sample.
+    /// The timestamp of the first sample.
     first: i64,
     state: State,
 }
 
-/// What the next sample is told against.
+/// The previous sample and time step, which the next sample is encoded against.
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
     time: i64,
@@ -43,7 +44,7 @@ struct State {
 }
 
 impl FloatStream {
-    /// The columns as a stream; their times rise.
+    /// Creates a stream from float samples. Their timestamps must be increasing.
     pub fn from_columns(samples: &FloatSamples) -> Self {
         let mut out = Self::default();
         for (i, (time, value)) in samples.times.iter().zip(&samples.values).enumerate() {
@@ -52,22 +53,22 @@ impl FloatStream {
         out
     }
 
-    /// How many samples there are.
+    /// Returns the number of samples.
     pub fn len(&self) -> usize {
         self.count as usize
     }
 
-    /// Whether there are none.
+    /// Returns whether the stream has no samples.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// First and last time; `None` when empty.
+    /// Returns the first and last timestamps, or `None` if the stream is empty.
     pub fn span(&self) -> Option<(i64, i64)> {
         (self.count > 0).then_some((self.first, self.state.time))
     }
 
-    /// Adds a sample later than all before.
+    /// Appends a sample, which must be later than all previous ones.
     pub fn push(&mut self, time: i64, value: f64, start: i64) {
         if self.count == 0 {
             (self.first, self.state.time) = (time, time);
@@ -113,12 +114,12 @@ impl FloatStream {
         self.count += 1;
     }
 
-    /// The samples one by one: time, value, start timestamp.
+    /// Returns an iterator over (timestamp, value, start timestamp).
     pub fn iter(&self) -> Samples<'_> {
         Samples::new(&self.bytes, self.first, self.count)
     }
 
-    /// The last sample alone, without decoding the others.
+    /// Returns a stream with only the last sample, without decoding the others.
     #[must_use]
     pub fn last(&self) -> Self {
         let (State { time, value, start, .. }, mut last) = (self.state, Self::default());
@@ -128,8 +129,10 @@ impl FloatStream {
         last
     }
 
-    /// The samples as a chunk for readers in this process; `None` when there are none.
-    /// They stay as they are coded, unless some have start timestamps.
+    /// Converts the stream to a chunk that must only be read within this process. Returns `None` if
+    /// the stream is empty.
+    ///
+    /// The samples are re-encoded only if some of them have start timestamps.
     pub fn into_chunk(self) -> Option<EncodedChunk> {
         if self.has_starts {
             return EncodedChunk::from_floats(&self.columns());
@@ -141,13 +144,13 @@ impl FloatStream {
             max_time,
             count: self.count,
             times: Bytes::new(),
-            picked: Bytes::new(),
+            time_mask: Bytes::new(),
             values: self.bytes.into_boxed_slice().into(),
             starts: Bytes::new(),
         })
     }
 
-    /// The samples as columns.
+    /// Decodes the samples into columns.
     pub fn columns(&self) -> FloatSamples {
         let n = self.len();
         let mut out = FloatSamples {
@@ -161,7 +164,7 @@ impl FloatStream {
         out
     }
 
-    /// The value at a time.
+    /// Returns the value of the sample at exactly `time`, if there is one.
     pub fn get(&self, time: i64) -> Option<f64> {
         let (first, last) = self.span()?;
         if time < first || last < time {
@@ -174,22 +177,22 @@ impl FloatStream {
         Some(value)
     }
 
-    /// Bytes of memory behind the stream, itself not included.
+    /// Returns the heap memory usage in bytes, excluding the struct itself.
     pub fn memory(&self) -> usize {
         self.bytes.capacity()
     }
 }
 
-/// Code of a value, and the bytes that follow.
+/// Encodes a value against the previous one. Returns its control code, payload and payload length.
 fn value_code(before: u64, bits: u64) -> (u8, [u8; 8], usize) {
     if before == bits {
         return (0, [0; 8], 0);
     }
     let xor = before ^ bits;
     let xor_len = 8 - xor.leading_zeros() as usize / 8;
-    if let (Some(a), Some(b)) = (whole(before), whole(bits)) {
+    if let (Some(a), Some(b)) = (exact_integer(before), exact_integer(bits)) {
         let difference = b - a;
-        // Bytes that hold the sign too.
+        // Include one bit for the sign.
         let used = 65 - difference.unsigned_abs().leading_zeros() as usize;
         let len = used.div_ceil(8).min(8);
         if len <= 6 && len < xor_len {
@@ -199,15 +202,17 @@ fn value_code(before: u64, bits: u64) -> (u8, [u8; 8], usize) {
     (xor_len as u8, xor.to_le_bytes(), xor_len)
 }
 
-/// The whole number that the bits are, bit by bit.
-fn whole(bits: u64) -> Option<i64> {
+/// Returns the integer that these float bits represent exactly, if it is small enough for delta
+/// encoding.
+fn exact_integer(bits: u64) -> Option<i64> {
     let value = f64::from_bits(bits);
-    let whole = value as i64;
-    let same = (whole as f64).to_bits() == bits && (-MAX_WHOLE..=MAX_WHOLE).contains(&whole);
-    same.then_some(whole)
+    let int = value as i64;
+    let same =
+        (int as f64).to_bits() == bits && (-MAX_DELTA_INTEGER..=MAX_DELTA_INTEGER).contains(&int);
+    same.then_some(int)
 }
 
-/// The samples of a [`FloatStream`].
+/// An iterator over the samples of a [`FloatStream`].
 pub struct Samples<'a> {
     bytes: &'a [u8],
     left: u32,
@@ -215,12 +220,13 @@ pub struct Samples<'a> {
 }
 
 impl<'a> Samples<'a> {
-    /// The `count` samples of coded ones of which the first has this time.
+    /// Creates an iterator over `count` encoded samples, the first of which has the timestamp
+    /// `first`.
     pub(crate) fn new(bytes: &'a [u8], first: i64, count: u32) -> Self {
         Self { bytes, left: count, state: State { time: first, ..State::default() } }
     }
 
-    /// The next `n` bytes, as a signed number.
+    /// Reads `n` bytes as a sign-extended little-endian integer.
     fn take(&mut self, n: usize) -> i64 {
         let eight = self.bytes.first_chunk().copied().unwrap_or_else(|| {
             let mut last = [0; 8];
@@ -287,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_value_and_step() {
+    fn all_value_and_step_encodings_round_trip() {
         let values = [
             0.0,
             -0.0,
@@ -324,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_scrapes_bring_is_small() {
+    fn typical_scrapes_encode_compactly() {
         let regular = |value: fn(i64) -> f64| -> usize {
             let samples: Vec<_> = (0..40)
                 .map(|i| (1_700_000_000_000 + 15_000 * i + i * 7 % 10, value(i), 0))
@@ -338,7 +344,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip(samples in proptest::collection::vec((1i64..1 << 45, any::<u64>(), 0i64..3), 0..40)) {
+        fn arbitrary_samples_round_trip(samples in proptest::collection::vec((1i64..1 << 45, any::<u64>(), 0i64..3), 0..40)) {
             let mut time = i64::MIN / 2;
             let samples: Vec<_> = samples
                 .into_iter()

@@ -1,4 +1,4 @@
-//! Errors of a compaction: those of a source, and those of this machine.
+//! Compaction errors, which distinguish unreadable sources from local failures.
 
 use ulid::Ulid;
 use varve_model::rollup::Resolution;
@@ -6,35 +6,35 @@ use varve_model::{Error, ErrorKind};
 
 use crate::BlockError;
 
-/// Why blocks were not compacted.
+/// A compaction error.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
-    /// A source cannot be read. Its [kind](Self::kind) says whether it is
-    /// damaged or the bucket is away.
-    #[error("block {block}: {error}")]
+    /// A source block could not be read. The [kind](Self::kind) distinguishes corruption from an
+    /// unavailable bucket.
+    #[error("failed to read source block {block}: {error}")]
     Source {
-        /// The source.
+        /// The ID of the source block.
         block: Ulid,
-        /// What is wrong with it.
+        /// The read error.
         error: BlockError,
     },
-    /// A block cannot be written.
-    #[error("write a compacted block: {0}")]
+    /// An output block could not be written.
+    #[error("failed to write compacted block: {0}")]
     Output(#[source] BlockError),
-    /// There are too many sources.
-    #[error("{found} blocks to compact at once, the limit is {limit}")]
+    /// There are too many source blocks.
+    #[error("cannot compact {found} blocks at once, the limit is {limit}")]
     TooMany {
-        /// How many there are.
+        /// The number of source blocks.
         found: usize,
-        /// The most there may be.
+        /// The maximum number of source blocks.
         limit: usize,
     },
-    /// A source has neither raw samples nor the windows that are wanted.
+    /// A source block is neither raw nor a rollup of the target resolution.
     #[error("block {block} cannot be compacted to resolution {resolution}")]
     Resolution {
-        /// The source.
+        /// The ID of the source block.
         block: Ulid,
-        /// The resolution that is wanted.
+        /// The target resolution.
         resolution: Resolution,
     },
 }
@@ -44,7 +44,7 @@ impl CompactError {
         Self::Source { block, error }
     }
 
-    /// What a caller should do about this error.
+    /// Returns the error kind, which determines how the caller handles the error.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Source { error, .. } | Self::Output(error) => error.kind(),

@@ -1,13 +1,12 @@
-//! Compaction: several blocks of a tenant become one, or a few that divide its
-//! series among them by hash.
+//! Compaction, which merges several blocks of a tenant into one block, or into a few blocks sharded
+//! by series hash.
 //!
-//! All sources are read from front to back at once, in block order. Where a
-//! series has samples of a window in one source only, which is nearly always,
-//! its rows are copied as they are coded; else they are merged sample by sample
-//! ([`crate::merge`]). So a block can be compacted any number of times, in any
-//! company and order: what it says stays the same.
+//! All sources are read sequentially and concurrently, in block order. Usually only one source has
+//! samples for a given series and window, and its rows are copied without re-encoding. Otherwise
+//! the rows are merged sample by sample ([`crate::merge`]). Blocks can therefore be compacted any
+//! number of times, in any grouping and order, without changing query results.
 //!
-//! Raw samples are read and decoded once, whatever resolutions are made of them.
+//! Raw samples are read and decoded once, even if several resolutions are built from them.
 
 mod error;
 mod outputs;
@@ -26,71 +25,78 @@ use self::series::SeriesMerger;
 use self::sources::Sources;
 use crate::{BlockReader, FinishedBlock, Layout};
 
-/// The most blocks that are compacted at once.
+/// The maximum number of source blocks in one compaction.
 pub const MAX_SOURCES: usize = 64;
-/// The most blocks that come of it.
+/// The maximum number of blocks into which one period of a target is sharded by series hash.
 const MAX_OUTPUTS: u64 = 64;
-/// Blocks that are written while the sources are read once; for more they are
-/// read again, so that memory does not grow with them.
-const OUTPUTS_AT_ONCE: usize = 4;
+/// The maximum number of blocks written in one pass over the sources. To bound memory usage, a
+/// compaction with more output blocks makes several passes.
+const MAX_OUTPUTS_PER_PASS: usize = 4;
 
-/// What the blocks of a compaction are to be. The rest follows from the sources.
+/// The parameters of a compaction. All other properties of the output blocks are derived from the
+/// sources.
 #[derive(Clone, Debug)]
 pub struct CompactSpec {
-    /// Whose data it is.
+    /// The tenant that owns the blocks.
     pub tenant: TenantId,
-    /// What is made, each resolution once.
+    /// The outputs to build, with at most one target per resolution.
     pub targets: Vec<CompactTarget>,
-    /// The catalog version whose deletions are applied to the sources.
-    pub clean: u64,
-    /// When the sources have more bytes together, the series are divided among
-    /// 2, 4, 8 … blocks by their hashes, so that each block has fewer.
+    /// The catalog version up to which deletions are applied to the sources.
+    pub clean_version: u64,
+    /// The target maximum size of an output block in bytes. Larger inputs are sharded by series
+    /// hash into 2, 4, 8 or more blocks.
     pub max_bytes: u64,
-    /// The present, in milliseconds since the epoch.
+    /// The current time in milliseconds since the epoch.
     pub created_ms: i64,
-    /// Sizes of pages and row groups.
+    /// The page and row group sizes of the output blocks.
     pub layout: Layout,
-    /// Which series stay.
+    /// The filter that selects the series to keep.
     pub filter: SeriesFilter,
 }
 
-/// What a compaction makes of one resolution.
+/// The output of a compaction for one resolution.
 #[derive(Clone, Debug, Default)]
 pub struct CompactTarget {
-    /// The resolution: that of the sources, or one to which raw ones are rolled up.
+    /// The resolution of the output blocks. Each source must either have this resolution or be raw,
+    /// in which case it is rolled up.
     pub resolution: Resolution,
-    /// For rollups: a catalog version of which the sources know all raw samples of
-    /// their range. For raw blocks the same as [`CompactSpec::clean`].
-    pub seen: u64,
-    /// Of rollups: times that get blocks of their own, in order, between which no
-    /// window is cut. What lies in none of them is left out. Without any, each block
-    /// has all times.
+    /// The catalog version that the output blocks are built from.
+    ///
+    /// For a rollup, the sources must contain all raw samples that this version has in their time
+    /// range. For raw blocks, the value equals [`CompactSpec::clean_version`].
+    pub source_version: u64,
+    /// The sorted time ranges (periods) into which a rollup is split, each with its own blocks.
+    ///
+    /// Period boundaries must not split a window, and data outside all periods is dropped. If the
+    /// list is empty, each block covers the full time range.
     pub periods: Vec<TimeRange>,
-    /// Blocks that are no sources, and whose place the new ones take all the same.
+    /// Additional blocks that the output replaces although they are not read as sources.
     pub replaces: Vec<Ulid>,
 }
 
-/// Makes blocks that hold what `sources` hold together: samples, exemplars and
-/// metadata; or rollups of that, without exemplars, for which the sources must
-/// have whole windows. Beside rollups raw samples give the windows that these lack.
-/// Series that do not stay are left out. At equal times the greatest sample stays, see
-/// [`crate::merge::merge_chunks`]. Each block is written to a folder of its own in `dir`,
-/// named by its id, of which `new_id` makes one a block.
-/// None of the files is fsynced; the blocks lie in order of targets, then of time, then
-/// of their hashes. None comes of sources without series.
+/// Merges the samples, exemplars and metadata of `sources` into new blocks, one set per target.
 ///
-/// Files are written between reads: this belongs on a thread that may wait
-/// (`spawn_blocking` and `Handle::block_on`).
+/// A rollup target has no exemplars and requires sources that cover whole windows. If the sources
+/// include rollups, raw samples only fill in the windows that those lack. Series rejected by the
+/// filter are dropped. On equal timestamps, the greatest sample wins; see
+/// [`crate::merge::merge_chunks`].
 ///
-/// Memory does not grow with the size of the sources. It holds 64 MiB of their
-/// coded samples, unless a few series have more; of each source the footers
-/// and the labels of a row group (262,144 series at most); and what
-/// [`crate::BlockWriter`] holds of at most four blocks below `max_bytes`.
+/// Each block gets an ID from `new_id` and is written to a subdirectory of `dir` with that name. No
+/// file is fsynced. The returned blocks are ordered by target, time and hash range. Blocks without
+/// series are omitted.
+///
+/// This function does blocking file I/O between reads, so run it with `spawn_blocking` and
+/// `Handle::block_on`.
+///
+/// Memory usage does not grow with the size of the sources. It consists of:
+///
+/// * 64 MiB of encoded samples, unless a few series are larger than that.
+/// * The footers of each source, and the labels of one row group (at most 262,144 series).
+/// * The [`crate::BlockWriter`] state of at most four blocks, each below `max_bytes`.
 ///
 /// # Errors
-/// [`CompactError::Source`] names the block that cannot be read, so that the
-/// others can be compacted without it. After any error files stay in `dir`,
-/// which is the caller's to remove.
+/// [`CompactError::Source`] identifies an unreadable block, so that the caller can retry without
+/// it. After any error, the caller must remove the files left in `dir`.
 pub async fn compact(
     sources: &[BlockReader],
     spec: &CompactSpec,
@@ -101,16 +107,16 @@ pub async fn compact(
         return Err(CompactError::TooMany { found: sources.len(), limit: MAX_SOURCES });
     }
     for resolution in spec.targets.iter().map(|target| target.resolution) {
-        let fits = |found| [0, resolution.ms()].contains(&found);
-        if let Some(source) = sources.iter().find(|s| !fits(s.entry().resolution)) {
+        let is_compatible = |found| [0, resolution.ms()].contains(&found);
+        if let Some(source) = sources.iter().find(|s| !is_compatible(s.entry().resolution)) {
             return Err(CompactError::Resolution { block: source.entry().id, resolution });
         }
     }
     let mut blocks = Vec::new();
-    for shares in outputs::divide(sources, spec).chunks(OUTPUTS_AT_ONCE) {
-        let is_made = |target| shares.iter().any(|share| share.target == target);
-        let mut merger = SeriesMerger::new(&spec.targets, is_made);
-        let mut outputs = Outputs::create(sources, spec, dir, shares, &mut new_id)?;
+    for shards in outputs::plan_shards(sources, spec).chunks(MAX_OUTPUTS_PER_PASS) {
+        let is_active = |target| shards.iter().any(|shard| shard.target == target);
+        let mut merger = SeriesMerger::new(&spec.targets, is_active);
+        let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
         let mut all = Sources::open(sources, outputs.hashes());
         while let Some(series) = all.next().await? {
             if !spec.filter.keeps(&series.labels) {

@@ -1,4 +1,4 @@
-//! The blocks that a compaction writes, and which series goes to which.
+//! The output blocks of a compaction, and the routing of series to them.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -10,38 +10,41 @@ use super::series::{CompactSeries, Part};
 use super::{CompactError, CompactSpec, MAX_OUTPUTS};
 use crate::{BlockEntry, BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock};
 
-/// Blocks that are being written.
+/// The output blocks of one pass over the sources.
 pub(super) struct Outputs(Vec<Output>);
 
 struct Output {
-    share: Share,
+    shard: Shard,
     writer: BlockWriter,
 }
 
-/// What a block gets: the samples of some time of the series with some hashes.
+/// The target, time range and series hash range of one output block.
 #[derive(Clone, Debug)]
-pub(super) struct Share {
-    /// Which of the spec's targets it is of.
+pub(super) struct Shard {
+    /// The index into the spec's targets.
     pub(super) target: usize,
     time: TimeRange,
     hashes: RangeInclusive<u64>,
 }
 
-/// Divides what the sources have among the blocks of each target.
-pub(super) fn divide(sources: &[BlockReader], spec: &CompactSpec) -> Vec<Share> {
+/// Plans the output blocks of all targets.
+pub(super) fn plan_shards(sources: &[BlockReader], spec: &CompactSpec) -> Vec<Shard> {
     let targets = spec.targets.iter().enumerate();
-    targets.flat_map(|(i, target)| shares(sources, i, &target.periods, spec.max_bytes)).collect()
+    targets
+        .flat_map(|(i, target)| target_shards(sources, i, &target.periods, spec.max_bytes))
+        .collect()
 }
 
-/// Divides it by time, as the target says, and the series hashes into intervals, so
-/// many that each block has about `max_bytes` at most: a power of two, so that those of
-/// one compaction nest in those of another.
-fn shares(
+/// Plans the output blocks of one target by splitting it by period and by series hash. Each block
+/// has at most about `max_bytes`.
+///
+/// The number of hash ranges is a power of two, so the ranges of different compactions nest.
+fn target_shards(
     sources: &[BlockReader],
     target: usize,
     periods: &[TimeRange],
     max_bytes: u64,
-) -> Vec<Share> {
+) -> Vec<Shard> {
     let entries = || sources.iter().map(BlockReader::entry);
     let Some((min, max)) =
         entries().map(|e| e.min_hash).min().zip(entries().map(|e| e.max_hash).max())
@@ -57,16 +60,16 @@ fn shares(
     }
     let bytes = entries().map(BlockEntry::size).sum::<u64>() / times.len().max(1) as u64;
     let width = u128::from(max.saturating_sub(min)) + 1;
-    let most = 1 << width.min(u128::from(MAX_OUTPUTS)).ilog2();
-    let count = bytes.div_ceil(max_bytes.max(1)).clamp(1, most).next_power_of_two();
+    let max_count = 1 << width.min(u128::from(MAX_OUTPUTS)).ilog2();
+    let count = bytes.div_ceil(max_bytes.max(1)).clamp(1, max_count).next_power_of_two();
     let start = |i: u64| min + (width * u128::from(i) / u128::from(count)) as u64;
     let end = |i: u64| if i + 1 == count { max } else { start(i + 1) - 1 };
-    let shares = |time: TimeRange| {
+    let for_period = |time: TimeRange| {
         (0..count)
-            .map(move |i| Share { target, time, hashes: start(i)..=end(i) })
+            .map(move |i| Shard { target, time, hashes: start(i)..=end(i) })
             .collect::<Vec<_>>()
     };
-    times.into_iter().flat_map(shares).collect()
+    times.into_iter().flat_map(for_period).collect()
 }
 
 impl Outputs {
@@ -74,35 +77,39 @@ impl Outputs {
         sources: &[BlockReader],
         spec: &CompactSpec,
         dir: &Path,
-        shares: &[Share],
+        shards: &[Shard],
         new_id: &mut dyn FnMut() -> Ulid,
     ) -> Result<Self, CompactError> {
         let entries = || sources.iter().map(BlockReader::entry);
-        let create = |share: &Share| {
-            let (id, target) = (new_id(), &spec.targets[share.target]);
-            // A rollup stands beside the raw blocks that it is made of, it replaces none.
+        let create = |shard: &Shard| {
+            let (id, target) = (new_id(), &spec.targets[shard.target]);
+            // A rollup does not replace the raw blocks that it is built from.
             let replaced = entries().filter(|e| e.resolution == target.resolution.ms());
             let replaced = replaced.flat_map(|e| e.sources.iter().copied().chain([e.id]));
             let mut sources: Vec<Ulid> = replaced.chain(target.replaces.iter().copied()).collect();
             sources.sort_unstable();
             sources.dedup();
             let block = BlockSpec {
-                min_hash: *share.hashes.start(),
-                max_hash: *share.hashes.end(),
+                min_hash: *shard.hashes.start(),
+                max_hash: *shard.hashes.end(),
                 level: entries().map(|e| e.level + 1).max().unwrap_or_default(),
                 resolution: target.resolution,
-                seen: target.seen,
-                clean: if spec.clean > target.seen { spec.clean } else { 0 },
+                source_version: target.source_version,
+                clean_version: if spec.clean_version > target.source_version {
+                    spec.clean_version
+                } else {
+                    0
+                },
                 sources,
                 created_ms: spec.created_ms,
-                ..BlockSpec::new(id, spec.tenant.clone(), share.time)
+                ..BlockSpec::new(id, spec.tenant.clone(), shard.time)
             };
             let dir = dir.join(id.to_string());
             std::fs::create_dir(&dir).map_err(BlockError::io("create", &dir))?;
             let writer = BlockWriter::with_layout(&dir, block, spec.layout)?;
-            Ok(Output { share: share.clone(), writer })
+            Ok(Output { shard: shard.clone(), writer })
         };
-        shares
+        shards
             .iter()
             .map(create)
             .collect::<crate::Result<_>>()
@@ -110,28 +117,28 @@ impl Outputs {
             .map_err(CompactError::Output)
     }
 
-    /// From the first to the last hash.
+    /// Returns the range of series hashes that covers all outputs.
     pub(super) fn hashes(&self) -> RangeInclusive<u64> {
-        let all = || self.0.iter().map(|output| &output.share.hashes);
+        let all = || self.0.iter().map(|output| &output.shard.hashes);
         let ends = all().map(|h| *h.start()).min().zip(all().map(|h| *h.end()).max());
         ends.map_or(0..=u64::MAX, |(first, last)| first..=last)
     }
 
     pub(super) fn push(&mut self, series: &CompactSeries) -> Result<(), CompactError> {
         let hash = series.labels.hash64();
-        for Output { share, writer } in self.0.iter_mut().filter(|o| o.share.hashes.contains(&hash))
+        for Output { shard, writer } in self.0.iter_mut().filter(|o| o.shard.hashes.contains(&hash))
         {
-            let part = &series.parts[share.target];
+            let part = &series.parts[shard.target];
             if part.is_empty() {
                 continue;
             }
-            let Part { pieces, exemplars, .. } = part;
-            // Pieces lie in order of time, each in one share.
-            let upto = |time: i64| pieces.partition_point(|piece| piece.max_time() <= time);
-            let some = &pieces[upto(share.time.start)..upto(share.time.end)];
-            let written = writer.push_pieces(&series.labels, some, exemplars);
+            let Part { segments, exemplars, .. } = part;
+            // Segments are in time order, and each belongs to exactly one shard.
+            let upto = |time: i64| segments.partition_point(|segment| segment.max_time() <= time);
+            let in_range = &segments[upto(shard.time.start)..upto(shard.time.end)];
+            let written = writer.push_segments(&series.labels, in_range, exemplars);
             written.map_err(|error| match error.kind() {
-                ErrorKind::Corrupt => part.blame(error),
+                ErrorKind::Corrupt => part.attribute_error(error),
                 _ => CompactError::Output(error),
             })?;
         }
@@ -144,7 +151,7 @@ impl Outputs {
         }
     }
 
-    /// Those blocks that have any series.
+    /// Finishes and returns the blocks that have at least one series.
     pub(super) fn finish(self) -> Result<Vec<FinishedBlock>, CompactError> {
         let written = self.0.into_iter().filter(|output| !output.writer.is_empty());
         written.map(|output| output.writer.finish().map_err(CompactError::Output)).collect()

@@ -1,5 +1,5 @@
-//! One series out of several sources: rows that are copied, and columns of
-//! those windows that overlap.
+//! Merges one series from several sources. Rows are copied, except in windows where sources
+//! overlap.
 
 use ulid::Ulid;
 use varve_model::rollup::{Resolution, Rollup};
@@ -9,44 +9,43 @@ use super::sources::{SourceRow, SourceSeries};
 use super::{CompactError, CompactTarget};
 use crate::merge::{Merger, merge_chunks};
 use crate::rollup::cut;
-use crate::write::Piece;
+use crate::write::Segment;
 use crate::{BlockError, EncodedChunk, EncodedRollup};
 
-/// A series, to be written.
+/// A merged series that is ready to be written.
 pub(super) struct CompactSeries {
     pub(super) labels: Labels,
-    /// What each target has of it.
+    /// The data for each target.
     pub(super) parts: Vec<Part>,
 }
 
-/// What is written of a series in one resolution.
+/// The data of one series for one resolution.
 #[derive(Default)]
 pub(super) struct Part {
-    pub(super) pieces: Vec<Piece>,
-    /// The block that each piece is from; one of them where it is merged.
+    pub(super) segments: Vec<Segment>,
+    /// The source block of each segment. For a merged segment, this is one of its sources.
     blocks: Vec<Ulid>,
     pub(super) exemplars: Vec<Exemplar>,
 }
 
-/// All samples of a series.
+/// All decoded raw samples of a series.
 struct Samples {
     floats: FloatSamples,
     histograms: HistogramSamples,
-    /// The times of both.
+    /// The sorted timestamps of both floats and histograms.
     times: Vec<i64>,
 }
 
-/// Merges one series after another, and makes rollups of raw samples where those
-/// are wanted.
+/// Merges series one at a time and builds the requested rollups from their raw samples.
 pub(super) struct SeriesMerger<'a> {
-    /// `None` of those that are not made now.
+    /// The targets, with `None` for each target that is not written in this pass.
     targets: Vec<Option<&'a CompactTarget>>,
     merger: Merger,
 }
 
 impl<'a> SeriesMerger<'a> {
-    pub(super) fn new(targets: &'a [CompactTarget], is_made: impl Fn(usize) -> bool) -> Self {
-        let targets = targets.iter().enumerate().map(|(i, target)| is_made(i).then_some(target));
+    pub(super) fn new(targets: &'a [CompactTarget], is_active: impl Fn(usize) -> bool) -> Self {
+        let targets = targets.iter().enumerate().map(|(i, target)| is_active(i).then_some(target));
         Self { targets: targets.collect(), merger: Merger::default() }
     }
 
@@ -59,7 +58,8 @@ impl<'a> SeriesMerger<'a> {
         if !series.rows.is_empty() && self.targets.iter().flatten().any(is_rollup) {
             samples = Some(self.decode(&series.rows)?);
         }
-        // Rollups do not overlap; of such that do all the same the first counts.
+        // The rollups of a series should not overlap. If they do, the earliest rollup takes
+        // precedence.
         series.rollups.sort_by_key(|(block, _, rollup)| (rollup.min_time(), *block));
         let mut parts = Vec::with_capacity(self.targets.len());
         for i in 0..self.targets.len() {
@@ -77,8 +77,8 @@ impl<'a> SeriesMerger<'a> {
 
     fn decode(&mut self, rows: &[SourceRow]) -> Result<Samples, CompactError> {
         let merged = self.merger.merge(rows.iter().map(|row| &row.chunk), TimeRange::ALL);
-        let (floats, histograms) =
-            merged.map_err(|error| blame(rows.iter().map(|r| (r.source.1, &r.chunk)), error))?;
+        let (floats, histograms) = merged
+            .map_err(|error| attribute_error(rows.iter().map(|r| (r.source.1, &r.chunk)), error))?;
         let mut times = floats.times.clone();
         if !histograms.is_empty() {
             times.extend(&histograms.times);
@@ -95,36 +95,36 @@ impl<'a> SeriesMerger<'a> {
         exemplars.sort_by(Exemplar::total_cmp);
         exemplars.dedup();
         let window = |row: &SourceRow| window_end(row.chunk.max_time);
-        // Rows of one source stay in their order.
+        // The sort is stable, so rows from one source keep their order.
         rows.sort_by_key(window);
-        let mut pieces = Vec::with_capacity(rows.len());
+        let mut segments = Vec::with_capacity(rows.len());
         let mut blocks = Vec::with_capacity(rows.len());
         let mut rest = rows.into_iter().peekable();
         while let Some(first) = rest.next() {
             let end = window(&first);
-            let (mut same, mut alone) = (vec![first], true);
+            let (mut same, mut single_source) = (vec![first], true);
             while let Some(row) = rest.next_if(|row| window(row) == end) {
-                alone &= row.source == same[0].source;
+                single_source &= row.source == same[0].source;
                 same.push(row);
             }
-            if alone {
+            if single_source {
                 blocks.extend(same.iter().map(|row| row.source.1));
-                pieces.extend(same.into_iter().map(|row| Piece::Coded(row.chunk)));
+                segments.extend(same.into_iter().map(|row| Segment::Encoded(row.chunk)));
             } else {
                 let merged =
                     self.merger.merge(same.iter().map(|r| &r.chunk), TimeRange::window(end));
                 let rows = same.iter().map(|r| (r.source.1, &r.chunk));
-                let (floats, histograms) = merged.map_err(|error| blame(rows, error))?;
+                let (floats, histograms) = merged.map_err(|error| attribute_error(rows, error))?;
                 blocks.push(same[0].source.1);
-                pieces.push(Piece::Columns(floats, histograms));
+                segments.push(Segment::Columns(floats, histograms));
             }
         }
-        Ok(Part { pieces, blocks, exemplars })
+        Ok(Part { segments, blocks, exemplars })
     }
 }
 
-/// Joins rollups of the target's resolution, which are in order of time, and makes the windows
-/// that they lack of raw samples.
+/// Builds the rollup of one series for `target`. Concatenates the existing `rollups`, which must be
+/// in time order, and computes the missing windows from the raw `samples`.
 fn roll_up(
     target: &CompactTarget,
     rollups: &[(Ulid, TimeRange, EncodedRollup)],
@@ -137,48 +137,49 @@ fn roll_up(
         appended.map_err(|e| CompactError::source(*block, e))?;
     }
     if let Some(samples) = samples {
-        times.extend(samples.times.iter().filter(|t| rollup.windows.holding(**t).is_none()));
+        times.extend(samples.times.iter().filter(|t| rollup.windows.containing(**t).is_none()));
         rollup.fill(target.resolution, &samples.floats, &samples.histograms);
     }
     times.sort_unstable();
     times.dedup();
-    Ok(Part::of_rollup(target, rollup, times))
+    Ok(Part::from_rollup(target, rollup, times))
 }
 
 impl Part {
-    /// Windows, cut into a piece for each of the target's periods. `times` are those of
-    /// all samples that they were made of.
-    fn of_rollup(target: &CompactTarget, rollup: Rollup, times: Vec<i64>) -> Self {
+    /// Splits a rollup into one segment per period of the target. `times` holds the timestamps of
+    /// all samples that the rollup was built from.
+    fn from_rollup(target: &CompactTarget, rollup: Rollup, times: Vec<i64>) -> Self {
         let part = |period: &TimeRange| {
             let times = times.iter().copied().filter(|time| period.contains(*time));
-            Piece::Rollup(cut(rollup.clone(), target.resolution, *period), times.collect())
+            Segment::Rollup(cut(rollup.clone(), target.resolution, *period), times.collect())
         };
-        let mut pieces = match target.periods.as_slice() {
-            [] => vec![Piece::Rollup(rollup, times)],
-            some => some.iter().map(part).collect(),
+        let mut segments = match target.periods.as_slice() {
+            [] => vec![Segment::Rollup(rollup, times)],
+            periods => periods.iter().map(part).collect(),
         };
-        pieces.retain(|piece| !piece.is_empty());
-        Self { pieces, ..Self::default() }
+        segments.retain(|segment| !segment.is_empty());
+        Self { segments, ..Self::default() }
     }
 
-    /// Whether nothing is left of the series.
+    /// Returns whether the series has no samples and no exemplars.
     pub(super) fn is_empty(&self) -> bool {
-        self.pieces.is_empty() && self.exemplars.is_empty()
+        self.segments.is_empty() && self.exemplars.is_empty()
     }
 
-    /// Finds out whether a source is to blame for an error of writing this.
-    pub(super) fn blame(&self, error: BlockError) -> CompactError {
-        let pieces = self.pieces.iter().zip(&self.blocks);
-        let coded = pieces.filter_map(|(piece, block)| match piece {
-            Piece::Coded(row) => Some((*block, row)),
-            Piece::Columns(..) | Piece::Rollup(..) => None,
+    /// Attributes a write error to a source block if one of its rows is corrupt.
+    pub(super) fn attribute_error(&self, error: BlockError) -> CompactError {
+        let segments = self.segments.iter().zip(&self.blocks);
+        let encoded = segments.filter_map(|(segment, block)| match segment {
+            Segment::Encoded(row) => Some((*block, row)),
+            Segment::Columns(..) | Segment::Rollup(..) => None,
         });
-        blame(coded, error)
+        attribute_error(encoded, error)
     }
 }
 
-/// Finds out which block has a row that does not decode.
-fn blame<'a>(
+/// Blames `error` on the first source block that has an undecodable row, and returns that row's
+/// decoding error. If all rows decode, returns `error` as an output error.
+fn attribute_error<'a>(
     mut rows: impl Iterator<Item = (Ulid, &'a EncodedChunk)>,
     error: BlockError,
 ) -> CompactError {

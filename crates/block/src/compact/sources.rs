@@ -1,4 +1,4 @@
-//! The series of several blocks in one order, each with what all of them have.
+//! A k-way merge that yields each series of the source blocks once, with its data from all of them.
 
 use std::cmp::Ordering;
 use std::future::poll_fn;
@@ -11,62 +11,61 @@ use ulid::Ulid;
 use varve_model::{Exemplar, Labels, TimeRange};
 
 use super::CompactError;
-use crate::read::WholeSeries;
+use crate::read::FullSeries;
 use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 
-/// Coded samples that all sources hold together: of each a batch that is being
-/// used, and the next.
+/// The total size of encoded samples buffered for all sources. Each source holds its current and
+/// its next batch.
 const READ_BYTES: u64 = 64 << 20;
-/// The most that one batch aims at.
+/// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// A row of a source.
+/// One sample row of a source block.
 pub(super) struct SourceRow {
-    /// The source's number, and its id.
+    /// The index and ID of the source block.
     pub(super) source: (usize, Ulid),
     pub(super) chunk: EncodedChunk,
 }
 
-/// What the sources have of one series.
+/// The data of one series from all sources.
 pub(super) struct SourceSeries {
     pub(super) labels: Labels,
-    /// Those of one source lie in order of window, kind and time.
+    /// The raw rows. Rows from the same source are ordered by window, kind and time.
     pub(super) rows: Vec<SourceRow>,
-    /// What blocks of rollups have instead, by their ids and ranges.
+    /// The data from rollup blocks, with the ID and time range of each block.
     pub(super) rollups: Vec<(Ulid, TimeRange, EncodedRollup)>,
     pub(super) exemplars: Vec<Exemplar>,
 }
 
-/// Blocks that are read from front to back.
+/// A set of blocks that are read sequentially.
 pub(super) struct Sources {
-    /// Those that have not ended.
+    /// The sources that are not exhausted.
     open: Vec<Source>,
-    /// Which of them have the next series; empty between two of them.
+    /// Scratch space for the indices of the sources that have the next series.
     next: Vec<usize>,
 }
 
 struct Source {
     id: (usize, Ulid),
     range: TimeRange,
-    batches: Peekable<BoxStream<'static, crate::Result<Vec<WholeSeries>>>>,
-    batch: std::vec::IntoIter<WholeSeries>,
+    batches: Peekable<BoxStream<'static, crate::Result<Vec<FullSeries>>>>,
+    batch: std::vec::IntoIter<FullSeries>,
 }
 
 impl Sources {
-    /// Reads the series whose hash lies in `hashes`.
+    /// Starts reading the series whose hash is in `hashes`.
     pub(super) fn open(blocks: &[BlockReader], hashes: RangeInclusive<u64>) -> Self {
         let bytes = (READ_BYTES / 2 / blocks.len().max(1) as u64).min(BATCH_BYTES);
         let open = |(number, block): (usize, &BlockReader)| Source {
             id: (number, block.entry().id),
             range: block.entry().range,
-            batches: block.whole(hashes.clone(), bytes).peekable(),
+            batches: block.read_sequentially(hashes.clone(), bytes).peekable(),
             batch: Vec::new().into_iter(),
         };
         Self { open: blocks.iter().enumerate().map(open).collect(), next: Vec::new() }
     }
 
-    /// The next series in block order. Takes a comparison of labels for each
-    /// source.
+    /// Returns the next series in block order. This takes one label comparison per source.
     pub(super) async fn next(&mut self) -> Result<Option<SourceSeries>, CompactError> {
         self.fill().await?;
         for (i, source) in self.open.iter().enumerate() {
@@ -85,7 +84,7 @@ impl Sources {
         for i in self.next.drain(..) {
             let source = &mut self.open[i];
             let Some(series) = source.batch.next() else { continue };
-            let WholeSeries { labels, chunks, rollup, exemplars } = series;
+            let FullSeries { labels, chunks, rollup, exemplars } = series;
             let out = out.get_or_insert_with(|| SourceSeries {
                 labels,
                 rows: Vec::new(),
@@ -100,8 +99,8 @@ impl Sources {
         Ok(out)
     }
 
-    /// Waits until each source has a series at hand, and drops those that have
-    /// ended. While one is waited for, all read ahead.
+    /// Waits until every source has a buffered series, and drops exhausted sources. While waiting
+    /// for one source, the others keep prefetching.
     async fn fill(&mut self) -> Result<(), CompactError> {
         if self.open.iter().all(|source| source.batch.len() > 0) {
             return Ok(());
@@ -126,7 +125,7 @@ impl Sources {
 }
 
 impl Source {
-    /// Is ready when it has a series at hand or has ended.
+    /// Polls until the source has a buffered series or is exhausted.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<crate::Result<()>> {
         if self.batch.len() == 0 {
             match ready!(self.batches.poll_next_unpin(cx)) {
@@ -134,7 +133,7 @@ impl Source {
                 None => return Poll::Ready(Ok(())),
             }
         }
-        // What comes next is read, not waited for.
+        // Start prefetching the next batch without waiting for it.
         let _ = Pin::new(&mut self.batches).poll_peek(cx);
         Poll::Ready(Ok(()))
     }

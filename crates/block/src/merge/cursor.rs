@@ -1,14 +1,14 @@
-//! A decoded chunk that is being merged.
+//! A cursor over a decoded chunk during a merge.
 
 use std::sync::Arc;
 
 use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange};
 
 use super::precedence::{Sample, Value};
-use super::times::KnownTimes;
+use super::times::TimesCache;
 use crate::{ChunkKind, EncodedChunk, Result, chunk};
 
-/// A decoded chunk, cut to a range: `times[at..end]` is yet to be merged.
+/// A decoded chunk limited to a time range. `times[at..end]` remains to be merged.
 pub(super) struct Cursor {
     times: Vec<i64>,
     values: Values,
@@ -26,11 +26,11 @@ impl Cursor {
     pub(super) fn open(
         chunk: &EncodedChunk,
         range: TimeRange,
-        known: &mut KnownTimes,
+        cache: &mut TimesCache,
     ) -> Result<Self> {
         let mut times = Vec::new();
         if chunk.kind != ChunkKind::Stream {
-            known.append(chunk, &mut times)?;
+            cache.append(chunk, &mut times)?;
         }
         let mut starts = Vec::new();
         if !chunk.starts.is_empty() {
@@ -63,7 +63,7 @@ impl Cursor {
         Ok(Self { times, values, starts, at, end })
     }
 
-    /// How many samples are yet to be merged.
+    /// Returns the number of samples that remain to be merged.
     pub(super) fn len(&self) -> usize {
         self.end - self.at
     }
@@ -72,7 +72,7 @@ impl Cursor {
         (self.at < self.end).then(|| self.times[self.at])
     }
 
-    /// The time and the position of the sample before the next one.
+    /// Returns the timestamp and position of the sample before the cursor.
     pub(super) fn previous(&self) -> Option<(i64, usize)> {
         let position = self.at.checked_sub(1)?;
         Some((self.times[position], position))
@@ -97,9 +97,10 @@ impl Cursor {
         }
     }
 
-    /// Moves the next sample to its column; `follows` when its predecessor in
-    /// this chunk is the last sample that was taken from any, `before` that
-    /// sample if it is a histogram.
+    /// Appends the next sample to the float or histogram column.
+    ///
+    /// `follows` is true if the previously merged sample was this sample's predecessor in the same
+    /// chunk. `before` holds the previously merged sample if it is a histogram.
     pub(super) fn merge_next(
         &mut self,
         follows: bool,
@@ -117,7 +118,7 @@ impl Cursor {
             Values::Histograms(values) => {
                 let mut value = Arc::clone(&values[i]);
                 if !follows {
-                    let hint = over_seam(before.as_deref(), &value);
+                    let hint = hint_across_chunks(before.as_deref(), &value);
                     if hint != value.reset_hint {
                         Arc::make_mut(&mut value).reset_hint = hint;
                     }
@@ -129,11 +130,12 @@ impl Cursor {
     }
 }
 
-/// The hint of a histogram whose predecessor is in another chunk: where both
-/// are read, whether there was no reset is found out by comparing them, so
-/// that it does not matter where chunks end.
-fn over_seam(before: Option<&Histogram>, h: &Histogram) -> ResetHint {
-    match chunk::verdict(before, h) {
+/// Returns the reset hint for a histogram whose predecessor, `before`, is in another chunk.
+///
+/// The hint comes from comparing the two histograms, so that results do not depend on chunk
+/// boundaries. A detected reset is reported as `Unknown`.
+fn hint_across_chunks(before: Option<&Histogram>, h: &Histogram) -> ResetHint {
+    match chunk::reset_hint(before, h) {
         ResetHint::CounterReset => ResetHint::Unknown,
         hint => hint,
     }

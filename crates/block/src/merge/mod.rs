@@ -1,8 +1,8 @@
-//! Merging the chunks of one series into two columns of samples.
+//! Merges the chunks of one series into a float column and a histogram column.
 //!
-//! Overlap is normal input: late cuts, replicas, blocks that are not compacted
-//! yet. Of several samples at one time the greatest stays (`precedence.rs`), so
-//! that every reader sees the same answer, whatever was merged before.
+//! Overlapping chunks are normal. They come from late cuts, replicas and uncompacted blocks. On
+//! equal timestamps, the greatest sample wins (see `precedence.rs`), so results do not depend on
+//! earlier merges.
 
 mod cursor;
 mod precedence;
@@ -16,23 +16,21 @@ use varve_model::{FloatSamples, Histogram, HistogramSamples, TimeRange};
 
 use self::cursor::Cursor;
 use self::precedence::compare;
-use self::times::KnownTimes;
+use self::times::TimesCache;
 use crate::{ChunkKind, EncodedChunk, Result, chunk};
 
-/// Decodes chunks of **one** series and merges them by time into columns that
-/// hold the samples in `range`. At equal times the greatest sample stays: a
-/// histogram, else a float, else a stale marker; of two of a kind the one with
-/// the greater value, and so on until they hold the same. A time is never in
-/// both columns.
+/// Decodes the chunks of **one** series and merges their samples in `range` by time. No timestamp
+/// appears in both returned columns.
 ///
-/// A head refuses a second value at a time of which it has one that has not
-/// shipped, so its chunks do not differ there: the first one stays.
+/// On equal timestamps, the greatest sample wins. Histograms rank above floats, and floats above
+/// stale markers. Samples of the same kind are compared by value and then by their remaining
+/// contents. Chunks from one head never conflict, because the head rejects a different value for a
+/// timestamp that it has not shipped yet.
 ///
-/// Reset hints of a chunk hold between neighbours of it. Over a seam the two
-/// histograms are compared; where there was a reset, or one is not there, the
-/// hint is `Unknown`, gauges aside. The beginning of the range is no seam: what
-/// is known of a reset before the first wanted sample is told, as Prometheus'
-/// storage tells it.
+/// Reset hints are kept between adjacent samples of a chunk. Across chunks, the two histograms are
+/// compared. The hint of a counter becomes `Unknown` if there was a reset or if there is no
+/// previous histogram. The start of `range` is not a chunk boundary: as in Prometheus' storage, the
+/// first sample keeps its hint.
 pub fn merge_chunks<'a>(
     chunks: impl IntoIterator<Item = &'a EncodedChunk, IntoIter: Clone>,
     range: TimeRange,
@@ -40,15 +38,15 @@ pub fn merge_chunks<'a>(
     Merger::default().merge(chunks, range)
 }
 
-/// Merges one series after another: [`merge_chunks`] for many, of which
-/// neighbours share vectors of times.
+/// A reusable form of [`merge_chunks`] that caches the timestamp vectors shared by consecutive
+/// series.
 #[derive(Default)]
 pub struct Merger {
-    times: KnownTimes,
+    times: TimesCache,
 }
 
 impl Merger {
-    /// See [`merge_chunks`].
+    /// Merges the chunks of one series. See [`merge_chunks`].
     pub fn merge<'a>(
         &mut self,
         chunks: impl IntoIterator<Item = &'a EncodedChunk, IntoIter: Clone>,
@@ -57,22 +55,22 @@ impl Merger {
         let chunks = chunks.into_iter();
         let wanted = chunks.clone().filter(|c| c.overlaps(&range));
         let mut merged = (FloatSamples::default(), HistogramSamples::default());
-        if self.in_line(wanted.clone(), range, &mut merged.0)? {
+        if self.try_concatenate(wanted.clone(), range, &mut merged.0)? {
             return Ok(merged);
         }
         let wanted: Vec<&EncodedChunk> = wanted.collect();
         if !wanted.is_sorted_by_key(|c| c.min_time) {
             let mut by_time = wanted.clone();
             by_time.sort_by_key(|c| c.min_time);
-            if self.in_line(by_time.into_iter(), range, &mut merged.0)? {
+            if self.try_concatenate(by_time.into_iter(), range, &mut merged.0)? {
                 return Ok(merged);
             }
         }
-        self.overlapping(chunks, &wanted, range)
+        self.merge_overlapping(chunks, &wanted, range)
     }
 
-    /// Merges `wanted` ones of the chunks, whatever they are, sample by sample.
-    fn overlapping<'a>(
+    /// Merges the `wanted` chunks sample by sample. This is the general path for any input.
+    fn merge_overlapping<'a>(
         &mut self,
         chunks: impl Iterator<Item = &'a EncodedChunk> + Clone,
         wanted: &[&EncodedChunk],
@@ -95,10 +93,10 @@ impl Merger {
             .filter_map(|(i, c)| Some(Reverse((c.next_time()?, i))))
             .collect();
 
-        // Only hints of histograms depend on what was before.
+        // Only histogram reset hints depend on samples before the range.
         let (mut last, mut before) = (None, None);
         if wanted.iter().any(|c| c.kind == ChunkKind::Histogram) {
-            self.open_ended(chunks, range, &mut cursors)?;
+            self.open_preceding(chunks, range, &mut cursors)?;
             (last, before) = before_range(&cursors);
         }
         while let Some(Reverse((time, mut i))) = heap.pop() {
@@ -107,11 +105,11 @@ impl Merger {
             {
                 let sample = |i: usize| cursors[i].sample(cursors[i].at);
                 let is_greater = compare(&sample(other), &sample(i)).is_gt();
-                let passed = if is_greater { std::mem::replace(&mut i, other) } else { other };
-                cursors[passed].at += 1;
-                heap.extend(cursors[passed].next_time().map(|next| Reverse((next, passed))));
+                let loser = if is_greater { std::mem::replace(&mut i, other) } else { other };
+                cursors[loser].at += 1;
+                heap.extend(cursors[loser].next_time().map(|next| Reverse((next, loser))));
             }
-            // As long as no other chunk comes in between, no heap is needed.
+            // Consume this chunk without the heap until another chunk's next timestamp.
             let limit = heap.peek().map_or(i64::MAX, |Reverse((t, _))| *t);
             let cursor = &mut cursors[i];
             loop {
@@ -127,9 +125,10 @@ impl Merger {
         Ok((floats, histograms))
     }
 
-    /// Adds those chunks that end last before the range, unless another one
-    /// reaches from beyond their end into it.
-    fn open_ended<'a>(
+    /// Opens cursors for the last chunks that end before `range`, in order to find the sample that
+    /// precedes the range. Does nothing if an open cursor already has a later sample before the
+    /// range.
+    fn open_preceding<'a>(
         &mut self,
         chunks: impl Iterator<Item = &'a EncodedChunk> + Clone,
         range: TimeRange,
@@ -144,10 +143,11 @@ impl Merger {
         Ok(())
     }
 
-    /// The frequent case: floats without start timestamps whose chunks follow each
-    /// other are decoded to where they are wanted. False if they are anything else;
-    /// what is in `out` then has no meaning.
-    fn in_line<'a>(
+    /// Decodes the chunks directly into `out`, as a fast path that avoids merging.
+    ///
+    /// The chunks must be ordered, non-overlapping float chunks without start timestamps. For any
+    /// other input, returns `false` and leaves the contents of `out` unspecified.
+    fn try_concatenate<'a>(
         &mut self,
         wanted: impl Iterator<Item = &'a EncodedChunk> + Clone,
         range: TimeRange,
@@ -162,25 +162,25 @@ impl Merger {
             last = Some(chunk.max_time);
             total += chunk.count as usize;
         }
-        // What chunks claim to hold is believed up to a point.
+        // The declared counts are untrusted, so cap the preallocation.
         let total = total.min(chunk::MAX_CHUNK_SAMPLES);
         out.times = Vec::with_capacity(total);
         out.values = Vec::with_capacity(total);
         for chunk in wanted {
-            let seam = out.times.len();
+            let old_len = out.times.len();
             if chunk.kind == ChunkKind::Stream {
                 chunk.decode_stream(out);
             } else {
                 self.times.append(chunk, &mut out.times)?;
                 chunk::decode_floats(&chunk.values, &mut out.values)?;
             }
-            chunk.check_len("values", out.values.len() - seam)?;
-            if seam > 0 && out.times.get(seam).is_some_and(|t| *t <= out.times[seam - 1]) {
-                // The bounds beside the chunks are not those of their times.
+            chunk.check_len("values", out.values.len() - old_len)?;
+            if old_len > 0 && out.times.get(old_len).is_some_and(|t| *t <= out.times[old_len - 1]) {
+                // The chunks overlap, although their declared time bounds do not.
                 return Ok(false);
             }
         }
-        // Most often all samples are wanted.
+        // Usually all samples are in range, and nothing is trimmed.
         if out.times.last().is_some_and(|t| *t > range.end) {
             let end = out.times.partition_point(|t| *t <= range.end);
             out.times.truncate(end);
@@ -195,8 +195,8 @@ impl Merger {
     }
 }
 
-/// The sample that stands just before the range, as far as the chunks tell: its
-/// cursor and position, and what it is when it is a histogram.
+/// Finds the last sample before the range. Returns its (cursor index, position) pair, and its value
+/// if the sample is a histogram.
 fn before_range(cursors: &[Cursor]) -> (Option<(usize, usize)>, Option<Arc<Histogram>>) {
     let previous = |(i, c): (usize, &Cursor)| c.previous().map(|(time, p)| (time, i, p));
     let last = cursors.iter().enumerate().filter_map(previous).max_by(|a, b| {

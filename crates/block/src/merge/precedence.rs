@@ -1,17 +1,17 @@
-//! Which of several samples at one time stays: the greatest.
+//! The total order that decides between samples with equal timestamps. The greatest sample wins.
 //!
-//! An order of contents alone, so that blocks may be merged in any order, and
-//! any number of times, and always give the same answer.
+//! The order depends only on the samples' contents. Blocks can therefore be merged in any order and
+//! any number of times with the same result.
 
 use std::cmp::Ordering;
 
 use varve_model::{Counts, Histogram, ResetHint, Span, is_stale};
 
-/// A sample without its time.
+/// A sample without its timestamp.
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
     pub(super) value: Value<'a>,
-    /// Its start timestamp, 0 when it has none.
+    /// The start timestamp, or 0 if there is none.
     pub(super) start: i64,
 }
 
@@ -21,15 +21,15 @@ pub(super) enum Value<'a> {
     Histogram(&'a Histogram),
 }
 
-/// Orders samples:
+/// Compares two samples by these keys:
 ///
-/// 1. a stale marker of either kind, a NaN, any other float, a histogram;
-/// 2. floats by value, −0 before 0 and NaNs by their bits; histograms by count,
-///    then by sum, then by the rest of what they hold;
-/// 3. by start timestamp.
+/// 1. Class, in ascending order: stale markers, NaNs, other floats, histograms.
+/// 2. Value. Floats use the IEEE 754 total order, so −0 precedes 0 and NaNs compare by their bits.
+///    Histograms compare by count, sum and then their remaining fields.
+/// 3. Start timestamp.
 ///
-/// Equal ones hold the same. Hints of resets do not count, as they are found
-/// out from the samples around; whether a histogram is a gauge does.
+/// Samples that compare equal have the same contents. Counter reset hints are ignored because they
+/// are derived from adjacent samples, but the gauge flag is compared.
 pub(super) fn compare(a: &Sample<'_>, b: &Sample<'_>) -> Ordering {
     let values = match (a.value, b.value) {
         (Value::Float(a), Value::Float(b)) => compare_floats(a, b),
@@ -39,7 +39,7 @@ pub(super) fn compare(a: &Sample<'_>, b: &Sample<'_>) -> Ordering {
     values.then(a.start.cmp(&b.start))
 }
 
-/// The class of a value; a stale histogram is told from a stale float.
+/// Returns the class of a value. A stale histogram ranks above a stale float.
 fn rank(value: Value<'_>) -> u8 {
     match value {
         Value::Float(v) if is_stale(v) => 0,
@@ -69,7 +69,7 @@ fn compare_histograms(a: &Histogram, b: &Histogram) -> Ordering {
         .then_with(|| compare_counts(&a.counts, &b.counts))
 }
 
-/// Float counts come before integer ones.
+/// Compares counts, ordering float counts before integer counts.
 fn compare_counts(a: &Counts, b: &Counts) -> Ordering {
     match (a, b) {
         (Counts::Float { .. }, Counts::Int { .. }) => Ordering::Less,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_have_one_order() {
+    fn compare_is_a_total_order() {
         let marker = histogram(9, stale_nan(), 0);
         let gauge = Histogram { reset_hint: ResetHint::Gauge, ..histogram(2, 1.0, 0) };
         let hists = [histogram(1, 9.0, 3), histogram(2, 1.0, 0), gauge, histogram(2, 1.0, 1)];
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_that_is_found_out_does_not_count() {
+    fn compare_ignores_counter_reset_hints() {
         let (a, b) = (histogram(1, 1.0, 0), histogram(1, 1.0, 0));
         let b = Histogram { reset_hint: ResetHint::NotCounterReset, ..b };
         let sample = |h| Sample { value: Value::Histogram(h), start: 0 };

@@ -1,4 +1,4 @@
-//! Merging against a naive merge of all samples, and the rule of reset hints.
+//! Tests that compare merging with a naive reference, and tests of reset hints.
 
 use std::collections::BTreeMap;
 
@@ -37,10 +37,10 @@ fn histogram_chunk(samples: &[(i64, u64)]) -> EncodedChunk {
     EncodedChunk::from_histograms(&column).expect("not empty")
 }
 
-/// Chunks as they are generated: histograms or floats, times, value.
-type Raw = (bool, std::collections::BTreeSet<i64>, u64);
+/// A generated chunk: whether it holds histograms, its timestamps and its value.
+type ChunkSpec = (bool, std::collections::BTreeSet<i64>, u64);
 
-fn encode((is_histogram, times, value): &Raw) -> EncodedChunk {
+fn encode((is_histogram, times, value): &ChunkSpec) -> EncodedChunk {
     if *is_histogram {
         histogram_chunk(&times.iter().map(|t| (*t, *value)).collect::<Vec<_>>())
     } else {
@@ -50,7 +50,7 @@ fn encode((is_histogram, times, value): &Raw) -> EncodedChunk {
 
 proptest! {
     #[test]
-    fn the_greatest_stays_at_each_time(
+    fn greatest_sample_wins_on_equal_timestamps(
         raw in proptest::collection::vec(
             (any::<bool>(), proptest::collection::btree_set(0i64..40, 1..20), 0u64..4),
             0..6),
@@ -58,32 +58,32 @@ proptest! {
     ) {
         let chunks: Vec<EncodedChunk> = raw.iter().map(encode).collect();
         let range = TimeRange::new(start, start + len);
-        // By time whether it is a histogram, and its value.
+        // Maps each timestamp to (is histogram, value).
         let mut expected: BTreeMap<i64, (bool, u64)> = BTreeMap::new();
         for (is_histogram, times, value) in &raw {
             for t in times.iter().filter(|t| range.contains(**t)) {
-                let there = expected.entry(*t).or_default();
-                *there = (*there).max((*is_histogram, *value));
+                let entry = expected.entry(*t).or_default();
+                *entry = (*entry).max((*is_histogram, *value));
             }
         }
         let (floats, histograms) = merge_chunks(&chunks, range).expect("merge");
-        let mut found: BTreeMap<i64, (bool, u64)> = BTreeMap::new();
+        let mut actual: BTreeMap<i64, (bool, u64)> = BTreeMap::new();
         for (i, (t, v)) in floats.times.iter().zip(&floats.values).enumerate() {
-            prop_assert!(found.insert(*t, (false, *v as u64)).is_none());
+            prop_assert!(actual.insert(*t, (false, *v as u64)).is_none());
             prop_assert_eq!(floats.start(i), t % 3);
         }
         for (t, h) in histograms.times.iter().zip(&histograms.values) {
             let value = (true, h.count() as u64);
-            prop_assert!(found.insert(*t, value).is_none(), "both kinds at {}", t);
+            prop_assert!(actual.insert(*t, value).is_none(), "both kinds at {}", t);
         }
-        prop_assert_eq!(found, expected);
+        prop_assert_eq!(actual, expected);
         prop_assert!(floats.times.is_sorted() && histograms.times.is_sorted());
     }
 }
 
 proptest! {
     #[test]
-    fn chunks_that_follow_each_other_are_joined(
+    fn consecutive_chunks_are_concatenated(
         steps in proptest::collection::vec(1i64..4, 1..60),
         lens in proptest::collection::vec(1usize..20, 60),
         backward in any::<bool>(),
@@ -120,7 +120,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn streams_are_merged_as_what_is_stored_of_them(
+    fn stream_chunks_merge_like_stored_chunks(
         raw in proptest::collection::vec(
             (proptest::collection::btree_set(0i64..40, 1..20), any::<f64>(), 0i64..2),
             0..6),
@@ -147,10 +147,9 @@ proptest! {
     }
 }
 
-/// One merger for many series finds what a new one finds for each, however many
-/// vectors there are, where they are shared and where chunks take a part.
+/// A reused merger decodes correctly when many vectors are shared and chunks use slices of them.
 #[test]
-fn what_is_remembered_of_times_is_right() {
+fn reused_merger_returns_correct_timestamps() {
     let chunk = |shift: i64, part: (usize, usize)| {
         let times: Vec<i64> = (0..40).map(|i| shift + i * 10 + i * shift % 7).collect();
         let column = |times: &[i64]| FloatSamples {
@@ -159,16 +158,16 @@ fn what_is_remembered_of_times_is_right() {
             starts: Vec::new(),
         };
         let whole = EncodedChunk::from_floats(&column(&times)).expect("not empty");
-        let some = column(&times[part.0..part.1]);
-        let chunk = EncodedChunk::from_floats(&some).expect("not empty");
-        (EncodedChunk { times: whole.times, ..chunk }, some)
+        let expected_samples = column(&times[part.0..part.1]);
+        let chunk = EncodedChunk::from_floats(&expected_samples).expect("not empty");
+        (EncodedChunk { times: whole.times, ..chunk }, expected_samples)
     };
     let mut merger = Merger::default();
     for round in 0..500_usize {
         let shift = (round * round % 70) as i64;
-        let (chunk, some) = chunk(shift, (round % 5, 40 - round % 3));
+        let (chunk, expected_samples) = chunk(shift, (round % 5, 40 - round % 3));
         let (floats, _) = merger.merge([&chunk], TimeRange::ALL).expect("merge");
-        assert_eq!(floats, some, "round {round}");
+        assert_eq!(floats, expected_samples, "round {round}");
     }
     let (good, _) = chunk(1, (0, 40));
     let bad = EncodedChunk { count: 39, ..good };
@@ -178,7 +177,7 @@ fn what_is_remembered_of_times_is_right() {
 }
 
 #[test]
-fn bounds_that_hide_an_overlap_lose_nothing() {
+fn merge_keeps_all_samples_if_chunk_time_bounds_are_wrong() {
     let column = |times: &[i64], value: f64| {
         let (times, values) = (times.to_vec(), vec![value; times.len()]);
         FloatSamples { times, values, starts: Vec::new() }
@@ -192,7 +191,7 @@ fn bounds_that_hide_an_overlap_lose_nothing() {
 }
 
 #[test]
-fn hints_over_a_seam_are_found_by_comparing() {
+fn reset_hints_are_recomputed_across_chunk_boundaries() {
     use ResetHint::{NotCounterReset, Unknown};
     let check = |chunks: &[EncodedChunk], start: i64, expected: &[ResetHint]| {
         let range = TimeRange::new(start, 100);
@@ -206,33 +205,34 @@ fn hints_over_a_seam_are_found_by_comparing() {
         0,
         &[Unknown, NotCounterReset, NotCounterReset, NotCounterReset],
     );
-    // The beginning of the range is no seam.
+    // The start of the range is not a chunk boundary.
     check(std::slice::from_ref(&steady), 2, &[NotCounterReset, NotCounterReset]);
-    // A sample of another chunk comes in between.
+    // A sample from another chunk is interleaved.
     let gaps = histogram_chunk(&[(1, 1), (2, 2), (4, 4)]);
     let other = float_chunk(&[(3, 0.0)]);
     check(&[gaps.clone(), other], 0, &[Unknown, NotCounterReset, Unknown]);
     let around = float_chunk(&[(3, 0.0), (5, 0.0)]);
     check(&[gaps, around], 3, &[Unknown]);
-    // What the loser fell by is not what was there before.
+    // Hints are derived from the winning sample, not from the discarded one.
     let loser = histogram_chunk(&[(3, 2), (5, 1)]);
     let expected = [Unknown, NotCounterReset, NotCounterReset, NotCounterReset, Unknown];
     check(&[steady.clone(), loser.clone()], 0, &expected);
     check(&[loser, steady.clone()], 3, &[NotCounterReset, Unknown]);
     let reset = histogram_chunk(&[(5, 3), (6, 4)]);
     check(&[steady.clone(), reset.clone()], 3, &[NotCounterReset, Unknown, NotCounterReset]);
-    // Nor is it one where a chunk ends, if that chunk is at hand.
+    // If the range starts at the end of a chunk, the first histogram is still compared with that
+    // chunk's last sample, provided that the chunk is passed in.
     let next = histogram_chunk(&[(5, 5)]);
     check(&[steady.clone(), next.clone()], 4, &[NotCounterReset]);
     check(&[steady.clone(), reset], 4, &[Unknown, NotCounterReset]);
     check(std::slice::from_ref(&next), 4, &[Unknown]);
-    // Of several that end there the greatest counts.
+    // If several chunks end at the start of the range, the greatest of their last samples is used.
     let greater = histogram_chunk(&[(4, 9)]);
     check(&[greater, steady, next], 4, &[Unknown]);
 }
 
 #[test]
-fn a_shared_vector_may_have_more_times() {
+fn chunk_uses_only_its_slice_of_a_shared_vector() {
     let times: Vec<i64> = (1..=9).collect();
     let mut shared = Vec::new();
     chunk::encode_times(&times, &mut shared);
@@ -249,16 +249,16 @@ fn a_shared_vector_may_have_more_times() {
                 let (floats, _) = merge_chunks(&chunks, range).expect("merge");
                 let expected: Vec<(i64, f64)> =
                     own.iter().copied().filter(|(t, _)| range.contains(*t)).collect();
-                let found: Vec<(i64, f64)> =
+                let actual: Vec<(i64, f64)> =
                     floats.times.iter().copied().zip(floats.values.iter().copied()).collect();
-                assert_eq!(found, expected, "{from} to {to} in {range:?}");
+                assert_eq!(actual, expected, "{from} to {to} in {range:?}");
             }
         }
     }
 }
 
 #[test]
-fn columns_that_do_not_fit_are_corrupt() {
+fn inconsistent_columns_are_reported_as_corrupt() {
     let good = float_chunk(&[(1, 1.0), (2, 2.0)]);
     let check = |change: &dyn Fn(&mut EncodedChunk), expected: &str| {
         let mut chunk = good.clone();

@@ -1,6 +1,5 @@
-//! Vectors of times, decoded once for all chunks that share them: the series
-//! of a block are scraped together, so that a merge of many meets the same few
-//! vectors again and again.
+//! A cache of decoded timestamp vectors for merging many series. Series that are scraped together
+//! share a vector, so the same few vectors recur.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -10,53 +9,52 @@ use foldhash::fast::RandomState;
 
 use crate::{EncodedChunk, Result, chunk};
 
-/// Vectors that are remembered: those of months of two-hour rows.
-const KNOWN: usize = 1 << 11;
-/// Times that are remembered: 2 MiB of them.
-const KNOWN_TIMES: usize = 1 << 18;
-/// A vector of more times is not remembered.
-const MAX_TIMES: usize = 1 << 13;
+/// The maximum number of cached vectors, enough for months of two-hour rows.
+const MAX_CACHED_VECTORS: usize = 1 << 11;
+/// The maximum total number of cached timestamps (2 MiB).
+const MAX_CACHED_TIMES: usize = 1 << 18;
+/// The maximum length of a cached vector.
+const MAX_VECTOR_LEN: usize = 1 << 13;
 
-/// The vectors that were met lately.
+/// A cache of recently used timestamp vectors.
 #[derive(Default)]
-pub(super) struct KnownTimes {
-    /// By address and length.
-    known: HashMap<(usize, usize), Decoded, RandomState>,
-    /// How many times they have.
+pub(super) struct TimesCache {
+    /// The entries, keyed by the address and length of the encoded bytes.
+    entries: HashMap<(usize, usize), CacheEntry, RandomState>,
+    /// The total number of cached timestamps.
     times: usize,
 }
 
-/// The times of a vector since it was met twice. While the bytes are held no other
-/// vector can have the address.
-type Decoded = Option<(Bytes, Vec<i64>)>;
+/// The encoded bytes and decoded timestamps of a vector, or `None` until its second use. Holding
+/// the bytes prevents another vector from reusing their address, which is the cache key.
+type CacheEntry = Option<(Bytes, Vec<i64>)>;
 
-impl KnownTimes {
-    /// Appends the times of a chunk's samples to `out`: those between its
-    /// bounds where its vector has more.
+impl TimesCache {
+    /// Appends the timestamps of a chunk's samples to `out`.
     pub(super) fn append(&mut self, chunk: &EncodedChunk, out: &mut Vec<i64>) -> Result<()> {
-        let (seam, count) = (out.len(), chunk.count as usize);
+        let (old_len, count) = (out.len(), chunk.count as usize);
         match self.find(&chunk.times)? {
             Some(times) if times.len() > count => {
                 let end = times.partition_point(|t| *t <= chunk.max_time);
                 let start = times[..end].partition_point(|t| *t < chunk.min_time);
-                match chunk.picked.is_empty() {
+                match chunk.time_mask.is_empty() {
                     true => out.extend_from_slice(&times[start..end]),
-                    false => chunk.pick(&times[start..end], out),
+                    false => chunk.apply_mask(&times[start..end], out),
                 }
             }
             Some(times) => out.extend_from_slice(times),
             None => return chunk.decode_times(out),
         }
-        chunk.check_len("times", out.len() - seam)
+        chunk.check_len("times", out.len() - old_len)
     }
 
-    /// The times of a vector that was met before.
+    /// Returns the decoded vector if it has been used before and is small enough to cache.
     fn find(&mut self, vector: &Bytes) -> Result<Option<&[i64]>> {
-        if self.known.len() >= KNOWN || self.times >= KNOWN_TIMES {
+        if self.entries.len() >= MAX_CACHED_VECTORS || self.times >= MAX_CACHED_TIMES {
             *self = Self::default();
         }
-        let decoded = match self.known.entry((vector.as_ptr().addr(), vector.len())) {
-            Entry::Occupied(met) => met.into_mut(),
+        let decoded = match self.entries.entry((vector.as_ptr().addr(), vector.len())) {
+            Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(new) => {
                 new.insert(None);
                 return Ok(None);
@@ -65,7 +63,7 @@ impl KnownTimes {
         if decoded.is_none() {
             let mut times = Vec::new();
             chunk::decode_increasing_times(vector, &mut times)?;
-            if times.len() > MAX_TIMES {
+            if times.len() > MAX_VECTOR_LEN {
                 return Ok(None);
             }
             self.times += times.len();

@@ -1,4 +1,4 @@
-//! Typed access to the columns of a batch that came out of a file.
+//! Typed access to the columns of a decoded Arrow record batch.
 
 use std::ops::RangeInclusive;
 
@@ -11,16 +11,15 @@ use bytes::Bytes;
 
 use crate::{BlockError, Result};
 
-/// A column by name.
+/// Returns the named column as array type `T`.
 pub(super) fn column<'a, T: 'static>(
     file: &str,
     batch: &'a RecordBatch,
     name: &str,
 ) -> Result<&'a T> {
-    batch
-        .column_by_name(name)
-        .and_then(|c| c.as_any().downcast_ref::<T>())
-        .ok_or_else(|| BlockError::corrupt(file, format!("column {name:?} has another type")))
+    batch.column_by_name(name).and_then(|c| c.as_any().downcast_ref::<T>()).ok_or_else(|| {
+        BlockError::corrupt(file, format!("column {name:?} is missing or has the wrong type"))
+    })
 }
 
 pub(super) fn longs<'a>(file: &str, batch: &'a RecordBatch, name: &str) -> Result<&'a [i64]> {
@@ -31,7 +30,7 @@ pub(super) fn ints<'a>(file: &str, batch: &'a RecordBatch, name: &str) -> Result
     Ok(column::<Int32Array>(file, batch, name)?.values())
 }
 
-/// The values of a binary column, sharing its memory.
+/// Zero-copy access to the values of a binary column.
 pub(super) struct Blobs<'a> {
     data: Bytes,
     offsets: &'a [i32],
@@ -50,21 +49,21 @@ impl<'a> Blobs<'a> {
     }
 }
 
-/// A dictionary-coded column: the code of each row, and what codes mean.
-pub(super) struct Coded<'a> {
+/// A dictionary-encoded column: the key of each row and the dictionary values.
+pub(super) struct DictionaryColumn<'a> {
     pub(super) keys: &'a [i32],
     pub(super) values: &'a ArrayRef,
-    bytes: CodedValues<'a>,
+    bytes: DictionaryValues<'a>,
 }
 
-enum CodedValues<'a> {
+enum DictionaryValues<'a> {
     Text(&'a LargeStringArray),
     Binary(&'a LargeBinaryArray),
 }
 
-impl<'a> Coded<'a> {
+impl<'a> DictionaryColumn<'a> {
     pub(super) fn new(file: &str, array: &'a ArrayRef) -> Result<Self> {
-        let bad = || BlockError::corrupt(file, "a label column is not dictionary-coded");
+        let bad = || BlockError::corrupt(file, "a label column is not dictionary-encoded");
         let array: &DictionaryArray<Int32Type> = array.as_any().downcast_ref().ok_or_else(bad)?;
         if array.null_count() > 0 {
             return Err(BlockError::corrupt(file, "a label column has nulls"));
@@ -72,39 +71,40 @@ impl<'a> Coded<'a> {
         let values = array.values();
         let any = values.as_any();
         let bytes = match any.downcast_ref::<LargeStringArray>() {
-            Some(text) => CodedValues::Text(text),
-            None => CodedValues::Binary(any.downcast_ref().ok_or_else(bad)?),
+            Some(text) => DictionaryValues::Text(text),
+            None => DictionaryValues::Binary(any.downcast_ref().ok_or_else(bad)?),
         };
         let keys: &[i32] = array.keys().values();
         let len = values.len();
-        // As unsigned numbers those below 0 are the greatest.
-        let greatest = keys.iter().fold(0, |greatest, key| (*key as u32).max(greatest));
-        if !keys.is_empty() && greatest as usize >= len {
-            let detail = format!("code {} in a dictionary of {len} values", greatest as i32);
+        // Negative keys become large when cast to unsigned, so one comparison covers both bounds.
+        let max_key = keys.iter().fold(0, |max_key, key| (*key as u32).max(max_key));
+        if !keys.is_empty() && max_key as usize >= len {
+            let detail =
+                format!("key {} is out of range for a dictionary of {len} values", max_key as i32);
             return Err(BlockError::corrupt(file, detail));
         }
         Ok(Self { keys, values, bytes })
     }
 
-    /// From the least to the greatest code.
+    /// Returns the range from the smallest to the largest key.
     pub(super) fn span(&self) -> RangeInclusive<i32> {
-        let least = self.keys.iter().min().copied().unwrap_or(0);
-        least..=self.keys.iter().max().copied().unwrap_or(-1)
+        let min_key = self.keys.iter().min().copied().unwrap_or(0);
+        min_key..=self.keys.iter().max().copied().unwrap_or(-1)
     }
 
-    /// What a code means; the empty string for a binary column.
+    /// Returns the string for `key`, or an empty string if the column is binary.
     pub(super) fn text(&self, key: i32) -> &'a str {
         match self.bytes {
-            CodedValues::Text(values) => values.value(key as usize),
-            CodedValues::Binary(_) => "",
+            DictionaryValues::Text(values) => values.value(key as usize),
+            DictionaryValues::Binary(_) => "",
         }
     }
 
-    /// What a code means, as bytes.
+    /// Returns the bytes for `key`.
     pub(super) fn binary(&self, key: i32) -> &'a [u8] {
         match self.bytes {
-            CodedValues::Text(values) => values.value(key as usize).as_bytes(),
-            CodedValues::Binary(values) => values.value(key as usize),
+            DictionaryValues::Text(values) => values.value(key as usize).as_bytes(),
+            DictionaryValues::Binary(values) => values.value(key as usize),
         }
     }
 }

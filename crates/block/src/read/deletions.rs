@@ -1,10 +1,10 @@
-//! Deletions that apply to a block: what they take is left out of all that is read.
+//! Read-time deletion, which removes deleted data from everything that a block reader returns.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use varve_model::rollup::Needs;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{Column, Deletion, Exemplar, Labels, TimeRange, TimeRanges};
 
 use super::BlockReader;
@@ -16,133 +16,139 @@ use crate::{BlockEntry, EncodedChunk, EncodedRollup, EncodedSeries, Result};
 pub(super) struct Deletions(Vec<Deletion>);
 
 impl Deletions {
-    fn of<'a>(entry: &BlockEntry, all: impl IntoIterator<Item = &'a Deletion>) -> Self {
-        Self(all.into_iter().filter(|deletion| entry.may_lose(deletion)).cloned().collect())
+    fn for_block<'a>(entry: &BlockEntry, all: impl IntoIterator<Item = &'a Deletion>) -> Self {
+        Self(
+            all.into_iter()
+                .filter(|deletion| entry.may_be_affected_by(deletion))
+                .cloned()
+                .collect(),
+        )
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// When samples of a series are deleted.
+    /// Returns the deleted time ranges of a series.
     fn times(&self, labels: &Labels) -> TimeRanges {
-        self.0.iter().filter(|d| d.concerns(labels)).map(|d| d.range).collect()
+        self.0.iter().filter(|d| d.matches(labels)).map(|d| d.range).collect()
     }
 
-    /// Takes deleted samples from a series of raw ones.
-    pub(super) fn take_from(&self, series: &mut EncodedSeries) -> Result<()> {
-        let gone = self.times(&series.labels);
-        if gone.is_empty() {
+    /// Removes the deleted samples from a raw series.
+    pub(super) fn apply(&self, series: &mut EncodedSeries) -> Result<()> {
+        let deleted = self.times(&series.labels);
+        if deleted.is_empty() {
             return Ok(());
         }
-        let mut left = Vec::with_capacity(series.chunks.len());
+        let mut remaining = Vec::with_capacity(series.chunks.len());
         for chunk in std::mem::take(&mut series.chunks) {
             let span = TimeRange::between(chunk.min_time, chunk.max_time);
-            let rest = TimeRanges::from(span).without(&gone);
+            let rest = TimeRanges::from(span).without(&deleted);
             if rest.as_slice() == [span] {
-                left.push(chunk);
+                remaining.push(chunk);
             } else if !rest.is_empty() {
                 let (floats, histograms) = merge_chunks([&chunk], TimeRange::ALL)?;
-                left.extend(EncodedChunk::from_floats(&floats.within(&rest)));
-                left.extend(EncodedChunk::from_histograms(&histograms.within(&rest)));
+                remaining.extend(EncodedChunk::from_floats(&floats.within(&rest)));
+                remaining.extend(EncodedChunk::from_histograms(&histograms.within(&rest)));
             }
         }
-        series.chunks = left;
+        series.chunks = remaining;
         Ok(())
     }
 
-    /// Takes the windows from a rollup that have deleted samples.
-    pub(super) fn take_from_rollup(&self, rollup: &mut EncodedRollup) {
+    /// Marks the deleted time ranges in a rollup, so that decoding drops the affected windows.
+    pub(super) fn apply_to_rollup(&self, rollup: &mut EncodedRollup) {
         rollup.deleted = self.times(&rollup.labels);
     }
 
-    /// Takes deleted exemplars from those of a series.
-    pub(super) fn take_from_exemplars(&self, labels: &Labels, exemplars: &mut Vec<Exemplar>) {
+    /// Removes the deleted exemplars of a series.
+    pub(super) fn apply_to_exemplars(&self, labels: &Labels, exemplars: &mut Vec<Exemplar>) {
         if !self.is_empty() && !exemplars.is_empty() {
-            let gone = self.times(labels);
-            exemplars.retain(|exemplar| !gone.contains(exemplar.timestamp));
+            let deleted = self.times(labels);
+            exemplars.retain(|exemplar| !deleted.contains(exemplar.timestamp));
         }
     }
 }
 
 impl BlockReader {
-    /// A reader of the same block that leaves deleted samples out, as far as they were
-    /// in the block when they were deleted. Where only windows of rollups are left to
-    /// tell of a time, those go that have any deleted sample.
+    /// Returns a reader for the same block that omits deleted data.
+    ///
+    /// A deletion applies only if the block predates it. In a rollup block, every window that
+    /// overlaps a deleted time range is dropped.
     #[must_use]
-    pub fn without<'a>(&self, deletions: impl IntoIterator<Item = &'a Deletion>) -> Self {
-        let deletions = Arc::new(Deletions::of(self.entry(), deletions));
+    pub fn with_deletions<'a>(&self, deletions: impl IntoIterator<Item = &'a Deletion>) -> Self {
+        let deletions = Arc::new(Deletions::for_block(self.entry(), deletions));
         Self { inner: Arc::clone(&self.inner), deletions }
     }
 
-    /// Whether some deletion may take samples from the block.
+    /// Returns whether any deletion may affect the block.
     pub fn has_deletions(&self) -> bool {
         !self.deletions.is_empty()
     }
 
-    /// Those of some label sets that have samples left. Samples are read only of series
-    /// of which some of the block's time is deleted, and not all.
-    pub(super) async fn left_of(&self, found: Vec<Labels>) -> Result<Vec<Labels>> {
+    /// Removes the label sets whose samples are all deleted. Samples are read only for series whose
+    /// time span is partly deleted.
+    pub(super) async fn drop_deleted_series(&self, candidates: Vec<Labels>) -> Result<Vec<Labels>> {
         let span = TimeRanges::from(self.entry().span());
-        let (mut gone, mut in_part) = (HashSet::new(), Vec::new());
-        for labels in found.iter().filter(|_| self.has_deletions()) {
-            let left = span.without(&self.deletions.times(labels));
-            if left != span {
-                gone.insert(labels.clone());
-                in_part.extend((!left.is_empty()).then(|| labels.hash64()));
+        let (mut deleted, mut partly_deleted) = (HashSet::new(), Vec::new());
+        for labels in candidates.iter().filter(|_| self.has_deletions()) {
+            let remaining = span.without(&self.deletions.times(labels));
+            if remaining != span {
+                deleted.insert(labels.clone());
+                partly_deleted.extend((!remaining.is_empty()).then(|| labels.hash64()));
             }
         }
-        if !in_part.is_empty() {
-            in_part.sort_unstable();
-            let mut left = self.with_samples(in_part.into());
-            while let Some(series) = left.try_next().await? {
-                series.iter().for_each(|labels| _ = gone.remove(labels));
+        if !partly_deleted.is_empty() {
+            partly_deleted.sort_unstable();
+            let mut remaining = self.with_samples(partly_deleted.into());
+            while let Some(series) = remaining.try_next().await? {
+                series.iter().for_each(|labels| _ = deleted.remove(labels));
             }
         }
-        if gone.is_empty() {
-            return Ok(found);
+        if deleted.is_empty() {
+            return Ok(candidates);
         }
-        Ok(found.into_iter().filter(|labels| !gone.contains(labels)).collect())
+        Ok(candidates.into_iter().filter(|labels| !deleted.contains(labels)).collect())
     }
 
-    /// Label sets with one of these hashes that have samples or windows left.
+    /// Streams the label sets of the series that have one of the given hashes and still have
+    /// samples or rollup windows after deletions.
     fn with_samples(&self, hashes: Arc<[u64]>) -> BoxStream<'static, Result<Vec<Labels>>> {
         if self.entry().resolution == 0 {
-            let series = self.select_some(Vec::new(), TimeRange::ALL.into(), hashes);
+            let series = self.select_by_hashes(Vec::new(), TimeRange::ALL.into(), hashes);
             let labels = |s: Vec<EncodedSeries>| s.into_iter().map(|s| s.labels).collect();
             return series.map_ok(labels).boxed();
         }
         let series = self.select_rollups(
             Vec::new(),
             TimeRange::ALL,
-            Needs { samples: true, ..Needs::default() },
+            RollupNeeds { samples: true, ..RollupNeeds::default() },
         );
         let decoded = series.and_then(move |series| {
             let wanted = |s: &EncodedRollup| hashes.binary_search(&s.labels.hash64()).is_ok();
             let labels = |s: EncodedRollup| {
-                let has_any = s.decode(TimeRange::ALL).map(|left| !left.is_empty());
+                let has_any = s.decode(TimeRange::ALL).map(|remaining| !remaining.is_empty());
                 has_any.map(|has_any| has_any.then_some(s.labels)).transpose()
             };
-            let left = series.into_iter().filter(wanted).filter_map(labels);
-            std::future::ready(left.collect())
+            let remaining = series.into_iter().filter(wanted).filter_map(labels);
+            std::future::ready(remaining.collect())
         });
         decoded.boxed()
     }
 }
 
-/// The same stream, less the samples that are deleted, and less the series of which
-/// nothing is left.
-pub(super) fn left_of_series(
+/// Removes deleted samples from a stream of series, and drops series that become empty.
+pub(super) fn apply_to_stream(
     batches: BoxStream<'static, Result<Vec<EncodedSeries>>>,
     deletions: Arc<Deletions>,
 ) -> BoxStream<'static, Result<Vec<EncodedSeries>>> {
     if deletions.is_empty() {
         return batches;
     }
-    let left = batches.and_then(move |mut series| {
-        let taken = series.iter_mut().try_for_each(|one| deletions.take_from(one));
+    let remaining = batches.and_then(move |mut series| {
+        let result = series.iter_mut().try_for_each(|one| deletions.apply(one));
         series.retain(|one| !one.chunks.is_empty());
-        std::future::ready(taken.map(|()| series))
+        std::future::ready(result.map(|()| series))
     });
-    left.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed()
+    remaining.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed()
 }

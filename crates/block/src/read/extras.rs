@@ -1,4 +1,4 @@
-//! Exemplars and metadata of a block.
+//! Readers for the exemplars and metric metadata of a block.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -15,11 +15,11 @@ use super::source::{Source, batches, from_parquet};
 use crate::schema::{EXEMPLARS, METADATA};
 use crate::{BlockError, Result};
 
-/// Rows of a batch.
+/// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 4096;
 
-/// The exemplars in `range` of the series whose rows in `series.parquet` are
-/// the keys of `series`.
+/// Reads the exemplars in `range` for the given series, which are keyed by their row in
+/// `series.parquet`.
 pub(super) async fn exemplars(
     source: &Source,
     series: &HashMap<i64, Labels>,
@@ -33,13 +33,16 @@ pub(super) async fn exemplars(
             .map_err(|e| from_parquet(EXEMPLARS, e))?;
     let mut stream = batches(EXEMPLARS, stream);
     while let Some(batch) = stream.try_next().await? {
-        let wanted = |of: i64, time: i64| range.contains(time) && series.contains_key(&of);
-        parse(&batch, wanted, |of, exemplar| out.entry(of).or_default().push(exemplar))?;
+        let filter =
+            |series_id: i64, time: i64| range.contains(time) && series.contains_key(&series_id);
+        parse(&batch, filter, |series_id, exemplar| {
+            out.entry(series_id).or_default().push(exemplar);
+        })?;
     }
     Ok(out)
 }
 
-/// Some rows of `exemplars.parquet`: series and exemplar.
+/// Reads a range of rows from `exemplars.parquet` as pairs of series number and exemplar.
 pub(super) async fn exemplar_rows(
     source: &Source,
     rows: Range<u64>,
@@ -53,29 +56,29 @@ pub(super) async fn exemplar_rows(
             .map_err(|e| from_parquet(EXEMPLARS, e))?;
     let mut stream = batches(EXEMPLARS, stream);
     while let Some(batch) = stream.try_next().await? {
-        parse(&batch, |_, _| true, |of, exemplar| out.push((of, exemplar)))?;
+        parse(&batch, |_, _| true, |series_id, exemplar| out.push((series_id, exemplar)))?;
     }
     Ok(out)
 }
 
-/// Hands on those exemplars of a batch that are wanted by series and time.
+/// Calls `add` for each exemplar in a batch whose series number and timestamp satisfy `filter`.
 fn parse(
     batch: &RecordBatch,
-    wanted: impl Fn(i64, i64) -> bool,
+    filter: impl Fn(i64, i64) -> bool,
     mut add: impl FnMut(i64, Exemplar),
 ) -> Result<()> {
-    let (of, time) = (longs(EXEMPLARS, batch, "series")?, longs(EXEMPLARS, batch, "time")?);
+    let (series_id, time) = (longs(EXEMPLARS, batch, "series")?, longs(EXEMPLARS, batch, "time")?);
     let value = column::<Float64Array>(EXEMPLARS, batch, "value")?.values();
     let labels = column::<BinaryArray>(EXEMPLARS, batch, "labels")?;
-    for i in (0..of.len()).filter(|i| wanted(of[*i], time[*i])) {
+    for i in (0..series_id.len()).filter(|i| filter(series_id[*i], time[*i])) {
         let labels =
             Labels::from_bytes(labels.value(i)).map_err(|e| BlockError::corrupt(EXEMPLARS, e))?;
-        add(of[i], Exemplar { labels, value: value[i], timestamp: time[i] });
+        add(series_id[i], Exemplar { labels, value: value[i], timestamp: time[i] });
     }
     Ok(())
 }
 
-/// All metadata, in order of metric.
+/// Reads all metadata, sorted by metric name.
 pub(super) async fn metadata(source: &Source) -> Result<Vec<(String, Metadata)>> {
     let mut out = Vec::new();
     let stream =
@@ -90,7 +93,7 @@ pub(super) async fn metadata(source: &Source) -> Result<Vec<(String, Metadata)>>
         let (help, unit) = (text("help")?, text("unit")?);
         for i in 0..batch.num_rows() {
             let (help, unit) = (Arc::from(help.value(i)), Arc::from(unit.value(i)));
-            let kind = MetricType::named(kind.value(i));
+            let kind = MetricType::from_name(kind.value(i));
             out.push((metric.value(i).to_owned(), Metadata { kind, help, unit }));
         }
     }

@@ -1,9 +1,11 @@
-//! Answers from a block through range reads.
+//! The block reader, which queries a block with range reads.
 //!
-//! To a first cold answer it takes four reads one after the other: the footers
-//! of the files involved at once, pages of `series.parquet`, pages of
-//! `samples.parquet`, and shared timestamp vectors. Memory is bounded by a
-//! batch; what a stream has handed out is the caller's.
+//! With empty caches, a select needs four sequential round trips before its first result. It reads
+//! the footers of all required files, pages of `series.parquet`, pages of `samples.parquet`, and
+//! the shared timestamp vectors.
+//!
+//! Memory usage is bounded by the batch size. The caller must account for the memory of the batches
+//! that it receives.
 
 mod column;
 mod deletions;
@@ -15,13 +17,13 @@ mod rollups;
 mod rows;
 mod samples;
 mod scan;
+mod sequential;
 mod source;
 mod tables;
 mod usage;
 mod vectors;
 mod verify;
 mod vocabulary;
-mod whole;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -33,42 +35,42 @@ use varve_model::{
     Exemplar, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
-use self::deletions::{Deletions, left_of_series};
+use self::deletions::{Deletions, apply_to_stream};
 pub use self::pool::LabelPool;
 use self::rows::{LabelProjection, MatchedSeries};
-use self::samples::Chunks;
+use self::samples::ChunkReader;
 use self::scan::{scan, schema_of};
+pub(crate) use self::sequential::FullSeries;
 use self::source::Source;
 use self::tables::BlockTables;
-use self::vectors::Vectors;
+use self::vectors::VectorCache;
 pub use self::verify::verify;
-pub(crate) use self::whole::WholeSeries;
 use crate::meta::BLOCK_VERSION;
 use crate::schema::{
     self, EXEMPLARS, LABELS, METADATA, ROLLUP, SAMPLES, SERIES, SUMS, TIMESTAMPS, VECTORS,
 };
 use crate::{BlockEntry, BlockError, BlockFiles, Digests, EncodedSeries, Estimate, Result};
 
-/// Coded bytes of samples that a batch of `select` aims at.
+/// The target size of a `select` batch, in bytes of encoded samples.
 const BATCH_BYTES: u64 = 4 << 20;
-/// A block of more series than this is never kept decoded.
-const MAX_KEPT_SERIES: u64 = 1 << 18;
-/// The files that a block may have.
+/// The maximum number of series that a block may have for its decoded tables to be cached.
+const MAX_CACHED_SERIES: u64 = 1 << 18;
+/// The Parquet files that a block may have.
 const FILES: [&str; 9] =
     [SERIES, LABELS, SAMPLES, TIMESTAMPS, EXEMPLARS, METADATA, ROLLUP, SUMS, VECTORS];
-/// Batches of `select` that are fetched at the same time.
+/// The number of `select` batches fetched concurrently.
 const BATCHES_AHEAD: usize = 2;
 
-/// The exemplars of one series, in order of time.
+/// The exemplars of one series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeriesExemplars {
-    /// The series.
+    /// The label set of the series.
     pub labels: Labels,
-    /// Its exemplars.
+    /// The exemplars in time order.
     pub exemplars: Vec<Exemplar>,
 }
 
-/// Reads one block. Cheap to clone; footers are read once and shared.
+/// A reader for one block. Clones are cheap and share the file footers, which are read once.
 #[derive(Clone)]
 pub struct BlockReader {
     inner: Arc<Inner>,
@@ -79,64 +81,66 @@ struct Inner {
     entry: BlockEntry,
     files: Arc<dyn BlockFiles>,
     open: [Mutex<Option<Source>>; FILES.len()],
-    /// Whether it was selected from before.
+    /// Whether this block has already served a select. The decoded tables are cached from the
+    /// second select on.
     selected: AtomicBool,
-    kept: OnceLock<Arc<BlockTables>>,
-    /// Held by who reads what is to be kept.
-    keeping: Mutex<()>,
+    cached_tables: OnceLock<Arc<BlockTables>>,
+    /// The lock held while loading `cached_tables`, so that only one task loads them.
+    loading: Mutex<()>,
     pool: Arc<LabelPool>,
-    /// Timestamp vectors that selects have read.
-    vectors: Arc<Mutex<Vectors>>,
-    /// The same of integers that windows of rollups share.
-    window_vectors: Arc<Mutex<Vectors>>,
-    /// Bytes of memory behind footers.
+    /// The cache of timestamp vectors.
+    vectors: Arc<Mutex<VectorCache>>,
+    /// The cache of integer vectors shared by rollup windows.
+    window_vectors: Arc<Mutex<VectorCache>>,
+    /// The memory used by footers, in bytes.
     memory: AtomicUsize,
 }
 
 impl BlockReader {
-    /// A reader of the block that `entry` describes. Reads nothing yet.
+    /// Creates a reader for the block that `entry` describes, without doing any I/O.
     pub fn new(entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
-        Self::sharing(Arc::default(), entry, files)
+        Self::with_pool(Arc::default(), entry, files)
     }
 
-    /// A reader that shares the label sets that it keeps with others.
-    pub fn sharing(pool: Arc<LabelPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
+    /// Creates a reader that interns its cached label sets in a shared pool.
+    pub fn with_pool(pool: Arc<LabelPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
         Self { inner: Arc::new(Inner::new(pool, entry, files)), deletions: Arc::default() }
     }
 
-    /// What the catalog says about the block.
+    /// Returns the block's catalog entry.
     pub fn entry(&self) -> &BlockEntry {
         &self.inner.entry
     }
 
-    /// By which blocks that say the same are known; none where deletions take something
-    /// from what this one says.
+    /// Returns the block's digests. Returns `None` if the block has no digests, or if deletions may
+    /// have invalidated them.
     pub fn digests(&self) -> Option<&Digests> {
         self.entry().digests.as_ref().filter(|_| !self.has_deletions())
     }
 
-    /// Bytes of memory that the reader keeps for further requests: footers,
-    /// and the decoded tables of a block that is selected from repeatedly. The
-    /// label sets of those are the pool's.
+    /// Returns the size in bytes of the cached footers and decoded tables. Label sets are accounted
+    /// for by the [`LabelPool`].
     pub fn memory(&self) -> usize {
-        let kept = self.inner.kept.get().map_or(0, |kept| kept.memory());
-        self.inner.memory.load(Ordering::Relaxed) + kept
+        let cached_tables =
+            self.inner.cached_tables.get().map_or(0, |cached_tables| cached_tables.memory());
+        self.inner.memory.load(Ordering::Relaxed) + cached_tables
     }
 
-    /// The series that satisfy all matchers and have a chunk at some of the
-    /// `times`, with these chunks, in block order, in batches of bounded size.
-    /// Ends with the first error.
+    /// Streams the series that satisfy all matchers, with their chunks that overlap `times`.
+    ///
+    /// Series are returned in block order, in batches of bounded size. Series without such chunks
+    /// are omitted. The stream ends after the first error.
     pub fn select(
         &self,
         matchers: Vec<Matcher>,
         times: impl Into<TimeRanges>,
     ) -> BoxStream<'static, Result<Vec<EncodedSeries>>> {
-        self.select_some(matchers, times.into(), Arc::default())
+        self.select_by_hashes(matchers, times.into(), Arc::default())
     }
 
-    /// The same of those series whose labels have one of these hashes, which are
-    /// sorted; without any, of all.
-    pub fn select_some(
+    /// Streams series like [`BlockReader::select`], restricted to those whose label hash is in the
+    /// sorted list `hashes`. An empty list selects all series.
+    pub fn select_by_hashes(
         &self,
         matchers: Vec<Matcher>,
         times: TimeRanges,
@@ -148,38 +152,41 @@ impl BlockReader {
         }
         let (inner, times) = (Arc::clone(&self.inner), Arc::new(times));
         let open = async move {
-            let (series, chunks) = futures::try_join!(inner.need(SERIES), inner.chunks())?;
+            let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
             let entry = &inner.entry;
             let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
             let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
             let rows = chunks.rows_for(BATCH_BYTES);
-            let kept = inner.kept(&series, &chunks.samples).await?;
-            let found = tables::find(series, kept.as_deref(), matchers);
-            let found = found.map_ok(move |mut found| {
+            let cached_tables = inner.cached_tables(&series, &chunks.samples).await?;
+            let matched = tables::find(series, cached_tables.as_deref(), matchers);
+            let matched = matched.map_ok(move |mut matched| {
                 if !hashes.is_empty() {
-                    found.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
+                    matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
                 }
-                stream::iter(split(found, rows)).map(Ok)
+                stream::iter(split(matched, rows)).map(Ok)
             });
-            let found = found.try_flatten();
-            let read = move |found: Result<Vec<MatchedSeries>>| {
-                let (chunks, kept, times) = (chunks.clone(), kept.clone(), Arc::clone(&times));
+            let matched = matched.try_flatten();
+            let read = move |matched: Result<Vec<MatchedSeries>>| {
+                let (chunks, cached_tables, times) =
+                    (chunks.clone(), cached_tables.clone(), Arc::clone(&times));
                 async move {
-                    match kept {
-                        Some(kept) => chunks.read_kept(found?, &kept.samples, &times).await,
-                        None => chunks.read(found?, &times, filter).await,
+                    match cached_tables {
+                        Some(cached_tables) => {
+                            chunks.read_cached(matched?, &cached_tables.samples, &times).await
+                        }
+                        None => chunks.read(matched?, &times, filter).await,
                     }
                 }
             };
-            Ok::<_, BlockError>(found.map(read).buffered(BATCHES_AHEAD))
+            Ok::<_, BlockError>(matched.map(read).buffered(BATCHES_AHEAD))
         };
         let batches = stream::once(open).try_flatten();
         let batches = batches.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed();
-        until_error(left_of_series(batches, Arc::clone(&self.deletions)))
+        until_error(apply_to_stream(batches, Arc::clone(&self.deletions)))
     }
 
-    /// What `select` of the same would read: from the series that match, how
-    /// many rows of samples they have, and what the average row is.
+    /// Estimates how much data [`BlockReader::select`] would return, from the row counts of the
+    /// matching series and the average row size.
     pub async fn estimate(
         &self,
         matchers: Vec<Matcher>,
@@ -190,26 +197,26 @@ impl BlockReader {
         if !entry.matches_names(&matchers) || !times.overlaps(entry.span()) {
             return Ok(estimate);
         }
-        let (series, samples) = futures::try_join!(inner.need(SERIES), inner.need(SAMPLES))?;
-        let (mut found, mut rows) = (scan(series, matchers, LabelProjection::Place), 0_u64);
-        while let Some(batch) = found.try_next().await? {
+        let (series, samples) = futures::try_join!(inner.require(SERIES), inner.require(SAMPLES))?;
+        let (mut matched, mut rows) = (scan(series, matchers, LabelProjection::Location), 0_u64);
+        while let Some(batch) = matched.try_next().await? {
             estimate.series += batch.len() as u64;
             rows += batch.iter().map(|f| u64::try_from(f.rows).unwrap_or(0)).sum::<u64>();
         }
         let all = samples.metadata.metadata().file_metadata().num_rows().max(1) as f64;
-        let of = |whole: u64| (whole as f64 * rows as f64 / all).round() as u64;
-        // Of a rollup kept samples and columns, but not those that few functions read.
+        let share = |whole: u64| (whole as f64 * rows as f64 / all).round() as u64;
+        // For rollups, count the kept samples and main columns, but not the rarely read sums.
         let files = [SAMPLES, ROLLUP].iter().filter_map(|name| entry.files.get(*name));
         let bytes = files.map(|file| file.size).sum();
         let span = (entry.min_time, entry.max_time);
         for range in times.as_slice() {
-            estimate.add_spread(span, of(entry.samples), of(bytes), *range);
+            estimate.add_spread(span, share(entry.samples), share(bytes), *range);
         }
         Ok(estimate)
     }
 
-    /// The label sets that satisfy all matchers, in block order, at most
-    /// `limit` of them (0 = no limit), in batches.
+    /// Streams the label sets that satisfy all matchers, in block order. Returns at most `limit`
+    /// label sets, where 0 means no limit.
     pub fn series(
         &self,
         matchers: Vec<Matcher>,
@@ -220,24 +227,28 @@ impl BlockReader {
         }
         let reader = self.clone();
         let open = async move {
-            let series = reader.inner.need(SERIES).await?;
-            let found = scan(series, matchers, LabelProjection::Labels);
-            let found = found.and_then(move |found| {
+            let series = reader.inner.require(SERIES).await?;
+            let matched = scan(series, matchers, LabelProjection::Labels);
+            let matched = matched.and_then(move |matched| {
                 let reader = reader.clone();
-                async move { reader.left_of(found.into_iter().map(|f| f.labels).collect()).await }
+                async move {
+                    reader
+                        .drop_deleted_series(matched.into_iter().map(|f| f.labels).collect())
+                        .await
+                }
             });
             let mut left = if limit == 0 { usize::MAX } else { limit };
-            let labels = found.map_ok(move |mut labels| {
+            let labels = matched.map_ok(move |mut labels| {
                 labels.truncate(left);
                 left -= labels.len();
                 (left, labels)
             });
-            // The batch that fills the limit is the last one that is read.
+            // Stop after the batch that reaches the limit.
             let mut full = false;
             let labels = labels.try_take_while(move |(left, _)| {
-                let go_on = !full;
+                let proceed = !full;
                 full = *left == 0;
-                std::future::ready(Ok(go_on))
+                std::future::ready(Ok(proceed))
             });
             Ok::<_, BlockError>(labels.map_ok(|(_, labels)| labels))
         };
@@ -245,12 +256,12 @@ impl BlockReader {
         until_error(batches.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed())
     }
 
-    /// Adds the label names in use among the series that satisfy all matchers.
+    /// Adds the label names of the series that satisfy all matchers to `page`.
     pub async fn label_names(&self, matchers: Vec<Matcher>, page: &mut PageBuilder) -> Result<()> {
         if matchers.is_empty() && !self.has_deletions() {
             return match self.inner.open(LABELS).await? {
                 Some(source) => vocabulary::names(&source, page).await,
-                None => vocabulary::names_of_series(&self.inner.need(SERIES).await?, page).await,
+                None => vocabulary::names_of_series(&self.inner.require(SERIES).await?, page).await,
             };
         }
         let mut series = self.series(matchers, 0);
@@ -262,8 +273,7 @@ impl BlockReader {
         Ok(())
     }
 
-    /// Adds the values of label `name` among the series that satisfy all
-    /// matchers.
+    /// Adds the values of label `name` in the series that satisfy all matchers to `page`.
     pub async fn label_values(
         &self,
         name: &str,
@@ -283,7 +293,7 @@ impl BlockReader {
             return match self.inner.open(LABELS).await? {
                 Some(source) => vocabulary::values(&source, name, page).await,
                 None => {
-                    let source = self.inner.need(SERIES).await?;
+                    let source = self.inner.require(SERIES).await?;
                     vocabulary::values_of_series(&source, name, page).await
                 }
             };
@@ -291,18 +301,18 @@ impl BlockReader {
         if !self.inner.entry.matches_names(&matchers) {
             return Ok(());
         }
-        let source = self.inner.need(SERIES).await?;
-        let mut found = scan(source, matchers, LabelProjection::Only(name.to_owned()));
-        while let Some(batch) = found.try_next().await? {
-            for found in batch {
-                page.add(found.labels.get(name));
+        let source = self.inner.require(SERIES).await?;
+        let mut matched = scan(source, matchers, LabelProjection::Only(name.to_owned()));
+        while let Some(batch) = matched.try_next().await? {
+            for matched in batch {
+                page.add(matched.labels.get(name));
             }
         }
         Ok(())
     }
 
-    /// Exemplars in `range` of the series that satisfy all matchers of one of
-    /// the `selectors`, in block order.
+    /// Returns the exemplars in `range` for the series that match any of the `selectors`, in block
+    /// order.
     pub async fn exemplars(
         &self,
         selectors: Vec<Vec<Matcher>>,
@@ -316,23 +326,24 @@ impl BlockReader {
             if !self.inner.entry.matches_names(&matchers) {
                 continue;
             }
-            let mut found = scan(self.inner.need(SERIES).await?, matchers, LabelProjection::All);
-            while let Some(batch) = found.try_next().await? {
+            let mut matched =
+                scan(self.inner.require(SERIES).await?, matchers, LabelProjection::All);
+            while let Some(batch) = matched.try_next().await? {
                 series.extend(batch.into_iter().map(|f| (f.series, f.labels)));
             }
         }
-        let mut found: Vec<(i64, Vec<Exemplar>)> =
+        let mut matched: Vec<(i64, Vec<Exemplar>)> =
             extras::exemplars(&source, &series, range).await?.into_iter().collect();
-        found.sort_by_key(|(series, _)| *series);
-        let of = |(row, mut exemplars)| {
+        matched.sort_by_key(|(series, _)| *series);
+        let to_result = |(row, mut exemplars)| {
             let labels = series.get(&row)?.clone();
-            self.deletions.take_from_exemplars(&labels, &mut exemplars);
+            self.deletions.apply_to_exemplars(&labels, &mut exemplars);
             (!exemplars.is_empty()).then_some(SeriesExemplars { labels, exemplars })
         };
-        Ok(found.into_iter().filter_map(of).collect())
+        Ok(matched.into_iter().filter_map(to_result).collect())
     }
 
-    /// Metadata by metric family, sorted.
+    /// Returns all metadata, sorted by metric family name.
     pub async fn metadata(&self) -> Result<Vec<(String, Metadata)>> {
         match self.inner.open(METADATA).await? {
             Some(source) => extras::metadata(&source).await,
@@ -348,8 +359,8 @@ impl Inner {
             files,
             open: Default::default(),
             selected: AtomicBool::new(false),
-            kept: OnceLock::new(),
-            keeping: Mutex::default(),
+            cached_tables: OnceLock::new(),
+            loading: Mutex::default(),
             pool,
             vectors: Arc::default(),
             window_vectors: Arc::default(),
@@ -357,28 +368,33 @@ impl Inner {
         }
     }
 
-    /// What is kept decoded: read by the second select, unless there is too much.
-    async fn kept(&self, series: &Source, samples: &Source) -> Result<Option<Arc<BlockTables>>> {
-        let again = self.selected.swap(true, Ordering::Relaxed);
-        if !again || self.entry.series > MAX_KEPT_SERIES {
+    /// Returns the cached decoded tables, loading them on the second select. Returns `None` on the
+    /// first select and for blocks with too many series.
+    async fn cached_tables(
+        &self,
+        series: &Source,
+        samples: &Source,
+    ) -> Result<Option<Arc<BlockTables>>> {
+        let is_repeat = self.selected.swap(true, Ordering::Relaxed);
+        if !is_repeat || self.entry.series > MAX_CACHED_SERIES {
             return Ok(None);
         }
-        if let Some(kept) = self.kept.get() {
-            return Ok(Some(Arc::clone(kept)));
+        if let Some(cached_tables) = self.cached_tables.get() {
+            return Ok(Some(Arc::clone(cached_tables)));
         }
-        let _keeping = self.keeping.lock().await;
-        if let Some(kept) = self.kept.get() {
-            return Ok(Some(Arc::clone(kept)));
+        let _loading = self.loading.lock().await;
+        if let Some(cached_tables) = self.cached_tables.get() {
+            return Ok(Some(Arc::clone(cached_tables)));
         }
         let read = Arc::new(BlockTables::read(series, samples, Arc::clone(&self.pool)).await?);
-        Ok(Some(Arc::clone(self.kept.get_or_init(|| read))))
+        Ok(Some(Arc::clone(self.cached_tables.get_or_init(|| read))))
     }
 
-    /// Opens a file, once; `None` when the block does not have it.
+    /// Opens a file and caches its footer. Returns `None` if the block does not have the file.
     async fn open(&self, name: &'static str) -> Result<Option<Source>> {
         if self.entry.version > BLOCK_VERSION {
-            let (found, supported) = (self.entry.version, BLOCK_VERSION);
-            return Err(BlockError::Version { found, supported });
+            let (version, supported) = (self.entry.version, BLOCK_VERSION);
+            return Err(BlockError::Version { found: version, supported });
         }
         let Some(entry) = self.entry.files.get(name) else {
             return Ok(None);
@@ -407,37 +423,40 @@ impl Inner {
         Ok(Some(source))
     }
 
-    async fn need(&self, name: &'static str) -> Result<Source> {
-        let missing = || BlockError::corrupt(name, "the block does not name it");
+    async fn require(&self, name: &'static str) -> Result<Source> {
+        let missing = || {
+            BlockError::corrupt(name, "required file is not listed in the block's catalog entry")
+        };
         self.open(name).await?.ok_or_else(missing)
     }
 
-    async fn chunks(&self) -> Result<Chunks> {
-        let (samples, timestamps) = futures::try_join!(self.need(SAMPLES), self.open(TIMESTAMPS))?;
-        let (vectors, picks) = (Arc::clone(&self.vectors), self.entry.resolution != 0);
-        Ok(Chunks { samples, timestamps, vectors, picks })
+    async fn chunks(&self) -> Result<ChunkReader> {
+        let (samples, timestamps) =
+            futures::try_join!(self.require(SAMPLES), self.open(TIMESTAMPS))?;
+        let (vectors, has_time_masks) = (Arc::clone(&self.vectors), self.entry.resolution != 0);
+        Ok(ChunkReader { samples, timestamps, vectors, has_time_masks })
     }
 }
 
-/// Splits series so that each part has about `rows` rows of samples.
-fn split(found: Vec<MatchedSeries>, rows: u64) -> Vec<Vec<MatchedSeries>> {
+/// Splits series into batches of about `rows` sample rows each.
+fn split(matched: Vec<MatchedSeries>, rows: u64) -> Vec<Vec<MatchedSeries>> {
     let mut out: Vec<Vec<MatchedSeries>> = Vec::new();
-    let mut room = 0;
-    for f in found {
+    let mut remaining = 0;
+    for f in matched {
         let needed = u64::try_from(f.rows).unwrap_or(0);
         match out.last_mut() {
-            Some(part) if needed <= room => part.push(f),
+            Some(part) if needed <= remaining => part.push(f),
             _ => {
-                room = rows;
+                remaining = rows;
                 out.push(vec![f]);
             }
         }
-        room = room.saturating_sub(needed);
+        remaining = remaining.saturating_sub(needed);
     }
     out
 }
 
-/// The same stream, but nothing follows an error.
+/// Ends a stream after its first error.
 fn until_error<T: Send + 'static>(
     stream: BoxStream<'static, Result<T>>,
 ) -> BoxStream<'static, Result<T>> {

@@ -1,32 +1,32 @@
-//! Label sets that are kept for further selects, each once: blocks of the same
-//! tenant hold the same series window after window.
+//! An interning pool for cached label sets. Consecutive blocks of a tenant mostly contain the same
+//! series, so their readers share one copy.
 
 use std::sync::{Mutex, PoisonError};
 
 use varve_model::{LabelSet, Labels};
 
-/// Sets that are looked through for dead ones at least.
+/// The minimum pool size at which unused label sets are purged automatically.
 const MIN_SETS: usize = 1 << 12;
 
-/// Label sets that several readers share.
+/// A pool of label sets shared by several block readers.
 #[derive(Debug, Default)]
 pub struct LabelPool(Mutex<Sets>);
 
 #[derive(Debug, Default)]
 struct Sets {
     all: LabelSet,
-    /// Bytes behind them.
+    /// The memory usage of all label sets in bytes.
     memory: usize,
-    /// How many there may be before dead ones are looked for.
+    /// The pool size that triggers the next purge.
     limit: usize,
 }
 
 impl LabelPool {
-    /// The shared label set that equals this one.
-    pub(super) fn share(&self, labels: Labels) -> Labels {
+    /// Returns the pooled label set equal to `labels`, adding it if necessary.
+    pub(super) fn intern(&self, labels: Labels) -> Labels {
         let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = sets.all.get(&labels) {
-            return known.clone();
+        if let Some(pooled) = sets.all.get(&labels) {
+            return pooled.clone();
         }
         if sets.all.len() >= sets.limit.max(MIN_SETS) {
             sets.purge();
@@ -37,12 +37,12 @@ impl LabelPool {
         labels
     }
 
-    /// Drops label sets that no reader holds any more.
+    /// Drops the label sets that are no longer referenced outside the pool.
     pub fn purge(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).purge();
     }
 
-    /// Bytes of memory behind all sets.
+    /// Returns the memory usage of the pool in bytes.
     pub fn memory(&self) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).memory
     }
@@ -61,7 +61,7 @@ impl Sets {
     }
 }
 
-/// Bytes behind a set and its place among the others.
+/// Returns the memory usage of a label set, including its hash table slot.
 fn size_of_set(labels: &Labels) -> usize {
     labels.memory() + 2 * size_of::<Labels>()
 }
@@ -71,15 +71,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_sets_are_one_and_go_with_the_last_who_holds_them() {
+    fn pool_interns_equal_sets_and_purges_unused_ones() {
         let pool = LabelPool::default();
         let set = |i: usize| Labels::from_pairs([("a", i.to_string())]).expect("valid");
-        let held = pool.share(set(0));
-        assert_eq!(pool.share(set(0)).as_bytes().as_ptr(), held.as_bytes().as_ptr());
+        let held = pool.intern(set(0));
+        assert_eq!(pool.intern(set(0)).as_bytes().as_ptr(), held.as_bytes().as_ptr());
         let one = pool.memory();
         assert!(one > 0);
         for i in 0..3 * MIN_SETS {
-            pool.share(set(i));
+            pool.intern(set(i));
         }
         assert!(pool.memory() <= (MIN_SETS + 1) * 2 * one, "{}", pool.memory());
         pool.purge();

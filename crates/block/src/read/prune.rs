@@ -1,14 +1,13 @@
-//! Pruning: the row groups and pages of `series.parquet` that can hold a match,
-//! by the bounds in the footer. An absent label is the empty value, so that
-//! matchers on absent names need no rule of their own.
+//! Prunes row groups and pages with the min/max statistics in the footer. An absent label is stored
+//! as the empty value, so matchers on absent labels need no special case.
 
 use parquet::arrow::arrow_reader::{RowSelection, RowSelector};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::page_index::column_index::ColumnIndexMetaData;
 use varve_model::Matcher;
 
-/// Rows of row group `group` that may satisfy all the matchers, each given
-/// with the position of its column; `None` when there are none.
+/// Returns the rows of row group `group` that may satisfy all matchers, or `None` if there are
+/// none. Each matcher is paired with its column index.
 pub(super) fn select_rows(
     metadata: &ParquetMetaData,
     group: usize,
@@ -20,25 +19,25 @@ pub(super) fn select_rows(
         let Some(values) = matcher.set_matches() else {
             continue;
         };
-        let wanted = |min: Option<&[u8]>, max: Option<&[u8]>| {
+        let may_match = |min: Option<&[u8]>, max: Option<&[u8]>| {
             values.iter().any(|v| {
                 let v = v.as_bytes();
                 min.is_none_or(|min| min <= v) && max.is_none_or(|max| v <= max)
             })
         };
         let bounds = metadata.row_group(group).column(*column).statistics();
-        if bounds.is_some_and(|b| !wanted(b.min_bytes_opt(), b.max_bytes_opt())) {
+        if bounds.is_some_and(|b| !may_match(b.min_bytes_opt(), b.max_bytes_opt())) {
             return None;
         }
-        if let Some(pages) = page_selection(metadata, group, *column, rows, wanted) {
+        if let Some(pages) = page_selection(metadata, group, *column, rows, may_match) {
             selection = selection.intersection(&pages);
         }
     }
     selection.selects_any().then_some(selection)
 }
 
-/// Those of `rows` that may have more than a text in a column; `None` when there
-/// are none.
+/// Narrows `rows` to the pages that may have a value greater than `after` in `column`. Returns
+/// `None` if no rows remain.
 pub(super) fn select_after(
     metadata: &ParquetMetaData,
     group: usize,
@@ -46,21 +45,22 @@ pub(super) fn select_after(
     rows: RowSelection,
 ) -> Option<RowSelection> {
     let all = usize::try_from(metadata.row_group(group).num_rows()).ok()?;
-    let wanted = |_: Option<&[u8]>, max: Option<&[u8]>| max.is_none_or(|m| m > after.as_bytes());
-    let rows = match page_selection(metadata, group, column, all, wanted) {
+    let may_match = |_: Option<&[u8]>, max: Option<&[u8]>| max.is_none_or(|m| m > after.as_bytes());
+    let rows = match page_selection(metadata, group, column, all, may_match) {
         Some(pages) => rows.intersection(&pages),
         None => rows,
     };
     rows.selects_any().then_some(rows)
 }
 
-/// Rows of the pages whose bounds satisfy `wanted`; `None` without an index.
+/// Returns the rows of the pages whose min/max bounds satisfy `may_match`, or `None` if there is no
+/// page index.
 fn page_selection(
     metadata: &ParquetMetaData,
     group: usize,
     column: usize,
     rows: usize,
-    wanted: impl Fn(Option<&[u8]>, Option<&[u8]>) -> bool,
+    may_match: impl Fn(Option<&[u8]>, Option<&[u8]>) -> bool,
 ) -> Option<RowSelection> {
     let index = metadata.page_index()?;
     let ColumnIndexMetaData::BYTE_ARRAY(bounds) = index.column_index(group, column)? else {
@@ -78,7 +78,7 @@ fn page_selection(
             None => rows,
         };
         let count = end.checked_sub(start)?;
-        selectors.push(match wanted(bounds.min_value(i), bounds.max_value(i)) {
+        selectors.push(match may_match(bounds.min_value(i), bounds.max_value(i)) {
             true => RowSelector::select(count),
             false => RowSelector::skip(count),
         });

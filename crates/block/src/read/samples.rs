@@ -1,5 +1,5 @@
-//! Fetching the rows of `samples.parquet` that belong to matching series, and
-//! the timestamp vectors that they share.
+//! Reads the rows of `samples.parquet` for matching series, along with their shared timestamp
+//! vectors.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,147 +20,154 @@ use super::pages;
 use super::rows::MatchedSeries;
 use super::source::{Source, batches, from_parquet};
 use super::tables::{SampleRow, SampleTable};
-use super::vectors::{Shared, Vectors};
+use super::vectors::{SharedVectors, VectorCache};
 use crate::schema::{INLINE, SAMPLES};
 use crate::{BlockError, ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
 
-/// Rows that are decoded at a time.
+/// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 1024;
 
-/// Reads chunks, of two files.
+/// A reader that assembles chunks from `samples.parquet` and `timestamps.parquet`.
 #[derive(Clone)]
-pub(super) struct Chunks {
+pub(super) struct ChunkReader {
     pub(super) samples: Source,
-    /// Absent when the block shares no vector.
+    /// `timestamps.parquet`, which is absent if no vector is shared.
     pub(super) timestamps: Option<Source>,
-    /// Those vectors that were read before.
-    pub(super) vectors: Arc<Mutex<Vectors>>,
-    /// Whether rows may pick from the times of a vector: those of rollups do.
-    pub(super) picks: bool,
+    /// The cache of shared timestamp vectors.
+    pub(super) vectors: Arc<Mutex<VectorCache>>,
+    /// Whether rows may have a time mask, which selects a subset of a shared timestamp vector. Only
+    /// rollups use time masks.
+    pub(super) has_time_masks: bool,
 }
 
-/// A row of a series that was found.
+/// A sample row together with its position and its series.
 #[derive(Clone, Copy)]
-pub(super) struct PlacedRow {
-    /// Which of the series.
+pub(super) struct LocatedRow {
+    /// The index of the series in the caller's list.
     pub(super) at: usize,
-    /// The row's number in the file.
+    /// The row number in the file.
     pub(super) number: u64,
     pub(super) row: SampleRow,
 }
 
-/// The coded parts of a row.
-struct Parts {
+/// The encoded columns of a row.
+struct EncodedColumns {
     times: Bytes,
     values: Bytes,
     starts: Bytes,
 }
 
-/// Series to which the chunks of their rows are added.
-struct Joined(Vec<EncodedSeries>);
+/// A builder that collects chunks by series.
+struct SeriesBuilder(Vec<EncodedSeries>);
 
-impl Joined {
-    fn new(found: Vec<MatchedSeries>) -> Self {
+impl SeriesBuilder {
+    fn new(matched: Vec<MatchedSeries>) -> Self {
         let empty = |f: MatchedSeries| EncodedSeries { labels: f.labels, chunks: Vec::new() };
-        Self(found.into_iter().map(empty).collect())
+        Self(matched.into_iter().map(empty).collect())
     }
 
     fn push(&mut self, at: usize, chunk: EncodedChunk) {
         let chunks = &mut self.0[at].chunks;
         if chunks.is_empty() {
-            // Most series have one row in a block.
+            // Most series have one row per block.
             chunks.reserve_exact(1);
         }
         chunks.push(chunk);
     }
 
-    /// Those that have any.
+    /// Returns the series that have at least one chunk.
     fn finish(mut self) -> Vec<EncodedSeries> {
         self.0.retain(|s| !s.chunks.is_empty());
         self.0
     }
 }
 
-impl Chunks {
-    /// The chunks of `found` that have samples at some of the `times`; series
-    /// without any are left out. `filter` says whether some chunk may have none.
+impl ChunkReader {
+    /// Reads the chunks that overlap `times`, omitting series that have no such chunk.
+    ///
+    /// Set `filter` if some rows may be outside `times`. Those rows are then skipped before they
+    /// are decoded.
     pub(super) async fn read(
         &self,
-        found: Vec<MatchedSeries>,
+        matched: Vec<MatchedSeries>,
         times: &TimeRanges,
         filter: bool,
     ) -> Result<Vec<EncodedSeries>> {
-        Ok(Joined(self.read_all(found, times, filter).await?).finish())
+        Ok(SeriesBuilder(self.read_all(matched, times, filter).await?).finish())
     }
 
-    /// The same with all series.
+    /// Reads chunks like [`Self::read`], but keeps series without chunks.
     pub(super) async fn read_all(
         &self,
-        found: Vec<MatchedSeries>,
+        matched: Vec<MatchedSeries>,
         times: &TimeRanges,
         filter: bool,
     ) -> Result<Vec<EncodedSeries>> {
-        let rows = self.rows(&found, times, filter).await?;
+        let rows = self.rows(&matched, times, filter).await?;
         let shared = self.shared(rows.iter().map(|(_, row, _)| row.ts_id)).await?;
-        let mut out = Joined::new(found);
+        let mut out = SeriesBuilder::new(matched);
         for (at, row, parts) in rows {
             out.push(at, Self::chunk(&row, parts, &shared)?);
         }
         Ok(out.0)
     }
 
-    /// The same with the rows' places, times and bounds at hand: only the
-    /// samples are read, and times and start timestamps where there are any.
-    pub(super) async fn read_kept(
+    /// Reads chunks like [`Self::read`], using the cached row table. Only the values are fetched,
+    /// plus inline timestamps and start timestamps if any row has them.
+    pub(super) async fn read_cached(
         &self,
-        found: Vec<MatchedSeries>,
+        matched: Vec<MatchedSeries>,
         table: &SampleTable,
         times: &TimeRanges,
     ) -> Result<Vec<EncodedSeries>> {
-        let rows = table.locate(&found, times)?;
+        let rows = table.locate(&matched, times)?;
         let chunks = self.read_rows(&rows).await?;
-        let (mut out, mut chunks) = (Joined::new(found), chunks.into_iter());
+        let (mut out, mut chunks) = (SeriesBuilder::new(matched), chunks.into_iter());
         for rows in rows.chunk_by(|a, b| a.at == b.at) {
             out.0[rows[0].at].chunks = chunks.by_ref().take(rows.len()).collect();
         }
         Ok(out.finish())
     }
 
-    /// The chunks of rows.
-    pub(super) async fn read_rows(&self, rows: &[PlacedRow]) -> Result<Vec<EncodedChunk>> {
+    /// Reads the chunk of each row.
+    pub(super) async fn read_rows(&self, rows: &[LocatedRow]) -> Result<Vec<EncodedChunk>> {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
         let shared = self.shared(rows.iter().map(|r| r.row.ts_id)).await?;
-        let inline = self.picks || rows.iter().any(|r| r.row.ts_id == INLINE);
+        let inline = self.has_time_masks || rows.iter().any(|r| r.row.ts_id == INLINE);
         let starts = rows.iter().any(|r| r.row.starts);
         let columns = [Some("chunk"), inline.then_some("times"), starts.then_some("starts")];
         let [values, times, starts] =
             pages::read(&self.samples, columns, &row_ranges(rows)).await?;
         let mut chunks = Vec::with_capacity(rows.len());
-        for (i, PlacedRow { row, .. }) in rows.iter().enumerate() {
-            let parts = Parts { times: times.get(i), values: values.get(i), starts: starts.get(i) };
+        for (i, LocatedRow { row, .. }) in rows.iter().enumerate() {
+            let parts = EncodedColumns {
+                times: times.get(i),
+                values: values.get(i),
+                starts: starts.get(i),
+            };
             chunks.push(Self::chunk(row, parts, &shared)?);
         }
         Ok(chunks)
     }
 
-    /// The rows of `found`, without their samples.
-    pub(super) async fn locate(&self, found: &[MatchedSeries]) -> Result<Vec<PlacedRow>> {
-        let ranges: Vec<Range<u64>> = found.iter().map(MatchedSeries::sample_rows).collect();
+    /// Reads the row metadata of the given series, without their samples.
+    pub(super) async fn locate(&self, matched: &[MatchedSeries]) -> Result<Vec<LocatedRow>> {
+        let ranges: Vec<Range<u64>> = matched.iter().map(MatchedSeries::sample_rows).collect();
         let selections = group_selections(&self.samples, &ranges)?;
         let mut read = SampleTable::read_rows(&self.samples, Some(selections)).await?.into_iter();
         let mut out = Vec::new();
-        for (at, (one, numbers)) in found.iter().zip(ranges).enumerate() {
+        for (at, (one, numbers)) in matched.iter().zip(ranges).enumerate() {
             for (number, row) in numbers.zip(read.by_ref()) {
                 one.check_row(number, &row)?;
-                out.push(PlacedRow { at, number, row });
+                out.push(LocatedRow { at, number, row });
             }
         }
         Ok(out)
     }
 
-    /// Rows whose coded bytes are about `bytes`.
+    /// Estimates how many rows of `samples.parquet` have a total encoded size of `bytes`.
     pub(super) fn rows_for(&self, bytes: u64) -> u64 {
         let metadata = self.samples.metadata.metadata();
         let groups = metadata.row_groups().iter();
@@ -170,13 +177,13 @@ impl Chunks {
 
     async fn rows(
         &self,
-        found: &[MatchedSeries],
+        matched: &[MatchedSeries],
         times: &TimeRanges,
         filter: bool,
-    ) -> Result<Vec<(usize, SampleRow, Parts)>> {
-        let ranges: Vec<Range<u64>> = found.iter().map(MatchedSeries::sample_rows).collect();
+    ) -> Result<Vec<(usize, SampleRow, EncodedColumns)>> {
+        let ranges: Vec<Range<u64>> = matched.iter().map(MatchedSeries::sample_rows).collect();
         let positions: HashMap<i64, usize> =
-            found.iter().enumerate().map(|(i, f)| (f.series, i)).collect();
+            matched.iter().enumerate().map(|(i, f)| (f.series, i)).collect();
         let selections = group_selections(&self.samples, &ranges)?;
         let metadata = self.samples.metadata.clone();
         let described = metadata.parquet_schema();
@@ -217,7 +224,7 @@ impl Chunks {
         batch: &RecordBatch,
         positions: &HashMap<i64, usize>,
         wanted: &TimeRanges,
-        out: &mut Vec<(usize, SampleRow, Parts)>,
+        out: &mut Vec<(usize, SampleRow, EncodedColumns)>,
     ) -> Result<()> {
         let (series, kind) = (longs(SAMPLES, batch, "series")?, ints(SAMPLES, batch, "kind")?);
         let (min, max) = (longs(SAMPLES, batch, "min_time")?, longs(SAMPLES, batch, "max_time")?);
@@ -228,7 +235,8 @@ impl Chunks {
         let starts = Blobs::new(SAMPLES, batch, "starts")?;
         for i in 0..series.len() {
             let at = *positions.get(&series[i]).ok_or_else(|| {
-                let detail = format!("a row of series {} has another series' place", series[i]);
+                let detail =
+                    format!("row of series {} is in the row range of another series", series[i]);
                 BlockError::corrupt(SAMPLES, detail)
             })?;
             let row = SampleRow {
@@ -241,7 +249,11 @@ impl Chunks {
                 ts_first: ts_first[i],
                 starts: false,
             };
-            let parts = Parts { times: times.get(i), values: values.get(i), starts: starts.get(i) };
+            let parts = EncodedColumns {
+                times: times.get(i),
+                values: values.get(i),
+                starts: starts.get(i),
+            };
             if row.overlaps(wanted) {
                 out.push((at, row, parts));
             }
@@ -249,10 +261,14 @@ impl Chunks {
         Ok(())
     }
 
-    /// The chunk of a row, checked.
-    fn chunk(row: &SampleRow, parts: Parts, shared: &Shared) -> Result<EncodedChunk> {
-        let bad = |what: &str| {
-            BlockError::corrupt(SAMPLES, format!("a row of series {} has {what}", row.series))
+    /// Validates a row and builds its chunk.
+    fn chunk(
+        row: &SampleRow,
+        parts: EncodedColumns,
+        shared: &SharedVectors,
+    ) -> Result<EncodedChunk> {
+        let bad = |problem: &str| {
+            BlockError::corrupt(SAMPLES, format!("a row of series {} has {problem}", row.series))
         };
         let kind = match row.kind {
             0 => ChunkKind::Float,
@@ -262,23 +278,24 @@ impl Chunks {
         let count = u32::try_from(row.count)
             .ok()
             .filter(|n| (1..=chunk::MAX_CHUNK_SAMPLES).contains(&(*n as usize)))
-            .ok_or_else(|| bad("an impossible count"))?;
+            .ok_or_else(|| bad("an invalid sample count"))?;
         let first = u32::try_from(row.ts_first).map_err(|_| bad("a negative ts_first"))?;
-        let Parts { times, values, starts } = parts;
-        let (times, picked) = match row.ts_id {
+        let EncodedColumns { times, values, starts } = parts;
+        let (times, time_mask) = match row.ts_id {
             INLINE => (times, Bytes::new()),
-            // The row's bounds say which of the times are its own, or are picked from.
+            // With a shared vector, the row's bounds select its timestamps, and its `times` column
+            // holds the time mask, if any.
             id => (shared.times(id, u64::from(first) + u64::from(count))?, times),
         };
         let (min_time, max_time) = (row.min_time, row.max_time);
-        Ok(EncodedChunk { kind, min_time, max_time, count, times, picked, values, starts })
+        Ok(EncodedChunk { kind, min_time, max_time, count, times, time_mask, values, starts })
     }
 }
 
-/// The numbers of sorted rows, neighbours as one range.
-pub(super) fn row_ranges(rows: &[PlacedRow]) -> Vec<Range<u64>> {
+/// Coalesces sorted rows into ranges of consecutive row numbers.
+pub(super) fn row_ranges(rows: &[LocatedRow]) -> Vec<Range<u64>> {
     let mut out: Vec<Range<u64>> = Vec::new();
-    for PlacedRow { number, .. } in rows {
+    for LocatedRow { number, .. } in rows {
         match out.last_mut() {
             Some(last) if last.end == *number => last.end += 1,
             _ => out.push(*number..number + 1),
@@ -294,7 +311,7 @@ fn overlapping(batch: &RecordBatch, times: &TimeRanges) -> Result<BooleanArray> 
     Ok(BooleanArray::from(keep.collect::<Vec<_>>()))
 }
 
-/// Splits sorted, disjoint ranges of a file's rows by row group.
+/// Converts sorted, disjoint row ranges of a file into per-row-group selections.
 pub(super) fn group_selections(
     source: &Source,
     ranges: &[Range<u64>],
@@ -326,7 +343,7 @@ pub(super) fn group_selections(
     }
     match ranges.last() {
         Some(last) if last.end > start => {
-            let detail = format!("row {} of {start} was asked for", last.end);
+            let detail = format!("requested rows up to {}, but the file has {start}", last.end);
             Err(BlockError::corrupt(source.name, detail))
         }
         _ => Ok(out),

@@ -1,9 +1,9 @@
-//! Scanning `series.parquet`: matchers are tried once for each dictionary
-//! code, and labels are built only for the rows that match.
+//! Scans `series.parquet`. Matchers are evaluated once per dictionary key, and labels are built
+//! only for matching rows.
 //!
-//! Many rows are read column after column, each only where all columns before
-//! it matched. Few rows are read at once with all their labels: one round trip
-//! to the bucket is worth more than their bytes.
+//! Large selections are filtered column by column, reading each column only for the rows that still
+//! match. Small selections read all columns at once, because an extra round trip to the bucket
+//! costs more than the extra bytes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,27 +20,31 @@ use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use parquet::file::metadata::ParquetMetaData;
 use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
-use super::column::Coded;
+use super::column::DictionaryColumn;
 use super::prune::select_rows;
-use super::rows::{LabelProjection, LabelRows, MatchedSeries, PLACE, SampleLocations, parse_rest};
+use super::rows::{
+    LOCATION_COLUMNS, LabelProjection, LabelRows, MatchedSeries, SampleLocations, parse_rest,
+};
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{self, LABEL_PREFIX, MAX_LABEL_COLUMNS, REST, SERIES};
 use crate::{BlockError, Result};
 
-/// Rows of a batch.
+/// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 4096;
-/// Up to so many rows of a row group, all columns are read at once.
-const FEW_ROWS: usize = 64 << 10;
-/// Up to so many codes of a batch are looked at before its rows.
-const FEW_CODES: usize = 16;
+/// The maximum number of selected rows in a row group for which all columns are read at once.
+const MAX_SINGLE_READ_ROWS: usize = 64 << 10;
+/// The maximum number of dictionary keys that `ColumnFilter::may_match` evaluates in order to skip
+/// a batch. A batch with a wider key range is checked row by row.
+const MAX_PRECHECKED_KEYS: usize = 16;
 
-/// The schema to read a `series.parquet` with, from its columns' names.
+/// Derives the Arrow schema of a `series.parquet` from its column names.
 pub(super) fn schema_of(metadata: &ParquetMetaData) -> Result<SchemaRef> {
     let columns = metadata.file_metadata().schema_descr().columns();
     let names: Vec<&str> =
         columns.iter().filter_map(|c| c.name().strip_prefix(LABEL_PREFIX)).collect();
     if names.len() > MAX_LABEL_COLUMNS {
-        let detail = format!("{} label columns, at most {MAX_LABEL_COLUMNS}", names.len());
+        let detail =
+            format!("file has {} label columns, the limit is {MAX_LABEL_COLUMNS}", names.len());
         return Err(BlockError::corrupt(SERIES, detail));
     }
     Ok(schema::series(&names))
@@ -50,10 +54,10 @@ pub(super) fn schema_of(metadata: &ParquetMetaData) -> Result<SchemaRef> {
 pub(super) fn scan(
     source: Source,
     matchers: Vec<Matcher>,
-    wanted: LabelProjection,
+    projection: LabelProjection,
 ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
     let metadata = Arc::clone(source.metadata.metadata());
-    let plan = Arc::new(Plan::new(&metadata, matchers, wanted));
+    let plan = Arc::new(Plan::new(&metadata, matchers, projection));
     let groups = metadata.num_row_groups();
     let open = move |group: usize| {
         let (source, plan) = (source.clone(), Arc::clone(&plan));
@@ -62,21 +66,21 @@ pub(super) fn scan(
     stream::iter(0..groups).then(open).try_flatten().boxed()
 }
 
-/// What is read, and in which order.
+/// The columns to read and the order in which matchers are evaluated.
 pub(super) struct Plan {
-    /// Column positions by label name.
+    /// Column indices by label name.
     columns: BTreeMap<String, usize>,
     rest: usize,
-    /// Matchers by column; those on names without one go to `rest`.
+    /// Matchers grouped by column index. Labels without their own column use `rest`.
     predicates: Vec<(usize, Vec<Matcher>)>,
-    wanted: LabelProjection,
+    projection: LabelProjection,
 }
 
 impl Plan {
     pub(super) fn new(
         metadata: &ParquetMetaData,
         matchers: Vec<Matcher>,
-        wanted: LabelProjection,
+        projection: LabelProjection,
     ) -> Self {
         let mut columns = BTreeMap::new();
         let mut rest = 0;
@@ -95,10 +99,10 @@ impl Plan {
         }
         let mut predicates: Vec<(usize, Vec<Matcher>)> = by_column.into_iter().collect();
         predicates.sort_by_key(|(_, matchers)| matchers.iter().map(cost).min());
-        Self { columns, rest, predicates, wanted }
+        Self { columns, rest, predicates, projection }
     }
 
-    /// The matchers on columns of their own, by which pages are left out.
+    /// Returns the matchers on dedicated label columns, which can be used to prune pages.
     pub(super) fn bounded(&self) -> Vec<(usize, &Matcher)> {
         self.predicates
             .iter()
@@ -107,17 +111,17 @@ impl Plan {
             .collect()
     }
 
-    /// The matchers, to be tried on batches.
-    pub(super) fn tests(&self, metadata: &ParquetMetaData) -> Vec<Test> {
+    /// Returns one filter per column that has matchers.
+    pub(super) fn filters(&self, metadata: &ParquetMetaData) -> Vec<ColumnFilter> {
         let described = metadata.file_metadata().schema_descr();
-        let test = |(column, matchers): &(usize, Vec<Matcher>)| {
+        let filter = |(column, matchers): &(usize, Vec<Matcher>)| {
             let name = described.column(*column).name().to_owned();
-            Test::new(name, *column == self.rest, matchers.clone())
+            ColumnFilter::new(name, *column == self.rest, matchers.clone())
         };
-        self.predicates.iter().map(test).collect()
+        self.predicates.iter().map(filter).collect()
     }
 
-    /// The matches in one row group.
+    /// Streams the matching series of one row group.
     fn open(
         self: Arc<Self>,
         source: Source,
@@ -127,21 +131,21 @@ impl Plan {
         let Some(selection) = select_rows(metadata.metadata(), group, &self.bounded()) else {
             return Ok(stream::empty().boxed());
         };
-        let few = selection.row_count() <= FEW_ROWS;
+        let is_small = selection.row_count() <= MAX_SINGLE_READ_ROWS;
         let described = metadata.parquet_schema();
         let mask = |columns: Vec<usize>| ProjectionMask::leaves(described, columns);
-        let mut tests = self.tests(metadata.metadata());
-        let mut output: Vec<usize> = match &self.wanted {
+        let mut filters = self.filters(metadata.metadata());
+        let mut output: Vec<usize> = match &self.projection {
             LabelProjection::All | LabelProjection::Labels => {
                 self.columns.values().copied().chain([self.rest]).collect()
             }
-            LabelProjection::Place => Vec::new(),
+            LabelProjection::Location => Vec::new(),
             LabelProjection::Only(name) => {
                 vec![self.columns.get(name).copied().unwrap_or(self.rest)]
             }
         };
         for (i, column) in described.columns().iter().enumerate() {
-            if self.wanted.place() && PLACE.contains(&column.name()) {
+            if self.projection.has_location() && LOCATION_COLUMNS.contains(&column.name()) {
                 output.push(i);
             }
         }
@@ -149,11 +153,11 @@ impl Plan {
             ParquetRecordBatchStreamBuilder::new_with_metadata(source, metadata.clone())
                 .with_batch_size(BATCH_ROWS)
                 .with_row_group_selections(vec![RowGroupSelection::new(group, Some(selection))]);
-        if few {
+        if is_small {
             output.extend(self.predicates.iter().map(|(column, _)| *column));
         } else {
             let columns = self.predicates.iter().map(|(column, _)| mask(vec![*column]));
-            let predicates = columns.zip(tests.drain(..)).map(|(m, t)| predicate(m, t)).collect();
+            let predicates = columns.zip(filters.drain(..)).map(|(m, t)| predicate(m, t)).collect();
             builder = builder
                 .with_row_filter(RowFilter::new(predicates))
                 .with_max_predicate_cache_size(0);
@@ -163,29 +167,31 @@ impl Plan {
         let build = move |batch: Result<RecordBatch>| {
             let batch = batch?;
             let mut keep = vec![true; batch.num_rows()];
-            for test in &mut tests {
-                test.run(&batch, &mut keep)?;
+            for filter in &mut filters {
+                filter.run(&batch, &mut keep)?;
             }
             self.build(&batch, &keep)
         };
         Ok(batches(SERIES, stream).map(build).boxed())
     }
 
-    /// Builds the labels of those rows of a batch that are to be kept.
+    /// Builds the series for the rows of a batch that are marked in `keep`.
     fn build(&self, batch: &RecordBatch, keep: &[bool]) -> Result<Vec<MatchedSeries>> {
-        let labels = LabelRows::new(batch, &self.wanted)?;
-        let places = self.wanted.place().then(|| SampleLocations::new(batch)).transpose()?;
-        // Of one label, each value is told about once.
-        let only = matches!(self.wanted, LabelProjection::Only(_)).then(|| labels.only()).flatten();
-        let mut told = vec![false; only.map_or(0, |column| column.values.len())];
+        let labels = LabelRows::new(batch, &self.projection)?;
+        let locations =
+            self.projection.has_location().then(|| SampleLocations::new(batch)).transpose()?;
+        // For a single-label projection, return each dictionary key once per batch.
+        let only =
+            matches!(self.projection, LabelProjection::Only(_)).then(|| labels.only()).flatten();
+        let mut returned = vec![false; only.map_or(0, |column| column.values.len())];
         let mut out = Vec::new();
         for i in (0..keep.len()).filter(|i| keep[*i]) {
-            if only.is_some_and(|c| std::mem::replace(&mut told[c.keys[i] as usize], true)) {
+            if only.is_some_and(|c| std::mem::replace(&mut returned[c.keys[i] as usize], true)) {
                 continue;
             }
             let labels = labels.build(i)?;
-            out.push(match &places {
-                Some(places) => places.found(i, labels)?,
+            out.push(match &locations {
+                Some(locations) => locations.to_series(i, labels)?,
                 None => MatchedSeries { labels, series: 0, row: 0, rows: 0 },
             });
         }
@@ -193,7 +199,9 @@ impl Plan {
     }
 }
 
-/// Cheap and sharp matchers first: the sorted metric name, then equality.
+/// Returns the rank of a matcher in the evaluation order, lowest first. Cheap and selective
+/// matchers come first: equality on the metric name, which is sorted, and then equality on other
+/// labels.
 fn cost(m: &Matcher) -> u8 {
     match (m.name() == METRIC_NAME, m.op()) {
         (true, MatchOp::Equal) => 0,
@@ -204,10 +212,10 @@ fn cost(m: &Matcher) -> u8 {
     }
 }
 
-fn predicate(mask: ProjectionMask, mut test: Test) -> Box<dyn ArrowPredicate> {
+fn predicate(mask: ProjectionMask, mut filter: ColumnFilter) -> Box<dyn ArrowPredicate> {
     let run = move |batch: RecordBatch| {
         let mut keep = vec![true; batch.num_rows()];
-        match test.run(&batch, &mut keep) {
+        match filter.run(&batch, &mut keep) {
             Ok(()) => Ok(BooleanArray::from(keep)),
             Err(e) => Err(ArrowError::ExternalError(Box::new(e))),
         }
@@ -215,81 +223,84 @@ fn predicate(mask: ProjectionMask, mut test: Test) -> Box<dyn ArrowPredicate> {
     Box::new(ArrowPredicateFn::new(mask, run))
 }
 
-/// The matchers of one column, with the verdict on each code seen so far.
-pub(super) struct Test {
+/// The matchers of one column, with a cached result for each dictionary key.
+pub(super) struct ColumnFilter {
     column: String,
     is_rest: bool,
     matchers: Vec<Matcher>,
-    /// The dictionary that `verdicts` belongs to.
+    /// The dictionary that `results` belongs to.
     values: Option<ArrayRef>,
-    verdicts: Vec<Option<bool>>,
+    results: Vec<Option<bool>>,
 }
 
-impl Test {
+impl ColumnFilter {
     fn new(column: String, is_rest: bool, matchers: Vec<Matcher>) -> Self {
-        Self { column, is_rest, matchers, values: None, verdicts: Vec::new() }
+        Self { column, is_rest, matchers, values: None, results: Vec::new() }
     }
 
     /// Clears `keep` for the rows that do not match.
     pub(super) fn run(&mut self, batch: &RecordBatch, keep: &mut [bool]) -> Result<()> {
-        let (_, coded) = self.column(batch)?;
-        for (keep, &key) in keep.iter_mut().zip(coded.keys).filter(|(keep, _)| **keep) {
-            *keep = self.verdict(&coded, key)?;
+        let (_, dictionary) = self.column(batch)?;
+        for (keep, &key) in keep.iter_mut().zip(dictionary.keys).filter(|(keep, _)| **keep) {
+            *keep = self.key_matches(&dictionary, key)?;
         }
         Ok(())
     }
 
-    /// Whether any row of a batch may match whose columns have such codes. Not
-    /// looked into where there are many: names of metrics are sorted, so that a
-    /// batch has few.
+    /// Returns whether any row of the batch may match, given the range of dictionary keys in each
+    /// column.
+    ///
+    /// Returns `true` without checking if the key range is large. Metric names are sorted, so their
+    /// key range in a batch is usually small.
     pub(super) fn may_match(
         &mut self,
         batch: &RecordBatch,
-        codes: &[RangeInclusive<i32>],
+        key_ranges: &[RangeInclusive<i32>],
     ) -> Result<bool> {
-        let (at, coded) = self.column(batch)?;
-        let codes = codes[at].clone();
-        if codes.size_hint().0 > FEW_CODES {
+        let (at, dictionary) = self.column(batch)?;
+        let key_ranges = key_ranges[at].clone();
+        if key_ranges.size_hint().0 > MAX_PRECHECKED_KEYS {
             return Ok(true);
         }
-        for key in codes {
-            if self.verdict(&coded, key)? {
+        for key in key_ranges {
+            if self.key_matches(&dictionary, key)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// The column, and its place.
-    fn column<'a>(&mut self, batch: &'a RecordBatch) -> Result<(usize, Coded<'a>)> {
+    /// Returns the index and data of the filter's column, and resets the cache if the dictionary
+    /// changed.
+    fn column<'a>(&mut self, batch: &'a RecordBatch) -> Result<(usize, DictionaryColumn<'a>)> {
         let Some((at, _)) = batch.schema_ref().column_with_name(&self.column) else {
             return Err(BlockError::corrupt(SERIES, format!("column {} is missing", self.column)));
         };
-        let coded = Coded::new(SERIES, batch.column(at))?;
-        if !self.values.as_ref().is_some_and(|v| Arc::ptr_eq(v, coded.values)) {
-            self.values = Some(Arc::clone(coded.values));
-            self.verdicts = vec![None; coded.values.len()];
+        let dictionary = DictionaryColumn::new(SERIES, batch.column(at))?;
+        if !self.values.as_ref().is_some_and(|v| Arc::ptr_eq(v, dictionary.values)) {
+            self.values = Some(Arc::clone(dictionary.values));
+            self.results = vec![None; dictionary.values.len()];
         }
-        Ok((at, coded))
+        Ok((at, dictionary))
     }
 
-    /// Whether rows with a code match.
+    /// Returns whether rows with this dictionary key match, using the cache.
     #[inline(always)]
-    fn verdict(&mut self, coded: &Coded<'_>, key: i32) -> Result<bool> {
-        if let Some(verdict) = self.verdicts[key as usize] {
-            return Ok(verdict);
+    fn key_matches(&mut self, dictionary: &DictionaryColumn<'_>, key: i32) -> Result<bool> {
+        if let Some(result) = self.results[key as usize] {
+            return Ok(result);
         }
-        let verdict = self.judge(coded, key)?;
-        self.verdicts[key as usize] = Some(verdict);
-        Ok(verdict)
+        let result = self.evaluate(dictionary, key)?;
+        self.results[key as usize] = Some(result);
+        Ok(result)
     }
 
-    fn judge(&self, coded: &Coded<'_>, key: i32) -> Result<bool> {
+    fn evaluate(&self, dictionary: &DictionaryColumn<'_>, key: i32) -> Result<bool> {
         if self.is_rest {
-            let labels = parse_rest(coded.binary(key))?;
+            let labels = parse_rest(dictionary.binary(key))?;
             return Ok(self.matchers.iter().all(|m| m.matches(labels.get(m.name()))));
         }
-        let value = coded.text(key);
+        let value = dictionary.text(key);
         Ok(self.matchers.iter().all(|m| m.matches(value)))
     }
 }

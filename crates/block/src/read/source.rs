@@ -1,6 +1,7 @@
-//! One Parquet file of a block, read by ranges: its footer once, its pages as
-//! they are asked for, neighbours in one request, every byte checked against
-//! the footer's checksums before a decoder sees it.
+//! Range reads of one Parquet file of a block.
+//!
+//! The footer is read once, and pages are read on demand. Nearby ranges are coalesced into one
+//! request. Every byte is verified against the footer's checksums before it is decoded.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,32 +17,33 @@ use parquet::arrow::async_reader::{AsyncFileReader, ParquetRecordBatchStream};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 
-use crate::schema::{SUM_BLOCK, SUMS_KEY};
+use crate::schema::{CHECKSUM_BLOCK, CHECKSUMS_KEY};
 use crate::{BlockError, BlockFiles, FileEntry, Result};
 
-/// Ranges closer than this are fetched in one request.
-const GAP: u64 = 256 << 10;
-/// A request grows no longer than this by joining ranges.
+/// The maximum gap in bytes between ranges that are coalesced.
+const MAX_COALESCE_GAP: u64 = 256 << 10;
+/// The maximum size in bytes of a request built by coalescing.
 const MAX_REQUEST: u64 = 16 << 20;
-/// Requests in flight for one batch.
-const PARALLEL: usize = 8;
-/// The longest footer that is read.
+/// The maximum number of concurrent requests per fetch.
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// The maximum footer size in bytes.
 const MAX_FOOTER: u64 = 256 << 20;
 
-/// An open file: footer parsed and checked. Cheap to clone.
+/// An open Parquet file with a verified, parsed footer. Clones are cheap.
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) name: &'static str,
     pub(super) metadata: ArrowReaderMetadata,
     files: Arc<dyn BlockFiles>,
-    /// Bytes before the page indexes: those that `sums` covers.
+    /// The length in bytes of the page data, which precedes the page indexes. The checksums in
+    /// `sums` cover this data.
     pages: u64,
     sums: Arc<[u32]>,
 }
 
 impl Source {
-    /// Reads and checks the footer; `schema` names the columns that a file
-    /// with these Parquet columns must have.
+    /// Reads and verifies the footer. `schema` returns the expected Arrow schema for the file's
+    /// metadata.
     pub(super) async fn open(
         files: Arc<dyn BlockFiles>,
         name: &'static str,
@@ -50,13 +52,13 @@ impl Source {
     ) -> Result<Self> {
         let FileEntry { size, footer_len, footer_crc32c } = *entry;
         if footer_len > size || footer_len > MAX_FOOTER {
-            let detail = format!("a footer of {footer_len} bytes in a file of {size}");
+            let detail = format!("invalid footer length {footer_len} for a file of {size} bytes");
             return Err(BlockError::corrupt(name, detail));
         }
         let pages = size - footer_len;
         let footer = files.read(name, pages..size).await?;
         if footer.len() as u64 != footer_len {
-            let detail = format!("{} bytes of footer where {footer_len} were asked", footer.len());
+            let detail = format!("read {} footer bytes, expected {footer_len}", footer.len());
             return Err(BlockError::corrupt(name, detail));
         }
         let found = crc32c::crc32c(&footer);
@@ -82,21 +84,24 @@ impl Source {
         Ok(Self { name, metadata, files, pages, sums })
     }
 
-    /// How many rows it has.
+    /// Returns the number of rows in the file.
     pub(super) fn rows(&self) -> u64 {
         u64::try_from(self.metadata.metadata().file_metadata().num_rows()).unwrap_or(0)
     }
 
-    /// Fetches ranges of pages, in the order asked.
+    /// Fetches and verifies byte ranges of the page data, returning them in the requested order.
     pub(super) async fn fetch(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
         if let Some(bad) = ranges.iter().find(|r| r.start > r.end || r.end > self.pages) {
-            let detail = format!("pages at {}..{} of {} bytes", bad.start, bad.end, self.pages);
+            let detail = format!(
+                "page range {}..{} is out of bounds for {} bytes of page data",
+                bad.start, bad.end, self.pages
+            );
             return Err(BlockError::corrupt(self.name, detail));
         }
-        let requests = join_ranges(ranges, self.pages);
+        let requests = coalesce_ranges(ranges, self.pages);
         let fetched: Vec<Bytes> = stream::iter(requests.clone())
             .map(|range| self.fetch_checked(range))
-            .buffered(PARALLEL)
+            .buffered(MAX_CONCURRENT_REQUESTS)
             .try_collect()
             .await?;
         let slice = |wanted: &Range<u64>| {
@@ -105,7 +110,7 @@ impl Source {
             let range = (wanted.start - from) as usize..(wanted.end - from) as usize;
             (range.end <= bytes.len()).then(|| bytes.slice(range))
         };
-        let missing = || BlockError::corrupt(self.name, "a range was not fetched");
+        let missing = || BlockError::corrupt(self.name, "a requested byte range was not fetched");
         ranges
             .iter()
             .map(|r| if r.is_empty() { Some(Bytes::new()) } else { slice(r) })
@@ -113,20 +118,21 @@ impl Source {
             .collect()
     }
 
-    /// Fetches whole checksum blocks and checks them.
+    /// Fetches a range aligned to checksum blocks and verifies it.
     async fn fetch_checked(&self, range: Range<u64>) -> Result<Bytes> {
         let bytes = self.files.read(self.name, range.clone()).await?;
         if bytes.len() as u64 != range.end - range.start {
-            let detail = format!("{} bytes at {}..{}", bytes.len(), range.start, range.end);
+            let detail =
+                format!("read {} bytes for the range {}..{}", bytes.len(), range.start, range.end);
             return Err(BlockError::corrupt(self.name, detail));
         }
-        let first = (range.start / SUM_BLOCK) as usize;
-        for (i, block) in bytes.chunks(SUM_BLOCK as usize).enumerate() {
+        let first = (range.start / CHECKSUM_BLOCK) as usize;
+        for (i, block) in bytes.chunks(CHECKSUM_BLOCK as usize).enumerate() {
             let found = crc32c::crc32c(block);
             let expected = self.sums.get(first + i).copied();
             if expected != Some(found) {
-                let at = range.start + i as u64 * SUM_BLOCK;
-                let detail = format!("checksum {found:08x} of the pages at {at} is wrong");
+                let at = range.start + i as u64 * CHECKSUM_BLOCK;
+                let detail = format!("page checksum mismatch at offset {at}: got {found:08x}");
                 return Err(BlockError::corrupt(self.name, detail));
             }
         }
@@ -134,12 +140,12 @@ impl Source {
     }
 }
 
-/// Joins ranges that lie near each other, after widening each to whole
-/// checksum blocks. The result is sorted, without overlap, and covers all.
-fn join_ranges(ranges: &[Range<u64>], pages: u64) -> Vec<Range<u64>> {
+/// Aligns ranges to checksum blocks and coalesces nearby ones. The result is sorted, disjoint and
+/// covers all input ranges.
+fn coalesce_ranges(ranges: &[Range<u64>], pages: u64) -> Vec<Range<u64>> {
     let widen = |r: &Range<u64>| {
-        let start = r.start / SUM_BLOCK * SUM_BLOCK;
-        start..r.end.div_ceil(SUM_BLOCK).saturating_mul(SUM_BLOCK).min(pages)
+        let start = r.start / CHECKSUM_BLOCK * CHECKSUM_BLOCK;
+        start..r.end.div_ceil(CHECKSUM_BLOCK).saturating_mul(CHECKSUM_BLOCK).min(pages)
     };
     let mut sorted: Vec<Range<u64>> = ranges.iter().filter(|r| !r.is_empty()).map(widen).collect();
     sorted.sort_by_key(|r| (r.start, r.end));
@@ -148,7 +154,8 @@ fn join_ranges(ranges: &[Range<u64>], pages: u64) -> Vec<Range<u64>> {
         match out.last_mut() {
             Some(last) if range.start < last.end => last.end = last.end.max(range.end),
             Some(last)
-                if range.start - last.end <= GAP && range.end - last.start <= MAX_REQUEST =>
+                if range.start - last.end <= MAX_COALESCE_GAP
+                    && range.end - last.start <= MAX_REQUEST =>
             {
                 last.end = last.end.max(range.end);
             }
@@ -181,7 +188,7 @@ impl AsyncFileReader for Source {
     }
 }
 
-/// A stream of the batches of a file; a decoder's panic ends it as an error.
+/// Streams the record batches of a file, converting decoder panics to errors.
 pub(super) fn batches(
     name: &'static str,
     stream: ParquetRecordBatchStream<Source>,
@@ -195,45 +202,49 @@ pub(super) fn batches(
         .boxed()
 }
 
-/// A file whose column chunks reach beyond its pages was not written by us.
+/// Checks that all column chunks are within the page data and that the row counts are consistent.
 fn check_ranges(name: &str, metadata: &ParquetMetaData, pages: u64) -> Result<()> {
     let mut rows = 0i64;
     for group in metadata.row_groups() {
         rows = rows.saturating_add(group.num_rows());
         if group.num_rows() < 0 {
-            return Err(BlockError::corrupt(name, "a row group with less than no rows"));
+            return Err(BlockError::corrupt(name, "row group has a negative row count"));
         }
         for column in group.columns() {
             let (start, len) = column.byte_range();
             if start.checked_add(len).is_none_or(|end| end > pages) {
-                let detail = format!("column {:?} lies outside the file", column.column_path());
+                let detail =
+                    format!("column {:?} extends past the page data", column.column_path());
                 return Err(BlockError::corrupt(name, detail));
             }
         }
     }
     if rows != metadata.file_metadata().num_rows() {
-        return Err(BlockError::corrupt(name, "its row groups do not add up to its rows"));
+        return Err(BlockError::corrupt(
+            name,
+            "row group sizes do not add up to the file's row count",
+        ));
     }
     Ok(())
 }
 
 fn parse_sums(name: &str, metadata: &ParquetMetaData, pages: u64) -> Result<Arc<[u32]>> {
     let values = metadata.file_metadata().key_value_metadata().into_iter().flatten();
-    let text = values.filter(|kv| kv.key == SUMS_KEY).find_map(|kv| kv.value.as_deref());
-    let text = text.ok_or_else(|| BlockError::corrupt(name, "it has no page checksums"))?;
+    let text = values.filter(|kv| kv.key == CHECKSUMS_KEY).find_map(|kv| kv.value.as_deref());
+    let text = text.ok_or_else(|| BlockError::corrupt(name, "page checksums are missing"))?;
     let sums: Option<Vec<u32>> = text
         .as_bytes()
         .chunks(8)
         .map(|digits| u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok())
         .collect();
     match sums {
-        Some(sums) if sums.len() as u64 == pages.div_ceil(SUM_BLOCK) => Ok(sums.into()),
-        _ => Err(BlockError::corrupt(name, "its page checksums are damaged")),
+        Some(sums) if sums.len() as u64 == pages.div_ceil(CHECKSUM_BLOCK) => Ok(sums.into()),
+        _ => Err(BlockError::corrupt(name, "page checksums are malformed")),
     }
 }
 
-/// Runs a step of the Parquet library, which may panic on bytes that its own
-/// writer does not produce.
+/// Runs Parquet library code and converts a panic to an error. The library may panic on malformed
+/// input.
 pub(super) fn guard<T>(name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(step)).unwrap_or_else(|panic| Err(from_panic(name, &*panic)))
 }
@@ -241,14 +252,14 @@ pub(super) fn guard<T>(name: &str, step: impl FnOnce() -> Result<T>) -> Result<T
 pub(super) fn from_panic(name: &str, panic: &(dyn std::any::Any + Send)) -> BlockError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
-    BlockError::corrupt(name, format!("decoder gave up: {text}"))
+    BlockError::corrupt(name, format!("decoder panicked: {text}"))
 }
 
 fn to_parquet(e: BlockError) -> ParquetError {
     ParquetError::External(Box::new(e))
 }
 
-/// The block error inside, if it is one that travelled through the library.
+/// Converts a Parquet error, unwrapping a [`BlockError`] that was passed through the library.
 pub(super) fn from_parquet(name: &str, e: ParquetError) -> BlockError {
     match e {
         ParquetError::External(inner) => match inner.downcast::<BlockError>() {
@@ -264,10 +275,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_ranges_become_one_request() {
+    fn nearby_ranges_are_coalesced() {
         let check = |ranges: &[(u64, u64)], expected: &[(u64, u64)]| {
-            let of = |pairs: &[(u64, u64)]| pairs.iter().map(|p| p.0..p.1).collect::<Vec<_>>();
-            assert_eq!(join_ranges(&of(ranges), 100 << 20), of(expected), "{ranges:?}");
+            let to_ranges =
+                |pairs: &[(u64, u64)]| pairs.iter().map(|p| p.0..p.1).collect::<Vec<_>>();
+            assert_eq!(
+                coalesce_ranges(&to_ranges(ranges), 100 << 20),
+                to_ranges(expected),
+                "{ranges:?}"
+            );
         };
         let (k, m) = (64 << 10, 1 << 20);
         check(&[], &[]);

@@ -1,10 +1,9 @@
-//! The decoded tables of a block that is asked again and again: the columns of
-//! labels, the label sets that were found, and all columns of `samples.parquet`
-//! but the samples.
+//! An in-memory cache of the decoded tables of a block that is queried repeatedly. It holds the
+//! label columns, the label sets built so far, and the row metadata of `samples.parquet`.
 //!
-//! Decoding these columns costs a query of few series more than all else, as
-//! every column begins with a decompressor of its own. Reading them whole
-//! costs a distant bucket a few requests, so a block's first select does not.
+//! Decoding these columns dominates the cost of a query for a few series, because each column
+//! creates its own decompressor. Loading the columns in full takes several bucket requests, so a
+//! block's first select does not use this cache.
 
 use std::collections::HashSet;
 use std::ops::{Range, RangeInclusive};
@@ -18,48 +17,48 @@ use parquet::arrow::arrow_reader::RowGroupSelection;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{Labels, Matcher, TimeRange, TimeRanges};
 
-use super::column::{Coded, column, ints, longs};
+use super::column::{DictionaryColumn, column, ints, longs};
 use super::pool::LabelPool;
 use super::prune::select_rows;
 use super::rows::{LabelProjection, LabelRows, MatchedSeries, SampleLocations};
-use super::samples::PlacedRow;
-use super::scan::{Plan, Test, scan};
+use super::samples::LocatedRow;
+use super::scan::{ColumnFilter, Plan, scan};
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{LABEL_PREFIX, REST, SAMPLES, SERIES};
 use crate::{BlockError, Result};
 
-/// Rows of a batch of labels: what a select looks through at least.
+/// The number of series per cached batch. A select scans whole batches.
 const SERIES_ROWS: usize = 1024;
-/// Rows of samples that are decoded at a time.
+/// The number of sample rows per decoded batch.
 const SAMPLE_ROWS: usize = 4096;
 
-/// Both tables of a block.
+/// The cached series and sample tables of a block.
 pub(super) struct BlockTables {
     pub(super) series: SeriesTable,
     pub(super) samples: SampleTable,
 }
 
-/// The rows of `series.parquet`.
+/// The decoded rows of `series.parquet`.
 pub(super) struct SeriesTable {
     source: Source,
-    /// By row group.
+    /// The batches of each row group.
     groups: Vec<Vec<SeriesRows>>,
     memory: AtomicUsize,
     pool: Arc<LabelPool>,
 }
 
-/// Some rows of a group.
+/// One decoded batch of a row group.
 struct SeriesRows {
-    /// The first one's number in the group.
+    /// The index of the batch's first row within the row group.
     first: usize,
     batch: RecordBatch,
-    /// Of each column of labels, from the least to the greatest code.
-    codes: Vec<RangeInclusive<i32>>,
-    /// The labels of those rows that were found before.
+    /// The range of dictionary keys in each label column.
+    key_ranges: Vec<RangeInclusive<i32>>,
+    /// The label set of each row, built on its first match.
     labels: OnceLock<Box<[OnceLock<Labels>]>>,
 }
 
-/// One row of `samples.parquet`.
+/// The metadata of one row of `samples.parquet`.
 #[derive(Clone, Copy)]
 pub(super) struct SampleRow {
     pub(super) series: i64,
@@ -69,7 +68,7 @@ pub(super) struct SampleRow {
     pub(super) count: i32,
     pub(super) ts_id: i32,
     pub(super) ts_first: i32,
-    /// Whether it has start timestamps.
+    /// Whether the row has start timestamps.
     pub(super) starts: bool,
 }
 
@@ -79,11 +78,11 @@ impl SampleRow {
     }
 }
 
-/// The rows of `samples.parquet`, without their samples.
+/// The metadata of all rows of `samples.parquet`.
 pub(super) struct SampleTable(Vec<SampleRow>);
 
-/// The series that satisfy all matchers, in block order: from the tables, if they
-/// are at hand, else from the file.
+/// Streams the series that satisfy all matchers, in block order. Uses the cached tables if they are
+/// available, and otherwise scans the file.
 pub(super) fn find(
     series: Source,
     tables: Option<&BlockTables>,
@@ -96,7 +95,7 @@ pub(super) fn find(
 }
 
 impl BlockTables {
-    /// Reads both.
+    /// Loads both tables.
     pub(super) async fn read(
         series: &Source,
         samples: &Source,
@@ -107,7 +106,7 @@ impl BlockTables {
         Ok(Self { series, samples })
     }
 
-    /// Bytes of memory behind it, less what is in the pool.
+    /// Returns the memory usage in bytes, excluding pooled label sets.
     pub(super) fn memory(&self) -> usize {
         self.series.memory.load(Ordering::Relaxed) + self.samples.0.len() * size_of::<SampleRow>()
     }
@@ -127,39 +126,39 @@ impl SeriesTable {
             .build()
             .map_err(|e| from_parquet(SERIES, e))?;
             let mut stream = batches(SERIES, stream);
-            let (mut kept, mut first) = (Vec::new(), 0);
+            let (mut cached, mut first) = (Vec::new(), 0);
             while let Some(batch) = stream.try_next().await? {
-                let mut codes = vec![0..=0; batch.num_columns()];
+                let mut key_ranges = vec![0..=0; batch.num_columns()];
                 let columns = batch.schema_ref().fields().iter().zip(batch.columns());
-                for ((field, array), codes) in columns.zip(&mut codes) {
+                for ((field, array), key_ranges) in columns.zip(&mut key_ranges) {
                     if field.name().starts_with(LABEL_PREFIX) || field.name() == REST {
-                        let coded = Coded::new(SERIES, array)?;
-                        *codes = coded.span();
-                        memory += size_of_val(coded.keys);
-                        if dictionaries.insert(Arc::as_ptr(coded.values).cast::<()>().addr()) {
-                            memory += coded.values.get_array_memory_size();
+                        let dictionary = DictionaryColumn::new(SERIES, array)?;
+                        *key_ranges = dictionary.span();
+                        memory += size_of_val(dictionary.keys);
+                        if dictionaries.insert(Arc::as_ptr(dictionary.values).cast::<()>().addr()) {
+                            memory += dictionary.values.get_array_memory_size();
                         }
                     } else {
                         memory += array.get_array_memory_size();
                     }
                 }
                 let rows = batch.num_rows();
-                kept.push(SeriesRows { first, batch, codes, labels: OnceLock::new() });
+                cached.push(SeriesRows { first, batch, key_ranges, labels: OnceLock::new() });
                 first += rows;
             }
-            groups.push(kept);
+            groups.push(cached);
         }
         Ok(Self { source: source.clone(), groups, memory: memory.into(), pool })
     }
 
-    /// The series that satisfy all matchers, in block order.
+    /// Returns the series that satisfy all matchers, in block order.
     pub(super) fn find(&self, matchers: Vec<Matcher>) -> Result<Vec<MatchedSeries>> {
         let metadata = self.source.metadata.metadata();
         let plan = Plan::new(metadata, matchers, LabelProjection::All);
-        let mut found = Vec::new();
-        for (group, kept) in self.groups.iter().enumerate() {
+        let mut matched = Vec::new();
+        for (group, cached) in self.groups.iter().enumerate() {
             let Some(selection) = select_rows(metadata, group, &plan.bounded()) else { continue };
-            let mut tests: Vec<Test> = plan.tests(metadata);
+            let mut filters: Vec<ColumnFilter> = plan.filters(metadata);
             let mut rows: Vec<Range<usize>> = Vec::new();
             let mut at = 0;
             for selector in selection.iter() {
@@ -168,13 +167,13 @@ impl SeriesTable {
                 }
                 at += selector.row_count;
             }
-            for some in kept {
-                let SeriesRows { first, batch, codes, .. } = some;
+            for cached_rows in cached {
+                let SeriesRows { first, batch, key_ranges, .. } = cached_rows;
                 let all = *first..first + batch.num_rows();
                 let begun = rows.partition_point(|r| r.end <= all.start);
                 let within: Vec<_> =
                     rows[begun..].iter().take_while(|r| r.start < all.end).collect();
-                if within.is_empty() || !may_match(&mut tests, batch, codes)? {
+                if within.is_empty() || !may_match(&mut filters, batch, key_ranges)? {
                     continue;
                 }
                 let mut keep = vec![false; batch.num_rows()];
@@ -182,56 +181,58 @@ impl SeriesTable {
                     let part = range.start.max(all.start)..range.end.min(all.end);
                     keep[part.start - first..part.end - first].fill(true);
                 }
-                for test in &mut tests {
-                    test.run(batch, &mut keep)?;
+                for filter in &mut filters {
+                    filter.run(batch, &mut keep)?;
                 }
                 if keep.contains(&true) {
-                    self.build(some, &keep, &mut found)?;
+                    self.build(cached_rows, &keep, &mut matched)?;
                 }
             }
         }
-        Ok(found)
+        Ok(matched)
     }
 
-    /// Adds those rows that are to be kept. Their labels are built once.
+    /// Appends the series for the rows marked in `keep`, building each label set only once.
     fn build(
         &self,
-        some: &SeriesRows,
+        cached_rows: &SeriesRows,
         keep: &[bool],
-        found: &mut Vec<MatchedSeries>,
+        matched: &mut Vec<MatchedSeries>,
     ) -> Result<()> {
-        let places = SampleLocations::new(&some.batch)?;
-        let known = some.labels.get_or_init(|| {
+        let locations = SampleLocations::new(&cached_rows.batch)?;
+        let label_sets = cached_rows.labels.get_or_init(|| {
             self.memory.fetch_add(keep.len() * size_of::<OnceLock<Labels>>(), Ordering::Relaxed);
             keep.iter().map(|_| OnceLock::new()).collect()
         });
         let mut rows = None;
         for i in (0..keep.len()).filter(|i| keep[*i]) {
-            let labels = match known[i].get() {
+            let labels = match label_sets[i].get() {
                 Some(labels) => labels.clone(),
                 None => {
                     let rows = match &mut rows {
                         Some(rows) => rows,
-                        None => rows.insert(LabelRows::new(&some.batch, &LabelProjection::All)?),
+                        None => {
+                            rows.insert(LabelRows::new(&cached_rows.batch, &LabelProjection::All)?)
+                        }
                     };
-                    let built = self.pool.share(rows.build(i)?);
-                    known[i].get_or_init(|| built).clone()
+                    let built = self.pool.intern(rows.build(i)?);
+                    label_sets[i].get_or_init(|| built).clone()
                 }
             };
-            found.push(places.found(i, labels)?);
+            matched.push(locations.to_series(i, labels)?);
         }
         Ok(())
     }
 }
 
-/// Whether rows with such codes can satisfy all tests.
+/// Returns whether a batch with the given key ranges may pass all filters.
 fn may_match(
-    tests: &mut [Test],
+    filters: &mut [ColumnFilter],
     batch: &RecordBatch,
-    codes: &[RangeInclusive<i32>],
+    key_ranges: &[RangeInclusive<i32>],
 ) -> Result<bool> {
-    for test in tests {
-        if !test.may_match(batch, codes)? {
+    for filter in filters {
+        if !filter.may_match(batch, key_ranges)? {
             return Ok(false);
         }
     }
@@ -243,10 +244,10 @@ impl SampleTable {
         Self::read_rows(source, None).await.map(Self)
     }
 
-    /// Reads rows without their samples: all, or some of each row group.
+    /// Reads the metadata of the selected rows, or of all rows if `selections` is `None`.
     pub(super) async fn read_rows(
         source: &Source,
-        some: Option<Vec<RowGroupSelection>>,
+        selections: Option<Vec<RowGroupSelection>>,
     ) -> Result<Vec<SampleRow>> {
         let mask = ProjectionMask::columns(
             source.metadata.parquet_schema(),
@@ -258,8 +259,8 @@ impl SampleTable {
         )
         .with_batch_size(SAMPLE_ROWS)
         .with_projection(mask);
-        if let Some(some) = some {
-            builder = builder.with_row_group_selections(some);
+        if let Some(selections) = selections {
+            builder = builder.with_row_group_selections(selections);
         }
         let stream = builder.build().map_err(|e| from_parquet(SAMPLES, e))?;
         let mut stream = batches(SAMPLES, stream);
@@ -286,31 +287,36 @@ impl SampleTable {
         Ok(rows)
     }
 
-    /// The rows of `found` at some of the times.
+    /// Returns the rows of the given series that overlap `times`.
     pub(super) fn locate(
         &self,
-        found: &[MatchedSeries],
+        matched: &[MatchedSeries],
         times: &TimeRanges,
-    ) -> Result<Vec<PlacedRow>> {
+    ) -> Result<Vec<LocatedRow>> {
         let mut out = Vec::new();
-        for (at, one) in found.iter().enumerate() {
-            for (number, row) in self.of(one, times)? {
+        for (at, one) in matched.iter().enumerate() {
+            for (number, row) in self.series_rows(one, times)? {
                 one.check_row(number, &row)?;
-                out.push(PlacedRow { at, number, row });
+                out.push(LocatedRow { at, number, row });
             }
         }
         Ok(out)
     }
 
-    /// The rows of a series at some of the times, with their numbers.
-    fn of<'a>(
+    /// Returns the rows of one series that overlap `times`, with their row numbers.
+    fn series_rows<'a>(
         &'a self,
-        found: &MatchedSeries,
+        matched: &MatchedSeries,
         times: &'a TimeRanges,
     ) -> Result<impl Iterator<Item = (u64, SampleRow)> + use<'a>> {
-        let bad = || BlockError::corrupt(SAMPLES, format!("series {} has no rows", found.series));
-        let start = usize::try_from(found.row).map_err(|_| bad())?;
-        let rows: Range<usize> = start..start + usize::try_from(found.rows).map_err(|_| bad())?;
+        let bad = || {
+            BlockError::corrupt(
+                SAMPLES,
+                format!("series {} has an invalid row range", matched.series),
+            )
+        };
+        let start = usize::try_from(matched.row).map_err(|_| bad())?;
+        let rows: Range<usize> = start..start + usize::try_from(matched.rows).map_err(|_| bad())?;
         let all = self.0.get(rows).ok_or_else(bad)?;
         let numbered = (start as u64..).zip(all.iter().copied());
         Ok(numbered.filter(move |(_, row)| row.overlaps(times)))

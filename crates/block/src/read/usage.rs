@@ -1,8 +1,8 @@
-//! What series take, told without reading samples.
+//! Per-series storage usage, estimated without reading samples.
 //!
-//! How many samples a row has stands in `samples.parquet`. Its bytes are its share of the
-//! pages that it lies in, and these stand for the whole block: labels, shared timestamps
-//! and whatever else it has, so that all series together take what the block takes.
+//! Sample counts come from the row metadata in `samples.parquet`. The size of a row is its share of
+//! the pages that contain it. Row sizes are then scaled so that all series add up to the block
+//! size. The estimate therefore includes labels, shared timestamps and the other files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::schema::{SAMPLES, SERIES};
 use crate::{BlockError, Estimate, Result};
 
 impl BlockReader {
-    /// The series that satisfy all matchers and have a chunk at some of the `times`, each
-    /// with about what it has then, in batches.
+    /// Streams the series that satisfy all matchers and have a chunk overlapping `times`. Each
+    /// series comes with its estimated storage usage within `times`.
     pub fn usage(
         &self,
         matchers: Vec<Matcher>,
@@ -31,22 +31,22 @@ impl BlockReader {
         let (reader, times) = (self.clone(), Arc::new(times));
         let open = async move {
             let inner = &reader.inner;
-            let (series, chunks) = futures::try_join!(inner.need(SERIES), inner.chunks())?;
+            let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
             let sizes = Arc::new(RowSizes::new(&chunks.samples, inner.entry.size())?);
-            let found = scan(series, matchers, LabelProjection::All);
-            let found = found.try_filter(|batch| std::future::ready(!batch.is_empty()));
-            Ok::<_, BlockError>(found.and_then(move |found| {
+            let matched = scan(series, matchers, LabelProjection::All);
+            let matched = matched.try_filter(|batch| std::future::ready(!batch.is_empty()));
+            Ok::<_, BlockError>(matched.and_then(move |matched| {
                 let (reader, chunks) = (reader.clone(), chunks.clone());
                 let (sizes, times) = (Arc::clone(&sizes), Arc::clone(&times));
                 async move {
-                    let rows = chunks.locate(&found).await?;
+                    let rows = chunks.locate(&matched).await?;
                     let mut all: Vec<(Labels, Estimate)> =
-                        found.into_iter().map(|f| (f.labels, Estimate::default())).collect();
-                    for placed in rows.iter().filter(|placed| placed.row.overlaps(&times)) {
-                        let (row, estimate) = (&placed.row, &mut all[placed.at].1);
+                        matched.into_iter().map(|f| (f.labels, Estimate::default())).collect();
+                    for located in rows.iter().filter(|located| located.row.overlaps(&times)) {
+                        let (row, estimate) = (&located.row, &mut all[located.at].1);
                         estimate.series = 1;
                         let samples = u64::try_from(row.count).unwrap_or(0);
-                        let bytes = sizes.of(placed.number);
+                        let bytes = sizes.size_of_row(located.number);
                         for range in times.as_slice() {
                             estimate.add_spread(
                                 (row.min_time, row.max_time),
@@ -57,42 +57,48 @@ impl BlockReader {
                         }
                     }
                     all.retain(|(_, estimate)| estimate.series > 0);
-                    reader.left_of_usage(all).await
+                    reader.drop_deleted_usage(all).await
                 }
             }))
         };
         until_error(stream::once(open).try_flatten().boxed())
     }
 
-    /// Those that have samples left. What is deleted of them still counts, until a
-    /// compactor has written the block anew.
-    async fn left_of_usage(&self, all: Vec<(Labels, Estimate)>) -> Result<Vec<(Labels, Estimate)>> {
+    /// Drops series whose samples are all deleted. Partly deleted series count in full until
+    /// compaction rewrites the block.
+    async fn drop_deleted_usage(
+        &self,
+        all: Vec<(Labels, Estimate)>,
+    ) -> Result<Vec<(Labels, Estimate)>> {
         if !self.has_deletions() {
             return Ok(all);
         }
-        let left = self.left_of(all.iter().map(|(labels, _)| labels.clone()).collect()).await?;
-        // They are in the same order.
-        let mut left = left.into_iter().peekable();
-        let is_left = |(labels, _): &(Labels, Estimate)| left.next_if_eq(labels).is_some();
-        Ok(all.into_iter().filter(is_left).collect())
+        let remaining = self
+            .drop_deleted_series(all.iter().map(|(labels, _)| labels.clone()).collect())
+            .await?;
+        // Both lists are in the same order.
+        let mut remaining = remaining.into_iter().peekable();
+        let remains = |(labels, _): &(Labels, Estimate)| remaining.next_if_eq(labels).is_some();
+        Ok(all.into_iter().filter(remains).collect())
     }
 }
 
-/// What a row of `samples.parquet` takes of a block, on average over its pages.
+/// The estimated row sizes of `samples.parquet`. Each (first row, size in bytes) entry applies to
+/// all rows up to the next entry.
 struct RowSizes(Vec<(u64, f64)>);
 
 impl RowSizes {
-    /// Divides `whole` bytes as the pages of the file are long.
-    fn new(samples: &Source, whole: u64) -> Result<Self> {
+    /// Distributes `total` bytes over the rows in proportion to their page sizes.
+    fn new(samples: &Source, total: u64) -> Result<Self> {
         let metadata = samples.metadata.metadata();
-        // By row from which on it is so: how many bytes more a row has.
+        // The change in bytes per row at each page boundary, keyed by row.
         let mut changes: BTreeMap<u64, f64> = BTreeMap::new();
         let (mut start, mut all) = (0_u64, 0.0);
         for (g, group) in metadata.row_groups().iter().enumerate() {
             let end = start + u64::try_from(group.num_rows()).unwrap_or(0);
             for column in 0..group.num_columns() {
                 let index = metadata.page_index().and_then(|all| all.offset_index(g, column));
-                let missing = || BlockError::corrupt(SAMPLES, "it has no offset index");
+                let missing = || BlockError::corrupt(SAMPLES, "missing offset index");
                 let pages = index.ok_or_else(missing)?.page_locations();
                 let first = |i: usize| match pages.get(i) {
                     Some(page) => start.saturating_add_signed(page.first_row_index).min(end),
@@ -109,7 +115,7 @@ impl RowSizes {
             }
             start = end;
         }
-        let scale = if all > 0.0 { whole as f64 / all } else { 0.0 };
+        let scale = if all > 0.0 { total as f64 / all } else { 0.0 };
         let mut each = 0.0;
         let sizes = changes.into_iter().map(|(row, change)| {
             each += change;
@@ -118,8 +124,8 @@ impl RowSizes {
         Ok(Self(sizes.collect()))
     }
 
-    /// The bytes of a row.
-    fn of(&self, row: u64) -> u64 {
+    /// Returns the estimated size of a row in bytes.
+    fn size_of_row(&self, row: u64) -> u64 {
         let next = self.0.partition_point(|(first, _)| *first <= row);
         next.checked_sub(1).map_or(0, |at| self.0[at].1.round() as u64)
     }

@@ -1,4 +1,5 @@
-//! Timestamp vectors that rows share: read once, and remembered.
+//! Reads and caches the vectors that rows share: timestamps in `timestamps.parquet`, and the
+//! integers of rollup windows in `vectors.parquet`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -10,92 +11,99 @@ use futures::stream::TryStreamExt;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 
 use super::column::{Blobs, ints};
-use super::samples::{Chunks, group_selections};
+use super::samples::{ChunkReader, group_selections};
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{INLINE, SAMPLES, TIMESTAMPS};
 use crate::{BlockError, Result};
 
-/// Rows that are decoded at a time.
+/// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 1024;
-/// Bytes of timestamp vectors that a reader of a block remembers.
-const MAX_VECTORS: usize = 1 << 20;
+/// The maximum size in bytes of one vector cache.
+const MAX_CACHE_BYTES: usize = 1 << 20;
 
-/// By id: how many times, and the coded times.
-pub(super) type ById = HashMap<i32, (u32, Bytes), RandomState>;
+/// A map from vector ID to the vector's number of elements and its encoded bytes.
+pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;
 
-/// Vectors that are remembered.
+/// A size-limited cache of vectors.
 #[derive(Default)]
-pub(super) struct Vectors {
-    by_id: ById,
+pub(super) struct VectorCache {
+    by_id: VectorsById,
     bytes: usize,
 }
 
-/// Vectors that rows share, by id, with their lengths.
+/// The shared vectors needed by one read.
 #[derive(Default)]
-pub(super) struct Shared(ById);
+pub(super) struct SharedVectors(VectorsById);
 
-impl Shared {
-    /// Those of a row whose times end at `end` of the vector.
+impl SharedVectors {
+    /// Returns encoded vector `id`, after checking that it has at least `end` timestamps.
     pub(super) fn times(&self, id: i32, end: u64) -> Result<Bytes> {
         let missing = || BlockError::corrupt(TIMESTAMPS, format!("vector {id} is missing"));
-        let (whole, bytes) = self.0.get(&id).ok_or_else(missing)?;
-        if end > u64::from(*whole) {
-            let detail = format!("times up to {end} of {whole} in vector {id}");
+        let (len, bytes) = self.0.get(&id).ok_or_else(missing)?;
+        if end > u64::from(*len) {
+            let detail = format!("row needs {end} timestamps, but vector {id} has {len}");
             return Err(BlockError::corrupt(SAMPLES, detail));
         }
         Ok(bytes.clone())
     }
 }
 
-impl Chunks {
-    /// The vectors with these ids that live in `timestamps.parquet`.
-    pub(super) async fn shared(&self, ids: impl Iterator<Item = i32>) -> Result<Shared> {
-        let mut wanted: Vec<i32> = ids.filter(|id| *id != INLINE).collect();
-        wanted.sort_unstable();
-        wanted.dedup();
-        if wanted.is_empty() {
-            return Ok(Shared::default());
+impl ChunkReader {
+    /// Reads the shared timestamp vectors with the given IDs from `timestamps.parquet`. Skips the
+    /// ID [`INLINE`], which marks a row that stores its own timestamps.
+    pub(super) async fn shared(&self, ids: impl Iterator<Item = i32>) -> Result<SharedVectors> {
+        let mut shared_ids: Vec<i32> = ids.filter(|id| *id != INLINE).collect();
+        shared_ids.sort_unstable();
+        shared_ids.dedup();
+        if shared_ids.is_empty() {
+            return Ok(SharedVectors::default());
         }
-        let missing = || BlockError::corrupt(TIMESTAMPS, "it is missing");
+        let missing = || BlockError::corrupt(TIMESTAMPS, "file is missing");
         let source = self.timestamps.as_ref().ok_or_else(missing)?;
-        Ok(Shared(Vectors::read(&self.vectors, source, wanted).await?))
+        Ok(SharedVectors(VectorCache::read(&self.vectors, source, shared_ids).await?))
     }
 }
 
-impl Vectors {
-    /// The vectors with these ids, fetching those that are not known.
-    pub(super) async fn read(all: &Mutex<Self>, source: &Source, ids: Vec<i32>) -> Result<ById> {
-        let mut found = ById::with_capacity_and_hasher(ids.len(), RandomState::default());
+impl VectorCache {
+    /// Returns the vectors with the given IDs, fetching uncached vectors.
+    pub(super) async fn read(
+        all: &Mutex<Self>,
+        source: &Source,
+        ids: Vec<i32>,
+    ) -> Result<VectorsById> {
+        let mut vectors = VectorsById::with_capacity_and_hasher(ids.len(), RandomState::default());
         let mut missing = Vec::new();
-        let known = all.lock().await;
+        let cache = all.lock().await;
         for id in ids {
-            match known.by_id.get(&id) {
-                Some(vector) => drop(found.insert(id, vector.clone())),
+            match cache.by_id.get(&id) {
+                Some(vector) => drop(vectors.insert(id, vector.clone())),
                 None => missing.push(id),
             }
         }
-        drop(known);
+        drop(cache);
         if missing.is_empty() {
-            return Ok(found);
+            return Ok(vectors);
         }
         let fetched = read_vectors(source, &missing).await?;
-        let mut known = all.lock().await;
+        let mut cache = all.lock().await;
         for (id, (count, bytes)) in &fetched {
-            // A copy, as the bytes share the memory of a whole page.
+            // Copy the bytes so that the cache does not retain the whole page.
             let bytes = Bytes::copy_from_slice(bytes);
-            if known.bytes + bytes.len() > MAX_VECTORS {
-                *known = Self::default();
+            if cache.bytes + bytes.len() > MAX_CACHE_BYTES {
+                *cache = Self::default();
             }
-            known.bytes += bytes.len();
-            known.by_id.insert(*id, (*count, bytes.clone()));
-            found.insert(*id, (*count, bytes));
+            cache.bytes += bytes.len();
+            cache.by_id.insert(*id, (*count, bytes.clone()));
+            vectors.insert(*id, (*count, bytes));
         }
-        Ok(found)
+        Ok(vectors)
     }
 }
 
-async fn read_vectors(source: &Source, ids: &[i32]) -> Result<ById> {
-    let bad = |id: &i32| BlockError::corrupt(TIMESTAMPS, format!("vector {id} does not exist"));
+/// Reads vectors from `source`, which is either `timestamps.parquet` or `vectors.parquet`.
+async fn read_vectors(source: &Source, ids: &[i32]) -> Result<VectorsById> {
+    let file = source.name;
+    let bad = |id: &i32| BlockError::corrupt(file, format!("vector {id} does not exist"));
     let ranges: Vec<Range<u64>> = ids
         .iter()
         .map(|id| u64::try_from(*id).map(|id| id..id + 1).map_err(|_| bad(id)))
@@ -106,16 +114,16 @@ async fn read_vectors(source: &Source, ids: &[i32]) -> Result<ById> {
             .with_batch_size(BATCH_ROWS)
             .with_row_group_selections(selections)
             .build()
-            .map_err(|e| from_parquet(TIMESTAMPS, e))?;
-    let mut stream = batches(TIMESTAMPS, stream);
-    let mut out = ById::default();
+            .map_err(|e| from_parquet(file, e))?;
+    let mut stream = batches(file, stream);
+    let mut out = VectorsById::default();
     while let Some(batch) = stream.try_next().await? {
-        let id = ints(TIMESTAMPS, &batch, "id")?;
-        let count = ints(TIMESTAMPS, &batch, "count")?;
-        let times = Blobs::new(TIMESTAMPS, &batch, "times")?;
+        let id = ints(file, &batch, "id")?;
+        let count = ints(file, &batch, "count")?;
+        let times = Blobs::new(file, &batch, "times")?;
         for i in 0..id.len() {
             let count = u32::try_from(count[i])
-                .map_err(|_| BlockError::corrupt(TIMESTAMPS, "a negative count"))?;
+                .map_err(|_| BlockError::corrupt(file, "vector has a negative length"))?;
             out.insert(id[i], (count, times.get(i)));
         }
     }

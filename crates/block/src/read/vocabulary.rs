@@ -1,6 +1,7 @@
-//! Label names and values from `labels.parquet`, which is sorted: no series is
-//! looked at. Small blocks do not have it; their names are those of the columns
-//! of `series.parquet` and what `rest` holds.
+//! Lists label names and values from the sorted `labels.parquet`, without scanning series.
+//!
+//! Small blocks do not have that file. Their labels come from the label columns and the `rest`
+//! column of `series.parquet`.
 
 use arrow_array::{RecordBatch, StringArray};
 use futures::stream::{BoxStream, TryStreamExt};
@@ -9,17 +10,17 @@ use parquet::arrow::arrow_reader::RowGroupSelection;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{Matcher, PageBuilder};
 
-use super::column::{Coded, column};
+use super::column::{DictionaryColumn, column};
 use super::prune::{select_after, select_rows};
 use super::rows::parse_rest;
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{LABEL_PREFIX, LABELS, REST, SERIES};
 use crate::{BlockError, Result};
 
-/// Rows of a batch.
+/// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 4096;
 
-/// Adds the label names.
+/// Adds the label names to `page`.
 pub(super) async fn names(source: &Source, page: &mut PageBuilder) -> Result<()> {
     let columns = ["name"];
     let Some(mut stream) = rows(source, &columns, &[], ("name", page.after()))? else {
@@ -36,11 +37,12 @@ pub(super) async fn names(source: &Source, page: &mut PageBuilder) -> Result<()>
     Ok(())
 }
 
-/// Adds the values of one label.
+/// Adds the values of label `name` to `page`.
 pub(super) async fn values(source: &Source, name: &str, page: &mut PageBuilder) -> Result<()> {
-    let wanted = Matcher::equal("name", name);
+    let name_matcher = Matcher::equal("name", name);
     let columns = ["name", "value"];
-    let Some(mut stream) = rows(source, &columns, &[&wanted], ("value", page.after()))? else {
+    let Some(mut stream) = rows(source, &columns, &[&name_matcher], ("value", page.after()))?
+    else {
         return Ok(());
     };
     while let Some(batch) = stream.try_next().await? {
@@ -58,8 +60,11 @@ pub(super) async fn values(source: &Source, name: &str, page: &mut PageBuilder) 
     Ok(())
 }
 
-/// The rows of `labels.parquet` that may satisfy the matchers and have more
-/// than `after` in a column, some of them others; `None` when there are none.
+/// Streams the rows of `labels.parquet` that may satisfy the matchers and may sort after the
+/// pagination cursor `after`, a (column, value) pair.
+///
+/// Pruning works on whole pages, so the caller must still filter the rows. Returns `None` if no row
+/// can match.
 fn rows(
     source: &Source,
     columns: &[&str],
@@ -94,24 +99,24 @@ fn rows(
     Ok(Some(batches(LABELS, stream)))
 }
 
-/// Adds the label names of a block without `labels.parquet`. Some series has
-/// the label of each column.
+/// Adds the label names of a block without `labels.parquet` to `page`. Every label column is used
+/// by at least one series.
 pub(super) async fn names_of_series(source: &Source, page: &mut PageBuilder) -> Result<()> {
     for column in source.metadata.parquet_schema().columns() {
         if let Some(name) = column.name().strip_prefix(LABEL_PREFIX) {
             page.add(name);
         }
     }
-    let add = |rest: &Coded<'_>, key: i32| {
+    let add = |rest: &DictionaryColumn<'_>, key: i32| {
         for (name, _) in &parse_rest(rest.binary(key))? {
             page.add(name);
         }
         Ok(())
     };
-    each_code(source, REST, add).await
+    for_each_key(source, REST, add).await
 }
 
-/// Adds the values of one label of a block without `labels.parquet`.
+/// Adds the values of label `name` in a block without `labels.parquet` to `page`.
 pub(super) async fn values_of_series(
     source: &Source,
     name: &str,
@@ -120,31 +125,30 @@ pub(super) async fn values_of_series(
     let own = format!("{LABEL_PREFIX}{name}");
     let is_own = source.metadata.parquet_schema().columns().iter().any(|c| c.name() == own);
     if is_own {
-        let add = |column: &Coded<'_>, key: i32| {
+        let add = |column: &DictionaryColumn<'_>, key: i32| {
             page.add(column.text(key));
             Ok(())
         };
-        each_code(source, &own, add).await
+        for_each_key(source, &own, add).await
     } else {
-        let add = |rest: &Coded<'_>, key: i32| {
+        let add = |rest: &DictionaryColumn<'_>, key: i32| {
             page.add(parse_rest(rest.binary(key))?.get(name));
             Ok(())
         };
-        each_code(source, REST, add).await
+        for_each_key(source, REST, add).await
     }
 }
 
-/// Calls `add` with each code that the rows of a dictionary-coded column of
-/// `series.parquet` have, about once.
-async fn each_code(
+/// Calls `add` for each distinct dictionary key in a column of `series.parquet`, once per batch.
+async fn for_each_key(
     source: &Source,
     name: &str,
-    mut add: impl FnMut(&Coded<'_>, i32) -> Result<()>,
+    mut add: impl FnMut(&DictionaryColumn<'_>, i32) -> Result<()>,
 ) -> Result<()> {
     let metadata = source.metadata.clone();
     let columns = metadata.parquet_schema().columns();
     let missing = || BlockError::corrupt(SERIES, format!("column {name:?} is missing"));
-    // By position: a path would be split at the dots of a name.
+    // Select by index, because a column path would be split at dots in the label name.
     let position = columns.iter().position(|c| c.name() == name).ok_or_else(missing)?;
     let mask = ProjectionMask::leaves(metadata.parquet_schema(), [position]);
     let stream = ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), metadata)
@@ -154,7 +158,7 @@ async fn each_code(
         .map_err(|e| from_parquet(SERIES, e))?;
     let mut stream = batches(SERIES, stream);
     while let Some(batch) = stream.try_next().await? {
-        let column = Coded::new(SERIES, batch.columns().first().ok_or_else(missing)?)?;
+        let column = DictionaryColumn::new(SERIES, batch.columns().first().ok_or_else(missing)?)?;
         let mut seen = vec![false; column.values.len()];
         for &key in column.keys {
             if !std::mem::replace(&mut seen[key as usize], true) {

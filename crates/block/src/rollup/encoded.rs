@@ -1,8 +1,8 @@
-//! A series of a rollup as readers get it, still coded.
+//! The encoded rollup of one series, as block readers return it.
 
 use std::ops::Range;
 
-use varve_model::rollup::{Needs, Resolution, Rollup, Windows};
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds, Windows};
 use varve_model::{Column, FloatSamples, HistogramSamples, Labels, TimeRange, TimeRanges};
 
 use super::windows::EncodedWindows;
@@ -10,31 +10,32 @@ use crate::merge::Merger;
 use crate::schema::SAMPLES;
 use crate::{BlockError, EncodedChunk, Result};
 
-/// A series in windows: what a reader was asked for of them.
+/// The encoded rollup of one series, with the parts that the reader requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedRollup {
-    /// Who the samples belong to.
+    /// The label set of the series.
     pub labels: Labels,
-    /// How long the windows are.
+    /// The window length.
     pub resolution: Resolution,
-    /// What was asked for.
-    pub needs: Needs,
-    /// Kept samples, in order of time; those that were not asked for may be here,
-    /// where they tell something that was.
+    /// The parts of the rollup that the reader requested.
+    pub needs: RollupNeeds,
+    /// The kept samples in time order. They are also present if they were not requested but a
+    /// requested column is derived from them.
     pub chunks: Vec<EncodedChunk>,
-    /// In order of time.
+    /// The encoded window columns in time order.
     pub windows: Vec<EncodedWindows>,
-    /// When samples were deleted: windows that reach into these times are not there.
+    /// The deleted time ranges. Decoding drops the windows that overlap them.
     pub deleted: TimeRanges,
 }
 
 impl EncodedRollup {
-    /// The windows that reach into `range`, with what was asked for.
+    /// Decodes the requested parts of the windows that overlap `range`.
     pub fn decode(&self, range: TimeRange) -> Result<Rollup> {
         self.decode_with(&mut Merger::default(), range)
     }
 
-    /// The same of one of many series, which share vectors of times.
+    /// Decodes like [`EncodedRollup::decode`], reusing the timestamp cache of `merger` across
+    /// series.
     pub fn decode_with(&self, merger: &mut Merger, range: TimeRange) -> Result<Rollup> {
         let (floats, histograms) = merger.merge(&self.chunks, TimeRange::ALL)?;
         let mut out = Rollup { floats, histograms, ..Rollup::default() };
@@ -49,16 +50,16 @@ impl EncodedRollup {
         }
         let mut out = cut(out, self.resolution, range);
         if !self.deleted.is_empty() {
-            let left = self.left();
-            out.floats = out.floats.within(&left);
-            out.histograms = out.histograms.within(&left);
-            out.windows.keep(&left);
+            let undeleted = self.undeleted();
+            out.floats = out.floats.within(&undeleted);
+            out.histograms = out.histograms.within(&undeleted);
+            out.windows.keep(&undeleted);
         }
         Ok(out)
     }
 
-    /// The whole windows in which nothing was deleted.
-    fn left(&self) -> TimeRanges {
+    /// Returns the time ranges of the whole windows that no deletion overlaps.
+    fn undeleted(&self) -> TimeRanges {
         let window = |time: i64| self.resolution.window(time);
         let windows = |deleted: &TimeRange| {
             TimeRange::new(window(deleted.start.saturating_add(1)).start, window(deleted.end).end)
@@ -67,25 +68,25 @@ impl EncodedRollup {
         TimeRanges::from(TimeRange::ALL).without(&deleted)
     }
 
-    /// Appends the times of the samples that it was made of, as far as they are
-    /// known.
+    /// Appends the timestamps of the raw samples that the rollup was built from to `out`.
+    /// Timestamps of omitted samples are included only if the block stores them.
     pub(crate) fn all_times(&self, out: &mut Vec<i64>) -> Result<()> {
         let first = out.len();
         self.chunks.iter().try_for_each(|chunk| chunk.decode_all_times(out))?;
         if !self.deleted.is_empty() {
-            let (left, all) = (self.left(), out.split_off(first));
-            out.extend(all.into_iter().filter(|time| left.contains(*time)));
+            let (undeleted, all) = (self.undeleted(), out.split_off(first));
+            out.extend(all.into_iter().filter(|time| undeleted.contains(*time)));
         }
         Ok(())
     }
 
-    /// Time of its first sample.
+    /// Returns the timestamp of the first kept sample.
     pub(crate) fn min_time(&self) -> Option<i64> {
         self.chunks.iter().map(|chunk| chunk.min_time).min()
     }
 
-    /// Appends those windows that come after all of `out`. An error when samples
-    /// lie outside the range of their block.
+    /// Decodes the windows that are later than all windows in `out`, and appends them to `out`.
+    /// Fails if a sample is outside `range`, the time range of the block.
     pub(crate) fn append_to(&self, out: &mut Rollup, range: TimeRange) -> Result<()> {
         let last = out.floats.times.last().max(out.histograms.times.last());
         let end = last.map_or(i64::MIN, |time| self.resolution.window(*time).end);
@@ -93,25 +94,25 @@ impl EncodedRollup {
             self.decode(TimeRange::new(end, i64::MAX))?;
         if let Some(t) = floats.times.iter().chain(&histograms.times).find(|t| !range.contains(**t))
         {
-            let detail = format!("time {t} lies outside ({}, {}]", range.start, range.end);
+            let detail = format!("time {t} is outside ({}, {}]", range.start, range.end);
             return Err(BlockError::corrupt(SAMPLES, detail));
         }
         out.floats.append(&floats, 0..floats.len());
         out.histograms.append(&histograms, 0..histograms.len());
-        out.windows.left_out.append(&more.left_out, 0..more.left_out.len());
+        out.windows.histogram_sums.append(&more.histogram_sums, 0..more.histogram_sums.len());
         let to = &mut out.windows;
         to.ranges.append(&mut more.ranges);
         to.floats.append(&mut more.floats);
         to.histograms.append(&mut more.histograms);
         to.changes.append(&mut more.changes);
-        to.falls.append(&mut more.falls);
+        to.decreases.append(&mut more.decreases);
         for (from, to) in numbers(&mut more).into_iter().zip(numbers(to)) {
             to.append(from);
         }
         Ok(())
     }
 
-    /// Bytes of memory behind this series.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(EncodedChunk::memory).sum();
         let windows: usize = self.windows.iter().map(EncodedWindows::memory).sum();
@@ -119,46 +120,47 @@ impl EncodedRollup {
     }
 }
 
-/// Those windows that reach into a range, and their samples.
+/// Trims a rollup to the windows that overlap `range` and to the kept samples in those windows.
 pub(crate) fn cut(all: Rollup, resolution: Resolution, range: TimeRange) -> Rollup {
     let Rollup { mut floats, mut histograms, windows: mut w } = all;
     let from = w.ranges.partition_point(|window| window.end <= range.start);
     let to = w.ranges.partition_point(|window| window.start < range.end).max(from);
     let windows = from..to;
     keep(&mut w.ranges, &windows);
-    for counts in [&mut w.floats, &mut w.histograms, &mut w.changes, &mut w.falls] {
+    for counts in [&mut w.floats, &mut w.histograms, &mut w.changes, &mut w.decreases] {
         keep(counts, &windows);
     }
     for numbers in numbers(&mut w) {
         keep(numbers, &windows);
     }
 
-    // Also a marker that has a window for itself, of which there are no columns.
+    // Select samples by window, because a window with only a stale marker has no row.
     let reaches = |t: &i64| resolution.window(*t).overlaps(&range);
     let within = |times: &[i64]| {
         let from = times.partition_point(|t| *t <= range.start && !reaches(t));
         from..times.partition_point(|t| *t <= range.end || reaches(t)).max(from)
     };
-    let some = within(&floats.times);
-    keep(&mut floats.times, &some);
-    keep(&mut floats.values, &some);
-    keep(&mut floats.starts, &some);
-    for column in [&mut histograms, &mut w.left_out] {
-        let some = within(&column.times);
-        keep(&mut column.times, &some);
-        keep(&mut column.values, &some);
-        keep(&mut column.starts, &some);
+    let indices = within(&floats.times);
+    keep(&mut floats.times, &indices);
+    keep(&mut floats.values, &indices);
+    keep(&mut floats.starts, &indices);
+    for column in [&mut histograms, &mut w.histogram_sums] {
+        let indices = within(&column.times);
+        keep(&mut column.times, &indices);
+        keep(&mut column.values, &indices);
+        keep(&mut column.starts, &indices);
     }
     Rollup { floats, histograms, windows: w }
 }
 
 fn numbers(windows: &mut Windows) -> [&mut Vec<f64>; 8] {
-    let Windows { lost, min, max, sum, squares, ages, age_squares, products, .. } = windows;
-    [lost, min, max, sum, squares, ages, age_squares, products]
+    let Windows { reset_corrections, min, max, sum, squares, ages, age_squares, products, .. } =
+        windows;
+    [reset_corrections, min, max, sum, squares, ages, age_squares, products]
 }
 
-/// Cuts a column; one that is not there stays so.
-fn keep<T>(column: &mut Vec<T>, some: &Range<usize>) {
-    column.truncate(some.end);
-    column.drain(..some.start.min(column.len()));
+/// Trims a column to `indices`. An absent (empty) column stays empty.
+fn keep<T>(column: &mut Vec<T>, indices: &Range<usize>) {
+    column.truncate(indices.end);
+    column.drain(..indices.start.min(column.len()));
 }

@@ -1,26 +1,26 @@
-//! Rollups in blocks: kept samples lie in `samples.parquet` like raw ones, the
-//! columns of their windows beside them, in the same rows of two more files.
+//! The storage of rollups in blocks. Kept samples are stored in `samples.parquet` like raw samples.
+//! The window columns are stored in the corresponding rows of `rollup.parquet` and `sums.parquet`.
 //!
-//! A row holds a series for a *span* of time, which is longer the coarser a block
-//! is, so that its samples stay worth coding together.
+//! A row covers one series for a time *span*. Coarser resolutions have longer spans, so that each
+//! row has enough samples to compress well.
 
 mod encoded;
 mod windows;
 
-use varve_model::rollup::{Needs, Resolution};
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{TimeRange, WINDOW_MS};
 
 pub use self::encoded::EncodedRollup;
 pub(crate) use self::encoded::cut;
 pub(crate) use self::windows::WindowColumns;
-pub use self::windows::{EncodedWindows, Integers};
+pub use self::windows::{EncodedWindows, IntegerSlice};
 
-/// All that windows of a resolution have.
-pub(crate) fn all_of(resolution: Resolution) -> Needs {
-    let needs = Needs {
+/// Returns all rollup parts that `resolution` provides.
+pub(crate) fn all_parts(resolution: Resolution) -> RollupNeeds {
+    let needs = RollupNeeds {
         samples: true,
         changes: true,
-        falls: true,
+        decreases: true,
         min: true,
         max: true,
         sum: true,
@@ -28,11 +28,11 @@ pub(crate) fn all_of(resolution: Resolution) -> Needs {
         products: true,
     };
     let sums = resolution.has(needs);
-    Needs { squares: sums, products: sums, ..needs }
+    RollupNeeds { squares: sums, products: sums, ..needs }
 }
 
-/// The span of the rows that hold a time: two hours of raw samples, a day of
-/// windows of five minutes, a week of those of an hour.
+/// Returns the span that contains `time`. A span is the aligned time range that a row may cover:
+/// two hours for raw samples, a day for five-minute windows and a week for one-hour windows.
 pub(crate) fn row_span(resolution: Resolution, time: i64) -> TimeRange {
     let windows = match resolution {
         Resolution::Raw => 1,

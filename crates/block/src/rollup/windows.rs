@@ -1,67 +1,67 @@
-//! The columns of the windows of one row, and their coding.
+//! The encoding of a rollup's per-window aggregates (the *window columns*) in one Parquet row.
 //!
-//! What most rows say takes no bytes: no changes, no falls, sums of nothing, and
-//! bounds that the kept samples tell as well. What is the same for all series of a scrape
-//! target (which windows there are, how many samples each has, and when they were
-//! taken) are vectors of integers, which a block holds once.
+//! A column takes no bytes in the common cases: if all changes, decreases or sums are zero, or if
+//! the min and max can be computed from the kept samples. Window numbers, sample counts and sample
+//! ages are usually the same for all series of a scrape target. They are stored as integer vectors,
+//! once per block. The *age* of a sample is the time from the sample to the end of its window.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use varve_model::rollup::{Needs, Resolution, Windows};
+use varve_model::rollup::{Resolution, RollupNeeds, Windows};
 use varve_model::varint::{put_varint, take_varint};
-use varve_model::{FloatSamples, HistogramSamples, ResetHint, TimeRange, greatest, least};
+use varve_model::{FloatSamples, HistogramSamples, ResetHint, TimeRange, nan_max, nan_min};
 
 use crate::schema::{ROLLUP, SUMS};
 use crate::{BlockError, Result, chunk};
 
-/// Bounds that the kept samples tell are stored all the same when there are more
-/// than so many samples a window: to decode those takes longer.
-const FEW_SAMPLES: usize = 4;
+/// The maximum average number of kept samples per window at which the min and max columns may be
+/// omitted. With more samples, computing the min and max at read time is too slow.
+const MAX_SAMPLES_TO_DERIVE_BOUNDS: usize = 4;
 
-/// Coded columns, as they are written. A column without bytes says nothing but
-/// what its kind takes for granted.
+/// The window columns of one row, ready for writing. An empty column represents its default value.
 #[derive(Default)]
 pub(crate) struct WindowColumns {
-    /// How many windows there are.
+    /// The number of windows.
     pub(crate) count: u32,
-    /// Numbers of the windows, counts of floats, counts of histograms.
+    /// The window numbers, followed by the float counts and the histogram counts.
     pub(crate) windows: Vec<i64>,
-    /// Sums of ages, and of their squares.
+    /// The sum of sample ages of each window, followed by the sum of squared ages of each window.
     pub(crate) ages: Vec<i64>,
-    /// Those of `rollup.parquet`: changes, min, max, sum, falls, lost.
+    /// The encoded columns of `rollup.parquet`: changes, min, max, sum, falls and lost.
     pub(crate) rollup: [Vec<u8>; 6],
-    /// Those of `sums.parquet`: squares, products, histograms.
+    /// The encoded columns of `sums.parquet`: squares, products and histograms.
     pub(crate) sums: [Vec<u8>; 3],
 }
 
-/// A part of a coded vector of integers.
+/// A slice of an encoded integer vector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Integers {
-    /// The whole vector, see [`chunk::encode_times`].
-    pub coded: Bytes,
-    /// Where the part begins.
+pub struct IntegerSlice {
+    /// The whole vector, encoded by [`chunk::encode_times`].
+    pub encoded: Bytes,
+    /// The index at which the slice starts.
     pub first: usize,
-    /// How many integers it has.
+    /// The length of the slice.
     pub count: usize,
 }
 
-/// The coded columns of some windows: those that were asked for. A column without
-/// bytes says what most do.
+/// The encoded window columns of one row. A column is empty if it was not requested or has its
+/// default value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EncodedWindows {
-    /// Numbers of the windows since the epoch, counts of floats, of histograms.
-    pub windows: Integers,
-    /// Sums of ages, and of their squares.
-    pub ages: Integers,
-    /// Changes, min, max, sum, falls, lost.
+    /// The window numbers since the epoch, followed by the float counts and the histogram counts.
+    pub windows: IntegerSlice,
+    /// The sum of sample ages of each window, followed by the sum of squared ages of each window.
+    /// The age of a sample is the time from the sample to the end of its window.
+    pub ages: IntegerSlice,
+    /// The columns of `rollup.parquet`: changes, min, max, sum, falls and lost.
     pub rollup: [Bytes; 6],
-    /// Squares, products, histograms.
+    /// The columns of `sums.parquet`: squares, products and histograms.
     pub sums: [Bytes; 3],
 }
 
 impl WindowColumns {
-    /// Codes those of a series' windows that lie in `span`. `kept` are its kept
+    /// Encodes the windows of a series that are within `span`. `kept` holds the series' kept
     /// floats.
     pub(crate) fn encode(
         resolution: Resolution,
@@ -70,61 +70,64 @@ impl WindowColumns {
         kept: &FloatSamples,
     ) -> Self {
         let before = |end: i64| windows.ranges.partition_point(|range| range.end <= end);
-        let some = before(span.start)..before(span.end);
-        let ranges = &windows.ranges[some.clone()];
+        let indices = before(span.start)..before(span.end);
+        let ranges = &windows.ranges[indices.clone()];
         let samples = |end: i64| kept.times.partition_point(|t| *t <= end);
         let samples = samples(span.end) - samples(span.start);
         let numbers = ranges.iter().map(|range| range.end / resolution.ms().max(1));
-        let counts = [&windows.floats, &windows.histograms].map(|c| &c[some.clone()]);
+        let counts = [&windows.floats, &windows.histograms].map(|c| &c[indices.clone()]);
         let counts = counts.into_iter().flatten().map(|count| i64::from(*count));
-        let column = |all: &Vec<f64>| floats(all.get(some.clone()).unwrap_or_default());
+        let column = |all: &Vec<f64>| floats(all.get(indices.clone()).unwrap_or_default());
         let (min, max) = bounds(ranges, kept);
         let same =
             |a: &[f64], b: &[f64]| a.iter().map(|v| v.to_bits()).eq(b.iter().map(|v| v.to_bits()));
-        let told = same(&min, &windows.min[some.clone()]) && same(&max, &windows.max[some.clone()]);
-        let [min, max] = match told && samples <= FEW_SAMPLES * some.len() {
+        let derived =
+            same(&min, &windows.min[indices.clone()]) && same(&max, &windows.max[indices.clone()]);
+        let [min, max] = match derived && samples <= MAX_SAMPLES_TO_DERIVE_BOUNDS * indices.len() {
             true => [Vec::new(), Vec::new()],
-            false => [&windows.min, &windows.max].map(|c| coded_floats(&c[some.clone()])),
+            false => [&windows.min, &windows.max].map(|c| encode_floats(&c[indices.clone()])),
         };
-        let ages = [&windows.ages, &windows.age_squares].map(|c| c.get(some.clone()));
+        let ages = [&windows.ages, &windows.age_squares].map(|c| c.get(indices.clone()));
         let ages = ages.into_iter().flatten().flatten().map(|sum| *sum as u64 as i64);
         Self {
-            count: some.len() as u32,
+            count: indices.len() as u32,
             windows: numbers.chain(counts).collect(),
             ages: ages.collect(),
             rollup: [
-                integers(&windows.changes[some.clone()]),
+                integers(&windows.changes[indices.clone()]),
                 min,
                 max,
                 column(&windows.sum),
-                integers(&windows.falls[some.clone()]),
-                column(&windows.lost),
+                integers(&windows.decreases[indices.clone()]),
+                column(&windows.reset_corrections),
             ],
             sums: [
                 column(&windows.squares),
                 column(&windows.products),
-                histograms(&windows.left_out, ranges),
+                histograms(&windows.histogram_sums, ranges),
             ],
         }
     }
 
-    /// Whether there is anything for `sums.parquet`.
+    /// Returns whether the row has any data for `sums.parquet`.
     pub(crate) fn has_sums(&self) -> bool {
         !self.ages.is_empty() || self.sums.iter().any(|column| !column.is_empty())
     }
 }
 
 impl EncodedWindows {
-    /// Whether bounds were asked for that only the kept samples tell.
-    pub(crate) fn lacks_bounds(&self, needs: Needs) -> bool {
+    /// Returns whether a requested min or max column must be computed from the kept samples.
+    pub(crate) fn lacks_bounds(&self, needs: RollupNeeds) -> bool {
         let [_, min, max, ..] = &self.rollup;
         let lacks = (needs.min || needs.sum) && min.is_empty() || needs.max && max.is_empty();
         lacks && self.windows.count > 0
     }
 
-    /// Squares about the base instead of about the mean, which blocks had before
-    /// version 3. It takes sums, too.
-    pub(crate) fn about_base(mut self) -> Result<Self> {
+    /// Converts the `squares` column of a block older than format version 3 to the current form.
+    ///
+    /// Old blocks store squared distances from the window's mean, whereas current blocks store them
+    /// from its base value (see `Windows::base`). The `sum` column must have been read.
+    pub(crate) fn rebase_squares(mut self) -> Result<Self> {
         let all = self.windows.decode(ROLLUP)?;
         let (count, mut squares, mut sums) = (all.len() / 3, Vec::new(), Vec::new());
         append(&self.sums[0], SUMS, count, &[], &mut squares)?;
@@ -136,26 +139,28 @@ impl EncodedWindows {
         Ok(self)
     }
 
-    /// Bytes of memory behind this value, counting shared vectors in full.
+    /// Returns the memory usage in bytes, counting shared vectors in full.
     pub(crate) fn memory(&self) -> usize {
         let columns = self.rollup.iter().chain(&self.sums).map(Bytes::len).sum::<usize>();
-        size_of::<Self>() + self.windows.coded.len() + self.ages.coded.len() + columns
+        size_of::<Self>() + self.windows.encoded.len() + self.ages.encoded.len() + columns
     }
 
-    /// Appends the columns that are needed; `kept` are the kept floats of the row,
-    /// if it [lacks bounds](Self::lacks_bounds).
+    /// Decodes the requested columns and appends them to `out`. If the row [lacks
+    /// bounds](Self::lacks_bounds), `kept` must hold its kept floats.
     pub(crate) fn decode(
         &self,
         resolution: Resolution,
-        needs: Needs,
+        needs: RollupNeeds,
         kept: &FloatSamples,
         out: &mut Windows,
     ) -> Result<()> {
         let all = self.windows.decode(ROLLUP)?;
         let count = all.len() / 3;
-        let wrong = |what| BlockError::corrupt(ROLLUP, format!("{what} of {count} windows"));
+        let invalid = |field| {
+            BlockError::corrupt(ROLLUP, format!("invalid {field} in a row of {count} windows"))
+        };
         if all.len() != 3 * count {
-            return Err(wrong("counts"));
+            return Err(invalid("counts"));
         }
         let (numbers, counts) = all.split_at(count);
         let first = out.ranges.len();
@@ -163,35 +168,35 @@ impl EncodedWindows {
         for number in numbers {
             let end = number.checked_mul(resolution.ms());
             let start = end.and_then(|end| end.checked_sub(resolution.ms()));
-            let (start, end) = start.zip(end).ok_or_else(|| wrong("a time"))?;
+            let (start, end) = start.zip(end).ok_or_else(|| invalid("window number"))?;
             if out.ranges.last().is_some_and(|last| last.end > start) {
-                return Err(wrong("the order"));
+                return Err(invalid("window order"));
             }
             out.ranges.push(TimeRange::new(start, end));
         }
         let ranges = &out.ranges[first..];
         append_counts(&counts[..count], &mut out.floats)?;
         append_counts(&counts[count..], &mut out.histograms)?;
-        let [changes, min, max, sum, falls, lost] = &self.rollup;
+        let [changes, min, max, sum, decreases, reset_corrections] = &self.rollup;
         if needs.changes {
             append_integers(changes, count, &mut out.changes)?;
         }
-        if needs.falls {
-            append_integers(falls, count, &mut out.falls)?;
-            append(lost, ROLLUP, count, &[], &mut out.lost)?;
+        if needs.decreases {
+            append_integers(decreases, count, &mut out.decreases)?;
+            append(reset_corrections, ROLLUP, count, &[], &mut out.reset_corrections)?;
         }
-        let told = self.lacks_bounds(needs).then(|| bounds(ranges, kept));
-        let (least, greatest) = told.unwrap_or_default();
+        let derived = self.lacks_bounds(needs).then(|| bounds(ranges, kept));
+        let (derived_min, derived_max) = derived.unwrap_or_default();
         if needs.min || needs.sum {
-            append(min, ROLLUP, count, &least, &mut out.min)?;
+            append(min, ROLLUP, count, &derived_min, &mut out.min)?;
         }
         if needs.max {
-            append(max, ROLLUP, count, &greatest, &mut out.max)?;
+            append(max, ROLLUP, count, &derived_max, &mut out.max)?;
         }
         let [squares, products, histograms] = &self.sums;
         if needs.sum {
             append(sum, ROLLUP, count, &[], &mut out.sum)?;
-            decode_histograms(histograms, &mut out.left_out)?;
+            decode_histograms(histograms, &mut out.histogram_sums)?;
         }
         if needs.squares {
             append(squares, SUMS, count, &[], &mut out.squares)?;
@@ -208,15 +213,18 @@ impl EncodedWindows {
     }
 }
 
-impl Integers {
+impl IntegerSlice {
     fn decode(&self, file: &str) -> Result<Vec<i64>> {
         let mut all = Vec::new();
         if self.count > 0 {
-            chunk::decode_times(&self.coded, &mut all)?;
+            chunk::decode_times(&self.encoded, &mut all)?;
         }
         let end = self.first.saturating_add(self.count);
         if end > all.len() {
-            return Err(BlockError::corrupt(file, "a vector is shorter than its part"));
+            return Err(BlockError::corrupt(
+                file,
+                "row references values past the end of a shared vector",
+            ));
         }
         all.truncate(end);
         all.drain(..self.first);
@@ -224,21 +232,21 @@ impl Integers {
     }
 }
 
-/// The least and the greatest of the floats in each window, as
-/// [`Windows::min`] and [`Windows::max`] have them.
+/// Computes the minimum and maximum kept float of each window, with the semantics of
+/// [`Windows::min`] and [`Windows::max`].
 fn bounds(ranges: &[TimeRange], kept: &FloatSamples) -> (Vec<f64>, Vec<f64>) {
     let mut at =
         ranges.first().map_or(0, |first| kept.times.partition_point(|t| *t <= first.start));
-    // Windows keep a few samples each.
+    // A linear scan is enough, because each window has only a few kept samples.
     let mut up_to = |end: i64| {
         at += kept.times[at..].iter().take_while(|t| **t <= end).count();
         at
     };
     let values = ranges.iter().map(|range| &kept.values[up_to(range.start)..up_to(range.end)]);
-    values.map(|values| (least(values), greatest(values))).unzip()
+    values.map(|values| (nan_min(values), nan_max(values))).unzip()
 }
 
-/// Codes counts; none when all are 0.
+/// Encodes a column of counts. Returns no bytes if all are 0.
 fn integers(counts: &[u32]) -> Vec<u8> {
     let mut out = Vec::new();
     if counts.iter().any(|count| *count != 0) {
@@ -248,11 +256,11 @@ fn integers(counts: &[u32]) -> Vec<u8> {
     out
 }
 
-/// Appends a column of counts; without bytes they are 0.
-fn append_integers(coded: &Bytes, count: usize, out: &mut Vec<u32>) -> Result<()> {
+/// Decodes a column of counts and appends it to `out`. Empty input means all zeros.
+fn append_integers(encoded: &Bytes, count: usize, out: &mut Vec<u32>) -> Result<()> {
     let mut counts = Vec::new();
-    if !coded.is_empty() {
-        chunk::decode_times(coded, &mut counts)?;
+    if !encoded.is_empty() {
+        chunk::decode_times(encoded, &mut counts)?;
         check(ROLLUP, counts.len(), count)?;
     }
     counts.resize(count, 0);
@@ -261,38 +269,39 @@ fn append_integers(coded: &Bytes, count: usize, out: &mut Vec<u32>) -> Result<()
 
 fn append_counts(counts: &[i64], out: &mut Vec<u32>) -> Result<()> {
     if u32::try_from(counts.iter().fold(0, |bits, n| bits | n)).is_err() {
-        return Err(BlockError::corrupt(ROLLUP, "a count is no number of samples"));
+        return Err(BlockError::corrupt(ROLLUP, "sample count is out of range"));
     }
     out.extend(counts.iter().map(|n| *n as u32));
     Ok(())
 }
 
-/// Codes numbers; none when all are 0.
+/// Encodes a column of floats. Returns no bytes if all are 0.
 fn floats(values: &[f64]) -> Vec<u8> {
-    if values.iter().all(|v| v.to_bits() == 0) { Vec::new() } else { coded_floats(values) }
+    if values.iter().all(|v| v.to_bits() == 0) { Vec::new() } else { encode_floats(values) }
 }
 
-fn coded_floats(values: &[f64]) -> Vec<u8> {
+fn encode_floats(values: &[f64]) -> Vec<u8> {
     let mut out = Vec::new();
     chunk::encode_floats(values, &mut out);
     out
 }
 
-/// Appends a column of numbers; without bytes they are `else_` or 0.
+/// Decodes a column of floats and appends it to `out`. Empty input yields `defaults`, padded with
+/// zeros.
 fn append(
-    coded: &Bytes,
+    encoded: &Bytes,
     file: &str,
     count: usize,
-    else_: &[f64],
+    defaults: &[f64],
     out: &mut Vec<f64>,
 ) -> Result<()> {
     let first = out.len();
-    if coded.is_empty() {
-        out.extend_from_slice(else_);
+    if encoded.is_empty() {
+        out.extend_from_slice(defaults);
         out.resize(first + count, 0.0);
         return Ok(());
     }
-    chunk::decode_floats(coded, out)?;
+    chunk::decode_floats(encoded, out)?;
     check(file, out.len() - first, count)
 }
 
@@ -300,11 +309,11 @@ fn check(file: &str, found: usize, count: usize) -> Result<()> {
     if found == count {
         return Ok(());
     }
-    Err(BlockError::corrupt(file, format!("{found} values for {count} windows")))
+    Err(BlockError::corrupt(file, format!("decoded {found} values for {count} windows")))
 }
 
-/// Codes those histograms that lie in the windows: the length of their times, the
-/// times, the histograms.
+/// Encodes the histogram sums within `ranges`. The output is the byte length of the encoded
+/// timestamps, followed by the timestamps and then the histograms.
 fn histograms(all: &HistogramSamples, ranges: &[TimeRange]) -> Vec<u8> {
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Vec::new() };
     let start = all.times.partition_point(|t| *t <= first.start);
@@ -320,23 +329,23 @@ fn histograms(all: &HistogramSamples, ranges: &[TimeRange]) -> Vec<u8> {
     out
 }
 
-fn decode_histograms(coded: &Bytes, out: &mut HistogramSamples) -> Result<()> {
-    if coded.is_empty() {
+fn decode_histograms(encoded: &Bytes, out: &mut HistogramSamples) -> Result<()> {
+    if encoded.is_empty() {
         return Ok(());
     }
-    let wrong = |what: &str| BlockError::corrupt(SUMS, what);
-    let mut rest = &coded[..];
+    let invalid = |reason: &str| BlockError::corrupt(SUMS, reason);
+    let mut rest = &encoded[..];
     let len = take_varint(&mut rest).map_err(|e| BlockError::corrupt(SUMS, e))?;
-    let len = usize::try_from(len).map_err(|_| wrong("times without an end"))?;
+    let len = usize::try_from(len).map_err(|_| invalid("histogram timestamps are truncated"))?;
     let (times, values) =
-        rest.split_at_checked(len).ok_or_else(|| wrong("times without an end"))?;
+        rest.split_at_checked(len).ok_or_else(|| invalid("histogram timestamps are truncated"))?;
     let first = out.times.len();
     chunk::decode_increasing_times(times, &mut out.times)?;
     chunk::decode_histograms(values, &mut out.values)?;
     if out.times.len() != out.values.len() {
-        return Err(wrong("sums of histograms without a time"));
+        return Err(invalid("histogram sum and timestamp counts do not match"));
     }
-    // Sums are no counters.
+    // Sums are not counters, so derived reset hints do not apply.
     let hints = out.values[first..].iter_mut().filter(|h| h.reset_hint != ResetHint::Gauge);
     hints.for_each(|h| Arc::make_mut(h).reset_hint = ResetHint::Unknown);
     Ok(())

@@ -1,7 +1,8 @@
-//! `series.parquet`: which label gets which column, and the rows themselves.
+//! The writer for `series.parquet`.
 //!
-//! Which names are the most common is known only at the end, so a pushed
-//! series waits in a spool as (name, value) numbers of the vocabulary.
+//! The most common labels get their own columns, but they are known only after the last series has
+//! been added. Until then, each series is written to a temporary file (a spool) as pairs of label
+//! name and value IDs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::order::SORT_LABELS;
 use crate::schema::{self, LABEL_PREFIX, REST};
 use crate::{BlockError, FileMeta, Result};
 
-/// Rows after which a batch is written.
+/// The number of rows per written batch.
 const BATCH_ROWS: usize = 8192;
 
-/// The series of a block, waiting for their columns.
+/// A spool that holds the series of a block until the label columns are chosen.
 pub(super) struct SeriesSpool {
     spool: Spool,
     record: Vec<u8>,
@@ -34,8 +35,7 @@ impl SeriesSpool {
         Ok(Self { spool: Spool::create(dir, "series.spool")?, record: Vec::new() })
     }
 
-    /// Adds a series with its labels' numbers and its number of rows in
-    /// `samples.parquet`.
+    /// Adds a series, given its label IDs and its number of rows in `samples.parquet`.
     pub(super) fn add(&mut self, labels: &[(u32, u32)], rows: u32) -> Result<()> {
         self.record.clear();
         for n in [rows, labels.len() as u32] {
@@ -86,12 +86,12 @@ impl SeriesSpool {
     }
 }
 
-/// The batch of rows that is being built.
+/// A builder for one batch of rows.
 struct Rows<'a> {
     vocabulary: &'a Vocabulary,
-    /// Column of each name, if it has one.
+    /// The column index of each label name that has a column.
     column_of: Vec<Option<usize>>,
-    /// Dictionary of each column: the empty value, then the name's values.
+    /// The dictionary of each column: the empty value, followed by the label's values.
     values: Vec<Arc<LargeStringArray>>,
     keys: Vec<Vec<i32>>,
     rest: LargeBinaryDictionaryBuilder<Int32Type>,
@@ -157,8 +157,8 @@ impl<'a> Rows<'a> {
         for (keys, values) in self.keys.iter_mut().zip(&self.values) {
             let keys = Int32Array::from(std::mem::take(keys));
             let values: ArrayRef = Arc::<LargeStringArray>::clone(values);
-            let coded = DictionaryArray::try_new(keys, values).map_err(|e| encode(&e))?;
-            out.push(Arc::new(coded));
+            let dictionary = DictionaryArray::try_new(keys, values).map_err(|e| encode(&e))?;
+            out.push(Arc::new(dictionary));
         }
         out.push(Arc::new(self.rest.finish()));
         out.push(Arc::new(Int64Array::from(std::mem::take(&mut self.row))));

@@ -1,4 +1,4 @@
-//! `exemplars.parquet` and `metadata.parquet`: plain columns.
+//! The writers for `exemplars.parquet` and `metadata.parquet`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,12 +12,12 @@ use super::Layout;
 use super::parquet::{FileWriter, delta, path, properties};
 use crate::{FileMeta, Result, schema};
 
-/// Rows and bytes of labels after which a batch is written.
+/// The row count and byte size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// Writes exemplars as they come; no file when there are none.
-pub(super) struct Exemplars {
+/// A streaming writer for exemplars. It creates no file if there are none.
+pub(super) struct ExemplarWriter {
     dir: PathBuf,
     layout: Layout,
     file: Option<FileWriter>,
@@ -29,7 +29,7 @@ pub(super) struct Exemplars {
     pub(super) count: u64,
 }
 
-impl Exemplars {
+impl ExemplarWriter {
     pub(super) fn new(dir: &Path, layout: Layout) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -44,7 +44,7 @@ impl Exemplars {
         }
     }
 
-    /// Adds the exemplars of one series, in order of time.
+    /// Adds the exemplars of one series, sorting them by time.
     pub(super) fn add(&mut self, series: i64, exemplars: &[Exemplar]) -> Result<()> {
         let mut sorted: Vec<&Exemplar> = exemplars.iter().collect();
         sorted.sort_by_key(|e| e.timestamp);
@@ -90,7 +90,7 @@ impl Exemplars {
     }
 }
 
-/// Writes `metadata.parquet`; no file when there is none.
+/// Writes `metadata.parquet`, unless there is no metadata.
 pub(super) fn write_metadata(
     dir: &Path,
     layout: Layout,

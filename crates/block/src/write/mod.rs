@@ -1,17 +1,17 @@
-//! Writes a block into a local directory.
+//! The block writer, which builds a block in a local directory.
 //!
-//! Series come in block order, once each. What depends on all of them (which
-//! labels get columns, which timestamp vectors are shared) waits in spools,
-//! one file each beside this one; [`BlockWriter::finish`] turns them into the
-//! files that docs/formats/block.md draws.
+//! Each series is pushed once, in block order. Some decisions depend on all series, such as which
+//! labels get columns and which timestamp vectors are shared. The affected data is buffered in
+//! temporary spool files. [`BlockWriter::finish`] converts the spools into the files described in
+//! `docs/formats/block.md`.
 
 mod columns;
 mod extras;
 mod parquet;
-mod piece;
 mod rollup;
 mod rows;
 mod samples;
+mod segment;
 mod slices;
 mod spec;
 mod spool;
@@ -25,10 +25,10 @@ use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, MAX_METADATA, Metadata};
 
 use self::columns::SeriesSpool;
-use self::extras::Exemplars;
-pub(crate) use self::piece::Piece;
+use self::extras::ExemplarWriter;
 use self::rollup::RollupSpool;
 use self::samples::SamplesSpool;
+pub(crate) use self::segment::Segment;
 pub use self::spec::{BlockSpec, Layout};
 use self::times::TimesSpool;
 use self::vocabulary::Vocabulary;
@@ -37,24 +37,23 @@ use crate::rollup::WindowColumns;
 use crate::schema::TIMESTAMPS;
 use crate::{BlockCounts, BlockEntry, BlockError, BlockMeta, Result, block_order};
 
-/// A block whose files lie complete in a directory, none of them fsynced.
+/// A complete block in a local directory. Its files have not been fsynced.
 #[derive(Clone, Debug)]
 pub struct FinishedBlock {
     /// The content of `block.json`.
     pub meta: BlockMeta,
-    /// What to put into the catalog.
+    /// The entry to commit to the catalog.
     pub entry: BlockEntry,
-    /// Name inside the block and path of every file; `block.json` is the last,
-    /// and is to be uploaded last.
+    /// The name and local path of each file. `block.json` is listed last and must be uploaded last.
     pub files: Vec<(String, PathBuf)>,
 }
 
-/// Writes one block. Memory is bounded by its label names and values, its
-/// distinct timestamp vectors (some 90 bytes each) and its metadata; all else
-/// goes through temporary files in the same directory.
+/// A writer for one block.
 ///
-/// A writer that is dropped, or that returned an error, leaves files behind:
-/// the directory is the caller's to remove.
+/// It keeps the label names and values, the metadata and about 90 bytes per distinct timestamp
+/// vector in memory. Everything else goes to temporary files in the block's directory.
+///
+/// If the writer is dropped or returns an error, the caller must remove the directory.
 pub struct BlockWriter {
     dir: PathBuf,
     spec: BlockSpec,
@@ -68,25 +67,25 @@ pub struct BlockWriter {
     vectors: TimesSpool,
     series: SeriesSpool,
     samples: SamplesSpool,
-    /// None of raw samples.
+    /// The rollup spool, or `None` for a raw block.
     rollup: Option<RollupSpool>,
-    /// The windows of the next row.
+    /// The window columns for the next row.
     windows: WindowColumns,
-    /// Times of the samples that its span was made of.
+    /// The timestamps of all raw samples that were rolled up in the time span of the current row.
     rolled_up: Vec<i64>,
-    exemplars: Exemplars,
+    exemplars: ExemplarWriter,
     metadata: BTreeMap<String, BTreeSet<Metadata>>,
-    coded: Vec<u8>,
-    coded_starts: Vec<u8>,
+    encoded: Vec<u8>,
+    encoded_starts: Vec<u8>,
 }
 
 impl BlockWriter {
-    /// Starts a block in `dir`, which must exist and be empty.
+    /// Starts writing a block in `dir`, which must exist and be empty.
     pub fn create(dir: &Path, spec: BlockSpec) -> Result<Self> {
         Self::with_layout(dir, spec, Layout::default())
     }
 
-    /// Starts a block with a layout of its own.
+    /// Starts writing a block like [`BlockWriter::create`], with custom page and row group sizes.
     pub fn with_layout(dir: &Path, spec: BlockSpec, layout: Layout) -> Result<Self> {
         let is_rollup = spec.resolution != Resolution::Raw;
         Ok(Self {
@@ -105,18 +104,17 @@ impl BlockWriter {
             rollup: is_rollup.then(|| RollupSpool::create(dir)).transpose()?,
             windows: WindowColumns::default(),
             rolled_up: Vec::new(),
-            exemplars: Exemplars::new(dir, layout),
+            exemplars: ExemplarWriter::new(dir, layout),
             metadata: BTreeMap::new(),
-            coded: Vec::new(),
-            coded_starts: Vec::new(),
+            encoded: Vec::new(),
+            encoded_starts: Vec::new(),
         })
     }
 
-    /// Adds a series, which must come after the last one in
-    /// [`crate::block_order`]. Columns without samples are fine; a series with
-    /// neither samples nor exemplars is not written.
+    /// Adds a series, which must follow the previous one in [`crate::block_order`].
     ///
-    /// After an error the block cannot be finished to good purpose.
+    /// Either column may be empty. A series without samples and exemplars is skipped. After an
+    /// error, the writer must be discarded.
     pub fn push(
         &mut self,
         labels: &Labels,
@@ -124,60 +122,62 @@ impl BlockWriter {
         histograms: HistogramSamples,
         exemplars: &[Exemplar],
     ) -> Result<()> {
-        self.push_pieces(labels, &[Piece::Columns(floats, histograms)], exemplars)
+        self.push_segments(labels, &[Segment::Columns(floats, histograms)], exemplars)
     }
 
-    /// Adds a series to a block of rollups, of whose resolution the windows must
-    /// be; otherwise as [`BlockWriter::push`]. `times` are those of all samples that
-    /// were rolled up, as far as they are known: they save bytes.
+    /// Adds a series to a rollup block, like [`BlockWriter::push`]. Its windows must have the
+    /// block's resolution.
+    ///
+    /// `times` holds the timestamps of the raw samples that were rolled up, if they are known. They
+    /// are used only to improve compression.
     pub fn push_rollup(&mut self, labels: &Labels, rollup: Rollup, times: Vec<i64>) -> Result<()> {
-        self.push_pieces(labels, &[Piece::Rollup(rollup, times)], &[])
+        self.push_segments(labels, &[Segment::Rollup(rollup, times)], &[])
     }
 
-    /// The same for samples in pieces, of which each begins after the end of the
-    /// one before, rows of one window aside.
-    pub(crate) fn push_pieces(
+    /// Adds a series that consists of several time-ordered segments. Each segment must start after
+    /// the previous one ends, but copied rows of the same window may overlap.
+    pub(crate) fn push_segments(
         &mut self,
         labels: &Labels,
-        pieces: &[Piece],
+        segments: &[Segment],
         exemplars: &[Exemplar],
     ) -> Result<()> {
         if let Some(previous) = self.last.as_ref().filter(|p| block_order(p, labels).is_ge()) {
             let (previous, next) = (previous.clone(), labels.clone());
             return Err(BlockError::Order { previous, next });
         }
-        for piece in pieces {
+        for segment in segments {
             let invalid = |detail| BlockError::Invalid { labels: labels.clone(), detail };
-            piece.check(self.spec.resolution, self.spec.range).map_err(invalid)?;
+            segment.check(self.spec.resolution, self.spec.range).map_err(invalid)?;
         }
         let hash = labels.hash64();
         if hash < self.spec.min_hash || hash > self.spec.max_hash {
             let (min, max) = (self.spec.min_hash, self.spec.max_hash);
-            let detail = format!("its hash {hash} lies outside {min}..={max}");
+            let detail = format!("series hash {hash} is outside the block's range {min}..={max}");
             return Err(BlockError::Invalid { labels: labels.clone(), detail });
         }
         self.last = Some(labels.clone());
-        if pieces.iter().all(Piece::is_empty) && exemplars.is_empty() {
+        if segments.iter().all(Segment::is_empty) && exemplars.is_empty() {
             return Ok(());
         }
 
         let series = self.counts.series as i64;
         let before = self.counts.chunks;
-        for piece in pieces {
-            self.add_piece(series, piece)?;
+        for segment in segments {
+            self.add_segment(series, segment)?;
         }
         self.numbers.clear();
         self.vocabulary.add(labels, hash, &mut self.numbers);
         self.series.add(&self.numbers, (self.counts.chunks - before) as u32)?;
         self.exemplars.add(series, exemplars)?;
-        // A reader that prunes by time must find exemplars too.
+        // Include exemplars in the time bounds so that pruning by time does not skip them.
         for e in exemplars {
             self.times = (self.times.0.min(e.timestamp), self.times.1.max(e.timestamp));
         }
         self.counts.series += 1;
         let name = labels.metric_name();
         match &mut self.names {
-            // Block order begins with the name, so the newest is the last.
+            // Series are sorted by metric name, so the latest name is the largest.
             Some((_, last)) if last == name => {}
             Some((_, last)) => name.clone_into(last),
             None => self.names = Some((name.to_owned(), name.to_owned())),
@@ -185,23 +185,24 @@ impl BlockWriter {
         Ok(())
     }
 
-    /// Adds what a metric family says of itself: each distinct statement once,
-    /// and of more than [`MAX_METADATA`] the first in their order, so that it does
-    /// not matter in which they come.
+    /// Adds metadata for a metric family, ignoring duplicates.
+    ///
+    /// At most [`MAX_METADATA`] entries are kept per family. The smallest in sort order are kept,
+    /// so the result does not depend on insertion order.
     pub fn metadata(&mut self, metric: &str, metadata: &Metadata) {
-        let known = self.metadata.entry(metric.to_owned()).or_default();
-        known.insert(metadata.clone());
-        if known.len() > MAX_METADATA {
-            known.pop_last();
+        let entries = self.metadata.entry(metric.to_owned()).or_default();
+        entries.insert(metadata.clone());
+        if entries.len() > MAX_METADATA {
+            entries.pop_last();
         }
     }
 
-    /// Whether no series has been written.
+    /// Returns whether no series has been written.
     pub(crate) fn is_empty(&self) -> bool {
         self.counts.series == 0
     }
 
-    /// Writes the remaining files, `block.json` last. Nothing is fsynced.
+    /// Writes the remaining files, ending with `block.json`. No file is fsynced.
     pub fn finish(mut self) -> Result<FinishedBlock> {
         let layout = self.layout;
         self.counts.exemplars = self.exemplars.count;
@@ -214,7 +215,7 @@ impl BlockWriter {
             written.extend(rollup.write(layout)?);
         }
         written.push(self.series.write(&self.dir, layout, &self.vocabulary)?);
-        if self.counts.series >= layout.labels_from {
+        if self.counts.series >= layout.min_series_for_labels_file {
             written.push(self.vocabulary.write(&self.dir, layout)?);
         }
         written.extend(self.exemplars.finish()?);
@@ -230,8 +231,8 @@ impl BlockWriter {
             max_hash: spec.max_hash,
             level: spec.level,
             resolution: spec.resolution.ms(),
-            seen: spec.seen,
-            clean: spec.clean,
+            source_version: spec.source_version,
+            clean_version: spec.clean_version,
             sources: spec.sources,
             term: spec.term,
             index: spec.index,

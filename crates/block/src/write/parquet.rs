@@ -1,9 +1,9 @@
-//! One Parquet file of a block: rows in, a [`FileMeta`] out.
+//! A writer for one Parquet file of a block, which returns the file's [`FileMeta`].
 //!
-//! Checksums are computed as the bytes pass: one of the whole file, and one of
-//! each [`SUM_BLOCK`] of its pages, kept in the footer, so that a range read is
-//! checked too. The footer's length reaches back to the first page index: one
-//! read of it is all a reader needs.
+//! Checksums are computed while writing. One checksum covers the whole file. The footer also holds
+//! a checksum for every [`CHECKSUM_BLOCK`] bytes of page data, so that range reads can be verified.
+//! The recorded footer length includes the page indexes, so a reader needs only one read to open
+//! the file.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
@@ -20,16 +20,16 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPrope
 use parquet::schema::types::ColumnPath;
 
 use super::Layout;
-use crate::schema::{SUM_BLOCK, SUMS_KEY};
+use crate::schema::{CHECKSUM_BLOCK, CHECKSUMS_KEY};
 use crate::{BlockError, FileMeta, Result};
 
-/// Encoded bytes after which a row group ends early, to bound memory.
+/// The maximum encoded size of a row group in bytes, which bounds memory.
 const ROW_GROUP_BYTES: usize = 128 << 20;
-/// Most rows that are encoded before a page's limits are looked at.
+/// The maximum number of rows encoded between checks of the page limits.
 const WRITE_BATCH: usize = 1024;
 
-/// Properties that all files share: zstd(1) unless it says otherwise, small pages, page offsets,
-/// no statistics and no dictionaries but where a file asks for them.
+/// Returns the default properties for all files: zstd level 1, small pages and an offset index.
+/// Statistics and dictionaries are disabled until a file enables them per column.
 pub(super) fn properties(layout: Layout) -> Result<WriterPropertiesBuilder> {
     Ok(WriterProperties::builder()
         .set_created_by("varve".to_owned())
@@ -43,24 +43,24 @@ pub(super) fn properties(layout: Layout) -> Result<WriterPropertiesBuilder> {
         .set_data_page_size_limit(layout.page_bytes.max(1)))
 }
 
-/// Compression by zstd at a level.
+/// Returns zstd compression at `level`.
 pub(super) fn zstd(level: i32) -> Result<Compression> {
     ZstdLevel::try_new(level).map(Compression::ZSTD).map_err(|e| encode("block", &e))
 }
 
-/// Delta-codes these integer columns.
+/// Enables delta encoding for the given integer columns.
 pub(super) fn delta(p: WriterPropertiesBuilder, columns: &[&str]) -> WriterPropertiesBuilder {
     columns
         .iter()
         .fold(p, |p, name| p.set_column_encoding(path(name), Encoding::DELTA_BINARY_PACKED))
 }
 
-/// A column's path; a name with a dot in it is one step, not two.
+/// Returns the path of a column, without splitting its name at dots.
 pub(super) fn path(column: &str) -> ColumnPath {
     ColumnPath::new(vec![column.to_owned()])
 }
 
-/// A Parquet file that is being written.
+/// A Parquet file being written.
 pub(super) struct FileWriter {
     name: &'static str,
     path: PathBuf,
@@ -85,7 +85,7 @@ impl FileWriter {
         Ok(Self { name, path, schema, writer })
     }
 
-    /// Adds rows: one array for each column of the schema.
+    /// Writes a batch of rows, given as one array per schema column.
     pub(super) fn write(&mut self, columns: Vec<arrow_array::ArrayRef>) -> Result<()> {
         let batch = RecordBatch::try_new(self.schema.clone(), columns).map_err(|e| {
             BlockError::Encode { file: self.name.to_owned(), detail: e.to_string() }
@@ -93,13 +93,13 @@ impl FileWriter {
         self.writer.write(&batch).map_err(|e| encode(self.name, &e))
     }
 
-    /// Ends the file.
+    /// Writes the footer and returns the file's name and metadata.
     pub(super) fn finish(mut self) -> Result<(String, FileMeta)> {
         self.writer.flush().map_err(|e| encode(self.name, &e))?;
         self.writer.sync().map_err(BlockError::io("write", &self.path))?;
         let pages = self.writer.inner().size;
         let sums = self.writer.inner_mut().take_sums();
-        self.writer.append_key_value_metadata(KeyValue::new(SUMS_KEY.to_owned(), sums));
+        self.writer.append_key_value_metadata(KeyValue::new(CHECKSUMS_KEY.to_owned(), sums));
         self.writer.finish().map_err(|e| encode(self.name, &e))?;
         let out = self.writer.inner_mut();
         out.flush().map_err(BlockError::io("write", &self.path))?;
@@ -124,14 +124,14 @@ fn encode(file: &str, e: &ParquetError) -> BlockError {
     BlockError::Encode { file: file.to_owned(), detail: e.to_string() }
 }
 
-/// Counts and sums the bytes that pass.
+/// A file writer that tracks the size and checksums of its output.
 struct ChecksumWriter {
     out: BufWriter<File>,
     size: u64,
     crc32c: u32,
-    /// CRC-32C of the blocks that are complete, in hexadecimal.
+    /// The CRC-32C of each completed checksum block, in hexadecimal.
     sums: String,
-    /// CRC-32C of the block that is not, and how many bytes it has.
+    /// The running CRC-32C and length of the current checksum block.
     block: (u32, u64),
 }
 
@@ -146,7 +146,7 @@ impl ChecksumWriter {
         self.block = (0, 0);
     }
 
-    /// The sums of all blocks so far; the last one may be short.
+    /// Takes the checksums of all blocks so far, including a final partial block.
     fn take_sums(&mut self) -> String {
         if self.block.1 > 0 {
             self.end_block();
@@ -162,10 +162,10 @@ impl Write for ChecksumWriter {
         self.crc32c = crc32c::crc32c_append(self.crc32c, &bytes[..n]);
         let mut rest = &bytes[..n];
         while !rest.is_empty() {
-            let room = (SUM_BLOCK - self.block.1).min(rest.len() as u64);
-            let (part, after) = rest.split_at(room as usize);
-            self.block = (crc32c::crc32c_append(self.block.0, part), self.block.1 + room);
-            if self.block.1 == SUM_BLOCK {
+            let len = (CHECKSUM_BLOCK - self.block.1).min(rest.len() as u64);
+            let (part, after) = rest.split_at(len as usize);
+            self.block = (crc32c::crc32c_append(self.block.0, part), self.block.1 + len);
+            if self.block.1 == CHECKSUM_BLOCK {
                 self.end_block();
             }
             rest = after;

@@ -1,5 +1,7 @@
-//! `rollup.parquet` and `sums.parquet`: the columns of windows, in rows beside
-//! those of `samples.parquet`; and `vectors.parquet`, which they share.
+//! The writer for the files that only rollup blocks have.
+//!
+//! `rollup.parquet` and `sums.parquet` hold the per-window aggregates for each row of
+//! `samples.parquet`. `vectors.parquet` holds the integer vectors that their rows share.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,19 +18,19 @@ use crate::rollup::WindowColumns;
 use crate::schema::{ROLLUP, SUMS, VECTORS};
 use crate::{FileMeta, Result, schema};
 
-/// The number of a vector that is not there.
-const NONE: u32 = u32::MAX;
-/// Coded columns of a row of `rollup.parquet`.
+/// The vector number that marks an absent vector.
+const NO_VECTOR: u32 = u32::MAX;
+/// The number of encoded columns in `rollup.parquet`.
 const ROLLUP_COLUMNS: usize = 6;
-/// The same with the three of `sums.parquet`.
+/// The total number of encoded columns, including the three in `sums.parquet`.
 const COLUMNS: usize = ROLLUP_COLUMNS + 3;
-/// Most rows that are encoded before a page's limits are looked at.
+/// The maximum number of rows encoded between checks of the page limits.
 const WRITE_BATCH: usize = 16;
-/// Rows and coded bytes after which a batch is written.
+/// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// The rows of a rollup, waiting for their vectors.
+/// A spool that holds rollup rows until the shared vectors are known.
 pub(super) struct RollupSpool {
     dir: PathBuf,
     spool: Spool,
@@ -48,7 +50,7 @@ impl RollupSpool {
         })
     }
 
-    /// Adds the row beside one of `samples.parquet`.
+    /// Adds the window columns for the next row of `samples.parquet`.
     pub(super) fn add(
         &mut self,
         series: i64,
@@ -56,7 +58,7 @@ impl RollupSpool {
         columns: &WindowColumns,
     ) -> Result<()> {
         let mut vector = |integers: &[i64]| match integers {
-            [] => Ok(NONE),
+            [] => Ok(NO_VECTOR),
             integers => self.vectors.add(integers),
         };
         let (windows, ages) = (vector(&columns.windows)?, vector(&columns.ages)?);
@@ -65,16 +67,16 @@ impl RollupSpool {
         for n in [series, span_end] {
             self.record.extend_from_slice(&n.to_le_bytes());
         }
-        let coded = || columns.rollup.iter().chain(&columns.sums);
-        let lens = coded().map(|column| column.len() as u32);
+        let encoded = || columns.rollup.iter().chain(&columns.sums);
+        let lens = encoded().map(|column| column.len() as u32);
         for n in [columns.count, windows, ages].into_iter().chain(lens) {
             self.record.extend_from_slice(&n.to_le_bytes());
         }
-        coded().for_each(|column| self.record.extend_from_slice(column));
+        encoded().for_each(|column| self.record.extend_from_slice(column));
         self.spool.write(&self.record)
     }
 
-    /// Writes the files; none without content.
+    /// Writes the files, omitting optional files that would be empty.
     pub(super) fn write(self, layout: Layout) -> Result<Vec<(String, FileMeta)>> {
         let mut vectors = self.vectors.finish()?;
         let mut written = Vec::from_iter(vectors.write(&self.dir, VECTORS, layout)?);
@@ -127,8 +129,8 @@ impl Batch {
         for column in [&mut self.windows, &mut self.ages] {
             let vector = spool.u32()?;
             self.buffer.clear();
-            if vector != NONE {
-                vectors.refer(vector, &mut self.buffer)?;
+            if vector != NO_VECTOR {
+                vectors.encode_ref(vector, &mut self.buffer)?;
             }
             column.append_value(&self.buffer);
             self.bytes += self.buffer.len();
@@ -145,7 +147,7 @@ impl Batch {
         Ok(())
     }
 
-    /// The columns of both files.
+    /// Returns the arrays for `rollup.parquet` and `sums.parquet`.
     fn finish(&mut self) -> (Vec<ArrayRef>, Vec<ArrayRef>) {
         self.bytes = 0;
         let series: ArrayRef = Arc::new(Int64Array::from(std::mem::take(&mut self.series)));

@@ -1,33 +1,34 @@
-//! The rows of a series: samples of one kind and span, and in a rollup the columns
-//! of the span's windows beside them.
+//! Splits a series into rows. A row holds either the floats or the histograms of one aligned time
+//! span (see `row_span`). In a rollup, each span also gets its window columns.
 
 use std::ops::Range;
 
 use varve_model::rollup::{Rollup, Windows};
 use varve_model::{FloatSamples, HistogramSamples, TimeRange};
 
-use super::samples::{Picked, Row};
-use super::{BlockWriter, Piece};
+use super::samples::{Row, TimeMask};
+use super::{BlockWriter, Segment};
 use crate::rollup::{WindowColumns, row_span};
 use crate::schema::MAX_ROW_SAMPLES;
 use crate::{BlockError, ChunkKind, EncodedChunk, Result, chunk};
 
-/// Most coded bytes of one row's values.
+/// The maximum encoded size of one row's values in bytes.
 const MAX_CHUNK_BYTES: usize = 1 << 30;
-/// Kept samples are picked from all if they are at least one in so many.
-const PICKED_OF: usize = 8;
+/// The maximum ratio of raw samples to kept samples at which a row's timestamps are stored as a
+/// bitmap over the raw timestamps (a time mask).
+const MAX_MASK_SPARSITY: usize = 8;
 
 impl BlockWriter {
-    /// Adds the rows of a piece, in order of span, then kind.
-    pub(super) fn add_piece(&mut self, series: i64, piece: &Piece) -> Result<()> {
-        match piece {
-            Piece::Columns(floats, histograms) => {
+    /// Adds the rows of a segment, ordered by span and then by kind.
+    pub(super) fn add_segment(&mut self, series: i64, segment: &Segment) -> Result<()> {
+        match segment {
+            Segment::Columns(floats, histograms) => {
                 self.add_columns(series, floats, histograms, None)
             }
-            Piece::Rollup(Rollup { floats, histograms, windows }, all) => {
+            Segment::Rollup(Rollup { floats, histograms, windows }, all) => {
                 self.add_columns(series, floats, histograms, Some((windows, all)))
             }
-            Piece::Coded(chunk) => self.copy(series, chunk),
+            Segment::Encoded(chunk) => self.copy(series, chunk),
         }
     }
 
@@ -66,8 +67,8 @@ impl BlockWriter {
 
     fn add_floats(&mut self, series: i64, column: &FloatSamples, from: usize) -> Result<usize> {
         let part = self.part(&column.times, from);
-        self.coded.clear();
-        chunk::encode_floats(&column.values[part.clone()], &mut self.coded);
+        self.encoded.clear();
+        chunk::encode_floats(&column.values[part.clone()], &mut self.encoded);
         self.add_row(series, ChunkKind::Float, &column.times, &column.starts, part)
     }
 
@@ -78,12 +79,12 @@ impl BlockWriter {
         from: usize,
     ) -> Result<usize> {
         let part = self.part(&column.times, from);
-        self.coded.clear();
-        chunk::encode_histograms(&column.values[part.clone()], &mut self.coded);
+        self.encoded.clear();
+        chunk::encode_histograms(&column.values[part.clone()], &mut self.encoded);
         self.add_row(series, ChunkKind::Histogram, &column.times, &column.starts, part)
     }
 
-    /// Adds one row, whose coded values are in `self.coded`.
+    /// Adds one row, whose encoded values are in `self.encoded`.
     fn add_row(
         &mut self,
         series: i64,
@@ -94,16 +95,16 @@ impl BlockWriter {
     ) -> Result<usize> {
         let times = &times[part.clone()];
         let starts = starts.get(part.clone()).unwrap_or(&[]);
-        self.coded_starts.clear();
+        self.encoded_starts.clear();
         if starts.iter().any(|s| *s != 0) {
-            chunk::encode_starts(starts, times, &mut self.coded_starts);
+            chunk::encode_starts(starts, times, &mut self.encoded_starts);
         }
-        if self.coded.len() > MAX_CHUNK_BYTES {
-            let (labels, size) = (self.last.clone().unwrap_or_default(), self.coded.len());
-            let detail = format!("a chunk of {size} bytes, the limit is {MAX_CHUNK_BYTES}");
+        if self.encoded.len() > MAX_CHUNK_BYTES {
+            let (labels, size) = (self.last.clone().unwrap_or_default(), self.encoded.len());
+            let detail = format!("chunk has {size} bytes, the limit is {MAX_CHUNK_BYTES}");
             return Err(BlockError::Invalid { labels, detail });
         }
-        let picked = self.pick(times)?;
+        let time_mask = self.build_time_mask(times)?;
         let (min_time, max_time) = (times[0], times[times.len() - 1]);
         let (count, times) = (times.len() as u32, self.vectors.add(times)?);
         let window = row_span(self.spec.resolution, min_time).end;
@@ -115,25 +116,29 @@ impl BlockWriter {
             min_time,
             max_time,
             times,
-            picked: picked.as_ref(),
-            chunk: &self.coded,
-            starts: &self.coded_starts,
+            time_mask: time_mask.as_ref(),
+            chunk: &self.encoded,
+            starts: &self.encoded_starts,
         })?;
         if let Some(rollup) = &mut self.rollup {
-            // The windows stand beside the first row of a span.
+            // The window columns are stored with the first row of a span.
             rollup.add(series, window, &std::mem::take(&mut self.windows))?;
         }
         self.count(kind, count, (min_time, max_time));
         Ok(part.end)
     }
 
-    /// Finds kept samples among all that were rolled up, where that may take fewer
-    /// bytes than their times: series that fall now and then keep samples that no
-    /// other one keeps.
-    fn pick(&mut self, times: &[i64]) -> Result<Option<Picked>> {
+    /// Builds a bitmap that selects the kept timestamps from all raw timestamps. Returns `None` if
+    /// the bitmap is unlikely to save space.
+    ///
+    /// A bitmap helps series whose value occasionally decreases, because their kept timestamps
+    /// differ from those of other series and cannot be shared.
+    fn build_time_mask(&mut self, times: &[i64]) -> Result<Option<TimeMask>> {
         let all = &self.rolled_up;
-        let some = times.len()..times.len().saturating_mul(PICKED_OF);
-        if !some.contains(&all.len().saturating_sub(1)) || all.len() > chunk::MAX_CHUNK_SAMPLES {
+        let useful_lens = times.len()..times.len().saturating_mul(MAX_MASK_SPARSITY);
+        if !useful_lens.contains(&all.len().saturating_sub(1))
+            || all.len() > chunk::MAX_CHUNK_SAMPLES
+        {
             return Ok(None);
         }
         let first = all.partition_point(|t| *t < times[0]);
@@ -148,16 +153,16 @@ impl BlockWriter {
             }
             if next == times.len() {
                 let whole = self.vectors.add(all)?;
-                return Ok(Some(Picked { whole, first: first as u32, bits }));
+                return Ok(Some(TimeMask { whole, first: first as u32, bits }));
             }
         }
         Ok(None)
     }
 
-    /// Adds a row of another block as it is.
+    /// Copies a row from another block without re-encoding it.
     fn copy(&mut self, series: i64, chunk: &EncodedChunk) -> Result<()> {
         let &EncodedChunk { kind, count, min_time, max_time, .. } = chunk;
-        let times = self.vectors.add_coded(chunk)?;
+        let times = self.vectors.add_encoded(chunk)?;
         self.samples.add(&Row {
             series,
             window: row_span(self.spec.resolution, min_time).end,
@@ -166,7 +171,7 @@ impl BlockWriter {
             min_time,
             max_time,
             times,
-            picked: None,
+            time_mask: None,
             chunk: &chunk.values,
             starts: &chunk.starts,
         })?;
@@ -174,7 +179,7 @@ impl BlockWriter {
         Ok(())
     }
 
-    /// Counts a row that was added.
+    /// Updates the block's counts and time bounds for an added row.
     fn count(&mut self, kind: ChunkKind, samples: u32, times: (i64, i64)) {
         let samples = u64::from(samples);
         self.counts.chunks += 1;
@@ -185,7 +190,8 @@ impl BlockWriter {
         self.times = (self.times.0.min(times.0), self.times.1.max(times.1));
     }
 
-    /// The samples from `from` on that go into one row: those of one span.
+    /// Returns the indices of the next row's samples. The row starts at `from` and stays within one
+    /// span.
     fn part(&self, times: &[i64], from: usize) -> Range<usize> {
         let end = row_span(self.spec.resolution, times[from]).end;
         let rest = &times[from..];

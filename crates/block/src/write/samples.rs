@@ -1,7 +1,6 @@
-//! `samples.parquet`: one row for each (series, window, kind).
+//! The writer for `samples.parquet`, which has one row per series, window and kind.
 //!
-//! A row waits in a spool with its coded values until the users of its
-//! timestamp vector are counted.
+//! Rows are spooled with their encoded values until it is known which timestamp vectors are shared.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,47 +14,52 @@ use crate::{ChunkKind, FileMeta, Result, schema};
 use arrow_array::builder::BinaryBuilder;
 use arrow_array::{ArrayRef, Int32Array, Int64Array};
 
-/// Level of zstd for coded values. From 5 on it leaves literals of packed bits
-/// as they are, where Huffman codes would save as little as they slow readers
-/// down: four times for series of a 15 s scrape. Smaller than level 1.
+/// The zstd level for encoded values.
+///
+/// At level 5 and above, zstd does not apply Huffman coding to bit-packed data. That coding would
+/// save little space and make reads four times slower for 15 s scrapes. The output is also smaller
+/// than at level 1.
 const CHUNK_LEVEL: i32 = 6;
-/// Bytes at which a page ends: a query of a few series unpacks it whole. A
-/// quarter of a usual page unpacks in a third of its time and takes 0.8 % more.
+/// The page size limit of `samples.parquet` in bytes.
+///
+/// Even a query for one series decompresses a whole page. Compared with the default page size, such
+/// a query takes a third of the time, and the data takes 0.8 % more space.
 const PAGE_BYTES: usize = 32 << 10;
-/// Most rows that are encoded before a page's limits are looked at.
+/// The maximum number of rows encoded between checks of the page limits.
 const WRITE_BATCH: usize = 16;
-/// Rows and coded bytes after which a batch is written.
+/// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// One row before its times are resolved.
+/// A row of `samples.parquet` before the writer has decided whether its timestamps are stored
+/// inline or in a shared vector.
 pub(super) struct Row<'a> {
     pub(super) series: i64,
-    /// End of its span.
+    /// The end of the row's span.
     pub(super) window: i64,
     pub(super) kind: ChunkKind,
     pub(super) count: u32,
     pub(super) min_time: i64,
     pub(super) max_time: i64,
-    /// Number of its timestamp vector.
+    /// The number of the row's timestamp vector.
     pub(super) times: u32,
-    /// A vector that has these times and others, and which of them they are.
-    pub(super) picked: Option<&'a Picked>,
+    /// An alternative representation of the timestamps as a subset of a longer vector.
+    pub(super) time_mask: Option<&'a TimeMask>,
     pub(super) chunk: &'a [u8],
     pub(super) starts: &'a [u8],
 }
 
-/// Some of the times of a vector.
-pub(super) struct Picked {
-    /// The vector's number.
+/// A subset of the timestamps of a vector.
+pub(super) struct TimeMask {
+    /// The number of the vector.
     pub(super) whole: u32,
-    /// The first of its times that is picked.
+    /// The index of the first selected timestamp.
     pub(super) first: u32,
-    /// See [`crate::EncodedChunk::picked`].
+    /// The bitmap of selected timestamps. See [`crate::EncodedChunk::time_mask`].
     pub(super) bits: Vec<u8>,
 }
 
-/// The rows of a block, waiting for their times.
+/// A spool that holds the rows of a block until the shared timestamp vectors are known.
 pub(super) struct SamplesSpool {
     spool: Spool,
     record: Vec<u8>,
@@ -71,8 +75,8 @@ impl SamplesSpool {
         for n in [row.series, row.window, row.min_time, row.max_time] {
             self.record.extend_from_slice(&n.to_le_bytes());
         }
-        let (whole, first, bits) = match row.picked {
-            Some(Picked { whole, first, bits }) => (*whole, *first, &bits[..]),
+        let (whole, first, bits) = match row.time_mask {
+            Some(TimeMask { whole, first, bits }) => (*whole, *first, &bits[..]),
             None => (row.times, 0, &[][..]),
         };
         let lens = [row.chunk, row.starts, bits].map(|bytes| bytes.len() as u32);
@@ -115,7 +119,7 @@ impl SamplesSpool {
 
 #[derive(Default)]
 struct Batch {
-    /// series, window, min_time, max_time
+    /// The `series`, `window`, `min_time` and `max_time` columns.
     longs: [Vec<i64>; 4],
     kind: Vec<i32>,
     count: Vec<i32>,
@@ -126,7 +130,7 @@ struct Batch {
     starts: BinaryBuilder,
     bytes: usize,
     buffer: Vec<u8>,
-    picked: Vec<u8>,
+    time_mask: Vec<u8>,
 }
 
 impl Batch {
@@ -144,17 +148,17 @@ impl Batch {
         self.chunk.append_value(&self.buffer);
         spool.bytes(&mut self.buffer, starts)?;
         self.starts.append_value(&self.buffer);
-        spool.bytes(&mut self.picked, bits)?;
-        let mut place = times.resolve(vector, &mut self.buffer)?;
-        if place.id == INLINE
+        spool.bytes(&mut self.time_mask, bits)?;
+        let mut times_ref = times.resolve(vector, &mut self.buffer)?;
+        if times_ref.id == INLINE
             && bits > 0
-            && let Some(picked) = times.shared(whole)
+            && let Some(time_mask) = times.shared(whole)
         {
-            place = TimesRef { id: picked.id, first: picked.first + first as i32 };
-            std::mem::swap(&mut self.buffer, &mut self.picked);
+            times_ref = TimesRef { id: time_mask.id, first: time_mask.first + first as i32 };
+            std::mem::swap(&mut self.buffer, &mut self.time_mask);
         }
-        self.ts_id.push(place.id);
-        self.ts_first.push(place.first);
+        self.ts_id.push(times_ref.id);
+        self.ts_first.push(times_ref.first);
         self.times.append_value(&self.buffer);
         self.bytes += chunk + starts + self.buffer.len();
         Ok(())

@@ -1,31 +1,36 @@
-//! Timestamp vectors that are slices of longer ones.
+//! Detects timestamp vectors that are slices of longer ones.
 //!
-//! A series that appears while its target is scraped has the end of the
-//! target's times; one that disappears has their beginning. Such a vector needs
-//! no bytes of its own: a row names the longer one and where to begin.
+//! A series that appears later has a suffix of its target's timestamps, and one that disappears has
+//! a prefix. Such a vector needs no storage, because a row can refer to the longer vector and an
+//! offset.
 
 use std::cmp::Reverse;
 
 use super::times::Vector;
 use crate::{BlockError, Result};
 
-/// Vectors of equal end (or beginning) that a shorter one is held against.
-const MAX_WHOLES: usize = 4;
-/// A slice has at least one in so many of the times: readers decode the whole.
-const MIN_SHARE: usize = 8;
+/// The maximum number of longer vectors that each vector is compared with, among those with the
+/// same first or last timestamp.
+const MAX_CANDIDATES: usize = 4;
+/// The maximum ratio of a vector's length to the length of a slice that refers to it. The limit
+/// exists because readers decode the whole vector.
+const MAX_LENGTH_RATIO: usize = 8;
 
-/// Where a vector's times are: `from..` of vector `whole`, as many as it has.
+/// The location of a vector's timestamps: in vector `whole`, starting at index `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slice {
     pub(super) whole: u32,
     pub(super) from: u32,
 }
 
-/// For each vector, itself or a longer one that it ends or begins; no vector
-/// that another one is a slice of is a slice itself. `read` decodes a vector
-/// onto an empty one; it is called twice at most for each, and only for those
-/// that share their last time or their first with another. Takes 12 bytes of
-/// memory a vector.
+/// Finds the vectors that are a prefix or suffix of a longer vector.
+///
+/// The result has one entry per vector, which refers either to the longer vector or to the vector
+/// itself. The longer vector is never a slice of another one.
+///
+/// `read` decodes a vector into an empty buffer. It is called at most twice per vector, and only
+/// for vectors that share their first or last timestamp with another. This function uses 12 bytes
+/// of memory per vector.
 pub(super) fn find(
     vectors: &[Vector],
     mut read: impl FnMut(u32, &mut Vec<i64>) -> Result<()>,
@@ -35,22 +40,23 @@ pub(super) fn find(
     let mut order: Vec<u32> = all.collect();
     let mut pass = |end: fn(&Vector) -> i64, from: fn(&[i64], &[i64]) -> Option<usize>| {
         order.retain(|v| slices[*v as usize].whole == *v);
-        let of = |v: u32| &vectors[v as usize];
-        order.sort_unstable_by_key(|v| (end(of(*v)), Reverse(of(*v).count), *v));
-        for group in order.chunk_by(|a, b| end(of(*a)) == end(of(*b))) {
+        let vector_at = |v: u32| &vectors[v as usize];
+        order.sort_unstable_by_key(|v| (end(vector_at(*v)), Reverse(vector_at(*v).count), *v));
+        for group in order.chunk_by(|a, b| end(vector_at(*a)) == end(vector_at(*b))) {
             if group.len() < 2 {
                 continue;
             }
-            let mut wholes: Vec<(u32, Vec<i64>)> = Vec::new();
+            let mut candidates: Vec<(u32, Vec<i64>)> = Vec::new();
             for v in group {
                 let mut times = Vec::new();
                 read(*v, &mut times)?;
-                let mut long = wholes.iter().filter(|w| times.len() * MIN_SHARE >= w.1.len());
+                let mut long =
+                    candidates.iter().filter(|w| times.len() * MAX_LENGTH_RATIO >= w.1.len());
                 let found = long.find_map(|(w, whole)| Some((*w, from(whole, &times)?)));
                 if let Some((whole, from)) = found {
                     slices[*v as usize] = Slice { whole, from: from as u32 };
-                } else if wholes.len() < MAX_WHOLES {
-                    wholes.push((*v, times));
+                } else if candidates.len() < MAX_CANDIDATES {
+                    candidates.push((*v, times));
                 }
             }
         }
@@ -60,7 +66,8 @@ pub(super) fn find(
         |whole: &[i64], part: &[i64]| whole.ends_with(part).then(|| whole.len() - part.len());
     pass(|v| v.last, end_of)?;
     pass(|v| v.first, |whole, part| whole.starts_with(part).then_some(0))?;
-    // The second pass may have found a whole for a whole of the first.
+    // A vector that contains a suffix from the first pass may itself be a prefix found in the
+    // second pass. Point such slices at the outermost vector.
     for v in 0..slices.len() {
         let Slice { whole, from } = slices[v];
         let outer = slices[whole as usize];
@@ -95,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_and_beginnings_are_found() {
+    fn timestamp_vector_prefixes_and_suffixes_are_found() {
         let check = |lists: &[&[i64]], expected: &[(u32, u32)]| {
             let lists: Vec<Vec<i64>> = lists.iter().map(|l| l.to_vec()).collect();
             let found: Vec<(u32, u32)> =
@@ -106,17 +113,17 @@ mod tests {
         check(&[&[1, 2, 3], &[4, 5]], &[(0, 0), (1, 0)]);
         check(&[&[2, 3], &[1, 2, 3], &[1, 2]], &[(1, 1), (1, 0), (1, 0)]);
         check(&[&[1, 3], &[1, 2, 3]], &[(0, 0), (1, 0)]);
-        // The end of a beginning.
+        // A suffix of a prefix.
         check(&[&[2, 3], &[1, 2, 3], &[1, 2, 3, 4]], &[(2, 1), (2, 0), (2, 0)]);
         check(&[&[3, 4, 9], &[1, 4, 9], &[4, 9]], &[(0, 0), (1, 0), (0, 1)]);
-        // Too short a part.
+        // A slice must have at least an eighth of the timestamps.
         check(&[&[1, 2, 3, 4, 5, 6, 7, 8], &[8]], &[(0, 0), (0, 7)]);
         check(&[&[1, 2, 3, 4, 5, 6, 7, 8, 9], &[9]], &[(0, 0), (1, 0)]);
     }
 
     proptest! {
         #[test]
-        fn a_slice_is_what_it_says(
+        fn slices_reproduce_the_original_vectors(
             lists in prop::collection::vec((0i64..6, 1i64..6, 0i64..40), 0..30)
         ) {
             let mut lists: Vec<Vec<i64>> = lists

@@ -1,52 +1,56 @@
-//! What a writer is told before the first series comes.
+//! The parameters of a block writer.
 
 use ulid::Ulid;
 use varve_model::rollup::Resolution;
 use varve_model::{TenantId, TimeRange};
 
-/// What a block is, before anything is in it. The fields mean what they mean
-/// in [`crate::BlockMeta`].
+/// The properties of a block that are known before any series is written. The fields have the same
+/// meaning as in [`crate::BlockMeta`].
 #[derive(Clone, Debug)]
 pub struct BlockSpec {
-    /// The block's identity.
+    /// The block ID.
     pub id: Ulid,
-    /// Whose data it is.
+    /// The tenant that owns the block.
     pub tenant: TenantId,
-    /// Samples lie in this (start, end]; others are refused.
+    /// The time range (start, end]. Samples outside it are rejected.
     pub range: TimeRange,
     /// Lowest series hash that the block may hold.
     pub min_hash: u64,
     /// Highest series hash that the block may hold (inclusive).
     pub max_hash: u64,
-    /// 0 for a block of an ingester, one more than its highest source's else.
+    /// The compaction level: 0 for blocks shipped by an ingester, otherwise one more than the
+    /// highest level among the sources.
     pub level: u32,
-    /// The windows of a rollup.
+    /// The resolution: raw, or the window length of a rollup.
     pub resolution: Resolution,
-    /// The catalog version that it is made from, or the newest one: deletions up to
-    /// there are applied, or are older than the samples.
-    pub seen: u64,
-    /// A later one up to which deletions are applied, if there is one.
-    pub clean: u64,
-    /// The blocks that it is made from, all levels down.
+    /// The catalog version that the block is built from, or the latest version. Deletions up to
+    /// this version have already been applied or predate the samples.
+    pub source_version: u64,
+    /// The catalog version up to which deletions have been applied, if it is later than
+    /// `source_version`. Otherwise 0.
+    pub clean_version: u64,
+    /// The IDs of all blocks that are compacted into this one, directly or indirectly.
     pub sources: Vec<Ulid>,
-    /// With `index`, where its cut stands in the partition's log.
+    /// The Raft term of the cut that produces the block.
     pub term: u64,
-    /// See `term`.
+    /// The Raft log index of the cut that produces the block.
     pub index: u64,
-    /// The ingest partition that cut it.
+    /// The ingest partition that produces the block.
     pub partition: u32,
-    /// Number of the cut within (partition, window), from 0.
+    /// The zero-based sequence number of the cut within its partition and window.
     pub cut: u64,
-    /// The present, in milliseconds since the epoch.
+    /// The current time in milliseconds since the epoch.
     pub created_ms: i64,
 }
 
 impl BlockSpec {
-    /// A raw block of level 0 with all hashes, made from nothing, at (0, 0).
+    /// Creates the spec of a raw level-0 block that covers all series hashes. It has no sources,
+    /// and its other fields are 0.
     pub fn new(id: Ulid, tenant: TenantId, range: TimeRange) -> Self {
         let (min_hash, max_hash) = (0, u64::MAX);
         let (level, resolution, sources) = (0, Resolution::Raw, Vec::new());
-        let (seen, clean, term, index, partition, cut, created_ms) = (0, 0, 0, 0, 0, 0, 0);
+        let (source_version, clean_version, term, index, partition, cut, created_ms) =
+            (0, 0, 0, 0, 0, 0, 0);
         Self {
             id,
             tenant,
@@ -55,8 +59,8 @@ impl BlockSpec {
             max_hash,
             level,
             resolution,
-            seen,
-            clean,
+            source_version,
+            clean_version,
             sources,
             term,
             index,
@@ -67,23 +71,25 @@ impl BlockSpec {
     }
 }
 
-/// Sizes of pages and row groups. The default suits blocks of any size; tests
-/// use small ones to reach the seams.
+/// Page and row group sizes. The defaults suit blocks of any size. Tests use small values to
+/// exercise the boundaries.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
-    /// Most rows of a row group. Dictionaries repeat in each: of 1 M series,
-    /// 123 B each at 5 k rows, 9 at 100 k, 4 at 1 M.
+    /// The maximum number of rows in a row group.
+    ///
+    /// Each row group repeats the dictionaries. With 1 million series, a series takes 123 bytes at
+    /// 5,000 rows per group, 9 bytes at 100,000 and 4 bytes at 1 million.
     pub row_group_rows: usize,
-    /// Rows at which a page ends.
+    /// The maximum number of rows in a page.
     pub page_rows: usize,
-    /// Bytes at which a page ends.
+    /// The page size limit in bytes.
     pub page_bytes: usize,
-    /// Bytes at which a label column's dictionary is full; the values that
-    /// follow in its row group are written plain.
+    /// The size limit of a label column's dictionary in bytes. Once the limit is reached, the
+    /// remaining values in the row group use plain encoding.
     pub dictionary_bytes: usize,
-    /// Series from which on a block has a `labels.parquet`: with fewer, the
-    /// columns of `series.parquet` answer for names and values as fast.
-    pub labels_from: u64,
+    /// The minimum number of series that a block needs in order to get a `labels.parquet` file. For
+    /// smaller blocks, listing label names and values from `series.parquet` is just as fast.
+    pub min_series_for_labels_file: u64,
 }
 
 impl Default for Layout {
@@ -93,7 +99,7 @@ impl Default for Layout {
             page_rows: 8 << 10,
             page_bytes: 128 << 10,
             dictionary_bytes: 64 << 20,
-            labels_from: 1 << 10,
+            min_series_for_labels_file: 1 << 10,
         }
     }
 }

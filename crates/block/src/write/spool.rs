@@ -1,5 +1,5 @@
-//! Temporary files of a writer: what is known of a row when its series is
-//! pushed waits here until the rest is known, so that memory stays bounded.
+//! Temporary files that buffer rows until the block is finished, which keeps the writer's memory
+//! bounded.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use crate::{BlockError, Result};
 
-/// Bytes that are written, or read in order, at a time.
+/// The buffer size in bytes for writes and sequential reads.
 pub(super) const BUFFER: usize = 1 << 18;
 
-/// A file that is appended to, then read back.
+/// A temporary file that is first appended to and then read back.
 pub(super) struct Spool {
     path: PathBuf,
     out: BufWriter<File>,
@@ -24,7 +24,7 @@ impl Spool {
         Ok(Self { path, out: BufWriter::with_capacity(BUFFER, file), len: 0 })
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -35,7 +35,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Ends the file; what follows reads so many bytes at a time.
+    /// Finishes writing and returns a reader with a buffer of `buffer` bytes.
     pub(super) fn read_back(mut self, buffer: usize) -> Result<SpoolReader> {
         self.out.flush().map_err(BlockError::io("write", &self.path))?;
         let file = File::open(&self.path).map_err(BlockError::io("open", &self.path))?;
@@ -48,7 +48,7 @@ impl Spool {
     }
 }
 
-/// Reads a [`Spool`] back; the file is removed when this is dropped.
+/// A reader for a finished [`Spool`]. Dropping it removes the file.
 pub(super) struct SpoolReader {
     path: PathBuf,
     input: BufReader<File>,
@@ -57,7 +57,7 @@ pub(super) struct SpoolReader {
 }
 
 impl SpoolReader {
-    /// Whether everything was read.
+    /// Returns whether the end of the file has been reached.
     pub(super) fn is_done(&self) -> bool {
         self.at >= self.len
     }
@@ -84,7 +84,7 @@ impl SpoolReader {
         Ok(out)
     }
 
-    /// Moves to `offset`; near moves forward stay in the buffer.
+    /// Seeks to `offset`. Short seeks reuse the buffer.
     pub(super) fn seek(&mut self, offset: u64) -> Result<()> {
         let by = offset as i64 - self.at as i64;
         if by != 0 {
@@ -94,7 +94,7 @@ impl SpoolReader {
         Ok(())
     }
 
-    /// Starts again from the front.
+    /// Seeks to the start of the file.
     pub(super) fn rewind(&mut self) -> Result<()> {
         self.input.seek(SeekFrom::Start(0)).map_err(BlockError::io("seek", &self.path))?;
         self.at = 0;
@@ -104,7 +104,7 @@ impl SpoolReader {
 
 impl Drop for SpoolReader {
     fn drop(&mut self) {
-        // What stays behind is a temporary file in a directory of the caller.
+        // Ignore errors. At worst, a temporary file remains in the caller's directory.
         let _ = std::fs::remove_file(&self.path);
     }
 }

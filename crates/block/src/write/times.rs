@@ -1,12 +1,11 @@
-//! Timestamp vectors, shared by content.
+//! Deduplicates timestamp vectors by content.
 //!
-//! The series of one scrape target have equal times, or the end or beginning
-//! of them. A vector with at least [`MIN_USERS`] users goes to
-//! `timestamps.parquet` once; others go inline into the rows that use them.
-//! Only hashes stay in memory.
+//! The series of one scrape target have the same timestamps, or a prefix or suffix of them. A
+//! vector used by at least [`MIN_ROWS_TO_SHARE`] rows is stored once in `timestamps.parquet`. Other
+//! vectors are stored inline in their rows. Only hashes of the vectors stay in memory.
 //!
-//! What is copied from other blocks is known again by its coded bytes, so that
-//! each vector is decoded once, however many rows have it.
+//! Vectors copied from other blocks are recognized by their encoded bytes, so each is decoded only
+//! once.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -23,45 +22,47 @@ use super::spool::{Spool, SpoolReader};
 use crate::schema::{self, INLINE};
 use crate::{EncodedChunk, FileMeta, Result, chunk};
 
-/// Rows that must share a vector for it to be stored apart.
-const MIN_USERS: u32 = 4;
-/// Rows and coded bytes after which a batch is written.
+/// The minimum number of rows that must use a vector for it to be shared.
+const MIN_ROWS_TO_SHARE: u32 = 4;
+/// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 1024;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// Bytes read at a time where vectors are read out of order.
+/// The read buffer size in bytes for random access to vectors.
 const SEEK_BYTES: usize = 8 << 10;
 
-/// One distinct vector.
+/// One distinct timestamp vector.
 pub(super) struct Vector {
-    /// Where its coded bytes lie in the spool.
+    /// The offset of the encoded vector in the spool.
     pub(super) offset: u64,
     pub(super) len: u32,
     pub(super) count: u32,
-    /// Rows that have these times.
+    /// The number of rows that use the vector.
     pub(super) users: u32,
     pub(super) first: i64,
     pub(super) last: i64,
 }
 
-/// Collects the vectors of a block.
+/// A spool that collects the distinct vectors of a block.
 pub(super) struct TimesSpool {
     spool: Spool,
     vectors: Vec<Vector>,
     ids: HashMap<(u128, u32), u32>,
-    /// The same by the hash of coded times, and which of them are meant.
+    /// Vector numbers of copied chunks, keyed by the hash of their encoded timestamps, first
+    /// timestamp and count.
     copied: HashMap<u128, u32>,
     raw: Vec<u8>,
-    coded: Vec<u8>,
+    encoded: Vec<u8>,
 }
 
-/// The vectors, once all users are known.
+/// The vectors of a block after all rows have been added.
 pub(super) struct Times {
     spool: SpoolReader,
     vectors: Vec<Vector>,
-    /// The vector whose times each has.
+    /// The location of each vector's timestamps: either the vector itself, or an offset in a longer
+    /// vector.
     slices: Vec<Slice>,
-    /// Row of each vector in `timestamps.parquet`, or [`INLINE`].
+    /// The row of each vector in `timestamps.parquet`, or [`INLINE`].
     ids: Vec<i32>,
     inline: Vec<u8>,
 }
@@ -70,12 +71,11 @@ impl TimesSpool {
     pub(super) fn create(dir: &Path, spool: &str) -> Result<Self> {
         let spool = Spool::create(dir, spool)?;
         let (vectors, ids, copied) = (Vec::new(), HashMap::new(), HashMap::new());
-        Ok(Self { spool, vectors, ids, copied, raw: Vec::new(), coded: Vec::new() })
+        Ok(Self { spool, vectors, ids, copied, raw: Vec::new(), encoded: Vec::new() })
     }
 
-    /// The number of the vector with the times of a chunk, of which there is one
-    /// more user now.
-    pub(super) fn add_coded(&mut self, chunk: &EncodedChunk) -> Result<u32> {
+    /// Registers one use of an encoded chunk's timestamps and returns their vector number.
+    pub(super) fn add_encoded(&mut self, chunk: &EncodedChunk) -> Result<u32> {
         self.raw.clear();
         self.raw.extend_from_slice(&chunk.times);
         self.raw.extend_from_slice(&chunk.min_time.to_le_bytes());
@@ -92,8 +92,7 @@ impl TimesSpool {
         Ok(id)
     }
 
-    /// The number of the vector with these times, of which there is one more
-    /// user now.
+    /// Registers one use of the given timestamps and returns their vector number.
     pub(super) fn add(&mut self, times: &[i64]) -> Result<u32> {
         self.raw.resize(size_of_val(times), 0);
         for (bytes, time) in self.raw.as_chunks_mut().0.iter_mut().zip(times) {
@@ -105,25 +104,25 @@ impl TimesSpool {
             self.vectors[id as usize].users += 1;
             return Ok(id);
         }
-        self.coded.clear();
-        chunk::encode_times(times, &mut self.coded);
+        self.encoded.clear();
+        chunk::encode_times(times, &mut self.encoded);
         let id = self.vectors.len() as u32;
         let (first, last) = times.first().zip(times.last()).map_or((0, 0), |(f, l)| (*f, *l));
-        let (offset, len) = (self.spool.len(), self.coded.len() as u32);
-        self.spool.write(&self.coded)?;
+        let (offset, len) = (self.spool.len(), self.encoded.len() as u32);
+        self.spool.write(&self.encoded)?;
         self.vectors.push(Vector { offset, len, count, users: 1, first, last });
         self.ids.insert(key, id);
         Ok(id)
     }
 
-    /// Ends the collection and numbers the shared vectors.
+    /// Decides which vectors are shared and assigns their IDs.
     pub(super) fn finish(self) -> Result<Times> {
         let vectors = self.vectors;
         let mut spool = self.spool.read_back(SEEK_BYTES)?;
-        let mut coded = self.coded;
+        let mut encoded = self.encoded;
         let slices = slices::find(&vectors, |v, times| {
-            read(&mut spool, &vectors[v as usize], &mut coded)?;
-            Ok(chunk::decode_times(&coded, times)?)
+            read(&mut spool, &vectors[v as usize], &mut encoded)?;
+            Ok(chunk::decode_times(&encoded, times)?)
         })?;
         spool.rewind()?;
         let mut users = vec![0u32; vectors.len()];
@@ -132,7 +131,7 @@ impl TimesSpool {
         }
         let mut next = 0;
         let number = |users: &u32| {
-            if *users < MIN_USERS {
+            if *users < MIN_ROWS_TO_SHARE {
                 return INLINE;
             }
             next += 1;
@@ -148,16 +147,16 @@ fn read(spool: &mut SpoolReader, vector: &Vector, out: &mut Vec<u8>) -> Result<(
     spool.bytes(out, vector.len as usize)
 }
 
-/// Where the times of a row are.
+/// A row's reference to its timestamps.
 pub(super) struct TimesRef {
-    /// Row of `timestamps.parquet`, or [`INLINE`].
+    /// The row in `timestamps.parquet`, or [`INLINE`].
     pub(super) id: i32,
-    /// The first of its times that the row uses.
+    /// The index of the row's first timestamp in the shared vector.
     pub(super) first: i32,
 }
 
 impl Times {
-    /// Writes the file `name`, `None` when no vector is shared.
+    /// Writes the shared vectors to the file `name`. Returns `None` if there are none.
     pub(super) fn write(
         &mut self,
         dir: &Path,
@@ -174,10 +173,10 @@ impl Times {
         let mut batch: Vec<(usize, Vec<u8>)> = Vec::new();
         let mut bytes = 0;
         for i in shared {
-            let mut coded = Vec::new();
-            self.read(i, &mut coded)?;
-            bytes += coded.len();
-            batch.push((i, coded));
+            let mut encoded = Vec::new();
+            self.read(i, &mut encoded)?;
+            bytes += encoded.len();
+            batch.push((i, encoded));
             if batch.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {
                 self.write_batch(&mut file, &mut batch)?;
                 bytes = 0;
@@ -198,27 +197,30 @@ impl Times {
         file.write(vec![ids, counts, times])
     }
 
-    /// How a row refers to vector `i`; the coded times are in `inline` when
-    /// they are not in `timestamps.parquet`.
+    /// Returns the reference to vector `i`. If the vector is not shared, its encoded timestamps are
+    /// stored in `inline`.
     pub(super) fn resolve(&mut self, i: u32, inline: &mut Vec<u8>) -> Result<TimesRef> {
         inline.clear();
-        if let Some(place) = self.shared(i) {
-            return Ok(place);
+        if let Some(times_ref) = self.shared(i) {
+            return Ok(times_ref);
         }
         self.read(i as usize, inline)?;
         Ok(TimesRef { id: INLINE, first: 0 })
     }
 
-    /// How a row refers to vector `i`, if that is in `timestamps.parquet`.
+    /// Returns the reference to vector `i` if it is shared.
     pub(super) fn shared(&self, i: u32) -> Option<TimesRef> {
         let Slice { whole, from } = self.slices[i as usize];
         let id = self.ids[whole as usize];
         (id != INLINE).then_some(TimesRef { id, first: from as i32 })
     }
 
-    /// Appends where vector `i` is: the row of a shared one from 1 on, how many
-    /// integers, the first of them; or 0, how many, and the coded integers.
-    pub(super) fn refer(&mut self, i: u32, out: &mut Vec<u8>) -> Result<()> {
+    /// Appends an encoded reference to vector `i` to `out`.
+    ///
+    /// A reference to a shared vector is three varints: its row number plus 1, the element count
+    /// and the start index. A reference to an inline vector is the varint 0 and the element count,
+    /// followed by the encoded integers.
+    pub(super) fn encode_ref(&mut self, i: u32, out: &mut Vec<u8>) -> Result<()> {
         let mut inline = std::mem::take(&mut self.inline);
         let TimesRef { id, first } = self.resolve(i, &mut inline)?;
         put_varint(out, (i64::from(id) + 1) as u64);

@@ -1,6 +1,6 @@
-//! The label names and values of a block, each once, with their use counts.
+//! The distinct label names and values of a block, with their series counts.
 //!
-//! This is the part of a writer's memory that grows with the data: it becomes
+//! This vocabulary is the part of a writer's memory that grows with the data. It is written out as
 //! the dictionaries of `series.parquet` and the rows of `labels.parquet`.
 
 use std::cmp::Reverse;
@@ -18,35 +18,35 @@ use crate::digests::{DIGESTED_LABELS, digest};
 use crate::schema::{self, LABEL_PREFIX, MAX_LABEL_COLUMNS};
 use crate::{Digests, FileMeta, Result, SORT_LABELS};
 
-/// Rows and bytes of values after which a batch is written.
+/// The row count and byte size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// Series that must have a label for it to get a column.
-const MIN_USERS: u64 = 32;
+/// The minimum number of series that must have a label for the label to get its own column.
+const MIN_SERIES_PER_COLUMN: u64 = 32;
 
 /// One label name and its values.
 pub(super) struct Name {
     pub(super) name: Arc<str>,
-    /// Series that have this label.
+    /// The number of series that have this label.
     pub(super) series: u64,
-    /// In order of first use, with the number of series that have it.
+    /// The values in order of first use, each with its number of series.
     pub(super) values: Vec<(Arc<str>, u64)>,
     ids: HashMap<Arc<str>, u32>,
 }
 
-/// All label names and values that were pushed.
+/// All label names and values added so far.
 #[derive(Default)]
 pub(super) struct Vocabulary {
     pub(super) names: Vec<Name>,
     ids: HashMap<Arc<str>, u32>,
-    /// The digest of the series.
+    /// The running digest of all label sets.
     series: u64,
 }
 
 impl Vocabulary {
-    /// Counts the labels of one series, whose hash is `hash`; appends
-    /// (name, value) ids to `out`.
+    /// Records the labels of one series with label hash `hash`, and appends their (name, value) IDs
+    /// to `out`.
     pub(super) fn add(&mut self, labels: &Labels, hash: u64, out: &mut Vec<(u32, u32)>) {
         self.series = self.series.wrapping_add(hash);
         for (name, value) in labels {
@@ -78,19 +78,25 @@ impl Vocabulary {
         }
     }
 
-    /// The names that get a column of their own: the most common ones, but of
-    /// names that differ only in case the most common one alone (readers fold
-    /// the case of column names), and none with odd characters. A rare name
-    /// would cost more in the footer than it saves; the sort labels, by which
-    /// pages are pruned, are never too rare.
+    /// Returns the IDs of the label names that get their own column, sorted by name.
+    ///
+    /// The most common names are chosen, with these exceptions:
+    ///
+    /// * If names differ only in case, only the most common one qualifies, because some Parquet
+    ///   readers ignore case.
+    /// * Names with unusual characters are excluded.
+    /// * Rare names are excluded, because a column would cost more in the footer than it saves. The
+    ///   labels in `SORT_LABELS` qualify even if they are rare, because they are used for pruning.
     pub(super) fn columns(&self) -> Vec<u32> {
         let key = |i: &u32| &self.names[*i as usize];
         let mut folded = std::collections::HashSet::new();
         let mut columns: Vec<u32> = self
-            .by_use()
+            .ids_by_frequency()
             .into_iter()
             .filter(|i| is_column_name(&key(i).name))
-            .filter(|i| key(i).series >= MIN_USERS || SORT_LABELS.contains(&&*key(i).name))
+            .filter(|i| {
+                key(i).series >= MIN_SERIES_PER_COLUMN || SORT_LABELS.contains(&&*key(i).name)
+            })
             .filter(|i| folded.insert(key(i).name.to_lowercase()))
             .take(MAX_LABEL_COLUMNS)
             .collect();
@@ -98,8 +104,8 @@ impl Vocabulary {
         columns
     }
 
-    /// All names, those first that most series have.
-    fn by_use(&self) -> Vec<u32> {
+    /// Returns all name IDs, most common first.
+    fn ids_by_frequency(&self) -> Vec<u32> {
         let mut order: Vec<u32> = (0..self.names.len() as u32).collect();
         order.sort_by_key(|i| {
             let name = &self.names[*i as usize];
@@ -108,9 +114,9 @@ impl Vocabulary {
         order
     }
 
-    /// By which blocks that are alike are known.
+    /// Computes the block's digests.
     pub(super) fn digests(&self) -> Digests {
-        let labels = self.by_use().into_iter().take(DIGESTED_LABELS);
+        let labels = self.ids_by_frequency().into_iter().take(DIGESTED_LABELS);
         let values = labels.map(|i| {
             let Name { name, values, .. } = &self.names[i as usize];
             (name.to_string(), digest(values.iter().map(|(value, _)| &**value)))
@@ -158,7 +164,7 @@ fn write_batch(file: &mut FileWriter, batch: &mut Vec<(&str, &str, i64)>) -> Res
     file.write(vec![names, values, series])
 }
 
-/// Whether a label name can be part of a column name that every reader takes.
+/// Returns whether a label name gives a column name that all Parquet readers accept.
 fn is_column_name(name: &str) -> bool {
     name.len() + LABEL_PREFIX.len() <= 128
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-/:".contains(&b))

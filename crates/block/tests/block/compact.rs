@@ -1,5 +1,5 @@
-//! Compaction: whatever is compacted with whatever, in any order, what all
-//! blocks say together stays the same.
+//! Compaction tests. Compacting blocks in any grouping and order must preserve their combined
+//! contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,18 +21,18 @@ use varve_model::{
 use crate::common::{Input, SMALL, floats, histogram, labels, run};
 
 const RANGE: TimeRange = TimeRange { start: 0, end: 4 * WINDOW_MS };
-/// Moments at which samples are, eight a window.
+/// The number of possible sample timestamps, eight per window.
 const SLOTS: i64 = 32;
 
-/// The folder of a test, and the blocks in it.
-pub(crate) struct Bench {
+/// A temporary directory in which a test writes and compacts blocks.
+pub(crate) struct Fixture {
     dir: tempfile::TempDir,
-    made: u128,
+    last_id: u128,
 }
 
-impl Bench {
+impl Fixture {
     pub(crate) fn new() -> Self {
-        Self { dir: tempfile::tempdir().expect("dir"), made: 0 }
+        Self { dir: tempfile::tempdir().expect("dir"), last_id: 0 }
     }
 
     fn write(&mut self, inputs: Vec<Input>, layout: Layout) -> FinishedBlock {
@@ -45,8 +45,8 @@ impl Bench {
         mut inputs: Vec<Input>,
         layout: Layout,
     ) -> FinishedBlock {
-        self.made += 1;
-        let id = Ulid::from_parts(1, self.made);
+        self.last_id += 1;
+        let id = Ulid::from_parts(1, self.last_id);
         let dir = self.dir.path().join(id.to_string());
         std::fs::create_dir(&dir).expect("create");
         let spec = BlockSpec::new(id, TenantId::anonymous(), range);
@@ -56,7 +56,7 @@ impl Bench {
             writer.push(&i.labels, i.floats, i.histograms, &i.exemplars).expect("push");
         }
         let help = |n: u128| Metadata { help: format!("text {n}").into(), ..Metadata::default() };
-        writer.metadata("up", &help(self.made));
+        writer.metadata("up", &help(self.last_id));
         writer.metadata("up", &help(0));
         writer.finish().expect("finish")
     }
@@ -80,7 +80,7 @@ impl Bench {
         self.divide(resolution, blocks, (max_bytes, &[]), layout)
     }
 
-    /// Compacts blocks into others for each period.
+    /// Compacts blocks into separate outputs for each period.
     pub(crate) fn divide(
         &mut self,
         resolution: Resolution,
@@ -113,29 +113,29 @@ impl Bench {
         let spec = CompactSpec {
             tenant: TenantId::anonymous(),
             targets,
-            clean: 0,
+            clean_version: 0,
             max_bytes,
             created_ms: 7,
             layout,
             filter: Default::default(),
         };
         let new_id = || {
-            self.made += 1;
-            Ulid::from_parts(2, self.made)
+            self.last_id += 1;
+            Ulid::from_parts(2, self.last_id)
         };
         run(compact(readers, &spec, self.dir.path(), new_id))
     }
 }
 
-fn folder(block: &FinishedBlock) -> &Path {
-    block.files[0].1.parent().expect("files have a folder")
+fn block_dir(block: &FinishedBlock) -> &Path {
+    block.files[0].1.parent().expect("block files have a parent directory")
 }
 
 pub(crate) fn reader(block: &FinishedBlock) -> BlockReader {
-    BlockReader::new(block.entry.clone(), Arc::new(LocalFiles::new(folder(block))))
+    BlockReader::new(block.entry.clone(), Arc::new(LocalFiles::new(block_dir(block))))
 }
 
-/// All that blocks say, read together.
+/// The combined contents of a set of blocks.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Content {
     pub(crate) samples: BTreeMap<Labels, (FloatSamples, HistogramSamples)>,
@@ -144,29 +144,29 @@ pub(crate) struct Content {
 }
 
 pub(crate) fn read(blocks: &[FinishedBlock]) -> Content {
-    read_without(blocks, &[])
+    read_with_deletions(blocks, &[])
 }
 
-/// The same without what is deleted.
-pub(crate) fn read_without(blocks: &[FinishedBlock], deletions: &[Deletion]) -> Content {
+/// Reads the combined contents with `deletions` applied.
+pub(crate) fn read_with_deletions(blocks: &[FinishedBlock], deletions: &[Deletion]) -> Content {
     let mut content = Content::default();
     let mut chunks: BTreeMap<Labels, Vec<EncodedChunk>> = BTreeMap::new();
     for block in blocks {
-        run(verify(&block.meta, &LocalFiles::new(folder(block)))).expect("whole");
-        let reader = reader(block).without(deletions);
+        run(verify(&block.meta, &LocalFiles::new(block_dir(block)))).expect("whole");
+        let reader = reader(block).with_deletions(deletions);
         let batches = run(reader.select(Vec::new(), TimeRange::ALL).try_collect::<Vec<_>>());
         for series in batches.expect("select").into_iter().flatten() {
             chunks.entry(series.labels).or_default().extend(series.chunks);
         }
-        let found = run(reader.exemplars(vec![Vec::new()], TimeRange::ALL)).expect("exemplars");
-        for series in found {
+        let actual = run(reader.exemplars(vec![Vec::new()], TimeRange::ALL)).expect("exemplars");
+        for series in actual {
             content.exemplars.entry(series.labels).or_default().extend(series.exemplars);
         }
         content.metadata.extend(run(reader.metadata()).expect("metadata"));
     }
     for (labels, chunks) in chunks {
         let (floats, mut histograms) = merge_chunks(&chunks, TimeRange::ALL).expect("merge");
-        // But for gauges, hints are found out by comparing.
+        // Counter reset hints are derived, so compare only gauge hints.
         for h in histograms.values.iter_mut().filter(|h| h.reset_hint != ResetHint::Gauge) {
             Arc::make_mut(h).reset_hint = ResetHint::Unknown;
         }
@@ -179,7 +179,8 @@ pub(crate) fn read_without(blocks: &[FinishedBlock], deletions: &[Deletion]) -> 
     content
 }
 
-/// A sample's value: floats of all kinds, and histograms whose layout changes.
+/// Appends a sample chosen by `value`: a special or regular float, or a histogram with a varying
+/// layout.
 pub(crate) fn push(series: &mut Input, time: i64, value: u8, start: i64) {
     const FLOATS: [f64; 6] = [1.0, 2.5, -0.0, 0.0, f64::NAN, f64::INFINITY];
     let float = |v| Err::<Arc<Histogram>, f64>(v);
@@ -210,7 +211,7 @@ pub(crate) fn push(series: &mut Input, time: i64, value: u8, start: i64) {
 }
 
 prop_compose! {
-    /// A series of one of a few targets, scraped steadily or now and then.
+    /// Generates a series from one of a few targets, scraped regularly or intermittently.
     pub(crate) fn any_series()(
         name in 0u8..8,
         steady in any::<bool>(),
@@ -224,11 +225,11 @@ prop_compose! {
         ]);
         let mut series = Input { labels, ..Input::default() };
         for slot in from..SLOTS.min(from + len) {
-            let (value, there, start) = samples[slot as usize];
+            let (value, present, start) = samples[slot as usize];
             let time = (slot + 1) * WINDOW_MS / 8 - i64::from(name % 2);
             if steady {
                 push(&mut series, time, name % 4, 0);
-            } else if there {
+            } else if present {
                 push(&mut series, time, value, if start { time - 5 } else { 0 });
             }
         }
@@ -248,19 +249,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn no_order_of_compacting_changes_what_blocks_say(
+    fn compaction_order_does_not_change_contents(
         blocks in proptest::collection::vec(proptest::collection::vec(any_series(), 0..16), 1..7),
         steps in proptest::collection::vec((0usize..8, 1usize..5, any::<bool>()), 1..5),
         small in any::<bool>(),
     ) {
         let layout = if small { SMALL } else { Layout::default() };
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut blocks: Vec<FinishedBlock> = blocks.into_iter().map(|series| {
             let mut unique: BTreeMap<Labels, Input> =
                 series.into_iter().map(|i| (i.labels.clone(), i)).collect();
             let always = labels(&[("__name__", "always")]);
             unique.insert(always.clone(), floats(always, &[1], |_| 1.0));
-            bench.write(unique.into_values().collect(), layout)
+            fixture.write(unique.into_values().collect(), layout)
         }).collect();
         let first: BTreeSet<Ulid> = blocks.iter().map(|b| b.entry.id).collect();
         let expected = read(&blocks);
@@ -270,32 +271,32 @@ proptest! {
             let sources: Vec<FinishedBlock> = blocks.drain(..count.min(blocks.len())).collect();
             let bytes: u64 = sources.iter().map(|b| b.entry.size()).sum();
             let max_bytes = if split { bytes / 3 } else { u64::MAX };
-            let made = bench.compact(&sources, max_bytes, layout).expect("compact");
-            let most = if split { 4 } else { 1 };
-            prop_assert!(made.len() <= most);
-            for block in &made {
+            let outputs = fixture.compact(&sources, max_bytes, layout).expect("compact");
+            let max_outputs = if split { 4 } else { 1 };
+            prop_assert!(outputs.len() <= max_outputs);
+            for block in &outputs {
                 let highest = sources.iter().map(|s| s.entry.level).max();
                 prop_assert_eq!(Some(block.entry.level), highest.map(|level| level + 1));
-                let named: BTreeSet<Ulid> = block.entry.sources.iter().copied().collect();
+                let source_ids: BTreeSet<Ulid> = block.entry.sources.iter().copied().collect();
                 for source in &sources {
-                    prop_assert!(named.contains(&source.entry.id));
-                    prop_assert!(source.entry.sources.iter().all(|s| named.contains(s)));
+                    prop_assert!(source_ids.contains(&source.entry.id));
+                    prop_assert!(source.entry.sources.iter().all(|s| source_ids.contains(s)));
                 }
             }
-            blocks.extend(made);
-            let found = read(&blocks);
-            prop_assert_eq!(&found, &expected);
+            blocks.extend(outputs);
+            let actual = read(&blocks);
+            prop_assert_eq!(&actual, &expected);
         }
         if let [all] = blocks.as_slice() {
             let lens = expected.samples.values().map(|(f, h)| (f.len() + h.len()) as u64);
             prop_assert_eq!(all.meta.counts.samples, lens.sum::<u64>());
-            let named: BTreeSet<Ulid> = all.entry.sources.iter().copied().collect();
-            prop_assert!(named.is_superset(&first));
+            let source_ids: BTreeSet<Ulid> = all.entry.sources.iter().copied().collect();
+            prop_assert!(source_ids.is_superset(&first));
         }
     }
 }
 
-/// Series of two targets that are scraped in some windows.
+/// Builds series from two targets that are scraped throughout `windows`.
 fn scraped(series: usize, windows: std::ops::Range<i64>, noise: u64) -> Vec<Input> {
     let one = |n: usize| {
         let labels = labels(&[("__name__", "m"), ("instance", &n.to_string())]);
@@ -312,71 +313,73 @@ fn scraped(series: usize, windows: std::ops::Range<i64>, noise: u64) -> Vec<Inpu
 }
 
 #[test]
-fn a_compacted_block_is_smaller_than_its_sources() {
-    let mut bench = Bench::new();
+fn compacted_block_is_smaller_than_its_sources() {
+    let mut fixture = Fixture::new();
     let blocks: Vec<FinishedBlock> =
-        (0..4).map(|w| bench.write(scraped(50, w..w + 1, 100), Layout::default())).collect();
-    let made = bench.compact(&blocks, u64::MAX, Layout::default()).expect("compact");
-    let [made] = made.as_slice() else { panic!("{} blocks", made.len()) };
+        (0..4).map(|w| fixture.write(scraped(50, w..w + 1, 100), Layout::default())).collect();
+    let outputs = fixture.compact(&blocks, u64::MAX, Layout::default()).expect("compact");
+    let [outputs] = outputs.as_slice() else { panic!("{} blocks", outputs.len()) };
     let size = |b: &FinishedBlock, file: &str| b.entry.files[file].size;
     let before = |file: &str| blocks.iter().map(|b| size(b, file)).sum::<u64>();
-    assert!(made.entry.size() < before("samples.parquet") + before("timestamps.parquet"));
-    // Each vector of times is there once.
-    assert!(size(made, "timestamps.parquet") < before("timestamps.parquet"));
-    assert_eq!(made.meta.counts.chunks, 200);
-    assert_eq!(read(std::slice::from_ref(made)), read(&blocks));
+    assert!(outputs.entry.size() < before("samples.parquet") + before("timestamps.parquet"));
+    // Each timestamp vector is stored once.
+    assert!(size(outputs, "timestamps.parquet") < before("timestamps.parquet"));
+    assert_eq!(outputs.meta.counts.chunks, 200);
+    assert_eq!(read(std::slice::from_ref(outputs)), read(&blocks));
 }
 
 #[test]
-fn an_error_names_the_source_that_cannot_be_read() {
-    let mut bench = Bench::new();
+fn compaction_error_identifies_the_unreadable_source_block() {
+    let mut fixture = Fixture::new();
     let blocks: Vec<FinishedBlock> =
-        (0..3).map(|w| bench.write(scraped(9, w..w + 1, 100), SMALL)).collect();
-    let bad = folder(&blocks[1]).join("samples.parquet");
-    let whole = std::fs::read(&bad).expect("read");
+        (0..3).map(|w| fixture.write(scraped(9, w..w + 1, 100), SMALL)).collect();
+    let bad = block_dir(&blocks[1]).join("samples.parquet");
+    let intact = std::fs::read(&bad).expect("read");
     let mut check = |kind: ErrorKind| {
-        let error = bench.compact(&blocks, u64::MAX, SMALL).expect_err("a source is damaged");
+        let error = fixture
+            .compact(&blocks, u64::MAX, SMALL)
+            .expect_err("compaction must fail on an unreadable source");
         assert_eq!(error.kind(), kind, "{error}");
         assert!(matches!(error, CompactError::Source { block, .. } if block == blocks[1].entry.id));
     };
-    let mut damaged = whole.clone();
-    damaged[whole.len() / 3] ^= 1;
+    let mut damaged = intact.clone();
+    damaged[intact.len() / 3] ^= 1;
     std::fs::write(&bad, damaged).expect("write");
     check(ErrorKind::Corrupt);
     std::fs::remove_file(&bad).expect("remove");
     check(ErrorKind::NotFound);
     let others = [blocks[0].clone(), blocks[2].clone()];
-    assert_eq!(bench.compact(&others, u64::MAX, SMALL).expect("compact").len(), 1);
+    assert_eq!(fixture.compact(&others, u64::MAX, SMALL).expect("compact").len(), 1);
 
-    std::fs::write(&bad, whole).expect("write");
-    std::fs::remove_dir_all(folder(&blocks[1])).expect("remove");
-    let gone = Bench::new();
+    std::fs::write(&bad, intact).expect("write");
+    std::fs::remove_dir_all(block_dir(&blocks[1])).expect("remove");
+    let gone = Fixture::new();
     let path = gone.dir.path().to_owned();
     drop(gone);
     let spec = CompactSpec {
         tenant: TenantId::anonymous(),
         targets: vec![CompactTarget::default()],
-        clean: 0,
+        clean_version: 0,
         max_bytes: 1,
         created_ms: 0,
         layout: SMALL,
         filter: Default::default(),
     };
-    let error =
-        run(compact(&[reader(&blocks[0])], &spec, &path, Ulid::nil)).expect_err("no folder");
+    let error = run(compact(&[reader(&blocks[0])], &spec, &path, Ulid::nil))
+        .expect_err("compaction must fail without an output directory");
     assert!(matches!(error, CompactError::Output(_)), "{error}");
 }
 
 #[test]
-fn memory_does_not_grow_with_the_sources() {
+fn compaction_memory_does_not_grow_with_source_size() {
     let layout = Layout { row_group_rows: 256, ..Layout::default() };
     let peak = |series: usize| {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let blocks: Vec<FinishedBlock> =
-            (0..4).map(|w| bench.write(scraped(series, w..w + 1, 1 << 52), layout)).collect();
+            (0..4).map(|w| fixture.write(scraped(series, w..w + 1, 1 << 52), layout)).collect();
         let bytes: u64 = blocks.iter().map(|b| b.entry.size()).sum();
         let measured = allocation_counter::measure(|| {
-            bench.compact(&blocks, u64::MAX, layout).expect("compact");
+            fixture.compact(&blocks, u64::MAX, layout).expect("compact");
         });
         (bytes, measured.bytes_max)
     };

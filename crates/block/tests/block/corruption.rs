@@ -1,6 +1,6 @@
-//! Damaged files give errors or the right answer: never a panic, never
-//! another answer. Files that lie on purpose, with checksums that fit, give
-//! errors or some answer.
+//! Tests for reading corrupt blocks. A damaged file must yield either an error or the correct
+//! result. A damaged file whose checksums were recomputed (*forged*) may yield any result. No file
+//! may cause a panic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,10 +22,10 @@ use varve_model::{
 };
 
 use crate::common;
-use crate::common::{Input, SMALL, answer, floats, histogram, labels, run, write_as};
+use crate::common::{Input, SMALL, floats, histogram, labels, query, run, write_as};
 use crate::rollups::ALL;
 
-/// The files of a block in memory.
+/// The files of a block, held in memory.
 struct MemFiles(BTreeMap<String, Vec<u8>>);
 
 #[async_trait]
@@ -38,13 +38,13 @@ impl BlockFiles for MemFiles {
     }
 }
 
-/// Everything that a reader can say about a block.
+/// The results of every kind of read on a block.
 #[derive(Debug, PartialEq)]
-struct Answers {
+struct ReadValues {
     samples: Vec<Series>,
-    some: Vec<Series>,
-    /// Asked last: through what is kept of the block.
-    again: Vec<Series>,
+    filtered: Vec<Series>,
+    /// The result of the last select, which uses the reader's cached tables.
+    cached: Vec<Series>,
     series: Vec<Labels>,
     usage: Vec<(Labels, Estimate)>,
     names: Vec<String>,
@@ -53,22 +53,22 @@ struct Answers {
     metadata: Vec<(String, Metadata)>,
 }
 
-type Asked<T> = varve_block::Result<T>;
+type ReadResult<T> = varve_block::Result<T>;
 
-/// All answers, each with its own error.
-struct Results {
-    samples: Asked<Vec<Series>>,
-    some: Asked<Vec<Series>>,
-    again: Asked<Vec<Series>>,
-    series: Asked<Vec<Labels>>,
-    usage: Asked<Vec<(Labels, Estimate)>>,
-    names: Asked<Vec<String>>,
-    values: Asked<Vec<String>>,
-    exemplars: Asked<Vec<SeriesExemplars>>,
-    metadata: Asked<Vec<(String, Metadata)>>,
+/// The outcome of each read, which may fail independently.
+struct ReadResults {
+    samples: ReadResult<Vec<Series>>,
+    filtered: ReadResult<Vec<Series>>,
+    cached: ReadResult<Vec<Series>>,
+    series: ReadResult<Vec<Labels>>,
+    usage: ReadResult<Vec<(Labels, Estimate)>>,
+    names: ReadResult<Vec<String>>,
+    values: ReadResult<Vec<String>>,
+    exemplars: ReadResult<Vec<SeriesExemplars>>,
+    metadata: ReadResult<Vec<(String, Metadata)>>,
 }
 
-fn ask(entry: &BlockEntry, files: &BTreeMap<String, Vec<u8>>) -> Results {
+fn read_all(entry: &BlockEntry, files: &BTreeMap<String, Vec<u8>>) -> ReadResults {
     let reader = BlockReader::new(entry.clone(), Arc::new(MemFiles(files.clone())));
     let one = [Matcher::equal("__name__", "m1"), Matcher::equal("Case", "x")];
     let late = TimeRange::new(WINDOW_MS, 2 * WINDOW_MS);
@@ -76,10 +76,10 @@ fn ask(entry: &BlockEntry, files: &BTreeMap<String, Vec<u8>>) -> Results {
     let (mut names, mut values) = (PageBuilder::default(), PageBuilder::default());
     let named = run(reader.label_names(Vec::new(), &mut names));
     let valued = run(reader.label_values("case", Vec::new(), &mut values));
-    Results {
-        samples: answer(&reader, &[], TimeRange::ALL),
-        some: answer(&reader, &one, late),
-        again: answer(&reader, &[], TimeRange::ALL),
+    ReadResults {
+        samples: query(&reader, &[], TimeRange::ALL),
+        filtered: query(&reader, &one, late),
+        cached: query(&reader, &[], TimeRange::ALL),
         series: series.map(|batches| batches.into_iter().flatten().collect()),
         usage: run(reader.usage(Vec::new(), late.into()).try_concat()),
         names: named.map(|()| names.into_page().values),
@@ -89,12 +89,12 @@ fn ask(entry: &BlockEntry, files: &BTreeMap<String, Vec<u8>>) -> Results {
     }
 }
 
-impl Results {
-    fn whole(self) -> varve_block::Result<Answers> {
-        Ok(Answers {
+impl ReadResults {
+    fn into_values(self) -> varve_block::Result<ReadValues> {
+        Ok(ReadValues {
             samples: self.samples?,
-            some: self.some?,
-            again: self.again?,
+            filtered: self.filtered?,
+            cached: self.cached?,
             series: self.series?,
             usage: self.usage?,
             names: self.names?,
@@ -104,22 +104,22 @@ impl Results {
         })
     }
 
-    /// Every answer that is not an error is the right one.
-    fn check(self, right: &Answers) {
-        fn same<T: PartialEq + std::fmt::Debug>(found: Asked<T>, right: &T) {
-            if let Ok(found) = found {
-                assert_eq!(&found, right);
+    /// Checks that every successful read returned the expected result.
+    fn check(self, expected: &ReadValues) {
+        fn same<T: PartialEq + std::fmt::Debug>(actual: ReadResult<T>, expected: &T) {
+            if let Ok(actual) = actual {
+                assert_eq!(&actual, expected);
             }
         }
-        same(self.samples, &right.samples);
-        same(self.some, &right.some);
-        same(self.again, &right.again);
-        same(self.series, &right.series);
-        same(self.usage, &right.usage);
-        same(self.names, &right.names);
-        same(self.values, &right.values);
-        same(self.exemplars, &right.exemplars);
-        same(self.metadata, &right.metadata);
+        same(self.samples, &expected.samples);
+        same(self.filtered, &expected.filtered);
+        same(self.cached, &expected.cached);
+        same(self.series, &expected.series);
+        same(self.usage, &expected.usage);
+        same(self.names, &expected.names);
+        same(self.values, &expected.values);
+        same(self.exemplars, &expected.exemplars);
+        same(self.metadata, &expected.metadata);
     }
 }
 
@@ -148,13 +148,14 @@ fn block(layout: Layout) -> (FinishedBlock, BTreeMap<String, Vec<u8>>) {
     (block, files)
 }
 
-/// A block, its files and the right answers, made once.
-fn sample() -> &'static (FinishedBlock, BTreeMap<String, Vec<u8>>, Answers) {
-    static SAMPLE: std::sync::LazyLock<(FinishedBlock, BTreeMap<String, Vec<u8>>, Answers)> =
+/// Returns a shared test block with its files and expected results.
+fn sample() -> &'static (FinishedBlock, BTreeMap<String, Vec<u8>>, ReadValues) {
+    static SAMPLE: std::sync::LazyLock<(FinishedBlock, BTreeMap<String, Vec<u8>>, ReadValues)> =
         std::sync::LazyLock::new(|| {
             let (block, files) = block(SMALL);
-            let right = ask(&block.entry, &files).whole().expect("a whole block");
-            (block, files, right)
+            let expected =
+                read_all(&block.entry, &files).into_values().expect("read the intact block");
+            (block, files, expected)
         });
     &SAMPLE
 }
@@ -164,16 +165,16 @@ fn parquet_file(files: &BTreeMap<String, Vec<u8>>, at: usize) -> &str {
     names[at % names.len()]
 }
 
-/// Makes the checksums of a damaged file fit again.
+/// Recomputes the checksums of a damaged file so that they match again.
 fn forge(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     const BLOCK: usize = 64 << 10;
     let meta = entry.files.get_mut(name).expect("file");
     let pages = file.len() - meta.footer_len as usize;
     let digits = 8 * pages.div_ceil(BLOCK);
     let key = b"varve.crc32c";
-    let found = file.windows(key.len()).rposition(|w| w == key);
-    // After the key: field type, varint length, text.
-    if let Some(at) = found.filter(|at| at + key.len() + 3 + digits < file.len()) {
+    let actual = file.windows(key.len()).rposition(|w| w == key);
+    // The key is followed by the field type, a varint length and the text.
+    if let Some(at) = actual.filter(|at| at + key.len() + 3 + digits < file.len()) {
         let is_digit = |b: &u8| b.is_ascii_hexdigit();
         let text = (at + key.len()..at + key.len() + 5)
             .find(|i| file[*i..(*i + digits).min(file.len())].iter().all(is_digit));
@@ -188,31 +189,32 @@ fn forge(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     meta.footer_crc32c = crc32c::crc32c(&file[pages..]);
 }
 
-/// Compacts a block with the undamaged one.
-fn compact_with_whole(
+/// Compacts the given block together with the intact one.
+fn compact_with_intact(
     entry: BlockEntry,
     files: BTreeMap<String, Vec<u8>>,
 ) -> Result<Vec<FinishedBlock>, CompactError> {
-    let (block, whole, _) = sample();
-    let sources = [(block.entry.clone(), whole.clone()), (entry, files)];
+    let (block, intact, _) = sample();
+    let sources = [(block.entry.clone(), intact.clone()), (entry, files)];
     let sources = sources.map(|(entry, files)| BlockReader::new(entry, Arc::new(MemFiles(files))));
     let dir = tempfile::tempdir().expect("dir");
     compact_in(dir.path(), Resolution::Raw, &sources)
 }
 
-/// A block of rollups and its files, made once.
+/// Returns a shared rollup block and its files.
 fn rollup() -> &'static (FinishedBlock, BTreeMap<String, Vec<u8>>) {
     static ROLLUP: std::sync::LazyLock<(FinishedBlock, BTreeMap<String, Vec<u8>>)> =
         std::sync::LazyLock::new(|| {
             let (block, files, _) = sample();
             let raw = BlockReader::new(block.entry.clone(), Arc::new(MemFiles(files.clone())));
             let dir = tempfile::tempdir().expect("dir");
-            let made = compact_in(dir.path(), Resolution::Hour, &[raw]).expect("roll up").remove(0);
+            let block_rollup =
+                compact_in(dir.path(), Resolution::Hour, &[raw]).expect("roll up").remove(0);
             let read = |(name, path): &(String, std::path::PathBuf)| {
                 (name.clone(), std::fs::read(path).expect("read"))
             };
-            let files = made.files.iter().map(read).collect();
-            (made, files)
+            let files = block_rollup.files.iter().map(read).collect();
+            (block_rollup, files)
         });
     &ROLLUP
 }
@@ -226,7 +228,7 @@ fn compact_in(
     let spec = CompactSpec {
         tenant,
         targets: vec![CompactTarget { resolution, ..Default::default() }],
-        clean: 0,
+        clean_version: 0,
         max_bytes,
         created_ms: 0,
         layout: SMALL,
@@ -239,8 +241,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn flipped_bits_are_noticed(file in 0usize..6, at in any::<u32>(), bit in 0u8..8) {
-        let (block, files, right) = sample();
+    fn flipped_bits_are_detected(file in 0usize..6, at in any::<u32>(), bit in 0u8..8) {
+        let (block, files, expected) = sample();
         let mut files = files.clone();
         let name = parquet_file(&files, file).to_owned();
         let bytes = files.get_mut(&name).expect("file");
@@ -248,21 +250,21 @@ proptest! {
         bytes[at] ^= 1 << bit;
         let verified = run(varve_block::verify(&block.meta, &MemFiles(files.clone())));
         prop_assert_eq!(verified.map_err(|e| e.kind()), Err(ErrorKind::Corrupt));
-        ask(&block.entry, &files).check(right);
+        read_all(&block.entry, &files).check(expected);
     }
 
     #[test]
-    fn missing_ends_are_noticed(file in 0usize..6, keep in any::<u32>()) {
-        let (block, files, right) = sample();
+    fn truncated_files_are_detected(file in 0usize..6, keep in any::<u32>()) {
+        let (block, files, expected) = sample();
         let mut files = files.clone();
         let name = parquet_file(&files, file).to_owned();
         let bytes = files.get_mut(&name).expect("file");
         bytes.truncate(keep as usize % bytes.len());
-        ask(&block.entry, &files).check(right);
+        read_all(&block.entry, &files).check(expected);
     }
 
     #[test]
-    fn lies_do_not_panic(
+    fn corrupt_blocks_with_matching_checksums_do_not_cause_panics(
         file in 0usize..6,
         flips in proptest::collection::vec((any::<u32>(), 1u8..=255), 1..4),
         tail in any::<bool>(),
@@ -278,10 +280,11 @@ proptest! {
             bytes[at] ^= flip;
         }
         forge(bytes, &mut entry, &name);
-        let _ = ask(&entry, &files);
-        // Nor do they in a compaction, which blames no other block.
+        let _ = read_all(&entry, &files);
+        // Compaction must not panic, and its error must identify the corrupt block rather than the
+        // intact one.
         entry.id = Ulid::from_parts(9, 9);
-        match compact_with_whole(entry, files) {
+        match compact_with_intact(entry, files) {
             Ok(_) => {}
             Err(CompactError::Source { block, .. }) => prop_assert_eq!(block, Ulid::from_parts(9, 9)),
             Err(error) => prop_assert!(false, "{}", error),
@@ -289,13 +292,13 @@ proptest! {
     }
 
     #[test]
-    fn lies_of_rollups_do_not_panic(
+    fn corrupt_rollups_with_matching_checksums_do_not_cause_panics(
         file in 0usize..9,
         flips in proptest::collection::vec((any::<u32>(), 1u8..=255), 0..3),
         tail in any::<bool>(),
     ) {
-        let (block, whole) = rollup();
-        let (mut files, mut entry) = (whole.clone(), block.entry.clone());
+        let (block, intact) = rollup();
+        let (mut files, mut entry) = (intact.clone(), block.entry.clone());
         let name = parquet_file(&files, file).to_owned();
         let bytes = files.get_mut(&name).expect("file");
         let (footer, len) = (entry.files[&name].footer_len as usize, bytes.len());
@@ -306,15 +309,15 @@ proptest! {
         forge(bytes, &mut entry, &name);
         entry.id = Ulid::from_parts(9, 9);
         let damaged = BlockReader::new(entry, Arc::new(MemFiles(files)));
-        let found = damaged.select_rollups(Vec::new(), TimeRange::ALL, ALL);
-        let found = run(found.try_collect::<Vec<_>>());
-        prop_assert!(found.is_ok() || !flips.is_empty());
-        for series in found.into_iter().flatten().flatten() {
+        let actual = damaged.select_rollups(Vec::new(), TimeRange::ALL, ALL);
+        let actual = run(actual.try_collect::<Vec<_>>());
+        prop_assert!(actual.is_ok() || !flips.is_empty());
+        for series in actual.into_iter().flatten().flatten() {
             let decoded = series.decode(TimeRange::new(0, WINDOW_MS));
             prop_assert!(decoded.is_ok() || !flips.is_empty());
         }
         let sources =
-            [BlockReader::new(block.entry.clone(), Arc::new(MemFiles(whole.clone()))), damaged];
+            [BlockReader::new(block.entry.clone(), Arc::new(MemFiles(intact.clone()))), damaged];
         let dir = tempfile::tempdir().expect("dir");
         match compact_in(dir.path(), Resolution::Hour, &sources) {
             Ok(_) => {}
@@ -324,10 +327,10 @@ proptest! {
     }
 
     #[test]
-    fn any_block_json_is_taken_or_refused(at in any::<u32>(), byte in any::<u8>(), cut in any::<bool>()) {
+    fn corrupted_block_json_does_not_panic(at in any::<u32>(), byte in any::<u8>(), cut in any::<bool>()) {
         let (block, files, _) = sample();
         let mut json = files["block.json"].clone();
-        prop_assert_eq!(BlockMeta::from_json(&json).expect("own meta"), block.meta.clone());
+        prop_assert_eq!(BlockMeta::from_json(&json).expect("parse the block's own metadata"), block.meta.clone());
         let at = at as usize % json.len();
         if cut { json.truncate(at) } else { json[at] = byte }
         let _ = BlockMeta::from_json(&json);
@@ -335,24 +338,47 @@ proptest! {
 }
 
 #[test]
-fn forged_checksums_reach_the_decoders() {
-    let (block, files, right) = sample();
+fn forged_checksums_let_corrupt_data_reach_the_decoders() {
+    let (block, files, expected) = sample();
     let (mut files, mut entry) = (files.clone(), block.entry.clone());
     for (name, bytes) in files.iter_mut().filter(|(name, _)| name.ends_with(".parquet")) {
         forge(bytes, &mut entry, name);
     }
-    assert_eq!(entry, block.entry, "forging an undamaged file changes nothing");
-    assert_eq!(ask(&entry, &files).whole().expect("answers"), *right);
+    assert_eq!(entry, block.entry, "forging an intact file must change nothing");
+    assert_eq!(read_all(&entry, &files).into_values().expect("read"), *expected);
     let name = "samples.parquet";
     let bytes = files.get_mut(name).expect("file");
     bytes[4] ^= 0xff;
     forge(bytes, &mut entry, name);
-    let error = ask(&entry, &files).samples.expect_err("a damaged page header").to_string();
+    let error = read_all(&entry, &files)
+        .samples
+        .expect_err("a damaged page header must fail the read")
+        .to_string();
     assert!(!error.contains("checksum"), "{error}");
 }
 
 #[test]
-fn wrong_pushes_are_refused_by_name() {
+fn vector_decode_errors_name_the_corrupt_file() {
+    let (block, intact) = rollup();
+    for name in ["vectors.parquet", "timestamps.parquet"] {
+        let (mut files, mut entry) = (intact.clone(), block.entry.clone());
+        let bytes = files.get_mut(name).expect("the rollup has shared vectors");
+        // Zero all pages after the magic bytes, and forge the checksums to reach the decoder.
+        let pages = bytes.len() - entry.files[name].footer_len as usize;
+        bytes[4..pages].fill(0);
+        forge(bytes, &mut entry, name);
+        let reader = BlockReader::new(entry, Arc::new(MemFiles(files)));
+        let result = run(reader.select_rollups(Vec::new(), TimeRange::ALL, ALL).try_concat());
+        let Err(BlockError::Corrupt { file, detail }) = result else {
+            panic!("expected a corruption error for {name}");
+        };
+        assert!(!detail.contains("checksum"), "{detail}");
+        assert_eq!(file, name, "{detail}");
+    }
+}
+
+#[test]
+fn block_writer_rejects_invalid_input_with_descriptive_errors() {
     let dir = tempfile::tempdir().expect("dir");
     let range = TimeRange::new(0, WINDOW_MS);
     let mut writer =
@@ -367,20 +393,23 @@ fn wrong_pushes_are_refused_by_name() {
     assert_eq!(push(at("a", &[1])), Err(format!(r#"series {{__name__="a"}} {before}"#)));
     assert_eq!(push(at("b", &[1])), Err(format!(r#"series {{__name__="b"}} {before}"#)));
     let refused =
-        |detail: &str| Err(format!(r#"series {{__name__="c"}} cannot be written: {detail}"#));
-    assert_eq!(push(at("c", &[0])), refused("time 0 lies outside (0, 7200000]"));
+        |detail: &str| Err(format!(r#"failed to write series {{__name__="c"}}: {detail}"#));
+    assert_eq!(push(at("c", &[0])), refused("time 0 is outside (0, 7200000]"));
     assert_eq!(push(at("c", &[5, 5])), refused("time 5 is not after 5"));
     let mut short = at("c", &[5, 6]);
     short.floats.values.pop();
-    assert_eq!(push(short), refused("1 values at 2 times"));
+    assert_eq!(push(short), refused("found 1 values for 2 timestamps"));
     assert_eq!(push(at("c", &[5, 7_200_000])), Ok(()));
 }
 
 #[test]
-fn a_newer_block_is_refused() {
+fn newer_format_version_is_rejected() {
     let (_, files, _) = sample();
     let json = String::from_utf8(files["block.json"].clone()).expect("UTF-8");
     let json = json.replace("\"version\":3", "\"version\":4");
     let error = BlockMeta::from_json(json.as_bytes()).expect_err("newer");
-    assert_eq!(error.to_string(), "block format version 4 is newer than 3, the newest known");
+    assert_eq!(
+        error.to_string(),
+        "unsupported block format version 4, this build reads up to version 3"
+    );
 }

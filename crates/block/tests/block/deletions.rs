@@ -1,24 +1,24 @@
-//! Deletions: what is deleted of a block is in no answer of its reader, and in no
-//! block that is made of it. All else stays.
+//! Deletion tests. Deleted data must be absent from reads and from compacted blocks, and all other
+//! data must remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
 use proptest::prelude::*;
 use varve_block::{BlockReader, FinishedBlock, Layout};
-use varve_model::rollup::{Needs, Resolution, Rollup};
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
 use varve_model::{
     Column, Deletion, Labels, MatchOp, Matcher, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
 use crate::common::{Input, SMALL, run};
-use crate::compact::{Bench, any_series, read, read_without, reader};
-use crate::rollups::{normal, select};
+use crate::compact::{Fixture, any_series, read, read_with_deletions, reader};
+use crate::rollups::{normalize, select};
 
-const ALL: Needs = Needs {
+const ALL: RollupNeeds = RollupNeeds {
     samples: true,
     changes: true,
-    falls: true,
+    decreases: true,
     min: true,
     max: true,
     sum: true,
@@ -27,34 +27,34 @@ const ALL: Needs = Needs {
 };
 
 prop_compose! {
-    /// A deletion of some series at some time, after the blocks were written or before.
+    /// Generates a deletion that may be older or newer than the blocks.
     fn any_deletion()(
         name in proptest::option::of(0usize..3),
         instances in 0u8..8,
         (from, length) in (0i64..64, 0i64..64),
         version in 0u64..3,
     ) -> Deletion {
-        let below = Matcher::new(MatchOp::Regex, "instance", &format!("[0-{instances}]")).expect("a pattern");
+        let below = Matcher::new(MatchOp::Regex, "instance", &format!("[0-{instances}]")).expect("valid pattern");
         let name = name.map(|i| Matcher::equal("__name__", ["up", "a", "b"][i]));
         let range = TimeRange::new(from * WINDOW_MS / 16, (from + length) * WINDOW_MS / 16);
         Deletion { version, selectors: vec![name.into_iter().chain([below]).collect()], range }
     }
 }
 
-/// When samples of a series are left.
-fn left(deletions: &[Deletion], labels: &Labels) -> TimeRanges {
-    let applies = |d: &&Deletion| d.version > 0 && d.concerns(labels);
-    let gone: TimeRanges = deletions.iter().filter(applies).map(|d| d.range).collect();
-    TimeRanges::from(TimeRange::ALL).without(&gone)
+/// Returns the time ranges in which a series is not deleted.
+fn undeleted(deletions: &[Deletion], labels: &Labels) -> TimeRanges {
+    let applies = |d: &&Deletion| d.version > 0 && d.matches(labels);
+    let deleted: TimeRanges = deletions.iter().filter(applies).map(|d| d.range).collect();
+    TimeRanges::from(TimeRange::ALL).without(&deleted)
 }
 
-fn write(bench: &mut Bench, series: Vec<Input>, layout: Layout) -> FinishedBlock {
+fn write(fixture: &mut Fixture, series: Vec<Input>, layout: Layout) -> FinishedBlock {
     let unique: BTreeMap<Labels, Input> =
         series.into_iter().map(|i| (i.labels.clone(), i)).collect();
-    bench.write_range(TimeRange::new(0, 4 * WINDOW_MS), unique.into_values().collect(), layout)
+    fixture.write_range(TimeRange::new(0, 4 * WINDOW_MS), unique.into_values().collect(), layout)
 }
 
-/// The label sets, names and values that a reader tells.
+/// Returns the label sets, label names and `instance` values that a reader lists.
 fn lists(reader: &BlockReader) -> (BTreeSet<Labels>, Vec<String>, Vec<String>) {
     let series = run(reader.series(Vec::new(), 0).try_collect::<Vec<_>>()).expect("series");
     let page = || PageBuilder::new("", usize::MAX, usize::MAX);
@@ -69,68 +69,69 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn deleted_samples_are_in_no_answer(
+    fn deleted_samples_are_absent_from_reads_and_compactions(
         series in proptest::collection::vec(any_series(), 1..12),
         deletions in proptest::collection::vec(any_deletion(), 1..4),
         small in any::<bool>(),
     ) {
         let layout = if small { SMALL } else { Layout::default() };
-        let mut bench = Bench::new();
-        let block = write(&mut bench, series, layout);
+        let mut fixture = Fixture::new();
+        let block = write(&mut fixture, series, layout);
         let blocks = [block];
         let mut expected = read(&blocks);
         expected.samples.retain(|labels, (floats, histograms)| {
-            let left = left(&deletions, labels);
-            *floats = std::mem::take(floats).within(&left);
-            *histograms = std::mem::take(histograms).within(&left);
+            let undeleted = undeleted(&deletions, labels);
+            *floats = std::mem::take(floats).within(&undeleted);
+            *histograms = std::mem::take(histograms).within(&undeleted);
             !floats.is_empty() || !histograms.is_empty()
         });
         expected.exemplars.retain(|labels, exemplars| {
-            let left = left(&deletions, labels);
-            exemplars.retain(|exemplar| left.contains(exemplar.timestamp));
+            let undeleted = undeleted(&deletions, labels);
+            exemplars.retain(|exemplar| undeleted.contains(exemplar.timestamp));
             !exemplars.is_empty()
         });
-        prop_assert_eq!(&read_without(&blocks, &deletions), &expected);
+        prop_assert_eq!(&read_with_deletions(&blocks, &deletions), &expected);
 
-        let reader = reader(&blocks[0]).without(&deletions);
+        let reader = reader(&blocks[0]).with_deletions(&deletions);
         let (all, names, values) = lists(&reader);
-        let touched = |labels: &&Labels| left(&deletions, labels) != TimeRange::ALL.into();
-        let there: BTreeSet<&Labels> = all.iter().filter(touched).collect();
-        prop_assert_eq!(there, expected.samples.keys().filter(touched).collect());
-        let told: BTreeSet<&str> = all.iter().map(|labels| labels.get("instance")).collect();
-        prop_assert_eq!(values.iter().map(String::as_str).collect::<BTreeSet<_>>(), told);
+        let touched = |labels: &&Labels| undeleted(&deletions, labels) != TimeRange::ALL.into();
+        let listed: BTreeSet<&Labels> = all.iter().filter(touched).collect();
+        prop_assert_eq!(listed, expected.samples.keys().filter(touched).collect());
+        let instances_listed: BTreeSet<&str> = all.iter().map(|labels| labels.get("instance")).collect();
+        prop_assert_eq!(values.iter().map(String::as_str).collect::<BTreeSet<_>>(), instances_listed);
         prop_assert_eq!(names.is_empty(), all.is_empty());
 
-        let made = bench.compact_read(Resolution::Raw, &[reader], (u64::MAX, &[]), layout).expect("compact");
-        let mut found = read(&made);
-        if made.is_empty() {
+        let outputs = fixture.compact_read(Resolution::Raw, &[reader], (u64::MAX, &[]), layout).expect("compact");
+        let mut actual = read(&outputs);
+        if outputs.is_empty() {
             expected.metadata.clear();
         }
-        found.samples.retain(|_, (floats, histograms)| !floats.is_empty() || !histograms.is_empty());
-        prop_assert_eq!(&found, &expected);
+        actual.samples.retain(|_, (floats, histograms)| !floats.is_empty() || !histograms.is_empty());
+        prop_assert_eq!(&actual, &expected);
     }
 
     #[test]
-    fn windows_with_deleted_samples_are_in_no_answer(
+    fn rollup_windows_with_deleted_samples_are_dropped(
         series in proptest::collection::vec(any_series(), 1..8),
         deletions in proptest::collection::vec(any_deletion(), 1..3),
         hour in any::<bool>(),
     ) {
         let resolution = if hour { Resolution::Hour } else { Resolution::FiveMinutes };
-        let mut bench = Bench::new();
-        let raw = [write(&mut bench, series, SMALL)];
-        let rolled = bench.roll_up(resolution, &raw, u64::MAX, SMALL).expect("roll up").pop();
+        let mut fixture = Fixture::new();
+        let raw = [write(&mut fixture, series, SMALL)];
+        let rolled = fixture.roll_up(resolution, &raw, u64::MAX, SMALL).expect("roll up").pop();
         let Some(rolled) = rolled else { return Ok(()) };
-        // Before the first sample and after the last one nothing is deleted.
+        // Ignore deletions outside the time span of the block's samples, because they do not apply
+        // to the block.
         let deletions: Vec<Deletion> =
             deletions.into_iter().filter(|d| rolled.entry.overlaps(&d.range)).collect();
         let mut expected = BTreeMap::new();
         for (labels, (floats, histograms)) in read(&raw).samples {
-            let left = left(&deletions, &labels);
-            let is_whole = |t: i64| TimeRanges::from(resolution.window(t)).without(&left).is_empty();
+            let undeleted = undeleted(&deletions, &labels);
+            let is_whole = |t: i64| TimeRanges::from(resolution.window(t)).without(&undeleted).is_empty();
             let mut rollup = Rollup::default();
-            rollup.extend(resolution, &floats.some(is_whole), &histograms.some(is_whole));
-            expected.insert(labels, normal(rollup));
+            rollup.extend(resolution, &floats.filter_times(is_whole), &histograms.filter_times(is_whole));
+            expected.insert(labels, normalize(rollup));
         }
         expected.retain(|_, rollup| *rollup != Rollup::default());
         let strip = |mut all: BTreeMap<Labels, Rollup>| {
@@ -142,11 +143,11 @@ proptest! {
             all
         };
         let expected = strip(expected);
-        let reader = reader(&rolled).without(&deletions);
+        let reader = reader(&rolled).with_deletions(&deletions);
         prop_assert_eq!(&select(&reader, TimeRange::ALL, ALL), &expected);
         prop_assert_eq!(lists(&reader).0, expected.keys().cloned().collect());
-        let made = bench.compact_read(resolution, &[reader], (u64::MAX, &[]), SMALL).expect("compact");
-        let found = made.first().map(|block| select(&crate::compact::reader(block), TimeRange::ALL, ALL));
-        prop_assert_eq!(&found.unwrap_or_default(), &expected);
+        let outputs = fixture.compact_read(resolution, &[reader], (u64::MAX, &[]), SMALL).expect("compact");
+        let actual = outputs.first().map(|block| select(&crate::compact::reader(block), TimeRange::ALL, ALL));
+        prop_assert_eq!(&actual.unwrap_or_default(), &expected);
     }
 }

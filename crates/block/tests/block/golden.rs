@@ -1,7 +1,8 @@
-//! A block of each format still reads: testdata/block-v1 was written when version 1
-//! was new, block-v2 and rollup-v2 when 2 was, rollup-v3 when 3 was, which changed
-//! rollups only. `VARVE_BLESS=1` writes the newest one anew; do so only for a format
-//! that was never released.
+//! Tests that every block format version stays readable.
+//!
+//! `testdata/block-v1`, `block-v2`, `rollup-v2` and `rollup-v3` were each written when their
+//! version was current. Version 3 changed only rollups. `VARVE_BLESS=1` regenerates the block of
+//! the newest version. Use it only for a format that has not been released.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,11 +16,11 @@ use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{Exemplar, FloatSamples, Matcher, PageBuilder, TimeRange, WINDOW_MS, stale_nan};
 
 use crate::common::{
-    Input, answer, floats, histogram, labels, naive, run, spec, without_hints, write,
+    Input, floats, histogram, labels, naive, query, run, spec, without_hints, write,
 };
-use crate::rollups::{ALL, normal};
+use crate::rollups::{ALL, normalize};
 
-/// What the golden block of a version holds.
+/// Returns the contents of the golden block for a format version.
 fn inputs(version: u32) -> Vec<Input> {
     let mut out = Vec::new();
     for i in 0..60i64 {
@@ -30,7 +31,7 @@ fn inputs(version: u32) -> Vec<Input> {
             pairs.push(("ünïcode", "✓"));
         }
         let labels = labels(&pairs);
-        // From version 2 on, parts of vectors are shared.
+        // Since format version 2, a row can refer to a slice of a shared timestamp vector.
         let first = if version > 1 && i % 9 == 4 { 12 } else { 1 };
         let times: Vec<i64> = (first..60).map(|t| t * 240_000 + i % 2 * 17).collect();
         let mut input = floats(labels.clone(), &times, |t| match (i, t) {
@@ -74,8 +75,8 @@ fn check(dir: &Path, version: u32) {
         vec![Matcher::equal("Instance", "7")],
         vec![Matcher::equal("ünïcode", "")],
     ] {
-        let found = answer(&reader, &matchers, RANGE).expect("answer");
-        assert_eq!(without_hints(found), without_hints(naive(&inputs, &matchers, RANGE)));
+        let actual = query(&reader, &matchers, RANGE).expect("query");
+        assert_eq!(without_hints(actual), without_hints(naive(&inputs, &matchers, RANGE)));
     }
     assert_eq!(meta.files.contains_key("labels.parquet"), version == 1);
     let mut jobs = PageBuilder::default();
@@ -95,24 +96,24 @@ fn golden(version: u32) -> PathBuf {
 }
 
 #[test]
-fn version_1() {
+fn version_1_block_is_readable() {
     check(&golden(1), 1);
 }
 
 #[test]
-fn version_2() {
+fn version_2_block_is_readable() {
     check(&golden(2), 2);
 }
 
 #[test]
-fn the_newest() {
+fn current_block_format_round_trips() {
     let dir = tempfile::tempdir().expect("dir");
     write(dir.path(), RANGE, &mut inputs(BLOCK_VERSION));
     check(dir.path(), BLOCK_VERSION);
 }
 
-/// What the golden rollups hold, a sample a minute: a counter that is reset once, a
-/// gauge that mostly is noise, and histograms.
+/// Returns the input of the golden rollups, with one sample per minute: a resetting counter, a
+/// noisy gauge and histograms.
 fn rolled_up() -> Vec<Input> {
     let times: Vec<i64> = (1..=360).map(|minute| minute * 60_000 - 17).collect();
     let series = |name| labels(&[("__name__", name), ("job", "node")]);
@@ -129,15 +130,15 @@ fn rolled_up() -> Vec<Input> {
     ]
 }
 
-/// The floats that version 2 kept: the first and the last two of each hour, and both
-/// sides of every fall.
+/// Returns the float samples that a format version 2 rollup kept: the first and the last two of
+/// each hour, and those before and after every decrease.
 fn kept_by_version_2(all: &FloatSamples) -> FloatSamples {
     let hour = |i: usize| all.times.get(i).map(|t| Resolution::Hour.window(*t));
-    let falls = |i: usize| hour(i) == hour(i + 1) && all.values[i + 1] < all.values[i];
+    let decreases = |i: usize| hour(i) == hour(i + 1) && all.values[i + 1] < all.values[i];
     let mut kept = FloatSamples::default();
     for i in 0..all.len() {
         let first = i == 0 || hour(i - 1) != hour(i);
-        if first || hour(i + 2) != hour(i) || falls(i) || falls(i - 1) {
+        if first || hour(i + 2) != hour(i) || decreases(i) || decreases(i - 1) {
             kept.push(all.times[i], all.values[i], 0);
         }
     }
@@ -168,30 +169,33 @@ fn check_rollups(version: u32) {
     run(verify(&meta, &files)).expect("checksums");
     assert_eq!(meta.version, version);
     let reader = BlockReader::new(BlockEntry::new(&meta), Arc::new(files));
-    let mut found = crate::rollups::select(&reader, DAY, ALL);
+    let mut actual = crate::rollups::select(&reader, DAY, ALL);
     for (labels, (mut rollup, floats)) in expected {
         if version == 2 {
             rollup.floats = kept_by_version_2(&floats);
-            rollup.windows.falls.fill(0);
-            rollup.windows.lost.fill(0.0);
+            rollup.windows.decreases.fill(0);
+            rollup.windows.reset_corrections.fill(0.0);
         }
-        let mut found = found.remove(&labels).expect("the series");
-        // Those of version 2 are rounded in another way.
-        for (squares, expected) in found.windows.squares.iter_mut().zip(&rollup.windows.squares) {
-            assert!((*squares - expected).abs() <= 1e-14 * expected, "{squares} for {expected}");
+        let mut actual = actual.remove(&labels).expect("series is in the block");
+        // Sums of squares converted from format version 2 have different rounding errors.
+        for (squares, expected) in actual.windows.squares.iter_mut().zip(&rollup.windows.squares) {
+            assert!(
+                (*squares - expected).abs() <= 1e-14 * expected,
+                "got {squares}, expected {expected}"
+            );
             *squares = *expected;
         }
-        assert_eq!(found, normal(rollup), "{labels}");
+        assert_eq!(actual, normalize(rollup), "{labels}");
     }
-    assert!(found.is_empty());
+    assert!(actual.is_empty());
 }
 
 #[test]
-fn rollups_of_version_2() {
+fn version_2_rollup_is_readable() {
     check_rollups(2);
 }
 
 #[test]
-fn rollups_of_version_3() {
+fn version_3_rollup_is_readable() {
     check_rollups(3);
 }

@@ -1,4 +1,4 @@
-//! Every test of blocks through their public interface.
+//! Integration tests of the public block API.
 
 mod common;
 mod compact;

@@ -1,5 +1,5 @@
-//! Other people's Parquet readers read what we write: runs
-//! tests/open_formats.py over a block when python3 has pyarrow and duckdb.
+//! Tests that third-party Parquet readers can read our blocks. Runs `tests/open_formats.py` if
+//! `python3` has pyarrow and DuckDB.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,12 +10,8 @@ use varve_model::{Exemplar, TimeRange, WINDOW_MS};
 use crate::common::{Input, floats, histogram, labels, write_as};
 
 #[test]
-fn pyarrow_and_duckdb_agree_with_block_json() {
-    let probe = Command::new("python3").args(["-c", "import pyarrow, duckdb"]).output();
-    if !probe.is_ok_and(|o| o.status.success()) {
-        let in_ci = std::env::var_os("CI").is_some();
-        assert!(!in_ci, "CI needs python3 with pyarrow and duckdb");
-        eprintln!("SKIPPED: python3 with pyarrow and duckdb is needed to check open formats");
+fn blocks_read_by_pyarrow_and_duckdb_match_block_json() {
+    if varve_testkit::dependency::require_python("pyarrow, duckdb").is_none() {
         return;
     }
     let mut inputs = Vec::new();
@@ -32,7 +28,8 @@ fn pyarrow_and_duckdb_agree_with_block_json() {
         }
         inputs.push(input);
     }
-    for layout in [Layout::default(), Layout { labels_from: 0, ..Layout::default() }] {
+    for layout in [Layout::default(), Layout { min_series_for_labels_file: 0, ..Layout::default() }]
+    {
         check(&mut inputs, layout);
     }
 }

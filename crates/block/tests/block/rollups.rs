@@ -1,5 +1,5 @@
-//! Rollups: what is made of raw blocks, in any company, is read back as the model
-//! makes it of all samples.
+//! Rollup tests. Rollups built from any grouping of raw blocks must equal the rollup that
+//! `varve_model` computes in memory from all samples.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use proptest::prelude::*;
 use varve_block::{BlockReader, CompactTarget, FinishedBlock, Layout};
-use varve_model::rollup::{Needs, Resolution, Rollup, Windows};
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds, Windows};
 use varve_model::{FloatSamples, HistogramSamples, Labels, ResetHint, TimeRange, WINDOW_MS};
 
 use crate::common::{Input, SMALL, labels, run};
-use crate::compact::{Bench, push, read, reader};
+use crate::compact::{Fixture, push, read, reader};
 
 const DAY: i64 = 12 * WINDOW_MS;
-/// Samples are this far apart; a window of five minutes has ten.
+/// The sample interval, which gives ten samples per five-minute window.
 const STEP: i64 = 30_000;
 
-/// A name, the minute of its first sample, samples by minute, and their kind.
+/// A generated series: its name, its first step, its (step, value) samples and its kind.
 type RawSeries = (u8, i64, Vec<(i64, u8)>, u8);
 
 prop_compose! {
-    /// A counter, a gauge or a mixture, over some of a day.
+    /// Generates a counter, a gauge or a mixed series that covers part of a day.
     fn any_series()(
         name in 0u8..5,
         kind in 0u8..4,
@@ -33,7 +33,7 @@ prop_compose! {
     }
 }
 
-/// The series of one day.
+/// Builds the series for day `number`.
 fn day(number: i64, all: Vec<RawSeries>) -> Vec<Input> {
     let mut out: BTreeMap<u8, Input> = BTreeMap::new();
     for (name, from, samples, kind) in all {
@@ -45,7 +45,7 @@ fn day(number: i64, all: Vec<RawSeries>) -> Vec<Input> {
                 0 => series.floats.push(time, (at - from) as f64, from),
                 1 => series.floats.push(time, f64::from(value) / 10.0, 0),
                 2 => push(&mut series, time, value % 16, i64::from(value / 16)),
-                // Steps, most of them up.
+                // Histograms with varying counts and layouts.
                 _ => push(&mut series, time, 8 + value % 5, 0),
             }
         }
@@ -54,8 +54,8 @@ fn day(number: i64, all: Vec<RawSeries>) -> Vec<Input> {
     out.into_values().collect()
 }
 
-fn any_needs() -> impl Strategy<Value = Needs> {
-    proptest::array::uniform8(any::<bool>()).prop_map(|n| Needs {
+fn any_needs() -> impl Strategy<Value = RollupNeeds> {
+    proptest::array::uniform8(any::<bool>()).prop_map(|n| RollupNeeds {
         samples: n[0],
         changes: n[1],
         min: n[2],
@@ -63,19 +63,19 @@ fn any_needs() -> impl Strategy<Value = Needs> {
         sum: n[4],
         squares: n[5],
         products: n[6],
-        falls: n[7],
+        decreases: n[7],
     })
 }
 
-/// Those windows of a rollup that reach into a range, and what is needed of them.
-fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: Needs) -> Rollup {
+/// Returns the requested parts of the rollup windows that overlap `range`.
+fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: RollupNeeds) -> Rollup {
     let w = &all.windows;
-    let some: Vec<usize> = (0..w.len()).filter(|i| w.ranges[*i].overlaps(&range)).collect();
-    fn pick<T: Copy>(column: &[T], some: &[usize], needed: bool) -> Vec<T> {
+    let subset: Vec<usize> = (0..w.len()).filter(|i| w.ranges[*i].overlaps(&range)).collect();
+    fn pick<T: Copy>(column: &[T], subset: &[usize], needed: bool) -> Vec<T> {
         if !needed || column.is_empty() {
             Vec::new()
         } else {
-            some.iter().map(|i| column[*i]).collect()
+            subset.iter().map(|i| column[*i]).collect()
         }
     }
     let within = |t: &i64| resolution.window(*t).overlaps(&range);
@@ -94,29 +94,29 @@ fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: Needs) ->
         floats,
         histograms: histograms(&all.histograms, needs.samples || needs.sum),
         windows: Windows {
-            ranges: pick(&w.ranges, &some, true),
-            floats: pick(&w.floats, &some, true),
-            histograms: pick(&w.histograms, &some, true),
-            changes: pick(&w.changes, &some, needs.changes),
-            falls: pick(&w.falls, &some, needs.falls),
-            lost: pick(&w.lost, &some, needs.falls),
-            min: pick(&w.min, &some, needs.min || needs.sum),
-            max: pick(&w.max, &some, needs.max),
-            sum: pick(&w.sum, &some, needs.sum),
-            squares: pick(&w.squares, &some, needs.squares),
-            ages: pick(&w.ages, &some, needs.products),
-            age_squares: pick(&w.age_squares, &some, needs.products),
-            products: pick(&w.products, &some, needs.products),
-            left_out: histograms(&w.left_out, needs.sum),
+            ranges: pick(&w.ranges, &subset, true),
+            floats: pick(&w.floats, &subset, true),
+            histograms: pick(&w.histograms, &subset, true),
+            changes: pick(&w.changes, &subset, needs.changes),
+            decreases: pick(&w.decreases, &subset, needs.decreases),
+            reset_corrections: pick(&w.reset_corrections, &subset, needs.decreases),
+            min: pick(&w.min, &subset, needs.min || needs.sum),
+            max: pick(&w.max, &subset, needs.max),
+            sum: pick(&w.sum, &subset, needs.sum),
+            squares: pick(&w.squares, &subset, needs.squares),
+            ages: pick(&w.ages, &subset, needs.products),
+            age_squares: pick(&w.age_squares, &subset, needs.products),
+            products: pick(&w.products, &subset, needs.products),
+            histogram_sums: histograms(&w.histogram_sums, needs.sum),
         },
     }
 }
 
-/// All that windows of an hour have.
-pub(crate) const ALL: Needs = Needs {
+/// All parts of a one-hour rollup.
+pub(crate) const ALL: RollupNeeds = RollupNeeds {
     samples: true,
     changes: true,
-    falls: true,
+    decreases: true,
     min: true,
     max: true,
     sum: true,
@@ -124,8 +124,9 @@ pub(crate) const ALL: Needs = Needs {
     products: true,
 };
 
-/// But for gauges, hints are found out by comparing; starts of 0 are none.
-pub(crate) fn normal(mut rollup: Rollup) -> Rollup {
+/// Normalizes a rollup for comparison by clearing derived counter reset hints and all-zero start
+/// timestamps.
+pub(crate) fn normalize(mut rollup: Rollup) -> Rollup {
     for h in rollup.histograms.values.iter_mut().filter(|h| h.reset_hint != ResetHint::Gauge) {
         Arc::make_mut(h).reset_hint = ResetHint::Unknown;
     }
@@ -140,13 +141,13 @@ pub(crate) fn normal(mut rollup: Rollup) -> Rollup {
 pub(crate) fn select(
     reader: &BlockReader,
     range: TimeRange,
-    needs: Needs,
+    needs: RollupNeeds,
 ) -> BTreeMap<Labels, Rollup> {
-    let found = run(reader.select_rollups(Vec::new(), range, needs).try_collect::<Vec<_>>());
+    let actual = run(reader.select_rollups(Vec::new(), range, needs).try_collect::<Vec<_>>());
     let mut out = BTreeMap::new();
-    for series in found.expect("select").into_iter().flatten() {
+    for series in actual.expect("select").into_iter().flatten() {
         let rollup = series.decode(range).expect("decode");
-        out.insert(series.labels, normal(rollup));
+        out.insert(series.labels, normalize(rollup));
     }
     out.retain(|_, rollup| *rollup != Rollup::default());
     out
@@ -156,65 +157,65 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn rollups_come_back_as_the_model_makes_them(
+    fn stored_rollups_equal_rollups_computed_in_memory(
         days in proptest::collection::vec(proptest::collection::vec(any_series(), 1..6), 1..4),
         hour in any::<bool>(),
         together in any::<bool>(),
         small in any::<bool>(),
         cut in 0i64..3,
-        asked in proptest::collection::vec((0i64..96, 0i64..96, any_needs()), 1..6),
+        queries in proptest::collection::vec((0i64..96, 0i64..96, any_needs()), 1..6),
     ) {
         let resolution = if hour { Resolution::Hour } else { Resolution::FiveMinutes };
         let layout = if small { SMALL } else { Layout::default() };
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let raw: Vec<FinishedBlock> = (0..).zip(days).map(|(number, series)| {
             let range = TimeRange::new(number * DAY, (number + 1) * DAY);
-            bench.write_range(range, day(number, series), layout)
+            fixture.write_range(range, day(number, series), layout)
         }).collect();
         let mut expected = BTreeMap::new();
         for (labels, (floats, histograms)) in read(&raw).samples {
             let mut rollup = Rollup::default();
             rollup.extend(resolution, &floats, &histograms);
-            expected.insert(labels, normal(rollup));
+            expected.insert(labels, normalize(rollup));
         }
-        let mut made = Vec::new();
-        for some in raw.chunks(if together { raw.len() } else { 1 }) {
-            made.extend(bench.roll_up(resolution, some, u64::MAX, layout).expect("roll up"));
+        let mut outputs = Vec::new();
+        for subset in raw.chunks(if together { raw.len() } else { 1 }) {
+            outputs.extend(fixture.roll_up(resolution, subset, u64::MAX, layout).expect("roll up"));
         }
-        prop_assert!(made.iter().all(|block| block.entry.sources.is_empty()));
-        let joined = bench.roll_up(resolution, &made, u64::MAX, layout).expect("join");
+        prop_assert!(outputs.iter().all(|block| block.entry.sources.is_empty()));
+        let joined = fixture.roll_up(resolution, &outputs, u64::MAX, layout).expect("join");
         prop_assert_eq!(joined.len(), usize::from(!expected.is_empty()));
-        // Days are cut out of it, and joined with it again.
+        // Split the rollup by day, then join the parts again.
         let days = [(0, cut), (cut, cut + 1), (cut + 1, 4)].map(|(a, b)| TimeRange::new(a * DAY, b * DAY));
-        let parts = bench.divide(resolution, &joined, (u64::MAX, &days), layout).expect("cut");
+        let parts = fixture.divide(resolution, &joined, (u64::MAX, &days), layout).expect("cut");
         for part in &parts {
             prop_assert!(days.iter().any(|day| day.start <= part.entry.range.start && part.entry.range.end <= day.end));
             prop_assert!(part.entry.range.start < part.entry.min_time && part.entry.max_time <= part.entry.range.end);
         }
-        let again = bench.roll_up(resolution, &parts, u64::MAX, layout).expect("join again");
+        let again = fixture.roll_up(resolution, &parts, u64::MAX, layout).expect("join again");
         prop_assert_eq!(again.len(), joined.len());
         let joined = if cut == 0 { joined } else { again };
         for block in &joined {
             let reader = reader(block);
-            for (from, len, needs) in &asked {
+            for (from, len, needs) in &queries {
                 let range = TimeRange::new(from * DAY / 32, (from + len) * DAY / 32);
-                let found = select(&reader, range, *needs);
-                let mut wanted = BTreeMap::new();
+                let actual = select(&reader, range, *needs);
+                let mut expected_parts = BTreeMap::new();
                 for (labels, rollup) in &expected {
-                    let part = normal(part(rollup, resolution, range, *needs));
+                    let part = normalize(part(rollup, resolution, range, *needs));
                     if part != Rollup::default() {
-                        wanted.insert(labels.clone(), part);
+                        expected_parts.insert(labels.clone(), part);
                     }
                 }
-                prop_assert_eq!(found, wanted, "{:?} {:?}", range, needs);
+                prop_assert_eq!(actual, expected_parts, "{:?} {:?}", range, needs);
             }
         }
     }
 }
 
 #[test]
-fn one_pass_makes_the_files_that_several_make() {
-    let mut bench = Bench::new();
+fn multi_target_compaction_equals_separate_compactions() {
+    let mut fixture = Fixture::new();
     let series = |first: i64| {
         let one = |n: u8| {
             let value = |i: i64| ((i * 7 + i64::from(n)) % 32) as u8;
@@ -223,19 +224,20 @@ fn one_pass_makes_the_files_that_several_make() {
         day(0, (0..20).map(one).collect())
     };
     let range = TimeRange::new(0, DAY);
-    let blocks = [0, 500].map(|first| bench.write_range(range, series(first), SMALL));
+    let blocks = [0, 500].map(|first| fixture.write_range(range, series(first), SMALL));
     let readers: Vec<BlockReader> = blocks.iter().map(reader).collect();
-    // Two blocks of each resolution are more than are written at once.
+    // Force two blocks per resolution. Six output blocks need more than one pass over the sources.
     let bytes = blocks.iter().map(|block| block.entry.size()).sum::<u64>() / 2 + 1;
     let target = |resolution| CompactTarget { resolution, ..Default::default() };
-    let all = bench.make(Resolution::ALL.map(target).to_vec(), &readers, bytes, SMALL);
-    let mut alone = Vec::new();
+    let all = fixture.make(Resolution::ALL.map(target).to_vec(), &readers, bytes, SMALL);
+    let mut separate = Vec::new();
     for resolution in Resolution::ALL {
-        alone.extend(bench.make(vec![target(resolution)], &readers, bytes, SMALL).expect("one"));
+        separate
+            .extend(fixture.make(vec![target(resolution)], &readers, bytes, SMALL).expect("one"));
     }
     let content = |blocks: Vec<FinishedBlock>| -> Vec<_> {
         blocks.into_iter().map(|b| (b.meta.resolution, b.meta.min_hash, b.meta.files)).collect()
     };
-    assert_eq!(alone.len(), 6);
-    assert_eq!(content(all.expect("all")), content(alone));
+    assert_eq!(separate.len(), 6);
+    assert_eq!(content(all.expect("all")), content(separate));
 }

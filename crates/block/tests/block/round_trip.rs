@@ -1,4 +1,4 @@
-//! Random series in, the same samples out, for random matchers and ranges.
+//! Round-trip tests with random series, matchers and time ranges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use varve_model::{
 };
 
 use crate::common::{
-    Input, SMALL, WINDOW, answer, floats, histogram, labels, matches, naive, reader, run, select,
+    Input, SMALL, WINDOW, floats, histogram, labels, matches, naive, query, reader, run, select,
     without_hints, write, write_as,
 };
 
@@ -29,7 +29,8 @@ fn any_labels() -> impl Strategy<Value = Labels> {
     })
 }
 
-/// Times of one of a few targets, so that vectors are shared, also in part.
+/// Returns the scrape timestamps of one of a few targets, so that series share their timestamp
+/// vectors fully or partly.
 fn times(target: u8, count: usize) -> Vec<i64> {
     let step = 3 * WINDOW_MS / 200;
     (0..count as i64).map(|i| 1 + i64::from(target) * 7 + i * step).collect()
@@ -84,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn answers_are_those_of_a_naive_filter(
+    fn block_reads_match_naive_filtering_of_the_input(
         small in any::<bool>(),
         inputs in proptest::collection::vec(any_input(), 0..24),
         queries in proptest::collection::vec(
@@ -97,40 +98,40 @@ proptest! {
         let layout = if small { SMALL } else { Layout::default() };
         let range = TimeRange::new(0, 3 * WINDOW_MS);
         let block = write_as(dir.path(), range, &mut inputs, layout);
-        let kept: Vec<&Input> = inputs.iter().filter(|i| {
+        let written: Vec<&Input> = inputs.iter().filter(|i| {
             !i.floats.is_empty() || !i.histograms.is_empty() || !i.exemplars.is_empty()
         }).collect();
-        prop_assert_eq!(block.meta.counts.series as usize, kept.len());
+        prop_assert_eq!(block.meta.counts.series as usize, written.len());
         let reader = reader(&block, dir.path());
         for (matchers, from, len) in queries {
             let range = TimeRange::new(from * WINDOW_MS / 33, (from + len) * WINDOW_MS / 33);
-            let found = answer(&reader, &matchers, range).expect("answer");
+            let actual = query(&reader, &matchers, range).expect("query");
             let expected = naive(&inputs, &matchers, range);
             prop_assert_eq!(
-                without_hints(found), without_hints(expected), "{:?}", matchers);
+                without_hints(actual), without_hints(expected), "{:?}", matchers);
             for s in select(&reader, &matchers, range).expect("select") {
                 prop_assert!(s.chunks.iter().all(|c| c.overlaps(&range)));
             }
-            let expected: Vec<Labels> = kept.iter()
+            let expected: Vec<Labels> = written.iter()
                 .filter(|i| matches(&i.labels, &matchers)).map(|i| i.labels.clone()).collect();
             check_labels(&reader, &matchers, &expected);
             let estimate = run(reader.estimate(matchers.clone(), TimeRange::ALL)).expect("estimate");
             if block.meta.counts.samples > 0 {
                 prop_assert_eq!(estimate.series as usize, expected.len(), "{:?}", matchers);
-                let all = expected.len() == kept.len();
+                let all = expected.len() == written.len();
                 prop_assert!(!all || estimate.samples == block.meta.counts.samples);
             }
             let usage = run(reader.usage(matchers.clone(), TimeRange::ALL.into()).try_concat());
             let usage = usage.expect("usage");
-            let with_samples: Vec<(&Labels, u64)> = kept.iter()
+            let with_samples: Vec<(&Labels, u64)> = written.iter()
                 .filter(|i| matches(&i.labels, &matchers))
                 .map(|i| (&i.labels, (i.floats.len() + i.histograms.len()) as u64))
                 .filter(|(_, samples)| *samples > 0)
                 .collect();
-            let told: Vec<_> = usage.iter().map(|(labels, e)| (labels, e.samples)).collect();
-            prop_assert_eq!(told, with_samples, "{:?}", matchers);
-            let found = run(reader.exemplars(vec![matchers.clone()], range)).expect("exemplars");
-            prop_assert_eq!(found, naive_exemplars(&kept, &matchers, range));
+            let reported: Vec<_> = usage.iter().map(|(labels, e)| (labels, e.samples)).collect();
+            prop_assert_eq!(reported, with_samples, "{:?}", matchers);
+            let actual = run(reader.exemplars(vec![matchers.clone()], range)).expect("exemplars");
+            prop_assert_eq!(actual, naive_exemplars(&written, &matchers, range));
         }
     }
 }
@@ -140,17 +141,18 @@ fn naive_exemplars(
     matchers: &[Matcher],
     range: TimeRange,
 ) -> Vec<SeriesExemplars> {
-    let of = |i: &&Input| {
+    let in_range = |i: &&Input| {
         let mut exemplars = i.exemplars.clone();
         exemplars.sort_by_key(|e| e.timestamp);
         exemplars.retain(|e| range.contains(e.timestamp));
         SeriesExemplars { labels: i.labels.clone(), exemplars }
     };
-    let wanted = inputs.iter().filter(|i| matches(&i.labels, matchers)).map(of);
-    wanted.filter(|s| !s.exemplars.is_empty()).collect()
+    let matching = inputs.iter().filter(|i| matches(&i.labels, matchers)).map(in_range);
+    matching.filter(|s| !s.exemplars.is_empty()).collect()
 }
 
-/// Label calls against the label sets that match: all at once, and in pages.
+/// Checks the series, label name and label value listings against `expected`, with and without
+/// pagination.
 fn check_labels(reader: &varve_block::BlockReader, matchers: &[Matcher], expected: &[Labels]) {
     for limit in [0, 1, 3] {
         let series: Vec<Vec<Labels>> =
@@ -165,24 +167,27 @@ fn check_labels(reader: &varve_block::BlockReader, matchers: &[Matcher], expecte
     };
     for count in [1, 3, usize::MAX] {
         let names = expected.iter().flatten().map(|(n, _)| n).collect();
-        let found = pages(count, |page| run(reader.label_names(matchers.to_vec(), page)));
-        assert_eq!(found, sorted(names), "{matchers:?}");
+        let actual = pages(count, |page| run(reader.label_names(matchers.to_vec(), page)));
+        assert_eq!(actual, sorted(names), "{matchers:?}");
         for name in ["__name__", "Job", "ünïcode", "absent"] {
             let values = expected.iter().map(|l| l.get(name)).collect();
-            let ask =
+            let read_page =
                 |page: &mut PageBuilder| run(reader.label_values(name, matchers.to_vec(), page));
-            assert_eq!(pages(count, ask), sorted(values), "{name} {matchers:?}");
+            assert_eq!(pages(count, read_page), sorted(values), "{name} {matchers:?}");
         }
     }
 }
 
-/// What all pages of so many strings hold.
-fn pages(count: usize, ask: impl Fn(&mut PageBuilder) -> varve_block::Result<()>) -> Vec<String> {
+/// Collects all strings by requesting pages of `count` strings.
+fn pages(
+    count: usize,
+    read_page: impl Fn(&mut PageBuilder) -> varve_block::Result<()>,
+) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     loop {
         let after = all.last().cloned().unwrap_or_default();
         let mut page = PageBuilder::new(&after, count, usize::MAX);
-        ask(&mut page).expect("a page");
+        read_page(&mut page).expect("read a page");
         let page = page.into_page();
         assert!(page.values.len() <= count && !(page.more && page.values.is_empty()));
         all.extend(page.values);
@@ -193,7 +198,7 @@ fn pages(count: usize, ask: impl Fn(&mut PageBuilder) -> varve_block::Result<()>
 }
 
 #[test]
-fn five_thousand_label_names_and_a_hundred_thousand_values() {
+fn high_cardinality_block_stays_small_and_queryable() {
     let mut inputs = Vec::new();
     for i in 0..5_000 {
         let (name, value) = (format!("name_{i}"), format!("value {i}"));
@@ -209,12 +214,12 @@ fn five_thousand_label_names_and_a_hundred_thousand_values() {
     let size = block.meta.files["series.parquet"].size;
     assert!(size < 1 << 20, "series.parquet has {size} bytes");
     let footer = block.meta.files["series.parquet"].footer_len;
-    assert!(footer < 100 << 10, "its footer has {footer} bytes");
+    assert!(footer < 100 << 10, "series.parquet footer has {footer} bytes");
     let reader = reader(&block, dir.path());
     let check = |matchers: &[Matcher], count: usize| {
-        let found = answer(&reader, matchers, WINDOW).expect("answer");
-        assert_eq!(found.len(), count, "{matchers:?}");
-        assert_eq!(found, naive(&inputs, matchers, WINDOW), "{matchers:?}");
+        let actual = query(&reader, matchers, WINDOW).expect("query");
+        assert_eq!(actual.len(), count, "{matchers:?}");
+        assert_eq!(actual, naive(&inputs, matchers, WINDOW), "{matchers:?}");
     };
     let not = |name, value| Matcher::new(MatchOp::NotEqual, name, value).expect("literal");
     let regex = |name, value| Matcher::new(MatchOp::Regex, name, value).expect("regex");
@@ -232,7 +237,7 @@ fn five_thousand_label_names_and_a_hundred_thousand_values() {
 }
 
 #[test]
-fn equal_times_are_stored_once() {
+fn identical_timestamp_vectors_are_stored_once() {
     let times: Vec<i64> = (1..400).map(|i| i * 15_000 + i * i % 7).collect();
     let mut inputs: Vec<Input> =
         (0..500).map(|i| floats(labels(&[("i", &i.to_string())]), &times, |_| 1.0)).collect();
@@ -240,15 +245,15 @@ fn equal_times_are_stored_once() {
     let block = write(dir.path(), WINDOW, &mut inputs);
     let size = block.entry.size();
     assert!(size < 16 << 10, "500 constant series of one target have {size} bytes");
-    let found = answer(&reader(&block, dir.path()), &[], WINDOW).expect("answer");
-    assert_eq!(found, naive(&inputs, &[], WINDOW));
+    let actual = query(&reader(&block, dir.path()), &[], WINDOW).expect("query");
+    assert_eq!(actual, naive(&inputs, &[], WINDOW));
     let shared = select(&reader(&block, dir.path()), &[], WINDOW).expect("select");
     let first = shared[0].chunks[0].times.as_ptr();
     assert!(shared.iter().all(|s| s.chunks[0].times.as_ptr() == first));
 }
 
 #[test]
-fn ends_and_beginnings_of_shared_times_are_not_stored() {
+fn timestamp_prefixes_and_suffixes_reuse_the_shared_vector() {
     let times: Vec<i64> = (1..400).map(|i| i * 15_000 + i * i * 37 % 7_000).collect();
     let mut inputs: Vec<Input> = (0..300)
         .map(|i| {
@@ -274,8 +279,8 @@ fn ends_and_beginnings_of_shared_times_are_not_stored() {
     assert!(size < 40 << 10, "300 series of one target have {size} bytes");
     let reader = reader(&block, dir.path());
     for range in [WINDOW, TimeRange::new(times[120], times[121]), TimeRange::new(0, times[20])] {
-        let found = answer(&reader, &[], range).expect("answer");
-        assert_eq!(without_hints(found), without_hints(naive(&inputs, &[], range)), "{range:?}");
+        let actual = query(&reader, &[], range).expect("query");
+        assert_eq!(without_hints(actual), without_hints(naive(&inputs, &[], range)), "{range:?}");
     }
     let shared = select(&reader, &[], WINDOW).expect("select");
     let first = shared[0].chunks[0].times.as_ptr();
@@ -283,7 +288,7 @@ fn ends_and_beginnings_of_shared_times_are_not_stored() {
 }
 
 #[test]
-fn digests_are_equal_where_the_strings_are() {
+fn block_digests_are_equal_only_for_equal_series_and_labels() {
     let digests = |series: &[&[(&str, &str)]]| {
         let dir = tempfile::tempdir().expect("dir");
         let time = series.len() as i64;
@@ -295,12 +300,16 @@ fn digests_are_equal_where_the_strings_are() {
     let (other_value, other_name) =
         ([("__name__", "up"), ("job", "c")], [("__name__", "up"), ("zone", "a")]);
     let first = digests(&[&a, &b]);
-    // Whether the series, names, metric names and jobs are the same.
+    // `same` lists whether the digests of series, label names, metric names and jobs match.
     let check = |series: &[&[(&str, &str)]], same: [bool; 4]| {
         let next = digests(series);
-        let of = |label: &str| first.values[label] == next.values[label];
-        let found = [first.series == next.series, first.names == next.names];
-        assert_eq!([found, [of("__name__"), of("job")]].as_flattened(), same, "{series:?}");
+        let same_digest = |label: &str| first.values[label] == next.values[label];
+        let actual = [first.series == next.series, first.names == next.names];
+        assert_eq!(
+            [actual, [same_digest("__name__"), same_digest("job")]].as_flattened(),
+            same,
+            "{series:?}"
+        );
     };
     check(&[&b, &a], [true; 4]);
     let both = [("__name__", "up"), ("job", "b"), ("zone", "a")];
@@ -312,13 +321,13 @@ fn digests_are_equal_where_the_strings_are() {
 }
 
 #[test]
-fn metadata_comes_back() {
+fn metadata_round_trips() {
     let dir = tempfile::tempdir().expect("dir");
     let mut inputs = [floats(labels(&[("__name__", "up")]), &[1], |_| 1.0)];
     let block = write(dir.path(), WINDOW, &mut inputs);
     let metadata = run(reader(&block, dir.path()).metadata()).expect("metadata");
-    let said: Vec<(&str, &str)> = metadata.iter().map(|(n, m)| (n.as_str(), &*m.help)).collect();
-    assert_eq!(said, [("up", "Is it up"), ("up", "It is up")]);
+    let entries: Vec<(&str, &str)> = metadata.iter().map(|(n, m)| (n.as_str(), &*m.help)).collect();
+    assert_eq!(entries, [("up", "Is it up"), ("up", "It is up")]);
     let files = Arc::new(varve_block::LocalFiles::new(dir.path()));
     let bytes = run(varve_block::verify(&block.meta, &*files)).expect("verify");
     assert_eq!(bytes, block.entry.size());

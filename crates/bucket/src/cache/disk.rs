@@ -1,5 +1,5 @@
-//! The files of the disk cache: a few large ones, as each stays open and counts
-//! against the process' limit.
+//! Storage for the disk cache. It uses a few large files, because each stays open and counts
+//! against the process's open file limit.
 
 use std::io;
 use std::path::Path;
@@ -8,37 +8,38 @@ use bytes::Bytes;
 use foyer::{BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCacheProperties};
 use varve_disk::{Disk, RealDisk};
 
-/// What writes and reads them.
+/// Configuration for the foyer engine that reads and writes the cache files.
 pub(super) type Engine = BlockEngineConfig<String, Bytes, HybridCacheProperties>;
 
-/// The most files.
-const FILES: usize = 32;
-/// Their least length. A file is what the cache forgets at a time.
-const FILE_BYTES: usize = 2 << 20;
-/// What foyer's names of them begin with; a number follows.
+/// Maximum number of cache files.
+const MAX_FILES: usize = 32;
+/// Minimum size of a cache file. The cache evicts one whole file at a time.
+const MIN_FILE_BYTES: usize = 2 << 20;
+/// Prefix of foyer's file names, which is followed by a number.
 const PREFIX: &str = "foyer-storage-direct-fs-";
-/// Where no size is set: this part of the disk,
-const DISK_SHARE: u64 = 10;
-/// but no more than this.
-const MOST: u64 = 10 << 30;
+/// Divisor applied to the disk size to compute the default cache size.
+const DEFAULT_SIZE_DIVISOR: u64 = 10;
+/// Upper bound of the default cache size.
+const MAX_DEFAULT_BYTES: u64 = 10 << 30;
 
-/// The files in `dir` for so many bytes; 0 stands for what suits the disk.
-/// Blocks.
+/// Opens a disk cache of `bytes` bytes in `dir`. If `bytes` is 0, the size is derived from the disk
+/// size. Performs blocking I/O.
 pub(super) fn open(dir: &Path, bytes: usize) -> io::Result<Engine> {
     std::fs::create_dir_all(dir)?;
     let bytes = match bytes {
-        0 => (RealDisk.space(dir)?.total / DISK_SHARE).min(MOST) as usize,
+        0 => (RealDisk.space(dir)?.total / DEFAULT_SIZE_DIVISOR).min(MAX_DEFAULT_BYTES) as usize,
         set => set,
     };
-    let file = (bytes / FILES).max(FILE_BYTES).next_multiple_of(4096);
-    remove_beyond(dir, bytes / file)?;
+    let file = (bytes / MAX_FILES).max(MIN_FILE_BYTES).next_multiple_of(4096);
+    remove_excess_files(dir, bytes / file)?;
     let device =
         FsDeviceBuilder::new(dir).with_capacity(bytes).build().map_err(io::Error::other)?;
     Ok(BlockEngineConfig::new(device).with_block_size(file))
 }
 
-/// An earlier process may have had more files, which nobody would overwrite.
-fn remove_beyond(dir: &Path, count: usize) -> io::Result<()> {
+/// Removes the cache files numbered `count` and higher. A previous process with a larger cache may
+/// have left them, and they would never be reused.
+fn remove_excess_files(dir: &Path, count: usize) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();

@@ -1,9 +1,8 @@
-//! Files of blocks, read through memory and local disk.
+//! A read-through cache of block files in memory and on local disk.
 //!
-//! A file is cut into aligned pages. Files are immutable and block ids are
-//! used once, so a cached page is never stale, across restarts too. Pages that
-//! are missing side by side are fetched by one request, and a page that is
-//! being fetched is waited for, not fetched twice.
+//! Files are divided into aligned pages. Files are immutable and block IDs are never reused, so a
+//! cached page is never stale, even after a restart. Adjacent missing pages are fetched with one
+//! request, and concurrent readers of a page share one fetch.
 
 mod disk;
 
@@ -26,41 +25,40 @@ use crate::files::BlockObjects;
 use crate::paths::ObjectPath;
 use crate::{Bucket, BucketError, Result};
 
-/// How large the cache of block files is.
+/// Settings for the block file cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
-    /// Memory for pages, in bytes.
-    pub memory_bytes: usize,
-    /// Folder for pages that left memory. A process without one takes `cache` in its
-    /// `data_dir`.
+    /// Maximum memory for caching block files. Files are cached in pages of `page_size`.
+    pub memory_size: ByteSize,
+    /// Directory for pages that were evicted from memory. Defaults to `cache` in `data_dir`.
     pub disk_dir: Option<PathBuf>,
-    /// Disk space for pages, in bytes; 0 = a tenth of the disk, 10 GiB at most.
-    pub disk_bytes: usize,
-    /// Size of a page, in bytes. Smaller wastes less on scattered reads,
-    /// larger needs fewer requests.
-    pub page_bytes: u64,
-    /// The most bytes that one request fetches. A read of more is split into
-    /// requests that run at the same time.
-    pub fetch_bytes: u64,
+    /// Maximum disk space used for cached pages. 0 means 10% of the disk, up to 10 GiB.
+    pub disk_size: ByteSize,
+    /// Size of a cache page. Smaller pages fetch less unneeded data for scattered reads. Larger
+    /// pages need fewer requests.
+    pub page_size: ByteSize,
+    /// Maximum amount of data fetched by one request. Larger reads are split into concurrent
+    /// requests.
+    pub max_fetch_size: ByteSize,
 }
 
 impl Default for CacheConfig {
     fn default() -> Self {
         Self {
-            memory_bytes: ByteSize::of_memory(4).0 as usize,
+            memory_size: ByteSize::memory_share(4),
             disk_dir: None,
-            disk_bytes: 0,
-            page_bytes: 64 << 10,
-            fetch_bytes: 4 << 20,
+            disk_size: ByteSize(0),
+            page_size: ByteSize(64 << 10),
+            max_fetch_size: ByteSize(4 << 20),
         }
     }
 }
 
-/// A run of pages that is being fetched: its first page, and its bytes.
+/// An in-flight fetch of a run of consecutive pages, which several readers can await.
 type Fetch = Shared<BoxFuture<'static, Result<Bytes, Arc<BucketError>>>>;
 
-/// The cache of one process. Clones share it.
+/// The block file cache of a process. Clones share the same cache.
 #[derive(Clone)]
 pub struct FileCache(Arc<Inner>);
 
@@ -68,31 +66,35 @@ struct Inner {
     bucket: Bucket,
     config: CacheConfig,
     pages: HybridCache<String, Bytes>,
-    /// Pages being fetched: the run that each is in, and the run's first page.
+    /// The in-flight fetches, by page key. Each value holds the number of the first page that the
+    /// fetch reads, and the fetch itself.
     fetching: Mutex<HashMap<String, (u64, Fetch)>>,
 }
 
 impl FileCache {
-    /// Opens the cache; pages that an earlier process left on disk are used.
+    /// Opens the cache, reusing any pages that a previous process left on disk.
     pub fn open(bucket: Bucket, config: CacheConfig) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let fail =
                 |detail: String| BucketError::Config { url: "file cache".to_owned(), detail };
-            if config.page_bytes < 4096 || config.fetch_bytes < config.page_bytes {
-                let (page, fetch) = (config.page_bytes, config.fetch_bytes);
-                return Err(fail(format!("page_bytes {page} or fetch_bytes {fetch} is too small")));
+            if config.page_size.0 < 4096 || config.max_fetch_size.0 < config.page_size.0 {
+                let (page, fetch) = (config.page_size.0, config.max_fetch_size.0);
+                return Err(fail(format!(
+                    "store_gateway.cache.page_size ({page}) must be at least 4KiB and at most \
+                     store_gateway.cache.max_fetch_size ({fetch})"
+                )));
             }
             let memory = HybridCacheBuilder::new()
                 .with_name("varve-block-files")
-                .memory(config.memory_bytes)
+                .memory(config.memory_size.as_usize())
                 .with_weighter(|key: &String, page: &Bytes| key.len() + page.len())
                 .storage();
             let built = match &config.disk_dir {
                 None => memory.build().await,
                 Some(dir) => {
-                    let engine = disk::open(dir, config.disk_bytes);
-                    let engine =
-                        engine.map_err(|e| fail(format!("open {}: {e}", dir.display())))?;
+                    let engine = disk::open(dir, config.disk_size.as_usize());
+                    let engine = engine
+                        .map_err(|e| fail(format!("failed to open {}: {e}", dir.display())))?;
                     memory.with_engine_config(engine).build().await
                 }
             };
@@ -101,16 +103,16 @@ impl FileCache {
         })
     }
 
-    /// The files of one block.
+    /// Returns a reader for the files of one block that reads through this cache.
     pub fn files(&self, tenant: &TenantId, entry: &BlockEntry) -> CachedFiles {
         CachedFiles { cache: self.0.clone(), objects: BlockObjects::new(tenant, entry) }
     }
 
-    /// Writes what is still only in memory to disk, and closes the cache.
+    /// Flushes the in-memory pages to disk and closes the cache.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(error) = self.0.pages.close().await {
-                tracing::warn!(%error, "close the cache of block files");
+                tracing::warn!(%error, "failed to close the block file cache");
             }
         })
     }
@@ -148,63 +150,63 @@ impl Inner {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let page = self.config.page_bytes;
-        let wanted = range.start / page..range.end.div_ceil(page);
-        let mut have: BTreeMap<u64, Bytes> = BTreeMap::new();
-        for number in wanted.clone() {
+        let page = self.config.page_size.0;
+        let page_range = range.start / page..range.end.div_ceil(page);
+        let mut pages: BTreeMap<u64, Bytes> = BTreeMap::new();
+        for number in page_range.clone() {
             if let Some(bytes) = self.cached(&path, number, size).await {
-                have.insert(number, bytes);
+                pages.insert(number, bytes);
             }
         }
-        let missing: Vec<u64> = wanted.clone().filter(|n| !have.contains_key(n)).collect();
+        let missing: Vec<u64> = page_range.clone().filter(|n| !pages.contains_key(n)).collect();
         let fetches = self.fetch(&path, size, &missing);
         let fetched = futures::future::join_all(fetches.iter().map(|(.., f)| f.clone())).await;
         for ((first, numbers, _), bytes) in fetches.iter().zip(fetched) {
             let bytes = bytes?;
             for number in numbers {
-                have.insert(*number, slice_of(&bytes, *first, *number, page));
+                pages.insert(*number, slice_of(&bytes, *first, *number, page));
             }
         }
         self.bucket.metrics().cache_memory_bytes.set(self.pages.memory().usage() as i64);
-        let skip = (range.start - wanted.start * page) as usize;
+        let skip = (range.start - page_range.start * page) as usize;
         let length = (range.end - range.start) as usize;
-        if have.len() == 1
-            && let Some(only) = have.values().next()
+        if pages.len() == 1
+            && let Some(only) = pages.values().next()
         {
             return Ok(only.slice(skip..skip + length));
         }
-        let mut all = BytesMut::with_capacity((have.len() as u64 * page) as usize);
-        have.values().for_each(|bytes| all.extend_from_slice(bytes));
+        let mut all = BytesMut::with_capacity((pages.len() as u64 * page) as usize);
+        pages.values().for_each(|bytes| all.extend_from_slice(bytes));
         Ok(all.freeze().slice(skip..skip + length))
     }
 
     async fn cached(&self, path: &ObjectPath, number: u64, size: u64) -> Option<Bytes> {
-        let found = match self.pages.get(&key(path, number)).await {
-            Ok(found) => found?,
+        let entry = match self.pages.get(&key(path, number)).await {
+            Ok(entry) => entry?,
             Err(error) => {
-                tracing::debug!(%error, "page is not readable in the cache");
+                tracing::debug!(%error, "failed to read page from the block file cache");
                 return None;
             }
         };
-        let start = number * self.config.page_bytes;
-        let length = self.config.page_bytes.min(size - start);
-        if found.value().len() as u64 != length {
+        let start = number * self.config.page_size.0;
+        let length = self.config.page_size.0.min(size - start);
+        if entry.value().len() as u64 != length {
             return None;
         }
-        let result = if found.source() == Source::Disk { "disk" } else { "memory" };
+        let result = if entry.source() == Source::Disk { "disk" } else { "memory" };
         self.bucket.metrics().cache_pages.with_label_values(&[result]).inc();
-        Some(found.value().clone())
+        Some(entry.value().clone())
     }
 
-    /// For each missing page, a fetch that will bring it: (first page of the
-    /// fetch, the pages wanted of it, the fetch).
+    /// Starts or joins fetches that cover the `missing` pages. Returns each fetch with its first
+    /// page number and the page numbers needed from it.
     fn fetch(
         self: &Arc<Self>,
         path: &ObjectPath,
         size: u64,
         missing: &[u64],
     ) -> Vec<(u64, Vec<u64>, Fetch)> {
-        let most = self.config.fetch_bytes / self.config.page_bytes;
+        let max_pages = self.config.max_fetch_size.0 / self.config.page_size.0;
         let mut fetching = self.fetching.lock();
         let mut out: Vec<(u64, Vec<u64>, Fetch)> = Vec::new();
         let mut run: Option<Range<u64>> = None;
@@ -214,14 +216,14 @@ impl Inner {
                 out.push((*first, vec![number], fetch.clone()));
                 continue;
             }
-            // It may have come since it was looked for.
+            // The page may have been cached since the lookup.
             if let Some(page) = self.pages.memory().get(&key(path, number)) {
                 let page = std::future::ready(Ok(page.value().clone())).boxed();
                 out.push((number, vec![number], page.shared()));
                 continue;
             }
             match &mut run {
-                Some(r) if r.end == number && r.end - r.start < most => r.end += 1,
+                Some(r) if r.end == number && r.end - r.start < max_pages => r.end += 1,
                 _ => runs.extend(run.replace(number..number + 1)),
             }
         }
@@ -236,12 +238,12 @@ impl Inner {
         out
     }
 
-    /// Starts to fetch a run of pages in a task of its own, so that a reader
-    /// that goes away does not take it from the others.
+    /// Starts fetching a run of pages. The fetch runs in its own task, so that canceling one reader
+    /// does not affect the others.
     fn start(self: &Arc<Self>, path: ObjectPath, size: u64, run: Range<u64>) -> Fetch {
         let (inner, object) = (self.clone(), path.clone());
         let task = tokio::spawn(async move {
-            let page = inner.config.page_bytes;
+            let page = inner.config.page_size.0;
             let range = run.start * page..(run.end * page).min(size);
             let metrics = inner.bucket.metrics();
             metrics.cache_pages.with_label_values(&["miss"]).inc_by(run.end - run.start);
@@ -249,9 +251,9 @@ impl Inner {
             let result = inner.bucket.get_range(&path, range).await.map_err(Arc::new);
             if let Ok(bytes) = &result {
                 for number in run.clone() {
-                    // A copy, so that one page does not keep the whole run.
-                    let piece = slice_of(bytes, run.start, number, page);
-                    inner.pages.insert(key(&path, number), Bytes::copy_from_slice(&piece));
+                    // Copy the page, so that it does not keep the whole run's buffer alive.
+                    let page_data = slice_of(bytes, run.start, number, page);
+                    inner.pages.insert(key(&path, number), Bytes::copy_from_slice(&page_data));
                 }
             }
             let mut fetching = inner.fetching.lock();
@@ -261,12 +263,12 @@ impl Inner {
             drop(fetching);
             result
         });
-        let ended = move |error| Err(Arc::new(BucketError::ended(&object, error)));
+        let ended = move |error| Err(Arc::new(BucketError::task_failed(&object, error)));
         task.map(|result| result.unwrap_or_else(ended)).boxed().shared()
     }
 }
 
-/// Page `number` within the bytes of a run that begins with page `first`.
+/// Extracts page `number` from `run`, a buffer of consecutive pages that starts at page `first`.
 fn slice_of(run: &Bytes, first: u64, number: u64, page: u64) -> Bytes {
     let start = ((number - first) * page) as usize;
     run.slice(start..(start + page as usize).min(run.len()))

@@ -1,5 +1,5 @@
-//! The file cache against its bucket: what is fetched, how often, and what
-//! stays right across restarts.
+//! Tests for the block file cache: which requests it makes, and that it stays correct across
+//! restarts.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use object_store::memory::InMemory;
 use proptest::prelude::*;
 use varve_block::{BlockEntry, BlockFiles};
 use varve_model::{ErrorKind, TenantId};
+use varve_runtime::config::ByteSize;
 use varve_testkit::FaultyStore;
 
 use super::*;
@@ -16,7 +17,7 @@ use crate::{BucketConfig, Metrics, paths};
 const PAGE: u64 = 4096;
 const SIZE: u64 = 10 * PAGE + 123;
 
-struct Rig {
+struct Fixture {
     store: FaultyStore,
     bucket: Bucket,
     bytes: Vec<u8>,
@@ -27,7 +28,7 @@ fn tenant() -> TenantId {
     TenantId::anonymous()
 }
 
-/// An entry of a block with one file `f`.
+/// Returns the entry of a block with a single file, `f`.
 fn entry() -> BlockEntry {
     let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
         "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
@@ -37,7 +38,7 @@ fn entry() -> BlockEntry {
     serde_json::from_str(json).unwrap()
 }
 
-async fn rig() -> Rig {
+async fn rig() -> Fixture {
     let store = FaultyStore::new(Arc::new(InMemory::new()));
     let config = BucketConfig { max_retries: 0, ..BucketConfig::default() };
     let bucket = Bucket::from_store(Arc::new(store.clone()), &config, Metrics::default());
@@ -46,7 +47,7 @@ async fn rig() -> Rig {
     let path = paths::block_file(&tenant(), entry.id, "f");
     store.put(path.inner(), bytes.clone().into()).await.unwrap();
     store.take_log();
-    Rig { store, bucket, bytes, entry }
+    Fixture { store, bucket, bytes, entry }
 }
 
 async fn cache(bucket: &Bucket, config: CacheConfig) -> FileCache {
@@ -54,11 +55,15 @@ async fn cache(bucket: &Bucket, config: CacheConfig) -> FileCache {
 }
 
 fn small() -> CacheConfig {
-    CacheConfig { page_bytes: PAGE, fetch_bytes: 4 * PAGE, ..CacheConfig::default() }
+    CacheConfig {
+        page_size: ByteSize(PAGE),
+        max_fetch_size: ByteSize(4 * PAGE),
+        ..CacheConfig::default()
+    }
 }
 
 #[tokio::test]
-async fn neighbouring_pages_come_in_one_request() {
+async fn adjacent_pages_are_fetched_in_one_request() {
     let rig = rig().await;
     let files = cache(&rig.bucket, small()).await.files(&tenant(), &rig.entry);
     let read = async |range: Range<u64>| {
@@ -70,7 +75,7 @@ async fn neighbouring_pages_come_in_one_request() {
     assert_eq!(read(4096..8192).await, 0);
     // Pages 0, 2 and 3 are missing around page 1.
     assert_eq!(read(0..4 * PAGE).await, 2);
-    // Seven pages, four to a request.
+    // Seven pages are missing, and one request fetches at most four.
     assert_eq!(read(4 * PAGE..SIZE).await, 2);
     assert_eq!(read(0..SIZE).await, 0);
     assert_eq!(read(SIZE..SIZE).await, 0);
@@ -78,7 +83,7 @@ async fn neighbouring_pages_come_in_one_request() {
 }
 
 #[tokio::test]
-async fn readers_of_a_page_wait_for_one_fetch() {
+async fn concurrent_readers_share_one_fetch() {
     let rig = rig().await;
     let files = cache(&rig.bucket, small()).await.files(&tenant(), &rig.entry);
     let mut gate = rig.store.hold_call("get ");
@@ -93,7 +98,7 @@ async fn readers_of_a_page_wait_for_one_fetch() {
     });
     let (_, got) = tokio::join!(
         async {
-            // The one that asked first goes away.
+            // Cancel the reader that started the fetch.
             tokio::task::yield_now().await;
             first.abort();
             gate.open();
@@ -107,7 +112,7 @@ async fn readers_of_a_page_wait_for_one_fetch() {
 }
 
 #[tokio::test]
-async fn failures_are_told_and_not_kept() {
+async fn errors_are_returned_and_not_cached() {
     let rig = rig().await;
     let files = cache(&rig.bucket, small()).await.files(&tenant(), &rig.entry);
     rig.store.outage(true);
@@ -120,9 +125,12 @@ async fn failures_are_told_and_not_kept() {
     };
     check("g", 0..1, ErrorKind::NotFound).await;
     check("f", 0..SIZE + 1, ErrorKind::Corrupt).await;
-    #[expect(clippy::reversed_empty_ranges, reason = "it is what is refused")]
+    #[expect(
+        clippy::reversed_empty_ranges,
+        reason = "the test passes an invalid range on purpose"
+    )]
     check("f", 9..3, ErrorKind::Corrupt).await;
-    // The object is shorter than its entry says.
+    // The object is shorter than the size in its entry.
     let path = paths::block_file(&tenant(), rig.entry.id, "f");
     rig.store.put(path.inner(), vec![0; 100].into()).await.unwrap();
     check("f", 5 * PAGE..5 * PAGE + 1, ErrorKind::Corrupt).await;
@@ -130,13 +138,13 @@ async fn failures_are_told_and_not_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_survive_a_restart_on_disk() {
+async fn disk_cache_survives_restart() {
     let rig = rig().await;
     let dir = tempfile::tempdir().unwrap();
     let config = CacheConfig {
-        memory_bytes: 1 << 20,
+        memory_size: ByteSize(1 << 20),
         disk_dir: Some(dir.path().join("a/b")),
-        disk_bytes: 64 << 20,
+        disk_size: ByteSize(64 << 20),
         ..small()
     };
     let first = cache(&rig.bucket, config.clone()).await;
@@ -153,17 +161,17 @@ async fn pages_survive_a_restart_on_disk() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn any_reads_give_the_bytes(
+    fn random_concurrent_reads_return_correct_bytes(
         reads in prop::collection::vec((0..=SIZE, 0..=SIZE), 1..20),
         fetch in 1..6u64,
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let rig = rig().await;
-            // So little memory that pages come and go.
+            // Use so little memory that pages are evicted.
             let config = CacheConfig {
-                memory_bytes: 40_000,
-                fetch_bytes: fetch * PAGE,
+                memory_size: ByteSize(40_000),
+                max_fetch_size: ByteSize(fetch * PAGE),
                 ..small()
             };
             let files = cache(&rig.bucket, config).await.files(&tenant(), &rig.entry);

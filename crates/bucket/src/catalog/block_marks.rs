@@ -1,17 +1,17 @@
-//! Marks beside a block that say what became of it, for the day on which its
-//! catalog is lost.
+//! Block marks: objects that record when a block was added to the catalog (*listed*) or removed
+//! from it. Marks allow a lost catalog to be rebuilt.
 //!
-//! A mark is an object in the block's folder, and its name says it all:
-//! `listed-<version>` or `removed-<version>`. The one of the highest version
-//! holds. Marks are written after the version that they
-//! name and before it is acknowledged; what a committer that died has left out
-//! is made up for by the collection that raises the floor over that version
-//! (C-10). Shipped blocks need none: they count as listed until a mark, or a
-//! block that was made from them, says otherwise.
+//! A mark is stored in the block's directory and is named `listed-<version>` or
+//! `removed-<version>`. The mark with the highest version wins. Marks are written after their
+//! version is created and before it is acknowledged. If a committer crashes in between, garbage
+//! collection writes the missing marks before it raises the floor past that version (C-10). Shipped
+//! blocks need no mark: they count as listed unless they have a `removed` mark or are the source of
+//! another block.
 //!
-//! Whoever writes marks may die among them. So `removed` ones come after all
-//! `listed` ones, and where several blocks were listed together each mark holds
-//! their ids, one a line: one of them speaks for all. Any other is empty.
+//! A writer can crash after writing only some marks. All `listed` marks are therefore written
+//! before any `removed` mark. If a version adds several blocks, each `listed` mark contains the IDs
+//! of all these blocks, one per line. A single mark is then enough to recover all of them. All
+//! other marks are empty.
 
 use std::collections::BTreeMap;
 
@@ -25,71 +25,71 @@ use super::tenant::Inner;
 use super::{Cause, Change};
 use crate::paths;
 
-/// The most bytes of a mark.
+/// Maximum size of a mark.
 const MAX_BYTES: u64 = 1 << 20;
-/// Marks written at once.
+/// Maximum number of concurrent mark writes.
 const WRITES_IN_FLIGHT: usize = 16;
 
-/// What a version did to a block.
+/// The event that a mark records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It is listed from then on.
+pub(crate) enum MarkKind {
+    /// The block is listed from this version on.
     Listed,
-    /// It was listed until then.
+    /// The block was removed in this version.
     Removed,
 }
 
-/// A mark: what happened, and in which version.
+/// A record that a block was listed or removed in a catalog version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    pub(crate) fate: Fate,
+    pub(crate) kind: MarkKind,
     pub(crate) version: u64,
 }
 
 impl Mark {
     pub(crate) fn file_name(self) -> String {
-        let fate = match self.fate {
-            Fate::Listed => "listed",
-            Fate::Removed => "removed",
+        let kind = match self.kind {
+            MarkKind::Listed => "listed",
+            MarkKind::Removed => "removed",
         };
-        format!("{fate}-{:020}", self.version)
+        format!("{kind}-{:020}", self.version)
     }
 
-    /// The mark of this file name, if it is one.
+    /// Parses a mark's file name. Returns `None` for other files.
     pub(crate) fn parse(file_name: &str) -> Option<Self> {
-        let (fate, digits) = file_name.split_once('-')?;
-        let fate = match fate {
-            "listed" => Fate::Listed,
-            "removed" => Fate::Removed,
+        let (kind, digits) = file_name.split_once('-')?;
+        let kind = match kind {
+            "listed" => MarkKind::Listed,
+            "removed" => MarkKind::Removed,
             _ => return None,
         };
         let all_digits = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
         let version = if all_digits { digits.parse().ok()? } else { return None };
-        Some(Self { fate, version })
+        Some(Self { kind, version })
     }
 }
 
-/// The marks that a change leaves which `version` has.
-pub(crate) fn of_change(change: &Change, version: u64) -> Vec<(Ulid, Mark)> {
-    let removed = change.remove.iter().map(|r| (r.id, Mark { fate: Fate::Removed, version }));
+/// Returns the marks to write for a change that is committed in `version`.
+pub(crate) fn for_change(change: &Change, version: u64) -> Vec<(Ulid, Mark)> {
+    let removed = change.remove.iter().map(|r| (r.id, Mark { kind: MarkKind::Removed, version }));
     let needed = !matches!(change.cause, Cause::Ship(_));
     let added = change.add.iter().filter(|_| needed);
-    let added = added.map(|b| (b.id, Mark { fate: Fate::Listed, version }));
+    let added = added.map(|b| (b.id, Mark { kind: MarkKind::Listed, version }));
     removed.chain(added).collect()
 }
 
 impl Inner {
-    /// Writes marks. They are durable when this returns.
+    /// Writes marks. They are durable on return.
     pub(crate) async fn mark(&self, tenant: &TenantId, marks: Vec<(Ulid, Mark)>) -> Result<()> {
         let (listed, removed): (Vec<_>, Vec<_>) =
-            marks.into_iter().partition(|(_, mark)| mark.fate == Fate::Listed);
+            marks.into_iter().partition(|(_, mark)| mark.kind == MarkKind::Listed);
         let together = &ids_by_version(&listed);
         for marks in [listed, removed] {
             stream::iter(marks)
                 .map(Ok)
                 .try_for_each_concurrent(WRITES_IN_FLIGHT, |(id, mark)| async move {
                     let path = paths::block_file(tenant, id, &mark.file_name());
-                    let ids = together.get(&mark.version).filter(|_| mark.fate == Fate::Listed);
+                    let ids = together.get(&mark.version).filter(|_| mark.kind == MarkKind::Listed);
                     let written = self.bucket.put(&path, ids.cloned().unwrap_or_default()).await;
                     written.map_err(CatalogError::from)
                 })
@@ -98,7 +98,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The other blocks that were listed together with one, as its mark says.
+    /// Reads a mark of block `id` and returns the other blocks that were listed in the same
+    /// version.
     pub(crate) async fn listed_with(
         &self,
         tenant: &TenantId,
@@ -113,7 +114,8 @@ impl Inner {
     }
 }
 
-/// What marks of `listed` blocks hold: the ids, where a version has several.
+/// Returns the content of the `listed` marks (one block ID per line) for each version that adds
+/// more than one block.
 fn ids_by_version(listed: &[(Ulid, Mark)]) -> BTreeMap<u64, Bytes> {
     let mut ids: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for (id, mark) in listed {
@@ -128,9 +130,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
-        for fate in [Fate::Listed, Fate::Removed] {
-            let mark = Mark { fate, version: 42 };
+    fn mark_names_round_trip() {
+        for kind in [MarkKind::Listed, MarkKind::Removed] {
+            let mark = Mark { kind, version: 42 };
             assert_eq!(Mark::parse(&mark.file_name()), Some(mark));
         }
         let (digits, more) = ("0".repeat(19), "9".repeat(20));

@@ -1,4 +1,4 @@
-//! Changes: what a caller asks of a catalog, and what it gets.
+//! Catalog changes and the outcome of committing them.
 
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
@@ -6,48 +6,49 @@ use varve_block::BlockEntry;
 
 use super::ListedDeletion;
 
-/// Names one cut of an ingest partition. With the tenant it is unique: a new
-/// leader that repeats the commit of a cut changes nothing.
+/// Identifies one cut of an ingest partition. The key is unique within a tenant, so a new leader
+/// that repeats the commit of a cut changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CutKey {
     /// The ingest partition.
     pub partition: u32,
     /// End of the window that was cut, in milliseconds since the epoch.
     pub window_end: i64,
-    /// Number of the cut within the window.
+    /// Sequence number of the cut within the window.
     pub cut: u64,
 }
 
-/// Why a catalog changes.
+/// The reason for a catalog change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     /// An ingester ships a cut.
     Ship(CutKey),
-    /// Blocks are replaced by those that were compacted from them.
+    /// Blocks are replaced by the result of compacting them.
     Merge,
-    /// Rollups are added, or replaced.
+    /// Rollups are added or replaced.
     Rollup,
-    /// Blocks are older than the tenant keeps them.
+    /// Blocks have exceeded the tenant's retention period.
     Retention,
-    /// Series were deleted.
+    /// Samples are deleted.
     Erase,
-    /// Blocks cannot be read.
-    SetAside,
-    /// Blocks come from another system.
+    /// Unreadable blocks are quarantined.
+    #[serde(rename = "set_aside")]
+    Quarantine,
+    /// Blocks are imported from another system.
     Import,
-    /// The catalog is made anew from its blocks.
+    /// The catalog is rebuilt from its blocks.
     Rebuild,
-    /// Nothing changes: a collection makes sure that no commit which began long
-    /// before it can still land.
+    /// An empty version, created by garbage collection so that a stalled commit based on an older
+    /// version cannot succeed.
     Fence,
 }
 
-/// Names a listed block. It carries the end of the block's range, because that says
-/// where in the catalog the block is listed.
+/// The key of a block in the catalog. The end of the block's time range determines the window that
+/// holds the block's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BlockKey {
-    /// The block.
+    /// The block ID.
     pub id: Ulid,
     /// End of the block's range, in milliseconds since the epoch.
     pub range_end: i64,
@@ -59,60 +60,61 @@ impl From<&BlockEntry> for BlockKey {
     }
 }
 
-/// A block that cannot be read, and why.
+/// An unreadable block and the reason for quarantining it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SetAside {
-    /// The block.
+pub struct QuarantinedBlock {
+    /// The block ID.
     pub id: Ulid,
     /// End of the block's range, in milliseconds since the epoch.
     pub range_end: i64,
-    /// Why, for people.
+    /// Human-readable reason why the block cannot be read.
     pub reason: String,
 }
 
-/// Blocks that were looked at, and from which no deletion takes anything.
+/// Blocks that were checked and contain no deleted samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Clean {
-    /// The blocks.
+pub struct CleanBlocks {
+    /// The checked blocks.
     pub blocks: Vec<BlockKey>,
-    /// The catalog version whose deletions were looked for, and all older ones.
+    /// The catalog version up to which deletions were checked, inclusive.
     pub version: u64,
 }
 
-/// One change of a tenant's catalog: all of it becomes visible at once.
+/// An atomic change to a tenant's catalog.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Blocks that are listed from then on. All their files, `block.json`
-    /// included, are in the bucket already.
+    /// Blocks to add. All their files, including `block.json`, must already be in the bucket.
     pub add: Vec<BlockEntry>,
-    /// Blocks that are listed no more. When something is added, all of them
-    /// must still be listed; else those that are gone already are passed over.
+    /// Blocks to remove. If the change also adds blocks, the commit fails unless every block to
+    /// remove is still in the catalog. If the change adds no blocks, blocks that were already
+    /// removed are skipped.
     pub remove: Vec<BlockKey>,
-    /// Blocks that stay, and must still be listed: those on which the change rests.
-    pub given: Vec<BlockKey>,
-    /// Blocks that stay listed as ones that cannot be read. Those that are gone
-    /// are passed over.
-    pub set_aside: Vec<SetAside>,
-    /// Raw samples up to this time expire, in milliseconds since the epoch: from
-    /// then on rollups alone answer for them.
+    /// Blocks that the change depends on but does not remove. The commit fails unless they are
+    /// still in the catalog.
+    pub required: Vec<BlockKey>,
+    /// Blocks to quarantine. They stay listed, marked as unreadable. Blocks that were already
+    /// removed are skipped.
+    pub quarantine: Vec<QuarantinedBlock>,
+    /// The time up to which raw samples expire, in milliseconds since the epoch. Queries up to this
+    /// time are then served from rollups only.
     pub raw_horizon: Option<i64>,
-    /// A deletion that is in force from then on. Its version is the one that is made.
+    /// A deletion to add. Its version is set to the version that this change creates.
     pub delete: Option<ListedDeletion>,
-    /// Blocks that deletions are no matter to. Of these blocks those that are gone are
-    /// passed over. Deletions up to the same version that take nothing from any block
-    /// any more are listed no more.
-    pub clean: Option<Clean>,
-    /// Why.
+    /// Blocks to mark as unaffected by deletions. Blocks that were already removed are skipped. The
+    /// commit also drops each deletion up to `CleanBlocks::version` that no longer affects any
+    /// block.
+    pub clean: Option<CleanBlocks>,
+    /// The reason for the change.
     pub cause: Cause,
 }
 
 impl Change {
-    /// The commit of a shipped cut.
+    /// Creates a change that adds the blocks of a shipped cut.
     pub fn ship(cut: CutKey, add: Vec<BlockEntry>) -> Self {
         Self { add, ..Self::none(Cause::Ship(cut)) }
     }
 
-    /// The replacement of blocks by others.
+    /// Creates a change that replaces the blocks in `remove` with the blocks in `add`.
     pub fn replace<'a>(
         cause: Cause,
         add: Vec<BlockEntry>,
@@ -121,71 +123,72 @@ impl Change {
         Self { add, ..Self::remove(cause, remove) }
     }
 
-    /// A block that stays listed as one that cannot be read. See
-    /// [`Catalog::set_aside`](super::Catalog::set_aside), which also leaves a
-    /// note for a catalog that is made anew.
-    pub(crate) fn set_aside(block: &BlockEntry, reason: &str) -> Self {
+    /// Creates a change that quarantines a block. Use
+    /// [`Catalog::quarantine`](super::Catalog::quarantine), which also writes the note that a
+    /// catalog rebuild needs.
+    pub(crate) fn quarantine(block: &BlockEntry, reason: &str) -> Self {
         let (id, range_end, reason) = (block.id, block.range.end, reason.to_owned());
-        let set_aside = vec![SetAside { id, range_end, reason }];
-        Self { set_aside, ..Self::none(Cause::SetAside) }
+        let quarantine = vec![QuarantinedBlock { id, range_end, reason }];
+        Self { quarantine, ..Self::none(Cause::Quarantine) }
     }
 
-    /// The removal of blocks.
+    /// Creates a change that removes blocks.
     pub fn remove(cause: Cause, remove: impl IntoIterator<Item: Into<BlockKey>>) -> Self {
         Self { remove: remove.into_iter().map(Into::into).collect(), ..Self::none(cause) }
     }
 
-    /// The removal of raw blocks for which there are rollups, the last of them up to
-    /// `horizon`, in milliseconds since the epoch.
+    /// Creates a change that removes raw blocks that have rollups, and raises the raw horizon to
+    /// `horizon` (milliseconds since the epoch).
     pub fn expire_raw<'a>(horizon: i64, remove: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
         Self { raw_horizon: Some(horizon), ..Self::remove(Cause::Retention, remove) }
     }
 
-    /// A deletion. See [`Catalog::delete`](super::Catalog::delete).
+    /// Creates a change that adds a deletion. See [`Catalog::delete`](super::Catalog::delete).
     pub fn delete(deletion: ListedDeletion) -> Self {
         Self { delete: Some(deletion), ..Self::none(Cause::Erase) }
     }
 
-    /// That deletions up to a version take nothing from some blocks.
+    /// Creates a change that marks blocks as unaffected by all deletions up to `version`.
     pub fn clean<'a>(version: u64, blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
         let blocks = blocks.into_iter().map(Into::into).collect();
-        Self { clean: Some(Clean { blocks, version }), ..Self::none(Cause::Erase) }
+        Self { clean: Some(CleanBlocks { blocks, version }), ..Self::none(Cause::Erase) }
     }
 
-    /// The same change, which is refused unless these blocks are still listed: what it
-    /// adds was made from them though they stay, or it removes what they stand for.
+    /// Makes the change fail unless all of `blocks` are still in the catalog. Use this method if
+    /// the added blocks were built from `blocks`, or if `blocks` are the rollups that cover the
+    /// removed blocks.
     #[must_use]
-    pub fn given<'a>(self, blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
-        Self { given: blocks.into_iter().map(Into::into).collect(), ..self }
+    pub fn requiring<'a>(self, blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
+        Self { required: blocks.into_iter().map(Into::into).collect(), ..self }
     }
 
     fn none(cause: Cause) -> Self {
-        let (add, remove, given, set_aside) = Default::default();
+        let (add, remove, required, quarantine) = Default::default();
         let (raw_horizon, delete, clean) = Default::default();
-        Self { add, remove, given, set_aside, raw_horizon, delete, clean, cause }
+        Self { add, remove, required, quarantine, raw_horizon, delete, clean, cause }
     }
 }
 
-/// What became of a change.
+/// The outcome of a successful commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Committed {
-    /// This change made this version.
-    Now {
-        /// The first version that has the change.
+pub enum CommitOutcome {
+    /// This commit applied the change.
+    Applied {
+        /// The first version that contains the change.
         version: u64,
     },
-    /// The same cut or the same blocks had been committed before.
-    Already {
-        /// A version that has the change; not always the first one.
+    /// The same cut or the same blocks had already been committed.
+    AlreadyApplied {
+        /// A version that contains the change, though not necessarily the first.
         version: u64,
     },
 }
 
-impl Committed {
-    /// A version that has the change. It is durable, and never lost again.
+impl CommitOutcome {
+    /// Returns a version that contains the change. The change is durable in that version.
     pub fn version(self) -> u64 {
         match self {
-            Self::Now { version } | Self::Already { version } => version,
+            Self::Applied { version } | Self::AlreadyApplied { version } => version,
         }
     }
 }

@@ -1,17 +1,18 @@
-//! Making the next version.
+//! The commit protocol, which creates the next catalog version.
 //!
-//! 1. apply the changes to the newest version known, write the leaves (or,
-//!    where others commit too, put what is added into the manifest)
-//! 2. create manifest v+1 if absent: the committer that does has committed (C-1)
-//! 3. read the floor again: floor ≥ v+1 means that this number had been used
-//!    and collected, so the commit is void and is done again (C-3)
-//! 4. write the marks of blocks that came or went other than by shipping, and of
-//!    deletions
-//! 5. write the hint
+//! 1. Apply the changes to the newest known version v and write the changed leaves. Under
+//!    contention, put added blocks into the manifest instead.
+//! 2. Create manifest v+1 if absent. The committer that creates it wins (C-1).
+//! 3. Read the floor again. If floor ≥ v+1, this version number was already used and garbage
+//!    collected, so the commit is void and is retried (C-3).
+//! 4. Write the deletion records and the block marks. Every removed block gets a mark, and so does
+//!    every added block that was not shipped by an ingester.
+//! 5. Write the hint, a small object that points readers to a recent version.
 //!
-//! Only after 4 is a commit acknowledged. However long it took: a collection
-//! that would delete what it adds makes it lose the race first (C-6). How committers make way for each
-//! other is in `race.rs`.
+//! A commit is acknowledged only after step 4. A commit may safely stall for any length of time.
+//! Before garbage collection deletes blocks that a stalled commit would add, it creates a newer
+//! version, so the stalled commit fails with a conflict (C-6). `contention.rs` implements the
+//! backoff between competing committers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,89 +22,90 @@ use varve_block::BlockEntry;
 use varve_model::{TenantId, window_end};
 use varve_runtime::failpoint;
 
-use super::apply::{Applied, Destination, Draft, Written};
-use super::block_marks::{self, Fate, Mark};
+use super::apply::{ApplyOutcome, Destination, Draft, PreparedManifest};
+use super::block_marks::{self, Mark, MarkKind};
 use super::contention::Contention;
-use super::deletions::Note;
+use super::deletions::DeletionEvent;
 use super::error::{CatalogError, Result};
 use super::floor::Floor;
 use super::queue::Pending;
 use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
-use super::{Cause, Change, Committed, deletions};
+use super::{Cause, Change, CommitOutcome, deletions};
 use crate::bucket::PutOutcome;
 use crate::paths;
 
-/// Where others commit too, only every so many versions get a hint.
-const HINT_EVERY: u64 = 8;
+/// Interval between hint writes under contention, in catalog versions.
+const CONTENDED_HINT_INTERVAL: u64 = 8;
 
-/// What became of an attempt to write a manifest.
+/// The outcome of an attempt to create a manifest.
 enum Attempt {
-    /// It is the newest version; the floor after it was made.
-    Won(Arc<Snapshot>, Floor),
-    /// Somebody else wrote that version.
-    Lost,
-    /// It won a number below the floor.
-    Void,
+    /// The commit succeeded. Holds the new version and the floor that was read after creating it.
+    Committed(Arc<Snapshot>, Floor),
+    /// Another committer created that version first.
+    Conflict,
+    /// The manifest was created, but its version is at or below the floor.
+    BelowFloor,
 }
 
 impl Inner {
-    /// Commits a batch and answers everybody in it.
+    /// Commits a batch and sends each caller its result.
     pub(crate) async fn commit_batch(
         &self,
         tenant: &TenantId,
         state: &Tenant,
         mut batch: Vec<Pending>,
     ) {
-        let answers = match self.commit_changes(tenant, state, &mut batch).await {
-            Ok(answers) => answers,
+        let results = match self.commit_changes(tenant, state, &mut batch).await {
+            Ok(results) => results,
             Err(error) => {
-                // Whatever is remembered may be wrong now.
-                state.known.lock().distrust();
+                // After a failed commit, the cached version may be out of date.
+                state.cache.lock().invalidate();
                 batch.iter().map(|_| Err(error.clone())).collect()
             }
         };
-        for (pending, answer) in batch.into_iter().zip(answers) {
-            // A caller that went away has no use for the answer.
-            let _ = pending.reply.send(answer);
+        for (pending, result) in batch.into_iter().zip(results) {
+            // The caller may have been canceled.
+            let _ = pending.reply.send(result);
         }
     }
 
-    /// Makes the changes of a batch one version, and says what became of each.
-    /// It takes in what arrives while it cannot be made.
+    /// Commits a batch as one version and returns the result of each change. Changes that are
+    /// queued between attempts join the batch.
     async fn commit_changes(
         &self,
         tenant: &TenantId,
         state: &Tenant,
         batch: &mut Vec<Pending>,
-    ) -> Result<Vec<Result<Committed>>> {
-        let mut race = Contention::new(self.clock.now_ms());
-        let known = state.known.lock().newest.clone();
-        let (mut base, mut strict) = match known {
+    ) -> Result<Vec<Result<CommitOutcome>>> {
+        let mut contention = Contention::new(self.clock.now_ms());
+        let cached = state.cache.lock().newest.clone();
+        let (mut base, mut strict) = match cached {
             Some((newest, _)) => (newest, false),
             None => (self.refresh(tenant, state, true).await?, true),
         };
         loop {
-            state.queue.lock().top_up(batch);
+            state.queue.lock().fill_batch(batch);
             let attempt = Instant::now();
             let (draft, applied) = self.apply_all(&base, batch).await;
-            let is_now = |a: &Result<Applied>| matches!(a, Ok(Applied::Now));
+            let is_now = |a: &Result<ApplyOutcome>| matches!(a, Ok(ApplyOutcome::Applied));
             if !strict && !applied.iter().all(is_now) {
-                // A refusal must not rest on a version that is only remembered.
+                // A change was rejected or skipped, but `base` came from the cache. Check the
+                // change again against the newest version in the bucket.
                 base = self.refresh(tenant, state, true).await?;
                 strict = true;
                 continue;
             }
             if !applied.iter().any(is_now) {
-                let mut answers = answers(applied, base.version());
-                self.mark_all(tenant, batch, Vec::new(), &mut answers).await;
-                return Ok(answers);
+                let mut results = commit_results(applied, base.version());
+                self.mark_all(tenant, batch, Vec::new(), &mut results).await;
+                return Ok(results);
             }
-            let place = self.place(state, &race);
-            let written = match self.write_draft(draft, place, self.token()).await {
-                // What is only remembered may have been collected, leaves and all.
+            let destination = self.choose_destination(state, &contention);
+            let written = match self.write_draft(draft, destination, self.token()).await {
+                // The cached version and its leaves may have been garbage collected.
                 Err(CatalogError::VersionGone { .. }) if !strict => {
-                    state.known.lock().distrust();
+                    state.cache.lock().invalidate();
                     base = self.refresh(tenant, state, true).await?;
                     strict = true;
                     continue;
@@ -113,47 +115,53 @@ impl Inner {
             let requests = written.requests + 1;
             let notes = deletions::notes(base.manifest(), &written.manifest);
             match self.write_manifest(tenant, state, &written, base).await? {
-                Attempt::Won(snapshot, floor) => {
-                    state.contended.store(!race.is_calm(), Relaxed);
+                Attempt::Committed(snapshot, floor) => {
+                    state.contended.store(!contention.is_uncontended(), Relaxed);
                     let version = snapshot.version();
-                    let mut answers = answers(applied, version);
-                    self.mark_all(tenant, batch, notes, &mut answers).await;
-                    if race.is_calm() || version.is_multiple_of(HINT_EVERY) {
+                    let mut results = commit_results(applied, version);
+                    self.mark_all(tenant, batch, notes, &mut results).await;
+                    if contention.is_uncontended()
+                        || version.is_multiple_of(CONTENDED_HINT_INTERVAL)
+                    {
                         self.write_hint(tenant, version, floor).await;
                     }
-                    return Ok(answers);
+                    return Ok(results);
                 }
-                Attempt::Lost => {
-                    self.bucket.metrics().lost_races.inc();
-                    race.lose(attempt.elapsed() / requests);
-                    base = self.make_way(tenant, state, batch, &mut race).await?;
+                Attempt::Conflict => {
+                    self.bucket.metrics().commit_conflicts.inc();
+                    contention.record_conflict(attempt.elapsed() / requests);
+                    base = self.back_off(tenant, state, batch, &mut contention).await?;
                     strict = false;
                 }
-                Attempt::Void => {
+                Attempt::BelowFloor => {
                     self.bucket.metrics().void_commits.inc();
-                    state.known.lock().distrust();
+                    state.cache.lock().invalidate();
                     base = self.refresh(tenant, state, true).await?;
                     strict = true;
-                    self.drop_outlived(tenant, &base, batch).await?;
+                    self.complete_already_committed(tenant, &base, batch).await?;
                 }
             }
         }
     }
 
-    /// Where to put what is added: into leaves, unless others commit at the
-    /// same time, or did when this process last committed.
-    fn place(&self, state: &Tenant, race: &Contention) -> Destination {
-        if race.is_calm() && !state.contended.load(Relaxed) {
+    /// Chooses where to store added entries: in the manifest if this commit or this process's
+    /// previous commit had a conflict, and in leaves otherwise.
+    fn choose_destination(&self, state: &Tenant, contention: &Contention) -> Destination {
+        if contention.is_uncontended() && !state.contended.load(Relaxed) {
             Destination::Leaves
         } else {
             Destination::Manifest
         }
     }
 
-    /// Answers those whose blocks have come and gone while this slept: the
-    /// number may have been won in time and been collected since, and what was
-    /// removed then must not return (C-2). Cuts are remembered anyhow.
-    async fn drop_outlived(
+    /// Finds the changes in `batch` that were already committed, replies to their callers and
+    /// removes them from the batch.
+    ///
+    /// Called after a commit found its version at or below the floor. The commit may still have
+    /// succeeded: the version may have been valid when it was created, and garbage collected while
+    /// this committer was stalled. Retrying such a change could add blocks again that have since
+    /// been removed (C-2). Shipped cuts need no check, because the catalog records them.
+    async fn complete_already_committed(
         &self,
         tenant: &TenantId,
         newest: &Snapshot,
@@ -161,53 +169,56 @@ impl Inner {
     ) -> Result<()> {
         let mut left = Vec::with_capacity(batch.len());
         for pending in batch.drain(..) {
-            let answer = match pending.change.cause {
+            let result = match pending.change.cause {
                 Cause::Ship(_) => None,
-                _ => self.outlived(tenant, newest, &pending.change).await.transpose(),
+                _ => self.find_earlier_commit(tenant, newest, &pending.change).await.transpose(),
             };
-            match answer {
+            match result {
                 None => left.push(pending),
-                // A caller that went away has no use for the answer.
-                Some(answer) => drop(pending.reply.send(answer)),
+                // The caller may have been canceled.
+                Some(result) => drop(pending.reply.send(result)),
             }
         }
         *batch = left;
         Ok(())
     }
 
-    async fn outlived(
+    async fn find_earlier_commit(
         &self,
         tenant: &TenantId,
         newest: &Snapshot,
         change: &Change,
-    ) -> Result<Option<Committed>> {
-        if let Some(asked) = &change.delete {
-            let listed = self.deletion(tenant, asked.id).await?;
-            return Ok(listed.map(|d| Committed::Already { version: d.deletion.version }));
+    ) -> Result<Option<CommitOutcome>> {
+        if let Some(requested) = &change.delete {
+            let listed = self.deletion(tenant, requested.id).await?;
+            return Ok(
+                listed.map(|d| CommitOutcome::AlreadyApplied { version: d.deletion.version })
+            );
         }
         for entry in &change.add {
-            // Nobody else lists it. Others of the change may have been replaced since.
+            // No other change adds this block, so finding it proves that the change was committed.
+            // One block is enough, because the change's other blocks may have been replaced since.
             let window = newest.window(window_end(entry.range.end)).await?;
             if window.blocks.iter().any(|listed| listed.id == entry.id) {
-                return Ok(Some(Committed::Already { version: newest.version() }));
+                return Ok(Some(CommitOutcome::AlreadyApplied { version: newest.version() }));
             }
-            let folder = self.bucket.list_folder(&paths::block(tenant, entry.id)).await?;
-            let marks = folder.objects.iter().filter_map(|o| Mark::parse(o.path.file_name()));
-            let removed = marks.filter(|m| m.fate == Fate::Removed).map(|m| m.version).max();
+            let listing = self.bucket.list_dir(&paths::block(tenant, entry.id)).await?;
+            let marks = listing.objects.iter().filter_map(|o| Mark::parse(o.path.file_name()));
+            let removed = marks.filter(|m| m.kind == MarkKind::Removed).map(|m| m.version).max();
             if let Some(version) = removed {
-                return Ok(Some(Committed::Already { version }));
+                return Ok(Some(CommitOutcome::AlreadyApplied { version }));
             }
-            self.check_whole(tenant, entry).await?;
+            self.check_complete(tenant, entry).await?;
         }
         Ok(None)
     }
 
-    /// The version that a batch makes of `base`, in memory.
+    /// Applies a batch to `base` in memory. Returns the draft and the outcome of each change.
     pub(crate) async fn apply_all(
         &self,
         base: &Arc<Snapshot>,
         batch: &[Pending],
-    ) -> (Draft, Vec<Result<Applied>>) {
+    ) -> (Draft, Vec<Result<ApplyOutcome>>) {
         let mut draft = Draft::new(base.clone());
         let mut applied = Vec::with_capacity(batch.len());
         for pending in batch {
@@ -216,33 +227,34 @@ impl Inner {
         (draft, applied)
     }
 
-    /// Writes the marks of every change that is in the catalog, and what is to be put
-    /// down of deletions. Without them its caller is to repeat it.
+    /// Writes the block marks of every committed change, and the deletion records. If a write
+    /// fails, the change's result becomes an error so that its caller retries.
     async fn mark_all(
         &self,
         tenant: &TenantId,
         batch: &[Pending],
-        notes: Vec<Note>,
-        answers: &mut [Result<Committed>],
+        notes: Vec<DeletionEvent>,
+        results: &mut [Result<CommitOutcome>],
     ) {
         let noted = self.put_notes(tenant, notes).await;
-        let is_first = answers.iter().flatten().any(|committed| committed.version() == 1);
-        let begun = if is_first { self.note_begin(tenant).await } else { Ok(()) };
-        for (Pending { change, .. }, answer) in batch.iter().zip(answers) {
-            let Ok(committed) = answer else { continue };
-            let marks = block_marks::of_change(change, committed.version());
-            let mut marked = self.mark(tenant, marks).await.and(begun.clone());
+        let is_first = results.iter().flatten().any(|committed| committed.version() == 1);
+        let marker_result = if is_first { self.put_catalog_marker(tenant).await } else { Ok(()) };
+        for (Pending { change, .. }, result) in batch.iter().zip(results) {
+            let Ok(committed) = result else { continue };
+            let marks = block_marks::for_change(change, committed.version());
+            let mut marked = self.mark(tenant, marks).await.and(marker_result.clone());
             if change.delete.is_some() || change.clean.is_some() {
                 marked = marked.and(noted.clone());
             }
             if let Err(error) = marked {
-                *answer = Err(error);
+                *result = Err(error);
             }
         }
     }
 
-    async fn apply(&self, draft: &mut Draft, change: &Change) -> Result<Applied> {
-        let admit = |entry: &BlockEntry| self.check_age(entry.id, self.config.orphan_ms / 2);
+    async fn apply(&self, draft: &mut Draft, change: &Change) -> Result<ApplyOutcome> {
+        let admit =
+            |entry: &BlockEntry| self.check_age(entry.id, self.config.orphan_min_age.as_ms() / 2);
         draft.apply(change, admit).await
     }
 
@@ -250,16 +262,16 @@ impl Inner {
         &self,
         tenant: &TenantId,
         state: &Tenant,
-        written: &Written,
+        written: &PreparedManifest,
         base: Arc<Snapshot>,
     ) -> Result<Attempt> {
         let version = base.version() + 1;
         let path = paths::manifest(tenant, version);
         let bytes = written.manifest.encode()?;
         failpoint!("catalog.before-manifest", |_| Err(CatalogError::Failpoint("before-manifest")));
-        let asked_ms = self.clock.now_ms();
+        let started_ms = self.clock.now_ms();
         if self.bucket.put_if_absent(&path, bytes).await? == PutOutcome::Exists {
-            return Ok(Attempt::Lost);
+            return Ok(Attempt::Conflict);
         }
         failpoint!("catalog.after-manifest", |_| Err(CatalogError::Failpoint("after-manifest")));
         let floor = self.read_floor(tenant, state).await?;
@@ -267,24 +279,25 @@ impl Inner {
             "after-floor-check"
         )));
         if floor.version >= version {
-            // Nobody may take it for a version. Collection would delete it too.
+            // Delete the void manifest so that it is not mistaken for a valid version. Garbage
+            // collection would also delete it.
             if let Err(error) = self.bucket.delete(&path).await {
-                tracing::warn!(%error, %tenant, version, "delete void manifest");
+                tracing::warn!(%error, %tenant, version, "failed to delete the manifest of a stale commit");
             }
-            return Ok(Attempt::Void);
+            return Ok(Attempt::BelowFloor);
         }
         let snapshot = self.snapshot(tenant, written.manifest.clone());
-        state.known.lock().remember(snapshot.clone(), asked_ms);
-        Ok(Attempt::Won(snapshot, floor))
+        state.cache.lock().remember(snapshot.clone(), started_ms);
+        Ok(Attempt::Committed(snapshot, floor))
     }
 }
 
-fn answers(applied: Vec<Result<Applied>>, version: u64) -> Vec<Result<Committed>> {
-    let answer = |applied: Result<Applied>| {
+fn commit_results(applied: Vec<Result<ApplyOutcome>>, version: u64) -> Vec<Result<CommitOutcome>> {
+    let result = |applied: Result<ApplyOutcome>| {
         Ok(match applied? {
-            Applied::Now => Committed::Now { version },
-            Applied::Already => Committed::Already { version },
+            ApplyOutcome::Applied => CommitOutcome::Applied { version },
+            ApplyOutcome::AlreadyApplied => CommitOutcome::AlreadyApplied { version },
         })
     };
-    applied.into_iter().map(answer).collect()
+    applied.into_iter().map(result).collect()
 }

@@ -1,72 +1,74 @@
-//! The times that a catalog lives by.
+//! Catalog settings: timeouts, delays and the leaf cache size.
 
 use serde::{Deserialize, Serialize};
-use varve_runtime::config::ByteSize;
+use varve_runtime::config::{ByteSize, HumanDuration};
 
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
 
-/// The times that the list of blocks lives by. All processes on one bucket must agree
-/// on `grace_ms` and `orphan_ms`: one deletes by them what another still counts on.
+/// Settings for the catalog, which lists each tenant's blocks. All processes that share a bucket
+/// must use the same `deletion_delay` and `orphan_min_age`. Otherwise one process may delete files
+/// that another still needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CatalogConfig {
-    /// How long a version that was seen to be the newest may be taken for it
-    /// without asking the bucket, in milliseconds. Higher saves one small
-    /// request per query; queries see new blocks later.
-    pub fresh_ms: i64,
-    /// How long a reader may hold one version, in milliseconds. Must exceed
-    /// `fresh_ms`.
-    pub pin_ms: i64,
-    /// How long a version, and the files that only it and older ones name,
-    /// stay after a newer one replaced it, in milliseconds. Must exceed
-    /// `pin_ms` by more than the clocks of the processes differ.
-    pub grace_ms: i64,
-    /// The age from which files that no version names are deleted, in
-    /// milliseconds. A block is committed only while younger than half of it.
-    pub orphan_ms: i64,
-    /// How long a commit is tried again after lost races, in milliseconds.
-    pub commit_ms: i64,
-    /// How long it is remembered that a cut was committed after its blocks
-    /// have left the catalog, in milliseconds.
-    pub cut_memory_ms: i64,
-    /// Memory for leaves of all tenants, in bytes.
-    pub leaf_cache_bytes: usize,
+    /// How long the latest catalog version is cached before the bucket is checked again. A higher
+    /// value saves one small request per query, but queries see new blocks later.
+    pub max_staleness: HumanDuration,
+    /// Maximum time that a query may keep using one catalog version. Must be greater than
+    /// `max_staleness`.
+    pub max_pin_duration: HumanDuration,
+    /// How long a superseded catalog version is kept before it is deleted, together with the files
+    /// that no newer version references. Must exceed `max_pin_duration` by more than the clock skew
+    /// between processes.
+    pub deletion_delay: HumanDuration,
+    /// Minimum age of an orphaned file (a file that no catalog version references) before it is
+    /// deleted. A block can be committed only while it is younger than half this age.
+    pub orphan_min_age: HumanDuration,
+    /// Timeout for retrying a commit that keeps conflicting with commits from other processes.
+    pub commit_timeout: HumanDuration,
+    /// How long the catalog keeps its record of an ingester's upload after the uploaded blocks are
+    /// removed. While the record exists, a retry of that upload does not add the blocks again.
+    pub commit_dedup_window: HumanDuration,
+    /// Maximum memory for cached catalog leaves (the block lists of two-hour windows), shared by
+    /// all tenants.
+    pub leaf_cache_size: ByteSize,
 }
 
 impl Default for CatalogConfig {
     fn default() -> Self {
         Self {
-            fresh_ms: 1_000,
-            pin_ms: 15 * MINUTE_MS,
-            grace_ms: HOUR_MS,
-            orphan_ms: 24 * HOUR_MS,
-            commit_ms: 2 * MINUTE_MS,
-            cut_memory_ms: 30 * 24 * HOUR_MS,
-            leaf_cache_bytes: ByteSize::of_memory(1).0 as usize,
+            max_staleness: HumanDuration::from_secs(1),
+            max_pin_duration: HumanDuration::from_secs(15 * MINUTE),
+            deletion_delay: HumanDuration::from_secs(HOUR),
+            orphan_min_age: HumanDuration::from_secs(24 * HOUR),
+            commit_timeout: HumanDuration::from_secs(2 * MINUTE),
+            commit_dedup_window: HumanDuration::from_secs(30 * 24 * HOUR),
+            leaf_cache_size: ByteSize::memory_share(1),
         }
     }
 }
 
 impl CatalogConfig {
-    /// Says what is wrong with the values, if anything.
+    /// Checks that the settings are consistent. The error names the offending settings.
     pub fn validate(&self) -> Result<(), String> {
-        if self.pin_ms <= 0 || self.grace_ms <= self.pin_ms {
+        if self.max_pin_duration.0.is_zero() || self.deletion_delay <= self.max_pin_duration {
             return Err(format!(
-                "grace_ms {} must be larger than pin_ms {}",
-                self.grace_ms, self.pin_ms
+                "catalog.deletion_delay ({}) must be larger than catalog.max_pin_duration ({}), \
+                 which must not be 0",
+                self.deletion_delay, self.max_pin_duration
             ));
         }
-        if self.fresh_ms >= self.pin_ms {
+        if self.max_staleness >= self.max_pin_duration {
             return Err(format!(
-                "fresh_ms {} must be smaller than pin_ms {}",
-                self.fresh_ms, self.pin_ms
+                "catalog.max_staleness ({}) must be smaller than catalog.max_pin_duration ({})",
+                self.max_staleness, self.max_pin_duration
             ));
         }
-        if self.orphan_ms < 4 * self.grace_ms {
+        if self.orphan_min_age.0 < 4 * self.deletion_delay.0 {
             return Err(format!(
-                "orphan_ms {} must be at least 4 times grace_ms {}",
-                self.orphan_ms, self.grace_ms
+                "catalog.orphan_min_age ({}) must be at least 4 times catalog.deletion_delay ({})",
+                self.orphan_min_age, self.deletion_delay
             ));
         }
         Ok(())

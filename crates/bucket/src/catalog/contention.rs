@@ -1,112 +1,115 @@
-//! Backoff of committers of different processes that compete for the next
+//! Backoff between committers in different processes that compete to create the next catalog
 //! version.
 //!
-//! Of those that try at the same time one always wins, so nothing is gained by
-//! waiting until the bucket is calm; but each loser has written for nothing.
-//! A committer that has lost therefore tries with a probability of about one in as many
-//! as seem to try, looks again soon when it does not, and meanwhile takes along
-//! what arrives in its own process. What it adds goes into the manifest, so
-//! that to try is one request, and to look is another.
+//! One of the concurrent attempts always wins, so there is no point in waiting until the contention
+//! ends. But every lost attempt is a wasted write. After losing, a committer therefore retries with
+//! a probability of about 1/N, where N is the estimated number of competitors. If it does not
+//! retry, it polls for new versions after a short pause and meanwhile batches the changes that
+//! arrive in its own process. Under contention, added entries are stored in the manifest, so an
+//! attempt and a poll each cost one request.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use varve_model::TenantId;
-use varve_runtime::random_share;
+use varve_runtime::random_fraction;
 
 use super::error::{CatalogError, Result};
 use super::queue::Pending;
 use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
 
-/// How many rivals the first lost race speaks for.
-const RIVALS: f64 = 4.0;
-/// How many of all rivals should try at the same time: more waste requests,
-/// fewer waste time.
-const TRY: f64 = 1.0;
-/// How much a glance that finds nothing new lowers the number of rivals.
-const QUIET: f64 = 0.75;
-/// How much a further lost race raises it.
-const LOST: f64 = 2.0;
-/// The longest pause between two glances.
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// Estimated number of competitors after the first lost race.
+const INITIAL_COMPETITORS: f64 = 4.0;
+/// Target number of concurrent attempts among all competitors. A higher value wastes requests, and
+/// a lower value wastes time.
+const TARGET_ATTEMPTS: f64 = 1.0;
+/// Factor applied to the estimated number of competitors when a poll finds no new version.
+const IDLE_POLL_FACTOR: f64 = 0.75;
+/// Factor applied to the estimated number of competitors after each conflict except the first.
+const CONFLICT_FACTOR: f64 = 2.0;
+/// Maximum pause between two polls.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a committer knows of the others.
+/// A committer's estimate of the contention on a catalog.
 pub(crate) struct Contention {
-    began_ms: i64,
+    started_ms: i64,
     lost: u32,
-    /// How many others seem to be trying.
-    rivals: f64,
-    /// How long a request takes, about.
+    /// Estimated number of competing committers.
+    competitors: f64,
+    /// Approximate duration of one request.
     request: Duration,
 }
 
 impl Contention {
-    pub(crate) fn new(began_ms: i64) -> Self {
-        Self { began_ms, lost: 0, rivals: 0.0, request: Duration::ZERO }
+    pub(crate) fn new(started_ms: i64) -> Self {
+        Self { started_ms, lost: 0, competitors: 0.0, request: Duration::ZERO }
     }
 
-    /// Whether nobody else has been met.
-    pub(crate) fn is_calm(&self) -> bool {
+    /// Returns whether this commit has had no conflicts so far.
+    pub(crate) fn is_uncontended(&self) -> bool {
         self.lost == 0
     }
 
-    /// Notes a lost race in which a request took so long.
-    pub(crate) fn lose(&mut self, request: Duration) {
+    /// Records a conflict with another committer. `request` is the observed duration of one
+    /// request.
+    pub(crate) fn record_conflict(&mut self, request: Duration) {
         self.lost += 1;
-        self.rivals = if self.lost == 1 { RIVALS } else { self.rivals * LOST };
-        self.request = request.min(MAX_PAUSE);
+        self.competitors =
+            if self.lost == 1 { INITIAL_COMPETITORS } else { self.competitors * CONFLICT_FACTOR };
+        self.request = request.min(MAX_POLL_INTERVAL);
     }
 
-    /// Notes how many versions a glance has found.
-    fn found(&mut self, versions: u64) {
-        self.rivals = match versions {
-            0 => self.rivals * QUIET,
-            some => self.rivals - some as f64,
+    /// Updates the estimated number of competitors after a poll that found `versions` new versions.
+    fn record_poll(&mut self, versions: u64) {
+        self.competitors = match versions {
+            0 => self.competitors * IDLE_POLL_FACTOR,
+            some => self.competitors - some as f64,
         };
-        self.rivals = self.rivals.max(1.0);
+        self.competitors = self.competitors.max(1.0);
     }
 
-    fn tries(&self) -> bool {
-        random_share() < TRY / self.rivals
+    fn should_try(&self) -> bool {
+        random_fraction() < TARGET_ATTEMPTS / self.competitors
     }
 
-    /// Up to half a request's time: to look takes a whole one.
+    /// Returns a random pause between polls, of up to half the duration of a request. The poll
+    /// itself adds the duration of one request.
     fn pause(&self) -> Duration {
-        self.request.mul_f64(0.5 * random_share())
+        self.request.mul_f64(0.5 * random_fraction())
     }
 }
 
 impl Inner {
-    /// Waits until it is this committer's turn, as far as it can tell, and
-    /// returns the version to build on; an error when it has taken too long.
-    pub(crate) async fn make_way(
+    /// Backs off until this committer should try again, and returns the version to build on. Fails
+    /// with `Contended` when the commit timeout is reached.
+    pub(crate) async fn back_off(
         &self,
         tenant: &TenantId,
         state: &Tenant,
         batch: &[Pending],
-        race: &mut Contention,
+        contention: &mut Contention,
     ) -> Result<Arc<Snapshot>> {
         let mut last = None;
         loop {
-            let ms = self.clock.now_ms().saturating_sub(race.began_ms);
-            if ms >= self.config.commit_ms {
-                let (tenant, lost) = (tenant.clone(), race.lost);
+            let ms = self.clock.now_ms().saturating_sub(contention.started_ms);
+            if ms >= self.config.commit_timeout.as_ms() {
+                let (tenant, lost) = (tenant.clone(), contention.lost);
                 return Err(CatalogError::Contended { tenant, lost, ms });
             }
             let base = self.catch_up(tenant, state).await?;
             if let Some(last) = last {
-                race.found(base.version().saturating_sub(last));
+                contention.record_poll(base.version().saturating_sub(last));
             }
             if last != Some(base.version()) {
-                // The leaves that it will change are at hand then.
+                // Prefetch the leaves that the batch changes.
                 self.apply_all(&base, batch).await;
             }
-            if race.tries() {
+            if contention.should_try() {
                 return Ok(base);
             }
             last = Some(base.version());
-            tokio::time::sleep(race.pause()).await;
+            tokio::time::sleep(contention.pause()).await;
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The cuts whose blocks a collection has deleted, kept for as long as another
-//! block of the same cut may lie around: one that was built by a leader that
-//! died before its commit. Without them a catalog that is made anew would take
-//! that one for the cut's block, and bring back what was deleted.
+//! Records of the cuts whose blocks garbage collection has deleted.
+//!
+//! A partition leader that crashes between uploading a block and committing it leaves a duplicate
+//! block for the cut in the bucket. Without these records, a catalog rebuild would list the
+//! duplicate and resurrect deleted data. The records are kept for as long as a duplicate may exist.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +17,18 @@ use super::format::{self, FORMAT, MAX_BYTES};
 use super::tenant::Inner;
 use crate::paths::{self, ObjectPath};
 
-/// Requests in flight at once.
+/// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
 
 /// The content of `gone/<ulid>.json`.
 #[derive(Serialize, Deserialize)]
 struct DeletedCuts {
     format: u32,
-    /// In order.
     cuts: BTreeSet<CutKey>,
 }
 
 impl Inner {
-    /// Puts down that the blocks of these cuts are about to be deleted.
+    /// Records that the blocks of the given cuts are about to be deleted.
     pub(crate) async fn put_deleted_cuts(
         &self,
         tenant: &TenantId,
@@ -42,24 +42,24 @@ impl Inner {
         Ok(self.bucket.put(&path, bytes).await?)
     }
 
-    /// What was put down and has had its time.
+    /// Returns the paths of the records that have expired.
     pub(crate) async fn expired_deleted_cuts(
         &self,
         tenant: &TenantId,
         is_old: impl Fn(Ulid) -> bool,
     ) -> Result<Vec<ObjectPath>> {
-        let folder = self.bucket.list_folder(&paths::gone(tenant)).await?;
-        let paths = folder.objects.into_iter().map(|o| o.path);
+        let listing = self.bucket.list_dir(&paths::gone(tenant)).await?;
+        let paths = listing.objects.into_iter().map(|o| o.path);
         let id = |p: &ObjectPath| {
             p.file_name().strip_suffix(".json").and_then(|id| Ulid::from_string(id).ok())
         };
         Ok(paths.filter(|p| id(p).is_some_and(&is_old)).collect())
     }
 
-    /// All that was put down and is there still.
+    /// Returns the cuts of all records that still exist.
     pub(crate) async fn deleted_cuts(&self, tenant: &TenantId) -> Result<BTreeSet<CutKey>> {
-        let folder = self.bucket.list_folder(&paths::gone(tenant)).await?;
-        let all: Vec<Option<DeletedCuts>> = stream::iter(folder.objects)
+        let listing = self.bucket.list_dir(&paths::gone(tenant)).await?;
+        let all: Vec<Option<DeletedCuts>> = stream::iter(listing.objects)
             .map(|object| async move {
                 match self.bucket.get(&object.path, MAX_BYTES).await {
                     Ok(bytes) => format::decode(&object.path, &bytes).map(Some),

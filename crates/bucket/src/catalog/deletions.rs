@@ -1,11 +1,13 @@
-//! Deletions: listing them, and what is put down of them beside the catalog.
+//! Sample deletions: the API that adds them to the catalog, and their records in the bucket.
 //!
-//! A manifest lists the deletions of which some block may still hold samples. The
-//! objects below `deletions/` tell of all: what was deleted, in which version no block
-//! held it any more, and when the last file with it had left the bucket. They are
-//! written after the version that they tell of and before it is acknowledged; what a
-//! committer that died has left out, the next collection writes (C-10). By them a
-//! catalog that is made anew has its deletions again. Read on in `receipts.rs`.
+//! A manifest lists the *active* deletions, whose samples may still be in some block. The objects
+//! under `deletions/` record all deletions, active or not. They store the selectors and time range,
+//! the first version in which no block holds the samples, and the time when the last affected file
+//! was deleted. A catalog rebuild restores the deletions from these records.
+//!
+//! A record is written after the version that it describes is created and before that version is
+//! acknowledged. If a committer crashes in between, the next garbage collection run writes the
+//! record (C-10). See also `receipts.rs`.
 
 use std::collections::BTreeSet;
 
@@ -19,36 +21,40 @@ use super::tenant::Inner;
 use super::{Catalog, Change, ListedDeletion};
 use crate::paths;
 
-/// The most bytes that the selectors of a deletion have.
-const MAX_SELECTORS: usize = 64 << 10;
-/// The most deletions that are in force for a tenant.
+/// Maximum size of one deletion's selectors.
+const MAX_SELECTOR_BYTES: usize = 64 << 10;
+/// Maximum number of active deletions per tenant.
 pub const MAX_DELETIONS: usize = 1000;
-/// The most bytes that the selectors of all of them have: every manifest holds them.
-const MAX_IN_FORCE_BYTES: usize = 1 << 20;
+/// Maximum total size of the selectors of all active deletions. Every manifest contains them.
+const MAX_TOTAL_SELECTOR_BYTES: usize = 1 << 20;
 
 /// The content of `deletions/<ulid>.json`.
 #[derive(Serialize, Deserialize)]
-struct Told {
+struct DeletionRecord {
     format: u32,
     deletion: ListedDeletion,
 }
 
-/// What is to be put down of a deletion.
+/// A deletion state change that must be recorded under `deletions/`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Note {
-    /// It is in force.
+pub(crate) enum DeletionEvent {
+    /// The deletion became active.
     Listed(ListedDeletion),
-    /// From this version on no block holds its samples; and when that was written, in
-    /// milliseconds since the epoch.
+    /// The deleted samples have been erased from all blocks. The fields are the deletion ID, the
+    /// first catalog version without the samples, and that version's creation time in milliseconds
+    /// since the epoch.
     Erased(Ulid, u64, i64),
 }
 
 impl Catalog {
-    /// Deletes the samples in `range` of the series that satisfy all matchers of one of
-    /// the selectors, as far as blocks hold them that were made from a version before
-    /// the returned one. Readers leave them out from that version on; compactors write
-    /// the blocks anew without them. Durable when it returns `Ok`. After an
-    /// `Unavailable` or `Timeout` error the outcome is unknown: repeat it.
+    /// Deletes the samples in `range` of every series that matches at least one of `selectors`.
+    ///
+    /// The deletion applies to blocks that were built from a catalog version older than the
+    /// returned deletion's version. Readers skip the samples from that version on, and compactors
+    /// later rewrite the blocks without them.
+    ///
+    /// The deletion is durable when this returns `Ok`. After an `Unavailable` or `Timeout` error,
+    /// the outcome is unknown and the caller should retry.
     pub async fn delete(
         &self,
         tenant: &TenantId,
@@ -56,68 +62,74 @@ impl Catalog {
         range: TimeRange,
     ) -> Result<ListedDeletion> {
         let deletion = Deletion { version: 0, selectors, range };
-        let asked = ListedDeletion { id: self.0.token(), deletion };
-        let committed = self.commit(tenant, Change::delete(asked.clone())).await?;
-        let deletion = Deletion { version: committed.version(), ..asked.deletion };
-        Ok(ListedDeletion { deletion, ..asked })
+        let requested = ListedDeletion { id: self.0.token(), deletion };
+        let committed = self.commit(tenant, Change::delete(requested.clone())).await?;
+        let deletion = Deletion { version: committed.version(), ..requested.deletion };
+        Ok(ListedDeletion { deletion, ..requested })
     }
 }
 
-/// Refuses a deletion that deletes nothing, or is too large.
+/// Rejects a deletion that is empty or too large.
 pub(super) fn validate(Deletion { selectors, range, .. }: &Deletion) -> Result<()> {
     if selectors.is_empty() || range.is_empty() {
-        let detail = "a deletion needs a selector and a range that is not empty";
+        let detail = "a deletion needs a selector and a non-empty time range";
         return Err(CatalogError::Invalid(detail.to_owned()));
     }
     let bytes = size(selectors);
-    if bytes > MAX_SELECTORS {
+    if bytes > MAX_SELECTOR_BYTES {
         let detail = format!(
-            "the selectors of the deletion have {bytes} bytes, the limit is {MAX_SELECTORS}; divide them among several"
+            "the deletion's selectors are {bytes} bytes, the limit is {MAX_SELECTOR_BYTES}; split \
+             them across several deletions"
         );
         return Err(CatalogError::Invalid(detail));
     }
     Ok(())
 }
 
-/// Refuses a deletion for which there is no room beside those that are in force.
-pub(super) fn check_room(
+/// Rejects a new deletion that would exceed the limits on active deletions.
+pub(super) fn check_limits(
     tenant: &TenantId,
-    in_force: &[ListedDeletion],
+    active: &[ListedDeletion],
     new: &Deletion,
 ) -> Result<()> {
-    let all = in_force.iter().map(|listed| &listed.deletion).chain([new]);
+    let all = active.iter().map(|listed| &listed.deletion).chain([new]);
     let bytes = all.map(|deletion| size(&deletion.selectors)).sum();
-    if in_force.len() < MAX_DELETIONS && bytes <= MAX_IN_FORCE_BYTES {
+    if active.len() < MAX_DELETIONS && bytes <= MAX_TOTAL_SELECTOR_BYTES {
         return Ok(());
     }
-    let (tenant, count) = (tenant.clone(), in_force.len());
-    let limits = (MAX_DELETIONS, MAX_IN_FORCE_BYTES);
-    Err(CatalogError::ManyDeletions { tenant, count, bytes, limits })
+    let (tenant, count) = (tenant.clone(), active.len());
+    let limits = (MAX_DELETIONS, MAX_TOTAL_SELECTOR_BYTES);
+    Err(CatalogError::TooManyDeletions { tenant, count, bytes, limits })
 }
 
 fn size(selectors: &[Vec<Matcher>]) -> usize {
     selectors.iter().flatten().map(|m| m.name().len() + m.value().len()).sum()
 }
 
-/// What is to be put down when one version follows another.
-pub(super) fn notes(before: &Manifest, after: &Manifest) -> Vec<Note> {
+/// Returns the deletion state changes between two consecutive versions.
+pub(super) fn notes(before: &Manifest, after: &Manifest) -> Vec<DeletionEvent> {
     let ids = |manifest: &Manifest| manifest.deletions.iter().map(|d| d.id).collect();
     let (old, new): (BTreeSet<Ulid>, BTreeSet<Ulid>) = (ids(before), ids(after));
     let listed = after.deletions.iter().filter(|listed| !old.contains(&listed.id));
-    let erased = old.difference(&new).map(|id| Note::Erased(*id, after.version, after.created_ms));
-    listed.cloned().map(Note::Listed).chain(erased).collect()
+    let erased =
+        old.difference(&new).map(|id| DeletionEvent::Erased(*id, after.version, after.created_ms));
+    listed.cloned().map(DeletionEvent::Listed).chain(erased).collect()
 }
 
 impl Inner {
-    /// Puts down what became of deletions. It is durable when this returns.
-    pub(crate) async fn put_notes(&self, tenant: &TenantId, notes: Vec<Note>) -> Result<()> {
+    /// Writes the records for deletion state changes. They are durable on return.
+    pub(crate) async fn put_notes(
+        &self,
+        tenant: &TenantId,
+        notes: Vec<DeletionEvent>,
+    ) -> Result<()> {
         for note in notes {
             let (path, bytes) = match note {
-                Note::Listed(deletion) => {
+                DeletionEvent::Listed(deletion) => {
                     let path = paths::deletion(tenant, deletion.id);
-                    (path, format::encode(&Told { format: FORMAT, deletion })?)
+                    (path, format::encode(&DeletionRecord { format: FORMAT, deletion })?)
                 }
-                Note::Erased(id, version, ms) => {
+                DeletionEvent::Erased(id, version, ms) => {
                     (paths::deletion_erased(tenant, id, version, ms), Default::default())
                 }
             };
@@ -126,7 +138,7 @@ impl Inner {
         Ok(())
     }
 
-    /// A deletion that was put down; `None` when there is none of that name.
+    /// Reads the record of a deletion. Returns `None` if there is no deletion with this ID.
     pub(crate) async fn deletion(
         &self,
         tenant: &TenantId,
@@ -135,9 +147,10 @@ impl Inner {
         let path = paths::deletion(tenant, id);
         match self.bucket.get(&path, MAX_BYTES).await {
             Ok(bytes) => match format::decode(&path, &bytes)? {
-                Told { deletion, .. } if deletion.id == id => Ok(Some(deletion)),
-                Told { deletion, .. } => {
-                    let detail = format!("it says that it is deletion {}", deletion.id);
+                DeletionRecord { deletion, .. } if deletion.id == id => Ok(Some(deletion)),
+                DeletionRecord { deletion, .. } => {
+                    let detail =
+                        format!("the object contains the unexpected deletion ID {}", deletion.id);
                     Err(format::corrupt(&path, detail))
                 }
             },

@@ -1,4 +1,4 @@
-//! Errors of a catalog, and their [`ErrorKind`](varve_model::ErrorKind)s.
+//! Catalog errors and their [`ErrorKind`](varve_model::ErrorKind)s.
 
 use std::sync::Arc;
 
@@ -7,133 +7,147 @@ use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::BucketError;
 
-/// An error of a catalog. Cheap to clone: changes that were committed together
-/// fail together.
+/// A catalog error. It is cheap to clone, because all changes in a failed batch get the same error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CatalogError {
-    /// The bucket failed; after a commit, its outcome is unknown and the
-    /// caller repeats it.
+    /// A bucket operation failed. If this is returned by a commit, the outcome is unknown and the
+    /// caller should retry.
     #[error(transparent)]
     Bucket(Arc<BucketError>),
-    /// The version has been collected, or was held for too long: pin anew.
-    #[error("catalog version {version} of tenant {tenant} is gone, the floor is {floor}")]
+    /// The version was garbage collected, or its pin expired. The reader must pin a newer version.
+    #[error(
+        "catalog version {version} of tenant {tenant} is no longer available (garbage collected \
+         up to version {floor})"
+    )]
     VersionGone {
-        /// Whose catalog.
+        /// The tenant that owns the catalog.
         tenant: TenantId,
-        /// The version asked for.
+        /// The requested version.
         version: u64,
-        /// The highest version known to be collected.
+        /// The highest version known to be garbage collected.
         floor: u64,
     },
     /// No such version has been committed yet.
     #[error("catalog version {version} of tenant {tenant} does not exist")]
     NoSuchVersion {
-        /// Whose catalog.
+        /// The tenant that owns the catalog.
         tenant: TenantId,
-        /// The version asked for.
+        /// The requested version.
         version: u64,
     },
-    /// A block to be replaced is no longer in the catalog: plan anew.
+    /// A block that the change replaces or depends on is no longer in the catalog. The caller must
+    /// plan the change again.
     #[error("block {id} is not in catalog version {version}")]
     BlockGone {
-        /// The block.
+        /// The block ID.
         id: Ulid,
-        /// The version that lacks it.
+        /// The version that does not list the block.
         version: u64,
     },
-    /// A rollup is to be added to the series and the time of another one: plan anew.
-    #[error("rollup {id} overlaps {other}")]
+    /// An added rollup covers the same series and time as an existing one. The caller must plan the
+    /// change again.
+    #[error("rollup {id} overlaps existing rollup {other}")]
     Overlap {
-        /// The new block.
+        /// The ID of the added rollup.
         id: Ulid,
-        /// The one that is listed.
+        /// The ID of the existing rollup.
         other: Ulid,
     },
-    /// A file of a block to be added is not in the bucket as its entry says.
-    #[error("block {id} cannot be committed: file {file}: {detail}")]
+    /// A file of an added block is missing from the bucket, or its size does not match the block's
+    /// entry.
+    #[error("failed to commit block {id}: file {file}: {detail}")]
     BlockFile {
-        /// The block.
+        /// The block ID.
         id: Ulid,
-        /// The file.
+        /// The file name.
         file: String,
-        /// What is wrong with it.
+        /// A description of the mismatch.
         detail: String,
     },
-    /// The block was built so long ago that garbage collection may take it for
-    /// an orphan: build it again under a new id.
-    #[error("block {id} cannot be committed: built {age_ms} ms ago, the limit is {limit_ms} ms")]
+    /// The block is so old that garbage collection may delete it as an orphan. The caller must
+    /// build it again with a new ID.
+    #[error(
+        "failed to commit block {id}: it was built {age_ms} ms ago, the limit is {limit_ms} ms \
+         (half of catalog.orphan_min_age)"
+    )]
     BlockTooOld {
-        /// The block.
+        /// The block ID.
         id: Ulid,
-        /// Its age in milliseconds.
+        /// The block's age, in milliseconds.
         age_ms: i64,
-        /// The age from which it is refused, in milliseconds.
+        /// The age limit for committing a block, in milliseconds.
         limit_ms: i64,
     },
-    /// The change contradicts itself.
-    #[error("change is not valid: {0}")]
+    /// The change is malformed or contradicts itself.
+    #[error("invalid catalog change: {0}")]
     Invalid(String),
-    /// As many deletions are in force as a catalog lists.
+    /// The tenant has reached the limit on active deletions.
     #[error(
-        "tenant {tenant} has {count} deletions in force, {bytes} bytes of selectors with this one; the limits are {} and {}: let compactors apply them first (POST /api/v1/admin/tsdb/clean_tombstones), or delete by fewer and shorter selectors",
+        "too many active deletions for tenant {tenant}: {count} deletions, {bytes} bytes of \
+         selectors including the new one; the limits are {} and {}. Apply the active deletions \
+         first (POST /api/v1/admin/tsdb/clean_tombstones), or use fewer and shorter selectors",
         limits.0, limits.1
     )]
-    ManyDeletions {
-        /// Whose catalog.
+    TooManyDeletions {
+        /// The tenant that owns the catalog.
         tenant: TenantId,
-        /// How many are in force.
+        /// The number of active deletions.
         count: usize,
-        /// The bytes of all selectors, those of the refused one included.
+        /// The total size of all selectors in bytes, including the rejected deletion's.
         bytes: usize,
-        /// The most deletions, and the most bytes of selectors.
+        /// The maximum number of deletions and the maximum total selector size in bytes.
         limits: (usize, usize),
     },
-    /// Others were faster each time, for as long as a commit is tried.
-    #[error("commit for tenant {tenant} lost {lost} races in {ms} ms")]
+    /// Every attempt conflicted with another committer until the commit timeout was reached.
+    #[error(
+        "failed to commit to the catalog of tenant {tenant}: {lost} conflicts with other \
+         committers in {ms} ms"
+    )]
     Contended {
-        /// Whose catalog.
+        /// The tenant that owns the catalog.
         tenant: TenantId,
-        /// Number of lost races.
+        /// Number of attempts that lost to another committer.
         lost: u32,
         /// Time spent, in milliseconds.
         ms: i64,
     },
-    /// There have been versions, and there is none: see [`super::Catalog::recover`].
+    /// The tenant had a catalog, but none of its versions exists. See [`super::Catalog::recover`].
     #[error(
-        "the catalog of tenant {tenant} is lost: a compactor makes it anew from the blocks, as does `varve tools bucket rebuild-catalog`"
+        "the catalog of tenant {tenant} is lost: wait for a compactor to rebuild it from the \
+         blocks, or run `varve tools bucket rebuild-catalog`"
     )]
     Lost {
-        /// Whose catalog.
+        /// The tenant that owns the catalog.
         tenant: TenantId,
     },
-    /// An object of the catalog is not what a writer of catalogs produces.
+    /// A catalog object is corrupt.
     #[error("{path} is corrupt: {detail}")]
     Corrupt {
-        /// The object.
+        /// The object path.
         path: String,
-        /// What is wrong.
+        /// A description of the corruption.
         detail: String,
     },
-    /// An object of the catalog was written in a newer format.
-    #[error("{path} has format {found}, the newest known is {supported}")]
+    /// A catalog object was written in a newer format than this build supports.
+    #[error("{path} has format {found}, but this build supports formats up to {supported}")]
     Format {
-        /// The object.
+        /// The object path.
         path: String,
-        /// Its format.
+        /// The object's format version.
         found: u32,
-        /// The newest format that this program reads.
+        /// The newest format version that this build can read.
         supported: u32,
     },
-    /// A failpoint of a test.
+    /// A test failpoint was triggered.
     #[error("stopped at failpoint {0}")]
     Failpoint(&'static str),
-    /// The task that worked on the commit ended; the outcome is unknown.
-    #[error("the commit was given up, its outcome is unknown")]
+    /// The commit task ended before it returned a result, so the outcome is unknown.
+    #[error("the commit was aborted and its outcome is unknown")]
     Abandoned,
 }
 
 impl CatalogError {
-    /// What a caller should do about this error.
+    /// Returns the error's kind, which determines how a caller should handle it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Bucket(error) => error.kind(),
@@ -141,18 +155,18 @@ impl CatalogError {
                 ErrorKind::Conflict
             }
             Self::NoSuchVersion { .. } => ErrorKind::NotFound,
-            // The same change cannot succeed later: the block is built again.
+            // Retrying the same change cannot succeed. The block must be built again.
             Self::BlockFile { .. } | Self::BlockTooOld { .. } | Self::Invalid(_) => {
                 ErrorKind::Invalid
             }
-            Self::ManyDeletions { .. } => ErrorKind::Limited,
+            Self::TooManyDeletions { .. } => ErrorKind::Limited,
             Self::Contended { .. } | Self::Failpoint(_) | Self::Abandoned => ErrorKind::Unavailable,
             Self::Lost { .. } | Self::Corrupt { .. } => ErrorKind::Corrupt,
             Self::Format { .. } => ErrorKind::Internal,
         }
     }
 
-    /// Whether the version that a reader holds cannot be read any more.
+    /// Returns whether the reader's catalog version is no longer readable.
     pub fn is_version_gone(&self) -> bool {
         matches!(self, Self::VersionGone { .. })
     }
@@ -170,5 +184,5 @@ impl From<CatalogError> for Error {
     }
 }
 
-/// The result of an operation on a catalog.
+/// The result of a catalog operation.
 pub type Result<T, E = CatalogError> = std::result::Result<T, E>;

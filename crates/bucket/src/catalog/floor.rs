@@ -1,8 +1,8 @@
-//! The floor: the highest version that has been collected.
+//! The floor: the highest catalog version that has been garbage collected.
 //!
-//! Each raise is an object of its own, numbered without gaps and never
-//! deleted: the highest number is found by probing, from any number that is
-//! known, and a committer that slept however long still finds it (C-3).
+//! Each raise of the floor creates a new object. These objects are numbered without gaps and never
+//! deleted. The latest one can therefore be found by probing from any known number, however long a
+//! committer has been stalled (C-3).
 
 use bytes::Bytes;
 use ulid::Ulid;
@@ -13,26 +13,26 @@ use super::format::{self, FORMAT, FloorObject};
 use crate::bucket::PutOutcome;
 use crate::{Bucket, paths};
 
-/// The most bytes a floor object may have.
+/// Maximum size of a floor object.
 const MAX_FLOOR_BYTES: u64 = 4096;
 
-/// How far a tenant's old versions have been collected.
+/// The progress of garbage collection through a tenant's catalog versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Floor {
-    /// How often it was raised.
+    /// Number of times the floor has been raised.
     pub sequence: u64,
-    /// Versions up to this one are collected; 0 = none.
+    /// The highest garbage collected version, or 0 if no version has been collected.
     pub version: u64,
-    /// A version that was there when it was raised.
-    pub seen: u64,
-    /// When it was raised, in milliseconds since the epoch.
+    /// A version that existed when the floor was raised.
+    pub observed_version: u64,
+    /// The time when the floor was raised, in milliseconds since the epoch.
     pub created_ms: i64,
 }
 
-/// The floor now, given one that was read before.
+/// Reads the current floor, probing forward from the previously read floor `known`.
 pub(crate) async fn read(bucket: &Bucket, tenant: &TenantId, known: Floor) -> Result<Floor> {
-    // Sequences have no gaps: double the step until one is missing, then halve
-    // the distance. In steady state this is one request.
+    // Sequence numbers have no gaps: double the step until one is missing, then bisect. In steady
+    // state this takes one request.
     let mut low = known;
     let mut high = None;
     let mut step = 1;
@@ -54,19 +54,20 @@ async fn get(bucket: &Bucket, tenant: &TenantId, sequence: u64) -> Result<Option
     let path = paths::floor(tenant, sequence);
     match bucket.get(&path, MAX_FLOOR_BYTES).await {
         Ok(bytes) => {
-            let FloorObject { version, seen, created_ms, .. } = format::decode(&path, &bytes)?;
-            Ok(Some(Floor { sequence, version, seen, created_ms }))
+            let FloorObject { version, observed_version, created_ms, .. } =
+                format::decode(&path, &bytes)?;
+            Ok(Some(Floor { sequence, version, observed_version, created_ms }))
         }
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-/// The floor now, when only a sequence number is known that has been used.
+/// Reads the current floor, starting from a sequence number that is known to have been used.
 pub(crate) async fn read_from(bucket: &Bucket, tenant: &TenantId, sequence: u64) -> Result<Floor> {
-    // Read the named one too: the caller knows its number but not its version.
-    // A number that was never used (a hint of a bucket since restored) is
-    // treated as if nothing were known.
+    // Start one step back, so that the object at `sequence` is read too: the caller does not know
+    // its version. If that object does not exist, start from the beginning. This can happen when
+    // the hint is newer than a bucket that was restored from a backup.
     let before = Floor { sequence: sequence.saturating_sub(1), ..Floor::default() };
     let found = read(bucket, tenant, before).await?;
     if found.version == 0 && before.sequence > 0 {
@@ -75,17 +76,22 @@ pub(crate) async fn read_from(bucket: &Bucket, tenant: &TenantId, sequence: u64)
     Ok(found)
 }
 
-/// Creates the floor object of `raised`, whose sequence follows the last one
-/// known. `false` when somebody else has raised the floor since.
+/// Creates the floor object for `raised`, whose sequence number must follow the last known one.
+/// Returns `false` if another process raised the floor first.
 pub(crate) async fn raise(
     bucket: &Bucket,
     tenant: &TenantId,
     raised: Floor,
     token: Ulid,
 ) -> Result<bool> {
-    let Floor { sequence, version, seen, created_ms } = raised;
-    let object =
-        FloorObject { format: FORMAT, version, seen, token: token.to_string(), created_ms };
+    let Floor { sequence, version, observed_version, created_ms } = raised;
+    let object = FloorObject {
+        format: FORMAT,
+        version,
+        observed_version,
+        token: token.to_string(),
+        created_ms,
+    };
     let bytes: Bytes = format::encode(&object)?;
     let outcome = bucket.put_if_absent(&paths::floor(tenant, sequence), bytes).await?;
     Ok(outcome == PutOutcome::Created)

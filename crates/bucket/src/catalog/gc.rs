@@ -1,18 +1,23 @@
-//! Garbage collection: old versions, and the files that nothing names.
+//! Garbage collection of old catalog versions and unreferenced files. The *floor* is the highest
+//! version that has been collected. A run has four steps:
 //!
-//! 1. read the newest version, the floor, and every version between (`scan.rs`)
-//! 2. write the marks that these versions call for (`marks.rs`)
-//! 3. raise the floor to the last version that was replaced a grace period ago
-//! 4. delete manifests up to the floor, then leaves and blocks that no version
-//!    above the floor names
+//! 1. Read the newest version, the floor and every version in between (`scan.rs`).
+//! 2. Write the block marks for these versions (`block_marks.rs`).
+//! 3. Raise the floor to the last version that was superseded at least a grace period
+//!    (`catalog.deletion_delay`) ago.
+//! 4. Delete the manifests up to the floor, then the leaves and blocks that no version above the
+//!    floor references.
 //!
-//! A leaf or block goes at once when a version that this run collected named
-//! it, and at the orphan age when none did. An attempt to commit it may still
-//! be under way, asleep: unless the newest version is so young that the committer that
-//! built on it found the block too old, the run puts a fence first, a version
-//! that changes nothing (C-6). Only versions read between two equal floors count: what lies below the
-//! floor may be void, and what a void version names may be committed later
-//! (C-5).
+//! An unreferenced leaf or block is deleted immediately if it belonged to a version that this run
+//! collected. Otherwise it is an orphan and is deleted when it reaches `catalog.orphan_min_age`. A
+//! stalled commit may still be about to reference an orphan, so the run first creates a *fence*: a
+//! version without changes (C-6). No fence is needed if the newest version is so recent that any
+//! commit based on it would reject the block as too old.
+//!
+//! The run reads the floor before and after it reads the versions, and trusts the versions only if
+//! the floor has not changed. The reason is that a version at or below the floor may be *void*: a
+//! stalled committer created it after its version number was collected. The blocks that a void
+//! version references may still be committed later (C-5).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,60 +30,62 @@ use varve_model::TenantId;
 
 use super::error::Result;
 use super::floor::{self, Floor};
-use super::scan::Names;
+use super::scan::References;
 use super::tenant::{Inner, Tenant};
 use super::{Catalog, Cause, Snapshot};
 use crate::bucket::PutOutcome;
 use crate::paths::{self, ObjectPath};
 
-/// Requests in flight at once.
+/// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
 
-/// What a collection did.
+/// The result of a garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    /// The floor before.
+pub struct GcReport {
+    /// The floor before the run.
     pub floor_before: u64,
-    /// The floor after.
+    /// The floor after the run.
     pub floor: u64,
-    /// The newest version, which stays.
+    /// The newest version, which is always kept.
     pub newest: u64,
-    /// Manifests deleted.
+    /// Number of deleted manifests.
     pub manifests: u64,
-    /// Leaves deleted.
+    /// Number of deleted leaves.
     pub leaves: u64,
-    /// Blocks deleted that a collected version had named.
+    /// The deleted blocks that belonged to a garbage collected version.
     pub replaced: Vec<Ulid>,
-    /// Blocks deleted that no version named.
+    /// The deleted orphan blocks, which no version referenced.
     pub orphans: Vec<Ulid>,
-    /// Files of blocks deleted.
+    /// Number of deleted block files.
     pub files: u64,
 }
 
-/// Deletes what nothing needs any more, by the times in the catalog's
-/// settings. May run anywhere, any number of times at once, and be killed at
-/// any point: what it leaves is deleted by the next run.
-pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, Result<Report>> {
+/// Deletes the tenant's unneeded catalog versions, leaves and blocks, using the delays in the
+/// catalog settings.
+///
+/// Any number of runs may execute concurrently in any process. A run may be killed at any point,
+/// and the next run finishes its work.
+pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, Result<GcReport>> {
     Box::pin(async move {
         let inner = &*catalog.0;
         let state = inner.tenant(tenant);
         let newest = inner.refresh(tenant, &state, true).await?;
         let before = inner.read_floor(tenant, &state).await?;
-        let mut report = Report {
+        let mut report = GcReport {
             floor_before: before.version,
             floor: before.version,
             newest: newest.version(),
-            ..Report::default()
+            ..GcReport::default()
         };
         let now_ms = inner.clock.now_ms();
-        let limit_ms = now_ms.saturating_sub(inner.config.grace_ms);
+        let limit_ms = now_ms.saturating_sub(inner.config.deletion_delay.as_ms());
         let scan = inner.scan(tenant, before, &newest, limit_ms).await?;
         if scan.last != newest.version() || scan.last == 0 {
-            // There is no catalog, or another collection went by meanwhile.
+            // The tenant has no catalog, or a concurrent run interfered.
             return Ok(report);
         }
         if scan.target > before.version {
-            // Only versions that lay above a floor read after them are sure.
+            // The scanned versions are valid only if the floor has not moved since.
             if inner.read_floor(tenant, &state).await? != before {
                 return Ok(report);
             }
@@ -87,33 +94,37 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
                     inner.mark(tenant, marks).await?;
                     inner.put_notes(tenant, scan.notes_due(scan.target)).await?;
                 }
-                // A leaf that is gone is damage, unless another collection went by.
+                // A missing leaf is corruption, unless a concurrent run deleted it.
                 Err(error) if inner.read_floor(tenant, &state).await? == before => {
                     return Err(error);
                 }
                 Err(_) => return Ok(report),
             }
             if !inner.raise(tenant, &state, before, scan.target, newest.version()).await? {
-                // Another collection is at work; it does what is to be done.
+                // A concurrent run raised the floor and will do the deletions.
                 return Ok(report);
             }
             report.floor = scan.target;
-        } else if scan.last > before.version + 1 && before.seen <= before.version + 1 {
-            // Something waits to be collected, and what proves how long is to be
-            // put down: nobody else may come by.
+        } else if scan.last > before.version + 1 && before.observed_version <= before.version + 1 {
+            // Some versions are superseded, but their grace period has not ended. Write a floor
+            // object with the current time and the same floor. A later run can use it to prove the
+            // age of these versions, even if there are no further commits.
             if !inner.raise(tenant, &state, before, before.version, newest.version()).await? {
                 return Ok(report);
             }
         }
-        // Named by what stays, read from versions that existed before the listings
-        // below: what is committed later names only what is in these, or young.
-        let (live, collected) = inner.names(&newest, scan, report.floor).await?;
+        // The scanned versions predate the bucket listings below, so a listing may contain objects
+        // from later commits. Those objects are safe: a later commit references only objects that
+        // are in `live` or are too young to be orphans.
+        let (live, collected) = inner.references(&newest, scan, report.floor).await?;
         let run = Run { inner, tenant, state, live, collected, now_ms };
         run.delete_manifests(&mut report).await?;
         let mut leaves = run.dead_leaves().await?;
         let mut blocks = run.dead_blocks().await?;
-        // An attempt to commit that names one of these may be under way, asleep.
-        let fenced = |id: Ulid| age_ms(id, newest.created_ms()) >= inner.config.orphan_ms / 4 * 3;
+        // A stalled commit may still be about to reference one of these orphans.
+        let fenced = |id: Ulid| {
+            age_ms(id, newest.created_ms()) >= inner.config.orphan_min_age.as_ms() / 4 * 3
+        };
         let orphans = leaves.iter().chain(&blocks).filter(|dead| dead.orphan);
         if orphans.clone().any(|dead| !fenced(dead.id)) && !run.fence(&newest).await? {
             leaves.retain(|dead| !dead.orphan);
@@ -121,12 +132,12 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
         }
         run.delete_leaves(leaves, &mut report).await?;
         run.delete_blocks(blocks, &mut report).await?;
-        inner.settle_receipts(&newest, report.floor, &run.live.blocks).await?;
+        inner.update_receipts(&newest, report.floor, &run.live.blocks).await?;
         Ok(report)
     })
 }
 
-/// How old something is whose name was made when it was begun.
+/// Returns the age of an object from the timestamp in its ID, which is taken when writing starts.
 fn age_ms(id: Ulid, now_ms: i64) -> i64 {
     now_ms.saturating_sub(i64::try_from(id.timestamp_ms()).unwrap_or(i64::MAX))
 }
@@ -138,44 +149,49 @@ impl Inner {
         state: &Tenant,
         before: Floor,
         version: u64,
-        seen: u64,
+        observed_version: u64,
     ) -> Result<bool> {
-        let raised =
-            Floor { sequence: before.sequence + 1, version, seen, created_ms: self.clock.now_ms() };
+        let raised = Floor {
+            sequence: before.sequence + 1,
+            version,
+            observed_version,
+            created_ms: self.clock.now_ms(),
+        };
         let won = floor::raise(&self.bucket, tenant, raised, self.token()).await?;
         if won {
-            state.known.lock().floor = raised;
+            state.cache.lock().floor = raised;
         }
         Ok(won)
     }
 }
 
-/// The deletions of one collection.
+/// The state of the deletion phase of one garbage collection run.
 struct Run<'a> {
     inner: &'a Inner,
     tenant: &'a TenantId,
     state: Arc<Tenant>,
-    /// Named by what stays.
-    live: Names,
-    /// Named by what this run has collected.
-    collected: Names,
-    /// When it began.
+    /// Objects referenced by the versions that are kept.
+    live: References,
+    /// Objects referenced by the versions that this run collected.
+    collected: References,
+    /// The start time of the run.
     now_ms: i64,
 }
 
-/// A leaf or a block that nothing names.
-struct Dead {
+/// A leaf or block that no remaining version references.
+struct UnreferencedObject {
     id: Ulid,
-    /// A leaf's file name; empty for blocks.
+    /// The file name of a leaf; empty for a block.
     name: String,
-    /// No version that this run collected had named it either.
+    /// Whether the object is an orphan, meaning that no version collected by this run referenced
+    /// it.
     orphan: bool,
 }
 
 impl Run<'_> {
-    /// Makes a version that changes nothing: who built on `newest`, however
-    /// long ago, loses the race for its number, looks again, and finds that
-    /// its block is too old (C-6). `false` when somebody has been faster.
+    /// Creates a fence, which is a catalog version without changes. Any stalled commit based on
+    /// `newest` then fails with a conflict, retries, and finds that its block is too old (C-6).
+    /// Returns `false` if another process created the version first.
     async fn fence(&self, newest: &Snapshot) -> Result<bool> {
         let (inner, tenant) = (self.inner, self.tenant);
         let mut manifest = newest.manifest().clone();
@@ -198,10 +214,10 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// Deletes every manifest up to the floor, void ones included.
-    async fn delete_manifests(&self, report: &mut Report) -> Result<()> {
-        let folder = self.inner.bucket.list_folder(&paths::catalog(self.tenant)).await?;
-        let versions: BTreeSet<u64> = folder
+    /// Deletes every manifest up to the floor, including void ones.
+    async fn delete_manifests(&self, report: &mut GcReport) -> Result<()> {
+        let listing = self.inner.bucket.list_dir(&paths::catalog(self.tenant)).await?;
+        let versions: BTreeSet<u64> = listing
             .objects
             .iter()
             .filter_map(|o| paths::manifest_version(o.path.file_name()))
@@ -214,32 +230,36 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn dead_leaves(&self) -> Result<Vec<Dead>> {
-        let folder = self.inner.bucket.list_folder(&paths::leaves(self.tenant)).await?;
-        let names = folder.objects.iter().map(|o| o.path.file_name());
+    async fn dead_leaves(&self) -> Result<Vec<UnreferencedObject>> {
+        let listing = self.inner.bucket.list_dir(&paths::leaves(self.tenant)).await?;
+        let names = listing.objects.iter().map(|o| o.path.file_name());
         let dead = names.filter_map(|name| {
             let (id, _) = paths::parse_leaf_name(name)?;
             let orphan = !self.collected.leaves.contains(name);
             let dead = !self.live.leaves.contains(name) && (!orphan || self.is_old(id));
-            dead.then(|| Dead { id, name: name.to_owned(), orphan })
+            dead.then(|| UnreferencedObject { id, name: name.to_owned(), orphan })
         });
         Ok(dead.collect())
     }
 
-    async fn dead_blocks(&self) -> Result<Vec<Dead>> {
-        let folder = self.inner.bucket.list_folder(&paths::blocks(self.tenant)).await?;
-        let ids = folder.folders.iter().filter_map(|id| Ulid::from_string(id).ok());
+    async fn dead_blocks(&self) -> Result<Vec<UnreferencedObject>> {
+        let listing = self.inner.bucket.list_dir(&paths::blocks(self.tenant)).await?;
+        let ids = listing.dirs.iter().filter_map(|id| Ulid::from_string(id).ok());
         let dead = ids.filter_map(|id| {
             let orphan = !self.collected.blocks.contains(&id);
             let dead = !self.live.blocks.contains(&id) && (!orphan || self.is_old(id));
-            dead.then(|| Dead { id, name: String::new(), orphan })
+            dead.then(|| UnreferencedObject { id, name: String::new(), orphan })
         });
-        let mut dead: Vec<Dead> = dead.collect();
+        let mut dead: Vec<UnreferencedObject> = dead.collect();
         dead.sort_by_key(|dead| dead.id);
         Ok(dead)
     }
 
-    async fn delete_leaves(&self, dead: Vec<Dead>, report: &mut Report) -> Result<()> {
+    async fn delete_leaves(
+        &self,
+        dead: Vec<UnreferencedObject>,
+        report: &mut GcReport,
+    ) -> Result<()> {
         report.leaves = dead.len() as u64;
         let paths = dead.into_iter().map(|dead| paths::leaf(self.tenant, &dead.name));
         self.delete_all(paths.collect()).await?;
@@ -247,32 +267,37 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn delete_blocks(&self, dead: Vec<Dead>, report: &mut Report) -> Result<()> {
+    async fn delete_blocks(
+        &self,
+        dead: Vec<UnreferencedObject>,
+        report: &mut GcReport,
+    ) -> Result<()> {
         let (bucket, tenant) = (&self.inner.bucket, self.tenant);
         let cuts = dead.iter().filter_map(|dead| self.collected.cuts.get(&dead.id).copied());
         self.inner.put_deleted_cuts(tenant, cuts.collect()).await?;
-        for Dead { id, orphan, .. } in dead {
-            let folder = paths::block(tenant, id);
-            let files = bucket.list(&folder).map_ok(|info| info.path);
+        for UnreferencedObject { id, orphan, .. } in dead {
+            let dir = paths::block(tenant, id);
+            let files = bucket.list(&dir).map_ok(|info| info.path);
             let files: Vec<ObjectPath> = files.try_collect().await?;
             report.files += files.len() as u64;
-            // What says that it is a block goes first: a rebuild must not take
-            // half a block for one.
-            let says =
-                |path: &ObjectPath| [BLOCK_JSON, paths::SET_ASIDE].contains(&path.file_name());
-            let (first, rest) = files.into_iter().partition(says);
+            // Delete the files that identify the block first, so that a catalog rebuild does not
+            // list a partially deleted block.
+            let is_metadata = |path: &ObjectPath| {
+                [BLOCK_JSON, paths::QUARANTINE_NOTE].contains(&path.file_name())
+            };
+            let (first, rest) = files.into_iter().partition(is_metadata);
             self.delete_all(first).await?;
             self.delete_all(rest).await?;
             if orphan { &mut report.orphans } else { &mut report.replaced }.push(id);
         }
-        let old = |id| age_ms(id, self.now_ms) >= 2 * self.inner.config.orphan_ms;
+        let old = |id| age_ms(id, self.now_ms) >= 2 * self.inner.config.orphan_min_age.as_ms();
         self.delete_all(self.inner.expired_deleted_cuts(tenant, old).await?).await?;
         self.count("block", (report.replaced.len() + report.orphans.len()) as u64);
         Ok(())
     }
 
     fn is_old(&self, id: Ulid) -> bool {
-        age_ms(id, self.now_ms) >= self.inner.config.orphan_ms
+        age_ms(id, self.now_ms) >= self.inner.config.orphan_min_age.as_ms()
     }
 
     async fn delete_all(&self, paths: Vec<ObjectPath>) -> Result<()> {

@@ -1,8 +1,9 @@
-//! The last known version of each tenant's catalog, which queries take while the bucket
-//! cannot be reached. It is kept in memory, and in a file for the next process.
+//! The last known catalog version of each tenant, which queries use while the bucket is
+//! unavailable. The version is kept in memory and in a local file that survives restarts.
 //!
-//! Whether an old version will do is the reader's to say. It names an *epoch*, and gets
-//! only a version that was the newest at some time in that epoch.
+//! The caller controls whether an old version is acceptable by passing an *epoch*, an opaque
+//! number. A cached version is returned only if it was seen as the newest version under the same
+//! epoch. Changing the epoch therefore invalidates the cached version.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,37 +21,37 @@ use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 
 use super::format::{self, FORMAT, MAX_BYTES, Manifest};
-use super::tenant::MANY_TENANTS;
+use super::tenant::TENANT_EVICTION_THRESHOLD;
 use super::{Catalog, Result, Snapshot};
 use crate::paths;
 
-/// How long a query waits for the bucket before it goes on without.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// The pause between two attempts to reach it again.
-const PAUSE: Duration = Duration::from_millis(500);
+/// How long a query waits for the bucket before it falls back to the last known version.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between attempts to reach an unavailable bucket.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The last known catalog versions of a process.
+/// A process's cache of the last known catalog version of each tenant.
 pub struct LastKnown {
     catalog: Catalog,
-    folder: PathBuf,
+    dir: PathBuf,
     tenants: Mutex<HashMap<TenantId, Arc<Entry>>>,
 }
 
-/// A catalog version for a reader.
-pub struct Latest {
-    /// The version.
+/// The catalog version returned by [`LastKnown::latest`].
+pub struct LatestSnapshot {
+    /// The catalog version.
     pub snapshot: Arc<Snapshot>,
-    /// Whether the bucket has said that it is the newest.
+    /// Whether the bucket confirmed that this is the newest version.
     pub is_confirmed: bool,
 }
 
 #[derive(Default)]
 struct Entry {
-    /// An epoch, and a version that was the newest in it.
+    /// The last known version, and the epoch in which it was seen as the newest version.
     known: Mutex<Option<(u64, Arc<Snapshot>)>>,
-    /// The epoch and the version that were written last; held while the file is written.
+    /// The epoch and version that were last persisted. Locked while the file is being written.
     written: tokio::sync::Mutex<Option<(u64, u64)>>,
-    /// Set while a task waits for the bucket, so that queries need not.
+    /// Set while a background task polls the unavailable bucket, so that queries need not wait.
     is_waiting: AtomicBool,
 }
 
@@ -64,37 +65,38 @@ struct Record {
 }
 
 impl LastKnown {
-    /// Keeps versions of `catalog` in `folder`. Where that cannot be written, they are
-    /// known until the process ends.
-    pub fn open(catalog: Catalog, folder: PathBuf) -> Arc<Self> {
-        if let Err(error) = RealDisk.create_dir_all(&folder) {
-            tracing::warn!(%error, folder = %folder.display(), "catalog versions are not kept");
+    /// Creates a cache that persists the versions of `catalog` in `dir`. If the directory is not
+    /// writable, the versions are kept in memory only.
+    pub fn open(catalog: Catalog, dir: PathBuf) -> Arc<Self> {
+        if let Err(error) = RealDisk.create_dir_all(&dir) {
+            tracing::warn!(%error, dir = %dir.display(), "failed to create directory, last known catalog versions will not be persisted");
         }
-        Arc::new(Self { catalog, folder, tenants: Mutex::default() })
+        Arc::new(Self { catalog, dir, tenants: Mutex::default() })
     }
 
-    /// The newest version as of [`Catalog::newest`]; or, when the bucket fails or takes
-    /// three seconds, the last one that was the newest in `epoch`.
+    /// Returns the newest version, like [`Catalog::newest`]. If the bucket fails or does not
+    /// respond within three seconds, returns the last version that was the newest during `epoch`.
     ///
     /// # Errors
-    /// That of the bucket, when no such version is known.
-    pub async fn latest(self: &Arc<Self>, tenant: &TenantId, epoch: u64) -> Result<Latest> {
+    /// Returns the bucket's error if no such version is known.
+    pub async fn latest(self: &Arc<Self>, tenant: &TenantId, epoch: u64) -> Result<LatestSnapshot> {
         let entry = self.tenants.lock().get(tenant).cloned();
         let is_waiting = entry.is_some_and(|entry| entry.is_waiting.load(Ordering::SeqCst));
         let mut search = pin!(self.catalog.newest(tenant));
-        let found = timeout(if is_waiting { Duration::ZERO } else { PATIENCE }, &mut search).await;
-        if !found.as_ref().is_ok_and(has_answered)
-            && let Some(snapshot) = self.recall(tenant, epoch).await
+        let found =
+            timeout(if is_waiting { Duration::ZERO } else { BUCKET_TIMEOUT }, &mut search).await;
+        if !found.as_ref().is_ok_and(bucket_responded)
+            && let Some(snapshot) = self.cached_version(tenant, epoch).await
         {
             self.wait_for_bucket(tenant);
-            return Ok(Latest { snapshot, is_confirmed: false });
+            return Ok(LatestSnapshot { snapshot, is_confirmed: false });
         }
         let snapshot = match found {
             Ok(found) => found?,
             Err(_) => search.await?,
         };
         self.remember(epoch, &snapshot);
-        Ok(Latest { snapshot, is_confirmed: true })
+        Ok(LatestSnapshot { snapshot, is_confirmed: true })
     }
 
     fn entry(&self, tenant: &TenantId) -> Arc<Entry> {
@@ -102,18 +104,23 @@ impl LastKnown {
     }
 
     fn remember(self: &Arc<Self>, epoch: u64, snapshot: &Arc<Snapshot>) {
-        // Anybody may ask about tenants that do not exist.
-        if snapshot.version() == 0 && self.tenants.lock().len() >= MANY_TENANTS {
+        // Clients can query tenants that do not exist, so bound the number of entries for tenants
+        // without a catalog.
+        if snapshot.version() == 0 && self.tenants.lock().len() >= TENANT_EVICTION_THRESHOLD {
             return;
         }
         let entry = self.entry(snapshot.tenant());
         let before = entry.known.lock().replace((epoch, Arc::clone(snapshot)));
         if before.is_none_or(|(e, before)| (e, before.version()) != (epoch, snapshot.version())) {
-            tokio::spawn(Arc::clone(self).keep(entry));
+            tokio::spawn(Arc::clone(self).persist(entry));
         }
     }
 
-    async fn recall(self: &Arc<Self>, tenant: &TenantId, epoch: u64) -> Option<Arc<Snapshot>> {
+    async fn cached_version(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        epoch: u64,
+    ) -> Option<Arc<Snapshot>> {
         let known = self.tenants.lock().get(tenant).and_then(|entry| entry.known.lock().clone());
         let known = match known {
             Some(known) => Some(known),
@@ -123,8 +130,8 @@ impl LastKnown {
             }
         };
         let (_, known) = known.filter(|(of, _)| *of == epoch)?;
-        // Commits of this process may have found a later one.
-        let later = self.catalog.0.tenant(tenant).known.lock().newest.clone();
+        // A commit in this process may have seen a later version.
+        let later = self.catalog.0.tenant(tenant).cache.lock().newest.clone();
         let later = later.map(|(later, _)| later).filter(|later| later.version() > known.version());
         Some(later.unwrap_or(known)).inspect(|snapshot| self.remember(epoch, snapshot))
     }
@@ -135,22 +142,22 @@ impl LastKnown {
             return;
         }
         tokio::spawn(async move {
-            while !has_answered(&catalog.newest(&tenant).await) {
-                sleep(PAUSE).await;
+            while !bucket_responded(&catalog.newest(&tenant).await) {
+                sleep(RETRY_INTERVAL).await;
             }
             entry.is_waiting.store(false, Ordering::SeqCst);
         });
     }
 
-    /// Brings a tenant's file up to date.
-    async fn keep(self: Arc<Self>, entry: Arc<Entry>) {
+    /// Writes a tenant's last known version to its file, unless the file is up to date.
+    async fn persist(self: Arc<Self>, entry: Arc<Entry>) {
         let mut written = entry.written.lock().await;
         let Some((epoch, snapshot)) = entry.known.lock().clone() else { return };
         let now = (epoch, snapshot.version());
         if written.replace(now) != Some(now)
             && let Ok(Err(error)) = spawn_blocking(move || self.write(epoch, &snapshot)).await
         {
-            tracing::debug!(%error, "a catalog version is not kept");
+            tracing::debug!(%error, "failed to persist the last known catalog version");
         }
     }
 
@@ -171,11 +178,11 @@ impl LastKnown {
     }
 
     fn path(&self, tenant: &TenantId) -> PathBuf {
-        self.folder.join(format!("{tenant}.json.zst"))
+        self.dir.join(format!("{tenant}.json.zst"))
     }
 }
 
-/// Whether the bucket was reached, whatever it had to say.
-fn has_answered<T>(result: &Result<T>) -> bool {
+/// Returns whether the bucket responded, with either a result or a permanent error.
+fn bucket_responded<T>(result: &Result<T>) -> bool {
     !result.as_ref().is_err_and(|error| error.kind().is_retryable())
 }

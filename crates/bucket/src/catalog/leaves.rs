@@ -1,7 +1,6 @@
-//! Reading leaves, through a cache in memory that all tenants share.
+//! Reads leaves through an in-memory cache that all tenants share.
 //!
-//! A leaf's name holds its writer's token and the hash of its content, so a
-//! cached leaf is never stale.
+//! A leaf's name includes its writer's token and its content hash, so a cached leaf is never stale.
 
 use std::sync::Arc;
 
@@ -13,8 +12,8 @@ use super::error::Result;
 use super::format::{Leaf, LeafRef};
 use crate::{Bucket, BucketError, paths};
 
-/// How much larger a parsed leaf is than its JSON, about.
-const PARSED: usize = 2;
+/// Approximate ratio of a parsed leaf's memory size to its JSON size.
+const PARSED_SIZE_FACTOR: usize = 2;
 
 pub(crate) struct Leaves {
     bucket: Bucket,
@@ -23,22 +22,23 @@ pub(crate) struct Leaves {
 
 impl Leaves {
     pub(crate) fn new(bucket: Bucket, capacity: usize) -> Self {
-        // The weight of a leaf is what it was parsed from, known by its entries.
+        // Estimate a leaf's JSON size from its entries.
         let weight = |_: &paths::ObjectPath, leaf: &Arc<Leaf>| {
             let entry = |b: &varve_block::BlockEntry| 1024 + 128 * b.files.len();
-            256 + leaf.blocks.iter().map(entry).sum::<usize>() * PARSED + leaf.cuts.len() * 24
+            256 + leaf.blocks.iter().map(entry).sum::<usize>() * PARSED_SIZE_FACTOR
+                + leaf.cuts.len() * 24
         };
         let cache = CacheBuilder::new(capacity).with_weighter(weight).build();
         Self { bucket, cache }
     }
 
-    /// The leaf of a reference. One that has been collected is `NotFound`.
+    /// Reads the referenced leaf. Fails with `NotFound` if the leaf was garbage collected.
     pub(crate) async fn read(&self, tenant: &TenantId, reference: &LeafRef) -> Result<Arc<Leaf>> {
         let path = paths::leaf(tenant, &reference.name);
         if let Some(entry) = self.cache.get(&path) {
             return Ok(entry.value().clone());
         }
-        // A task of its own, so that who reads many leaves uses all cores.
+        // Decode in a separate task, so that reading many leaves uses all cores.
         let task = tokio::spawn({
             let (bucket, cache) = (self.bucket.clone(), self.cache.clone());
             let (path, reference) = (path.clone(), reference.clone());
@@ -49,10 +49,10 @@ impl Leaves {
                 Ok(leaf)
             }
         });
-        task.await.unwrap_or_else(|error| Err(BucketError::ended(&path, error).into()))
+        task.await.unwrap_or_else(|error| Err(BucketError::task_failed(&path, error).into()))
     }
 
-    /// Remembers a leaf that this process has just written.
+    /// Caches a leaf that this process has just written.
     pub(crate) fn remember(&self, tenant: &TenantId, reference: &LeafRef, leaf: Arc<Leaf>) {
         self.cache.insert(paths::leaf(tenant, &reference.name), leaf);
     }

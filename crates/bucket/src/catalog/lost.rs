@@ -1,8 +1,9 @@
-//! A catalog of which no version is left, while its blocks are there.
+//! Detection and recovery of a lost catalog. A catalog is lost if all its versions are missing
+//! while the tenant's blocks still exist.
 //!
-//! Another one would begin without them, and they would be deleted as files that no
-//! version names. So an object beside the catalog says that there is a version, from the
-//! first one on. Where there is none, that is an error until the catalog is made anew.
+//! If a new, empty catalog were started, garbage collection would delete those blocks as orphans.
+//! The first commit therefore writes a marker object outside the catalog directory. If the marker
+//! exists but no version does, the catalog returns an error until it is rebuilt.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -10,18 +11,18 @@ use varve_model::TenantId;
 
 use super::Catalog;
 use super::error::{CatalogError, Result};
-use super::rebuild::Rebuilt;
+use super::rebuild::RebuildReport;
 use super::tenant::Inner;
 use crate::paths;
 
 impl Inner {
-    /// Notes that there is a version.
-    pub(crate) async fn note_begin(&self, tenant: &TenantId) -> Result<()> {
+    /// Writes the marker that records that the tenant has a catalog.
+    pub(crate) async fn put_catalog_marker(&self, tenant: &TenantId) -> Result<()> {
         Ok(self.bucket.put(&paths::has_catalog(tenant), Bytes::new()).await?)
     }
 
-    /// Whether there has been one.
-    pub(crate) async fn has_begun(&self, tenant: &TenantId) -> Result<bool> {
+    /// Returns whether the tenant has ever had a catalog version.
+    pub(crate) async fn has_catalog_marker(&self, tenant: &TenantId) -> Result<bool> {
         match self.bucket.get(&paths::has_catalog(tenant), 0).await {
             Ok(_) => Ok(true),
             Err(error) if error.is_not_found() => Ok(false),
@@ -31,10 +32,10 @@ impl Inner {
 }
 
 impl Catalog {
-    /// Makes the catalog of a tenant anew from its blocks if it is lost.
+    /// Rebuilds a tenant's catalog from its blocks if the catalog is lost.
     ///
     /// # Errors
-    /// When the bucket fails, or its newest version cannot be read.
+    /// Fails if a bucket operation fails or the newest version cannot be read.
     pub fn recover<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             match self.refresh(tenant).await {
@@ -42,11 +43,11 @@ impl Catalog {
                 found => return found.map(drop),
             }
             match self.0.rebuild(tenant).await {
-                Ok(Rebuilt { version, blocks, .. }) => {
-                    tracing::warn!(%tenant, version, blocks, "the catalog was lost, and is made anew from the blocks");
+                Ok(RebuildReport { version, blocks, .. }) => {
+                    tracing::warn!(%tenant, version, blocks, "the catalog was lost and has been rebuilt from its blocks");
                     Ok(())
                 }
-                // Somebody else is faster.
+                // Another process rebuilt the catalog first.
                 Err(CatalogError::Contended { .. }) => Ok(()),
                 Err(error) => Err(error),
             }

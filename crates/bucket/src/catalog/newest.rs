@@ -1,11 +1,13 @@
-//! Finding the newest version, without a LIST.
+//! Finds the newest catalog version, normally without a LIST request.
 //!
-//! Versions above the floor have no gaps, so the newest is found by probing
-//! from any version above the floor that is known to exist (C-4). Below the
-//! floor a manifest proves nothing: it may be the void one of a committer that
-//! slept through a collection. A version that was the newest less than half a
-//! grace period ago cannot be below the floor yet, so in steady state one
-//! request for `v+1` suffices.
+//! Version numbers above the floor have no gaps, so the newest version is found by probing forward
+//! from any existing version above the floor (C-4). The search starts from the cached version or
+//! from the *hint*, a small object that holds a recent version number. A manifest at or below the
+//! floor is not a valid starting point, because a stalled committer may have created it after
+//! garbage collection (a void manifest).
+//!
+//! A version that was the newest less than half of `catalog.deletion_delay` ago cannot have been
+//! collected yet. In steady state, the search therefore takes a single request, for version `v+1`.
 
 use std::sync::Arc;
 
@@ -19,16 +21,17 @@ use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
 use crate::paths;
 
-/// The most bytes a hint may have.
+/// Maximum size of the hint.
 const MAX_HINT_BYTES: u64 = 4096;
-/// Versions that a committer that lost a race asks for at once.
-const AHEAD: u64 = 4;
-/// Collections that a search may collide with before it gives up.
+/// Number of versions that a committer fetches concurrently after losing a race.
+const CATCH_UP_BATCH: u64 = 4;
+/// Maximum number of times that the search for the newest version restarts because garbage
+/// collection deleted the version that it found.
 const MAX_RESTARTS: u32 = 16;
 
 impl Inner {
-    /// The newest version. `strict` asks the bucket for everything, the floor
-    /// included, whatever is remembered.
+    /// Returns the newest version. With `strict`, the cached version is not trusted and the floor
+    /// is read again.
     pub(crate) fn refresh<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -40,7 +43,7 @@ impl Inner {
             let mut is_lost = false;
             for _ in 0..MAX_RESTARTS {
                 let began_ms = self.clock.now_ms();
-                let base = state.known.lock().newest.clone();
+                let base = state.cache.lock().newest.clone();
                 let (base, trusted) = match base {
                     Some((base, confirmed)) if !strict && self.is_recent(confirmed, began_ms) => {
                         (Some(base), true)
@@ -52,51 +55,58 @@ impl Inner {
                 let snapshot = match (found, base) {
                     (Some(manifest), _) => self.snapshot(tenant, manifest),
                     (None, Some(base)) => base,
-                    (None, None) if self.has_begun(tenant).await? => {
+                    (None, None) if self.has_catalog_marker(tenant).await? => {
                         if is_lost {
                             return Err(CatalogError::Lost { tenant: tenant.clone() });
                         }
-                        // The first version may have come since.
+                        // The first version may have been committed in the meantime.
                         is_lost = true;
                         continue;
                     }
                     (None, None) => self.snapshot(tenant, empty(tenant)),
                 };
-                // Probes that found nothing mean "not yet written" only above the
-                // floor: look that it has not overtaken the search.
-                let sure = if trusted {
+                // A missing manifest may be either not yet written or already garbage collected.
+                // Rule out the second case by checking that the found version is still above the
+                // floor.
+                let is_confirmed = if trusted {
                     self.is_recent(began_ms, self.clock.now_ms())
                 } else {
                     let floor = self.read_floor(tenant, state).await?;
                     floor.version < snapshot.version() || floor.version == 0
                 };
-                if sure {
-                    let mut known = state.known.lock();
-                    known.remember(snapshot.clone(), confirmed_ms);
+                if is_confirmed {
+                    let mut cached = state.cache.lock();
+                    cached.remember(snapshot.clone(), confirmed_ms);
                     return Ok(snapshot);
                 }
-                state.known.lock().distrust();
+                state.cache.lock().invalidate();
             }
             let path = paths::catalog(tenant);
-            Err(corrupt(&path, format!("its newest version was collected {MAX_RESTARTS} times")))
+            Err(corrupt(
+                &path,
+                format!(
+                    "failed to find the newest catalog version: in each of {MAX_RESTARTS} \
+                     attempts, the version found had already been garbage collected"
+                ),
+            ))
         })
     }
 
-    /// Whether what was the newest version at `then` cannot have been
+    /// Returns whether a version that was the newest at `then` is certain not to have been garbage
     /// collected by `now`.
     fn is_recent(&self, then: i64, now: i64) -> bool {
-        (0..self.config.grace_ms / 2).contains(&now.saturating_sub(then))
+        (0..self.config.deletion_delay.as_ms() / 2).contains(&now.saturating_sub(then))
     }
 
-    /// A version above the floor to begin probing from; `None` = version 0.
+    /// Returns a version above the floor to start probing from, or `None` to start from version 0.
     async fn start(&self, tenant: &TenantId, state: &Tenant) -> Result<Option<Arc<Snapshot>>> {
-        let known = state.known.lock().newest.clone();
-        let (hint, floor) = match &known {
+        let cached = state.cache.lock().newest.clone();
+        let (hint, floor) = match &cached {
             Some((snapshot, _)) => (snapshot.version(), self.read_floor(tenant, state).await?),
             None => self.hint(tenant, state).await?,
         };
         if hint > floor.version {
-            if let Some((snapshot, _)) = known.filter(|(s, _)| s.version() == hint) {
+            if let Some((snapshot, _)) = cached.filter(|(s, _)| s.version() == hint) {
                 return Ok(Some(snapshot));
             }
             if let Some(manifest) = self.read_manifest(tenant, hint).await? {
@@ -108,7 +118,8 @@ impl Inner {
         self.list_newest(tenant, floor).await
     }
 
-    /// What the hint says, and the floor. A missing or unreadable hint says 0.
+    /// Returns the version number stored in the hint, and the floor. A missing or corrupt hint
+    /// counts as version 0.
     async fn hint(&self, tenant: &TenantId, state: &Tenant) -> Result<(u64, Floor)> {
         let path = paths::hint(tenant);
         let hint = match self.bucket.get(&path, MAX_HINT_BYTES).await {
@@ -118,33 +129,34 @@ impl Inner {
         };
         let Hint { version, floor_sequence, .. } =
             hint.unwrap_or(Hint { format: FORMAT, version: 0, floor_sequence: 0 });
-        if state.known.lock().floor.sequence < floor_sequence {
+        if state.cache.lock().floor.sequence < floor_sequence {
             let floor = floor::read_from(&self.bucket, tenant, floor_sequence).await?;
-            state.known.lock().floor = floor;
+            state.cache.lock().floor = floor;
             return Ok((version, floor));
         }
         Ok((version, self.read_floor(tenant, state).await?))
     }
 
-    /// The newest version by one LIST: the hint lies below the floor.
+    /// Finds the newest version with one LIST request. Used if the hint is unusable.
     async fn list_newest(&self, tenant: &TenantId, floor: Floor) -> Result<Option<Arc<Snapshot>>> {
         self.bucket.metrics().catalog_lists.inc();
-        let folder = self.bucket.list_folder(&paths::catalog(tenant)).await?;
-        let versions = folder.objects.iter().filter_map(|o| {
+        let listing = self.bucket.list_dir(&paths::catalog(tenant)).await?;
+        let versions = listing.objects.iter().filter_map(|o| {
             paths::manifest_version(o.path.file_name()).filter(|v| *v > floor.version)
         });
         let Some(newest) = versions.max() else {
-            // Beginning anew would hide every block that there is.
+            // Starting an empty catalog would hide all existing blocks.
             return Err(CatalogError::Lost { tenant: tenant.clone() });
         };
         match self.read_manifest(tenant, newest).await? {
             Some(manifest) => Ok(Some(self.snapshot(tenant, manifest))),
-            // Collected since the listing; the search starts again.
+            // The version was garbage collected after the listing, so the search restarts.
             None => Ok(None),
         }
     }
 
-    /// The highest version above `from`, and when it was seen to be that.
+    /// Searches for the newest version above `from`. Returns its manifest, if any, and a timestamp
+    /// in milliseconds at which no newer version existed.
     async fn probe(&self, tenant: &TenantId, from: u64) -> Result<(Option<Manifest>, i64)> {
         let (mut low, mut high, mut step) = (from, None, 1);
         let mut best = None;
@@ -155,7 +167,7 @@ impl Inner {
                 Some(high) if high - low > 1 => low + (high - low) / 2,
                 Some(_) => return Ok((best, missed_ms)),
             };
-            let asked_ms = self.clock.now_ms();
+            let requested_ms = self.clock.now_ms();
             match self.read_manifest(tenant, next).await? {
                 Some(manifest) => {
                     low = next;
@@ -163,41 +175,43 @@ impl Inner {
                 }
                 None => {
                     high = Some(next);
-                    missed_ms = asked_ms;
+                    missed_ms = requested_ms;
                 }
             }
             step *= 2;
         }
     }
 
-    /// The newest version for a committer that has just lost a race: there is
-    /// a newer one, so several are asked for at once.
+    /// Returns the newest version after a commit conflict. A newer version is known to exist, so
+    /// several versions are fetched concurrently.
     pub(crate) async fn catch_up(
         &self,
         tenant: &TenantId,
         state: &Tenant,
     ) -> Result<Arc<Snapshot>> {
-        let known = state.known.lock().newest.clone();
-        let Some((mut newest, confirmed)) = known else {
+        let cached = state.cache.lock().newest.clone();
+        let Some((mut newest, confirmed)) = cached else {
             return self.refresh(tenant, state, false).await;
         };
         loop {
-            let asked_ms = self.clock.now_ms();
+            let requested_ms = self.clock.now_ms();
             let next = newest.version() + 1;
-            let found = (next..next + AHEAD).map(|version| self.read_manifest(tenant, version));
+            let found =
+                (next..next + CATCH_UP_BATCH).map(|version| self.read_manifest(tenant, version));
             let found = futures::future::try_join_all(found).await?;
             let all = found.iter().all(Option::is_some);
-            // Up to the first that is not there: with a gap it is another's
-            // search that is late, not this one that is wrong.
+            // Stop at the first missing version. A gap only means that the concurrent requests
+            // raced with new commits.
             if let Some(last) = found.into_iter().map_while(|m| m).last() {
                 newest = self.snapshot(tenant, last);
             }
-            // Else what was found may be void: the floor may have passed it.
+            // If the cached version was not confirmed recently, the fetched versions may be at or
+            // below the floor and therefore void. Fall back to a full search.
             if !self.is_recent(confirmed, self.clock.now_ms()) {
                 return self.refresh(tenant, state, true).await;
             }
             if !all {
-                state.known.lock().remember(newest.clone(), asked_ms);
+                state.cache.lock().remember(newest.clone(), requested_ms);
                 return Ok(newest);
             }
         }
@@ -220,7 +234,7 @@ impl Inner {
         Arc::new(Snapshot::new(tenant.clone(), manifest, self.leaves.clone()))
     }
 
-    /// Exactly `version`, when it is not at hand.
+    /// Reads a specific version that is not cached.
     pub(crate) fn read_at<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -231,13 +245,13 @@ impl Inner {
             if version == 0 {
                 return Ok(self.snapshot(tenant, empty(tenant)));
             }
-            // Above a version that was the newest a moment ago nothing is collected.
-            let above = state.known.lock().newest.as_ref().is_some_and(|(newest, confirmed)| {
+            // Versions above a recently confirmed one cannot have been garbage collected.
+            let above = state.cache.lock().newest.as_ref().is_some_and(|(newest, confirmed)| {
                 version > newest.version() && self.is_recent(*confirmed, self.clock.now_ms())
             });
             let manifest = self.read_manifest(tenant, version).await?;
-            // The floor is read after the manifest: one that was found although the
-            // floor has passed it may be a void one, and proves nothing.
+            // Read the floor after the manifest. A manifest at or below the floor may be void, so
+            // its existence proves nothing.
             let floor = match &manifest {
                 Some(_) if above => Floor::default(),
                 _ => self.read_floor(tenant, state).await?,
@@ -251,24 +265,24 @@ impl Inner {
                 None => Err(CatalogError::NoSuchVersion { tenant: tenant_id, version }),
                 Some(manifest) => {
                     let snapshot = self.snapshot(tenant, manifest);
-                    state.known.lock().keep(snapshot.clone());
+                    state.cache.lock().keep(snapshot.clone());
                     Ok(snapshot)
                 }
             }
         })
     }
 
-    /// Writes the hint. It only saves requests, so a failure is no error.
+    /// Writes the hint. Failures are only logged, because the hint is just an optimization.
     pub(crate) async fn write_hint(&self, tenant: &TenantId, version: u64, floor: Floor) {
         let hint = Hint { format: FORMAT, version, floor_sequence: floor.sequence };
         let Ok(bytes) = format::encode(&hint) else { return };
         if let Err(error) = self.bucket.put(&paths::hint(tenant), bytes).await {
-            tracing::debug!(%error, %tenant, "catalog hint is not written");
+            tracing::debug!(%error, %tenant, "failed to write the latest-version hint of the catalog");
         }
     }
 }
 
-/// The content of version 0.
+/// Returns the empty manifest of version 0.
 pub(super) fn empty(tenant: &TenantId) -> Manifest {
     Manifest {
         format: FORMAT,

@@ -1,22 +1,23 @@
-//! Rollups of one resolution never overlap: whoever reads two of the same time could
-//! not tell which of them knows more.
+//! Enforces that rollups of the same resolution never overlap. A reader could not determine which
+//! of two overlapping rollups is more complete.
 
 use super::Change;
 use super::apply::Draft;
 use super::error::{CatalogError, Result};
 
 impl Draft {
-    /// Refuses a rollup of series and a time of which there is another one that the
-    /// change does not replace: somebody else was faster.
-    pub(super) async fn check_apart(&self, change: &Change) -> Result<()> {
+    /// Rejects an added rollup that covers the same series and time as an existing rollup, unless
+    /// the change replaces that rollup. Such an overlap occurs if another compactor committed
+    /// first.
+    pub(super) async fn check_rollup_overlap(&self, change: &Change) -> Result<()> {
         for new in change.add.iter().filter(|entry| entry.resolution != 0) {
             let listed = self.base().blocks(new.range).await?;
-            let stands_there = listed.iter().find(|other| {
+            let overlapping = listed.iter().find(|other| {
                 other.resolution == new.resolution
                     && other.matches_hashes(new.min_hash, new.max_hash)
                     && !change.remove.iter().any(|removed| removed.id == other.id)
             });
-            if let Some(other) = stands_there {
+            if let Some(other) = overlapping {
                 return Err(CatalogError::Overlap { id: new.id, other: other.id });
             }
         }

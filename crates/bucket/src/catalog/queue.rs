@@ -1,5 +1,5 @@
-//! Commits of one tenant wait in a queue and are made together, so that a
-//! process needs one manifest for all that arrived while it wrote the last.
+//! The per-tenant commit queue. All changes that arrive while a process writes one manifest are
+//! batched into its next manifest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,76 +12,75 @@ use varve_model::TenantId;
 
 use super::error::{CatalogError, Result};
 use super::tenant::{Inner, Tenant};
-use super::{Change, Committed, deletions};
+use super::{Change, CommitOutcome, deletions};
 use crate::paths;
 
-/// The most changes in one version.
+/// Maximum number of changes in one version.
 const MAX_BATCH: usize = 1024;
-/// Files of a block looked at at once.
+/// Maximum number of concurrent HEAD requests when checking a block's files.
 const HEADS_IN_FLIGHT: usize = 8;
 
-/// Changes that wait.
+/// The changes that are waiting to be committed.
 #[derive(Default)]
 pub(crate) struct Queue {
     waiting: VecDeque<Pending>,
-    /// Whether a task works on them.
+    /// Whether a worker task is processing the queue.
     running: bool,
 }
 
 impl Queue {
-    /// Moves what waits into a batch that is not yet under way, as far as it
-    /// takes more.
-    pub(crate) fn top_up(&mut self, batch: &mut Vec<Pending>) {
-        let room = MAX_BATCH.saturating_sub(batch.len()).min(self.waiting.len());
-        batch.extend(self.waiting.drain(..room));
+    /// Moves waiting changes into `batch`, up to the maximum batch size.
+    pub(crate) fn fill_batch(&mut self, batch: &mut Vec<Pending>) {
+        let capacity = MAX_BATCH.saturating_sub(batch.len()).min(self.waiting.len());
+        batch.extend(self.waiting.drain(..capacity));
     }
 }
 
-/// One change and where its answer goes.
+/// A queued change and the channel for its result.
 pub(crate) struct Pending {
     pub(crate) change: Change,
-    pub(crate) reply: oneshot::Sender<Result<Committed>>,
+    pub(crate) reply: oneshot::Sender<Result<CommitOutcome>>,
 }
 
 impl Inner {
-    /// Checks a change, queues it, and waits for its answer.
+    /// Validates a change, queues it and waits for its result.
     pub(crate) fn submit(
         self: Arc<Self>,
         tenant: &TenantId,
         state: Arc<Tenant>,
         change: Change,
-    ) -> BoxFuture<'_, Result<Committed>> {
+    ) -> BoxFuture<'_, Result<CommitOutcome>> {
         Box::pin(async move {
             validate(&change)?;
             self.check_files(tenant, &change.add).await?;
-            let (reply, answer) = oneshot::channel();
+            let (reply, result) = oneshot::channel();
             let start = {
                 let mut queue = state.queue.lock();
                 queue.waiting.push_back(Pending { change, reply });
                 !std::mem::replace(&mut queue.running, true)
             };
             if start {
-                // A task of its own: a caller that goes away must not take the
-                // changes of the others with it.
-                tokio::spawn(work(self, tenant.clone(), state));
+                // Commit in a separate task, so that canceling this caller does not cancel other
+                // callers' changes.
+                tokio::spawn(run_worker(self, tenant.clone(), state));
             }
-            answer.await.unwrap_or(Err(CatalogError::Abandoned))
+            result.await.unwrap_or(Err(CatalogError::Abandoned))
         })
     }
 
-    /// Every file of every added block is in the bucket with the size that its
-    /// entry says, and the block is younger than half the orphan age (C-6).
+    /// Checks that all files of each block are in the bucket, and that each block is younger than
+    /// half of `catalog.orphan_min_age` (C-6).
     async fn check_files(&self, tenant: &TenantId, blocks: &[BlockEntry]) -> Result<()> {
         for entry in blocks {
-            self.check_age(entry.id, self.config.orphan_ms / 2)?;
-            self.check_whole(tenant, entry).await?;
+            self.check_age(entry.id, self.config.orphan_min_age.as_ms() / 2)?;
+            self.check_complete(tenant, entry).await?;
         }
         Ok(())
     }
 
-    /// Every file of a block is in the bucket with the size that its entry
-    /// says; `BlockFile` when not.
-    pub(crate) async fn check_whole(&self, tenant: &TenantId, entry: &BlockEntry) -> Result<()> {
+    /// Checks that every file of a block is in the bucket with the size given in its entry. Fails
+    /// with `BlockFile` otherwise.
+    pub(crate) async fn check_complete(&self, tenant: &TenantId, entry: &BlockEntry) -> Result<()> {
         let named = entry.files.iter().map(|(name, file)| (name.as_str(), Some(file.size)));
         let files: Vec<_> = named.chain([(BLOCK_JSON, None)]).collect();
         stream::iter(files)
@@ -89,8 +88,10 @@ impl Inner {
             .try_for_each_concurrent(HEADS_IN_FLIGHT, |(name, size)| async move {
                 let path = paths::block_file(tenant, entry.id, name);
                 let detail = match self.bucket.head(&path).await {
-                    Ok(info) if size.is_none_or(|size| size == info.size) => return Ok(()),
-                    Ok(info) => format!("{} bytes, expected {size:?}", info.size),
+                    Ok(info) => match size.filter(|size| *size != info.size) {
+                        Some(size) => format!("size is {} bytes, expected {size}", info.size),
+                        None => return Ok(()),
+                    },
                     Err(error) if error.is_not_found() => "not found".to_owned(),
                     Err(error) => return Err(error.into()),
                 };
@@ -99,11 +100,11 @@ impl Inner {
             .await
     }
 
-    /// Refuses a block that was begun `limit_ms` ago or earlier. A block's age
-    /// is that of its id, for committers and for garbage collection alike.
+    /// Rejects a block that is at least `limit_ms` old. As in garbage collection, the age is
+    /// computed from the timestamp in the block ID.
     pub(crate) fn check_age(&self, id: ulid::Ulid, limit_ms: i64) -> Result<()> {
-        let begun = i64::try_from(id.timestamp_ms()).unwrap_or(i64::MAX);
-        let age_ms = self.clock.now_ms().saturating_sub(begun);
+        let requested_at_ms = i64::try_from(id.timestamp_ms()).unwrap_or(i64::MAX);
+        let age_ms = self.clock.now_ms().saturating_sub(requested_at_ms);
         if age_ms < limit_ms {
             return Ok(());
         }
@@ -111,16 +112,16 @@ impl Inner {
     }
 }
 
-/// Refuses what no catalog could mean.
+/// Rejects a change that is invalid regardless of the catalog's content.
 fn validate(change: &Change) -> Result<()> {
     let invalid = |detail: String| Err(CatalogError::Invalid(detail));
-    if let Some(asked) = &change.delete {
-        deletions::validate(&asked.deletion)?;
+    if let Some(requested) = &change.delete {
+        deletions::validate(&requested.deletion)?;
     }
     let lists = !change.add.is_empty() || !change.remove.is_empty();
     let erases = change.delete.is_some() || change.clean.is_some();
-    if !lists && !erases && change.set_aside.is_empty() && change.raw_horizon.is_none() {
-        return invalid("it neither adds nor removes a block, nor sets one aside".to_owned());
+    if !lists && !erases && change.quarantine.is_empty() && change.raw_horizon.is_none() {
+        return invalid("the change does not add, remove or quarantine any block".to_owned());
     }
     let mut ids = std::collections::HashSet::new();
     for entry in &change.add {
@@ -133,26 +134,26 @@ fn validate(change: &Change) -> Result<()> {
     }
     for removed in &change.remove {
         if !ids.insert(removed.id) {
-            return invalid(format!("block {} is named twice", removed.id));
+            return invalid(format!("block {} appears twice in the change", removed.id));
         }
     }
     Ok(())
 }
 
-/// Works until nothing waits.
-async fn work(inner: Arc<Inner>, tenant: TenantId, state: Arc<Tenant>) {
-    /// A worker that panics must not leave the queue without one.
-    struct Running<'a>(&'a Tenant);
-    impl Drop for Running<'_> {
+/// Commits batches until the queue is empty.
+async fn run_worker(inner: Arc<Inner>, tenant: TenantId, state: Arc<Tenant>) {
+    /// A guard that resets the queue if the worker panics, so that a new worker can start.
+    struct WorkerGuard<'a>(&'a Tenant);
+    impl Drop for WorkerGuard<'_> {
         fn drop(&mut self) {
             let mut queue = self.0.queue.lock();
             queue.running = false;
-            // Callers that still wait are told that their commit has ended.
+            // Dropping the reply channels makes the waiting callers fail with `Abandoned`.
             queue.waiting.clear();
         }
     }
-    let running = Running(&state);
-    // Those that are ready at the same moment come along.
+    let running = WorkerGuard(&state);
+    // Let other changes that are ready now join the first batch.
     tokio::task::yield_now().await;
     loop {
         let mut batch = Vec::new();
@@ -163,7 +164,7 @@ async fn work(inner: Arc<Inner>, tenant: TenantId, state: Arc<Tenant>) {
                 std::mem::forget(running);
                 return;
             }
-            queue.top_up(&mut batch);
+            queue.fill_batch(&mut batch);
         }
         inner.commit_batch(&tenant, &state, batch).await;
     }

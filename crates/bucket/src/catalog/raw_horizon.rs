@@ -1,7 +1,7 @@
-//! The horizon of raw samples, put down for a catalog that is made anew: blocks tell
-//! what is there, and not what has expired.
+//! Records the raw horizon outside the catalog. A catalog rebuild needs it, because the blocks do
+//! not show which raw samples have expired.
 //!
-//! A horizon is an empty object whose name is the time; the latest one holds.
+//! Each record is an empty object whose name is the timestamp. The latest timestamp wins.
 
 use bytes::Bytes;
 use varve_model::TenantId;
@@ -11,9 +11,9 @@ use super::tenant::Inner;
 use crate::paths;
 
 impl Inner {
-    /// Puts down that raw samples up to a time are about to expire, in milliseconds
-    /// since the epoch. It is durable when this returns. Should they not expire after
-    /// all, rollups answer in their place once the catalog has been made anew.
+    /// Records that raw samples up to `horizon` (milliseconds since the epoch) are about to expire.
+    /// The record is durable on return. If the commit then fails, a rebuilt catalog serves that
+    /// time from rollups even though the raw samples still exist.
     pub(crate) async fn put_raw_horizon(&self, tenant: &TenantId, horizon: i64) -> Result<()> {
         self.bucket.put(&paths::raw_horizon(tenant, horizon), Bytes::new()).await?;
         for earlier in self.raw_horizons(tenant).await?.into_iter().filter(|t| *t < horizon) {
@@ -22,9 +22,9 @@ impl Inner {
         Ok(())
     }
 
-    /// All horizons that are put down.
+    /// Returns all recorded horizons.
     pub(crate) async fn raw_horizons(&self, tenant: &TenantId) -> Result<Vec<i64>> {
-        let folder = self.bucket.list_folder(&paths::raw_horizons(tenant)).await?;
-        Ok(folder.objects.iter().filter_map(|o| o.path.file_name().parse().ok()).collect())
+        let listing = self.bucket.list_dir(&paths::raw_horizons(tenant)).await?;
+        Ok(listing.objects.iter().filter_map(|o| o.path.file_name().parse().ok()).collect())
     }
 }

@@ -1,11 +1,9 @@
-//! Making a catalog anew from the blocks in the bucket, when it is lost or
-//! damaged.
+//! Rebuilds a lost or damaged catalog from the blocks in the bucket.
 //!
-//! `block.json` says what a block is and from which blocks it was made, and
-//! the marks beside it what became of it (`marks.rs`), so neither a block that
-//! another one replaced nor one that was deleted rises again, and none that
-//! was built but never committed takes the place of those that it was made
-//! from. Which blocks are chosen is in `chosen.rs`.
+//! `block.json` describes a block and its sources, and the block's marks record whether it was
+//! listed or removed (`block_marks.rs`). A rebuild therefore does not resurrect replaced or deleted
+//! blocks, and does not replace source blocks with a block that was never committed. `recover.rs`
+//! selects the blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,45 +17,48 @@ use super::block_marks::Mark;
 use super::error::{CatalogError, Result};
 use super::floor::{self, Floor};
 use super::format::{self, FORMAT, Hint, Leaf, MAX_BYTES, Manifest};
-use super::recover::{self, Candidate, Recovered, Unlisted};
+use super::recover::{self, Candidate, OmitReason, RecoveredEntries};
 use super::tenant::{Inner, Tenant};
 use super::{Catalog, Cause, CutKey, ListedDeletion};
 use crate::bucket::PutOutcome;
 use crate::paths;
 
-/// Requests in flight at once.
+/// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
-/// Versions that may have been made between the writing of a block and its commit.
-const UNTOLD: u64 = 1 << 10;
-/// The most bytes that a `block.json` may have.
+/// Number of version numbers that a rebuild skips if no manifest or hint remains. Skipping avoids
+/// reusing the numbers of versions that were created between writing a block and committing it,
+/// which leave no record in the block.
+const UNRECORDED_VERSIONS: u64 = 1 << 10;
+/// Maximum size of a `block.json`.
 const MAX_BLOCK_JSON: u64 = 16 << 20;
 
-/// What a rebuild found and made.
+/// The result of a catalog rebuild.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rebuilt {
-    /// The version that was made.
+pub struct RebuildReport {
+    /// The catalog version that was created.
     pub version: u64,
-    /// Blocks that it lists.
+    /// Number of blocks in the rebuilt catalog version.
     pub blocks: u64,
-    /// Blocks that it leaves out because others were made from them.
+    /// Blocks that were omitted because they were compacted into other blocks.
     pub replaced: Vec<Ulid>,
-    /// Blocks that it leaves out because they had been deleted.
+    /// Blocks that were omitted because they had been removed.
     pub removed: Vec<Ulid>,
-    /// Blocks that it leaves out because they were never committed, or because
-    /// another block of the same cut was.
+    /// Blocks that were omitted because they were never committed, or because another block of the
+    /// same cut was committed.
     pub uncommitted: Vec<Ulid>,
-    /// Folders that are not a whole block, and what each lacks.
+    /// Directories that do not contain a complete block, each with the reason.
     pub skipped: Vec<(String, String)>,
 }
 
-/// Lists every block of a tenant that is whole and was neither replaced nor
-/// deleted, as a new version of its catalog. Nothing else is changed or deleted. Needs a
-/// LIST and a few requests a block; nobody should commit at the same time (a
-/// commit that does makes this fail with `Contended`).
+/// Creates a new catalog version that lists every complete block of the tenant that was neither
+/// replaced nor removed. Nothing else is changed or deleted.
+///
+/// Takes one LIST and a few requests per block. No other process should commit concurrently: a
+/// concurrent commit makes this fail with `Contended`.
 pub fn rebuild_catalog<'a>(
     catalog: &'a Catalog,
     tenant: &'a TenantId,
-) -> BoxFuture<'a, Result<Rebuilt>> {
+) -> BoxFuture<'a, Result<RebuildReport>> {
     catalog.0.rebuild(tenant)
 }
 
@@ -66,18 +67,21 @@ fn leaf_of(leaves: &mut BTreeMap<i64, Leaf>, window: i64) -> &mut Leaf {
 }
 
 impl Inner {
-    /// See [`rebuild_catalog`].
-    pub(crate) fn rebuild<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Rebuilt>> {
+    /// Rebuilds a tenant's catalog. See [`rebuild_catalog`].
+    pub(crate) fn rebuild<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+    ) -> BoxFuture<'a, Result<RebuildReport>> {
         Box::pin(async move {
-            let mut rebuilt = Rebuilt::default();
-            let found = self.whole_blocks(tenant, &mut rebuilt).await?;
+            let mut rebuilt = RebuildReport::default();
+            let found = self.complete_blocks(tenant, &mut rebuilt).await?;
             let (deletions, last) = self.recorded_deletions(tenant).await?;
             let last = self.last_used(tenant, &found, last).await?;
             rebuilt.version = last + 1;
-            let Recovered { listed, gone, cuts } =
+            let RecoveredEntries { listed, gone, cuts } =
                 recover::choose(found, self.deleted_cuts(tenant).await?, rebuilt.version);
             let mut leaves: BTreeMap<i64, Leaf> = BTreeMap::new();
-            let remembered = self.remembered_cuts(tenant).await?;
+            let remembered = self.cuts_in_leaves(tenant).await?;
             for cut in cuts.into_iter().chain(remembered) {
                 let leaf = leaf_of(&mut leaves, cut.window_end);
                 if let Err(at) = leaf.cuts.binary_search(&cut) {
@@ -89,22 +93,22 @@ impl Inner {
                 leaf.blocks.push(entry);
                 rebuilt.blocks += 1;
             }
-            for (id, why) in gone {
-                match why {
-                    Unlisted::Replaced => rebuilt.replaced.push(id),
-                    Unlisted::Removed => rebuilt.removed.push(id),
-                    Unlisted::Uncommitted => rebuilt.uncommitted.push(id),
+            for (id, reason) in gone {
+                match reason {
+                    OmitReason::Replaced => rebuilt.replaced.push(id),
+                    OmitReason::Removed => rebuilt.removed.push(id),
+                    OmitReason::Uncommitted => rebuilt.uncommitted.push(id),
                 }
             }
             self.write_rebuilt(tenant, rebuilt.version, leaves, deletions).await?;
-            self.tenant(tenant).known.lock().distrust();
+            self.tenant(tenant).cache.lock().invalidate();
             Ok(rebuilt)
         })
     }
 
-    /// The highest version that was ever used, as far as the bucket shows. All
-    /// versions between the floor and it exist: where they were lost, the floor
-    /// is raised over them.
+    /// Returns the highest version number that any object in the bucket refers to. If a manifest is
+    /// missing between the floor and that version, raises the floor to that version, because
+    /// versions above the floor must have no gaps.
     async fn last_used(
         &self,
         tenant: &TenantId,
@@ -113,8 +117,8 @@ impl Inner {
     ) -> Result<u64> {
         let state = self.tenant(tenant);
         let floor = self.read_floor(tenant, &state).await?;
-        let folder = self.bucket.list_folder(&paths::catalog(tenant)).await?;
-        let listed = folder.objects.iter();
+        let listing = self.bucket.list_dir(&paths::catalog(tenant)).await?;
+        let listed = listing.objects.iter();
         let listed = listed.filter_map(|o| paths::manifest_version(o.path.file_name()));
         let mut above: Vec<u64> = listed.filter(|v| *v > floor.version).collect();
         above.sort_unstable();
@@ -125,15 +129,16 @@ impl Inner {
             Err(error) => return Err(error.into()),
         };
         let marked = blocks.iter().flat_map(|b| &b.marks).map(|m| m.version);
-        let known = blocks.iter().map(|b| b.entry.seen.max(b.entry.clean));
-        let told = marked.chain(known).max().unwrap_or(0).max(recorded);
-        let mut last = above.last().copied().unwrap_or(0).max(hint).max(floor.version).max(told);
+        let known = blocks.iter().map(|b| b.entry.source_version.max(b.entry.clean_version));
+        let max_referenced = marked.chain(known).max().unwrap_or(0).max(recorded);
+        let mut last =
+            above.last().copied().unwrap_or(0).max(hint).max(floor.version).max(max_referenced);
         if above.is_empty() && hint == 0 && !blocks.is_empty() {
-            // Heads may know of a version that nothing in the bucket tells of.
-            last += UNTOLD;
+            // Ingesters may have seen a later version that no remaining object refers to.
+            last += UNRECORDED_VERSIONS;
         }
-        let unbroken = (floor.version + 1..=last).eq(above);
-        if !unbroken {
+        let is_contiguous = (floor.version + 1..=last).eq(above);
+        if !is_contiguous {
             self.raise_to(tenant, &state, floor, last).await?;
         }
         Ok(last)
@@ -147,21 +152,21 @@ impl Inner {
         version: u64,
     ) -> Result<()> {
         let (sequence, created_ms) = (floor.sequence + 1, self.clock.now_ms());
-        let raised = Floor { sequence, version, seen: version, created_ms };
+        let raised = Floor { sequence, version, observed_version: version, created_ms };
         if !floor::raise(&self.bucket, tenant, raised, self.token()).await? {
             return Err(CatalogError::Contended { tenant: tenant.clone(), lost: 1, ms: 0 });
         }
-        state.known.lock().floor = raised;
+        state.cache.lock().floor = raised;
         Ok(())
     }
 
-    /// The cuts that any leaf remembers which is still there.
-    async fn remembered_cuts(&self, tenant: &TenantId) -> Result<BTreeSet<CutKey>> {
-        let folder = self.bucket.list_folder(&paths::leaves(tenant)).await?;
-        let leaves: Vec<Option<Leaf>> = stream::iter(folder.objects)
+    /// Returns the cuts recorded in all leaves that still exist.
+    async fn cuts_in_leaves(&self, tenant: &TenantId) -> Result<BTreeSet<CutKey>> {
+        let listing = self.bucket.list_dir(&paths::leaves(tenant)).await?;
+        let leaves: Vec<Option<Leaf>> = stream::iter(listing.objects)
             .map(|object| async move {
                 match self.bucket.get(&object.path, MAX_BYTES).await {
-                    // What cannot be read is what the catalog is made anew for.
+                    // Skip corrupt leaves, which may be the reason for the rebuild.
                     Ok(bytes) => Ok(format::decode(&object.path, &bytes).ok()),
                     Err(error) if error.is_not_found() => Ok(None),
                     Err(error) => Err(CatalogError::from(error)),
@@ -173,55 +178,56 @@ impl Inner {
         Ok(leaves.into_iter().flatten().flat_map(|leaf| leaf.cuts).collect())
     }
 
-    /// Every block whose `block.json` can be read and whose files are there
-    /// with the sizes that it says, or that was set aside, in order of id.
-    async fn whole_blocks(
+    /// Returns all complete or quarantined blocks, sorted by ID. A block is complete if its
+    /// `block.json` is readable and all its files exist with the recorded sizes.
+    async fn complete_blocks(
         &self,
         tenant: &TenantId,
-        rebuilt: &mut Rebuilt,
+        rebuilt: &mut RebuildReport,
     ) -> Result<Vec<Candidate>> {
-        let mut folders = self.bucket.list_folder(&paths::blocks(tenant)).await?.folders;
-        folders.sort();
-        let read: Vec<(String, Result<Candidate, String>)> = stream::iter(folders)
-            .map(|folder| async move {
-                let block = self.whole_block(tenant, &folder).await?;
-                Ok::<_, CatalogError>((folder, block))
+        let mut dirs = self.bucket.list_dir(&paths::blocks(tenant)).await?.dirs;
+        dirs.sort();
+        let read: Vec<(String, Result<Candidate, String>)> = stream::iter(dirs)
+            .map(|dir| async move {
+                let block = self.load_candidate(tenant, &dir).await?;
+                Ok::<_, CatalogError>((dir, block))
             })
             .buffered(IN_FLIGHT)
             .try_collect()
             .await?;
         let mut blocks = Vec::with_capacity(read.len());
-        for (folder, block) in read {
+        for (dir, block) in read {
             match block {
                 Ok(entry) => blocks.push(entry),
-                Err(lacks) => rebuilt.skipped.push((folder, lacks)),
+                Err(reason) => rebuilt.skipped.push((dir, reason)),
             }
         }
         Ok(blocks)
     }
 
-    /// A block, or what it lacks. Only the bucket's own failures are errors.
-    async fn whole_block(
+    /// Loads the block in a directory. The inner error explains why the block is incomplete, and
+    /// the outer error is a bucket failure.
+    async fn load_candidate(
         &self,
         tenant: &TenantId,
-        folder: &str,
+        dir: &str,
     ) -> Result<Result<Candidate, String>> {
-        let Ok(id) = Ulid::from_string(folder) else {
-            return Ok(Err("its name is not a block id".to_owned()));
+        let Ok(id) = Ulid::from_string(dir) else {
+            return Ok(Err("the directory name is not a block ID".to_owned()));
         };
         let files = self.bucket.list(&paths::block(tenant, id));
         let files: BTreeMap<String, u64> = files
             .map_ok(|info| (info.path.file_name().to_owned(), info.size))
             .try_collect()
             .await?;
-        let entry = if files.contains_key(paths::SET_ASIDE) {
-            self.set_aside_entry(tenant, id).await?
+        let entry = if files.contains_key(paths::QUARANTINE_NOTE) {
+            self.quarantined_entry(tenant, id).await?
         } else {
-            self.whole_entry(tenant, id, &files).await?
+            self.complete_entry(tenant, id, &files).await?
         };
         let entry = match entry {
             Ok(entry) => entry,
-            Err(lacks) => return Ok(Err(lacks)),
+            Err(reason) => return Ok(Err(reason)),
         };
         let marks = files.iter().filter_map(|(name, size)| Some((Mark::parse(name)?, *size)));
         let marks: Vec<(Mark, u64)> = marks.collect();
@@ -234,8 +240,9 @@ impl Inner {
         Ok(Ok(Candidate { entry, marks, listed_with }))
     }
 
-    /// The entry of a block whose files are all there, or what it lacks.
-    async fn whole_entry(
+    /// Returns the entry of a block whose files are all present. The inner error explains why the
+    /// block is incomplete.
+    async fn complete_entry(
         &self,
         tenant: &TenantId,
         id: Ulid,
@@ -253,7 +260,7 @@ impl Inner {
         };
         if meta.id != id || meta.tenant != tenant.as_str() {
             let (id, owner) = (meta.id, meta.tenant);
-            return Ok(Err(format!("it says that it is block {id} of tenant {owner:?}")));
+            return Ok(Err(format!("block.json describes block {id} of tenant {owner:?}")));
         }
         for (name, file) in &meta.files {
             match files.get(name) {
@@ -304,7 +311,7 @@ impl Inner {
         }
         self.write_hint(tenant, version, floor).await;
         if floor.version + 1 < version {
-            // What came before may lack leaves: nobody is to read it again.
+            // Earlier versions may have missing leaves, so prevent them from being read.
             self.raise_to(tenant, &state, floor, version - 1).await?;
         }
         Ok(())

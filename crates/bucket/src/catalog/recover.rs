@@ -1,11 +1,9 @@
-//! The entries of a lost catalog, recovered from the blocks in the bucket and
-//! their marks.
+//! Selects the entries of a rebuilt catalog from the blocks in the bucket and their marks.
 //!
-//! A block that an ingester shipped counts as committed: what it holds was
-//! acknowledged to its senders. One that was made from others was committed
-//! when it has a mark, or when one that was is made from it; else its sources
-//! are there still, because nothing is collected before the marks are written
-//! (C-10), and speak for themselves.
+//! A block shipped by an ingester counts as committed, because its samples were acknowledged to
+//! their senders. A compacted block counts as committed if it has a mark or is a source of a
+//! committed block. Otherwise its sources are used instead. They still exist, because nothing is
+//! garbage collected before the marks are written (C-10).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -14,107 +12,113 @@ use varve_block::BlockEntry;
 use varve_model::window_end;
 
 use super::CutKey;
-use super::block_marks::{Fate, Mark};
+use super::block_marks::{Mark, MarkKind};
 
-/// A whole block, or one that was set aside, and the marks beside it.
+/// A complete or quarantined block, and its marks.
 pub(crate) struct Candidate {
     pub(crate) entry: BlockEntry,
     pub(crate) marks: Vec<Mark>,
-    /// Blocks that its marks speak for, too.
+    /// The other blocks that were added in the same catalog version as this block, each with the
+    /// mark that names it.
     pub(crate) listed_with: Vec<(Ulid, Mark)>,
 }
 
-/// Why a block is not listed.
+/// The reason why a rebuilt catalog does not list a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unlisted {
+pub(crate) enum OmitReason {
     Replaced,
     Removed,
     Uncommitted,
 }
 
-/// What a rebuilt catalog has.
+/// The content of a rebuilt catalog.
 #[derive(Default)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredEntries {
     pub(crate) listed: Vec<BlockEntry>,
-    pub(crate) gone: Vec<(Ulid, Unlisted)>,
-    /// The cuts of all shipped blocks: also those of blocks that are not
-    /// listed any more stay committed.
+    pub(crate) gone: Vec<(Ulid, OmitReason)>,
+    /// The cuts of all shipped blocks. A cut stays committed even if its block is no longer listed.
     pub(crate) cuts: BTreeSet<CutKey>,
 }
 
 impl Candidate {
-    /// The mark that holds.
+    /// Returns the mark with the highest version, which takes precedence.
     fn mark(&self) -> Option<Mark> {
         self.marks.iter().max_by_key(|m| m.version).copied()
     }
 
-    fn is(&self, fate: Fate) -> bool {
-        self.mark().is_some_and(|m| m.fate == fate)
+    fn is(&self, kind: MarkKind) -> bool {
+        self.mark().is_some_and(|m| m.kind == kind)
     }
 
     fn cut(&self) -> Option<CutKey> {
         cut_of(&self.entry)
     }
 
-    /// A version by which all its data was listed, as far as marks tell. Later
-    /// than the truth is safe: a rollup then stands for less than it could.
-    fn born(&self) -> Option<u64> {
-        let listed = self.marks.iter().filter(|m| m.fate == Fate::Listed);
+    /// Returns the earliest version in which the block was listed, according to its marks. All of
+    /// the block's data was in the catalog by that version. Overestimating is safe: it only makes a
+    /// rollup cover fewer blocks than it could.
+    fn data_version(&self) -> Option<u64> {
+        let listed = self.marks.iter().filter(|m| m.kind == MarkKind::Listed);
         listed.map(|m| m.version).min()
     }
 }
 
-/// Gives each block the marks that lie beside another one.
-fn share_marks(found: &mut [Candidate]) {
-    let shared: Vec<(Ulid, Mark)> = found.iter().flat_map(|b| b.listed_with.clone()).collect();
+/// Copies each `listed` mark to the other blocks that it names.
+fn share_marks(candidates: &mut [Candidate]) {
+    let shared: Vec<(Ulid, Mark)> = candidates.iter().flat_map(|b| b.listed_with.clone()).collect();
     for (id, mark) in shared {
-        if let Ok(at) = found.binary_search_by_key(&id, |b| b.entry.id) {
-            found[at].marks.push(mark);
+        if let Ok(at) = candidates.binary_search_by_key(&id, |b| b.entry.id) {
+            candidates[at].marks.push(mark);
         }
     }
 }
 
-/// The cut that a block was shipped for; none for one that was made from
-/// others, or does not come from a log.
+/// Returns the cut that a block was shipped for, or `None` if the block was compacted or imported.
 pub(crate) fn cut_of(entry: &BlockEntry) -> Option<CutKey> {
     let window_end = window_end(entry.range.end);
     let cut = CutKey { partition: entry.partition, window_end, cut: entry.cut };
     (entry.level == 0 && entry.index > 0).then_some(cut)
 }
 
-/// Chooses among blocks that are in order of their ids. `gone` = the cuts
-/// whose blocks were collected, `version` = that of the catalog in the making.
-pub(crate) fn choose(mut found: Vec<Candidate>, gone: BTreeSet<CutKey>, version: u64) -> Recovered {
-    share_marks(&mut found);
-    let replaced = replaced(&found);
-    // A cut whose block was replaced or removed has no other one that counts.
+/// Selects the blocks to list from `candidates`, which must be sorted by ID. `gone` holds the cuts
+/// whose blocks were garbage collected, and `version` is the version being created.
+pub(crate) fn choose(
+    mut candidates: Vec<Candidate>,
+    gone: BTreeSet<CutKey>,
+    version: u64,
+) -> RecoveredEntries {
+    share_marks(&mut candidates);
+    let replaced = replaced(&candidates);
+    // If a cut's block was replaced or removed, no other block of that cut may be listed.
     let mut taken: HashSet<CutKey> = gone.iter().copied().collect();
-    let mut chosen = Recovered { cuts: gone, ..Recovered::default() };
-    let mut fates: Vec<Option<Unlisted>> = Vec::with_capacity(found.len());
-    for block in &found {
-        let fate = if replaced.contains(&block.entry.id) {
-            Some(Unlisted::Replaced)
-        } else if block.is(Fate::Removed) {
-            Some(Unlisted::Removed)
+    let mut chosen = RecoveredEntries { cuts: gone, ..RecoveredEntries::default() };
+    let mut reasons: Vec<Option<OmitReason>> = Vec::with_capacity(candidates.len());
+    for block in &candidates {
+        let reason = if replaced.contains(&block.entry.id) {
+            Some(OmitReason::Replaced)
+        } else if block.is(MarkKind::Removed) {
+            Some(OmitReason::Removed)
         } else if block.entry.level > 0 && block.mark().is_none() {
-            Some(Unlisted::Uncommitted)
+            Some(OmitReason::Uncommitted)
         } else {
             None
         };
-        if matches!(fate, Some(Unlisted::Replaced | Unlisted::Removed)) || block.is(Fate::Listed) {
+        if matches!(reason, Some(OmitReason::Replaced | OmitReason::Removed))
+            || block.is(MarkKind::Listed)
+        {
             taken.extend(block.cut());
         }
-        fates.push(fate);
+        reasons.push(reason);
     }
-    for (mut block, fate) in found.into_iter().zip(fates) {
+    for (mut block, reason) in candidates.into_iter().zip(reasons) {
         chosen.cuts.extend(block.cut());
-        let second = fate.is_none()
-            && !block.is(Fate::Listed)
+        let second = reason.is_none()
+            && !block.is(MarkKind::Listed)
             && block.cut().is_some_and(|cut| !taken.insert(cut));
-        match fate.or(second.then_some(Unlisted::Uncommitted)) {
+        match reason.or(second.then_some(OmitReason::Uncommitted)) {
             Some(why) => chosen.gone.push((block.entry.id, why)),
             None => {
-                block.entry.born = block.born().unwrap_or(version);
+                block.entry.data_version = block.data_version().unwrap_or(version);
                 chosen.listed.push(block.entry);
             }
         }
@@ -122,10 +126,10 @@ pub(crate) fn choose(mut found: Vec<Candidate>, gone: BTreeSet<CutKey>, version:
     chosen
 }
 
-/// The blocks that committed ones were made from.
-fn replaced(found: &[Candidate]) -> HashSet<Ulid> {
-    let by_id: HashMap<Ulid, &Candidate> = found.iter().map(|b| (b.entry.id, b)).collect();
-    let mut todo: Vec<&Candidate> = found.iter().filter(|b| !b.marks.is_empty()).collect();
+/// Returns the blocks that are sources of committed blocks.
+fn replaced(candidates: &[Candidate]) -> HashSet<Ulid> {
+    let by_id: HashMap<Ulid, &Candidate> = candidates.iter().map(|b| (b.entry.id, b)).collect();
+    let mut todo: Vec<&Candidate> = candidates.iter().filter(|b| !b.marks.is_empty()).collect();
     let mut replaced = HashSet::new();
     while let Some(block) = todo.pop() {
         for source in &block.entry.sources {

@@ -1,5 +1,5 @@
-//! Refresh-ahead: the catalog of a tenant that was queried lately is confirmed before it is due,
-//! so that the next query of a dashboard does not wait for the bucket.
+//! Refreshes the catalogs of recently queried tenants before the cached version goes stale, so that
+//! a dashboard's next query does not wait for the bucket.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,46 +11,47 @@ use varve_model::TenantId;
 
 use super::Catalog;
 
-/// The most tenants at a time: each costs a request about every second.
-const TENANTS: usize = 8;
-/// The least time between two requests for one of them.
-const LEAST_PERIOD: Duration = Duration::from_millis(500);
+/// Maximum number of tenants refreshed at a time. Each costs about one request per second.
+const MAX_TENANTS: usize = 8;
+/// Minimum interval between two refreshes of one tenant.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The tenants whose catalogs a process keeps fresh.
+/// Keeps the catalogs of recently queried tenants fresh in the background.
 pub struct RefreshAhead {
     catalog: Catalog,
     time: Duration,
-    /// When each was last queried.
+    /// The time of each tenant's last query.
     queried: Mutex<HashMap<TenantId, Instant>>,
 }
 
 impl RefreshAhead {
-    /// Keeps a catalog fresh for `time` after its last query.
+    /// Creates a refresher that keeps a tenant's catalog fresh for `time` after its last query.
     pub fn new(catalog: Catalog, time: Duration) -> Arc<Self> {
         Arc::new(Self { catalog, time, queried: Mutex::default() })
     }
 
-    /// Notes a query.
+    /// Records a query, and starts refreshing the tenant's catalog unless too many tenants are
+    /// being refreshed.
     pub fn note(self: &Arc<Self>, tenant: &TenantId) {
         let mut queried = self.queried.lock();
-        if (queried.len() < TENANTS || queried.contains_key(tenant))
+        if (queried.len() < MAX_TENANTS || queried.contains_key(tenant))
             && queried.insert(tenant.clone(), Instant::now()).is_none()
         {
-            tokio::spawn(Arc::clone(self).keep_fresh(tenant.clone()));
+            tokio::spawn(Arc::clone(self).refresh_loop(tenant.clone()));
         }
     }
 
-    async fn keep_fresh(self: Arc<Self>, tenant: TenantId) {
-        let fresh = Duration::from_millis(self.catalog.config().fresh_ms.unsigned_abs());
-        let (period, inner) = (LEAST_PERIOD.max(fresh * 3 / 4), &self.catalog.0);
+    async fn refresh_loop(self: Arc<Self>, tenant: TenantId) {
+        let fresh = self.catalog.config().max_staleness.0;
+        let (period, inner) = (MIN_REFRESH_INTERVAL.max(fresh * 3 / 4), &self.catalog.0);
         let mut last = Instant::now();
         loop {
             sleep_until(last + period).await;
             last = Instant::now();
-            let is_wanted =
+            let is_active =
                 self.queried.lock().get(&tenant).is_some_and(|at| at.elapsed() < self.time);
-            // The next query finds out for itself what is wrong.
-            if !is_wanted || inner.refresh(&tenant, &inner.tenant(&tenant), false).await.is_err() {
+            // Stop on an error. The next query will encounter and report it.
+            if !is_active || inner.refresh(&tenant, &inner.tenant(&tenant), false).await.is_err() {
                 break;
             }
         }
@@ -69,7 +70,7 @@ mod tests {
     use crate::{Bucket, BucketConfig, CatalogConfig, Metrics};
 
     #[tokio::test(start_paused = true)]
-    async fn a_query_after_a_short_rest_does_not_wait() {
+    async fn catalog_stays_fresh_for_a_while_after_a_query() {
         let (store, step) =
             (FaultyStore::new(Arc::new(InMemory::new())), Duration::from_millis(10));
         store.delay(step);
@@ -78,12 +79,12 @@ mod tests {
         let (clock, tenant) = (Arc::new(ManualClock::new(1)), TenantId::new("a").unwrap());
         let catalog = Catalog::open(bucket, clock.clone(), CatalogConfig::default()).unwrap();
         RefreshAhead::new(catalog.clone(), Duration::from_secs(45)).note(&tenant);
-        for is_at_hand in [true, false] {
+        for is_cached in [true, false] {
             for _ in 0..3000 {
                 clock.advance(step);
                 tokio::time::sleep(step).await;
             }
-            assert_eq!(catalog.newest(&tenant).now_or_never().is_some(), is_at_hand);
+            assert_eq!(catalog.newest(&tenant).now_or_never().is_some(), is_cached);
         }
     }
 }

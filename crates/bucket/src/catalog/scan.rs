@@ -1,12 +1,12 @@
-//! The scan that begins a garbage collection: which versions above the floor
-//! may go, and which leaves and blocks stay for those that remain.
+//! The first phase of garbage collection: determines which versions above the floor can be deleted,
+//! and which leaves and blocks the remaining versions reference.
 //!
-//! A version may go when a newer one has been *in the bucket* for a grace
-//! period. What a manifest says of its own time is not enough: its writer may
-//! have slept between writing that and creating it. But a writer has seen the
-//! version below its own before it looked at its clock, so version *w* proves
-//! of *w*−1 that it was there at `created_ms` of *w*; and a floor object
-//! proves it of the version that its writer had seen (C-7).
+//! A version can be deleted once a newer version has been *in the bucket* for a grace period. A
+//! manifest's timestamp does not prove when the manifest reached the bucket, because its writer may
+//! have stalled after taking the timestamp. However, a writer reads the previous version before it
+//! takes its timestamp. Version *w* therefore proves that version *w*−1 existed at the `created_ms`
+//! of *w*. Likewise, a floor object proves that its `observed_version` existed at its `created_ms`
+//! (C-7).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -14,8 +14,8 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
 use varve_model::TenantId;
 
-use super::block_marks::{Fate, Mark};
-use super::deletions::Note;
+use super::block_marks::{Mark, MarkKind};
+use super::deletions::DeletionEvent;
 use super::error::Result;
 use super::floor::Floor;
 use super::format::{LeafRef, Manifest};
@@ -23,50 +23,50 @@ use super::newest::empty;
 use super::tenant::Inner;
 use super::{CutKey, Snapshot, deletions, recover};
 
-/// Requests in flight at once.
+/// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
 
-/// The leaves and blocks that some versions name.
+/// The leaves and blocks that a set of versions references.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct References {
     pub(crate) leaves: HashSet<String>,
     pub(crate) blocks: HashSet<Ulid>,
-    /// The cuts of those among the blocks that were shipped.
+    /// The cut of each shipped block in `blocks`.
     pub(crate) cuts: HashMap<Ulid, CutKey>,
 }
 
-/// What the versions above a floor say.
+/// A summary of the versions above the floor.
 #[derive(Default)]
 pub(crate) struct Scan {
     /// The last version read.
     pub(crate) last: u64,
-    /// The last version that may go; 0 = none.
+    /// The highest version that can be deleted, or 0 if no version can be deleted.
     pub(crate) target: u64,
-    /// When the last version was written, as it says itself.
+    /// The `created_ms` of the last version read.
     pub(crate) last_created_ms: i64,
-    /// Each leaf with the last version that names it.
+    /// Each leaf, with the last version that references it.
     leaves: HashMap<String, (LeafRef, u64)>,
-    /// Each block that was in no leaf yet with the last version in which it
-    /// was not.
+    /// The blocks that were stored as fresh entries. Each value holds the block's cut and the last
+    /// version in which the block was a fresh entry.
     fresh: HashMap<Ulid, (Option<CutKey>, u64)>,
-    /// How each version differs from the one before it.
-    steps: Vec<Step>,
-    /// What each version calls for that is put down of deletions.
-    notes: Vec<(u64, Note)>,
+    /// The differences between consecutive versions.
+    diffs: Vec<WindowDiff>,
+    /// The deletion state changes of each version.
+    notes: Vec<(u64, DeletionEvent)>,
 }
 
-/// A window before and after a version.
-struct Step {
+/// The change that one catalog version made to one window.
+struct WindowDiff {
     version: u64,
     before: Window,
     after: Window,
 }
 
-/// What a version says of a window.
+/// The content of a window in one version.
 #[derive(PartialEq)]
 struct Window {
     leaf: Option<LeafRef>,
-    /// The blocks that are in no leaf yet, with their levels.
+    /// The window's fresh blocks and their compaction levels.
     fresh: BTreeMap<Ulid, u32>,
 }
 
@@ -77,7 +77,7 @@ impl Window {
         Self { leaf, fresh: fresh.map(|b| (b.id, b.level)).collect() }
     }
 
-    /// The blocks and their levels.
+    /// Returns the compaction level of every block in the window.
     async fn levels(&self, by: &Snapshot) -> Result<HashMap<Ulid, u32>> {
         let mut levels: HashMap<_, _> = self.fresh.iter().map(|(id, l)| (*id, *l)).collect();
         if let Some(reference) = &self.leaf {
@@ -103,7 +103,7 @@ impl Scan {
         }
     }
 
-    /// Notes in which windows two versions differ that follow each other.
+    /// Records the differences between two consecutive versions.
     fn step(&mut self, before: &Manifest, manifest: &Manifest) {
         let notes = deletions::notes(before, manifest);
         self.notes.extend(notes.into_iter().map(|note| (manifest.version, note)));
@@ -117,23 +117,24 @@ impl Scan {
                 continue;
             }
             if old.leaf == new.leaf {
-                // It needs not be read to see what has changed beside it.
+                // Only fresh entries changed, so the leaf does not have to be read.
                 (old.leaf, new.leaf) = (None, None);
             }
-            self.steps.push(Step { version: manifest.version, before: old, after: new });
+            self.diffs.push(WindowDiff { version: manifest.version, before: old, after: new });
         }
     }
 
-    /// What the versions up to the one above `target` call for that is put down of
-    /// deletions.
-    pub(crate) fn notes_due(&self, target: u64) -> Vec<Note> {
+    /// Returns the deletion state changes of all versions up to `target + 1`, which must be
+    /// recorded before the floor is raised to `target`.
+    pub(crate) fn notes_due(&self, target: u64) -> Vec<DeletionEvent> {
         let due = self.notes.iter().filter(|(version, _)| *version <= target + 1);
         due.map(|(_, note)| note.clone()).collect()
     }
 
-    /// What versions above the target name, then what only those up to it do.
-    fn split(self, target: u64) -> (Part, Part) {
-        let (mut live, mut old) = (Part::default(), Part::default());
+    /// Splits the references into two parts: objects that versions above `target` reference, and
+    /// objects that only older versions reference.
+    fn split(self, target: u64) -> (ManifestRefs, ManifestRefs) {
+        let (mut live, mut old) = (ManifestRefs::default(), ManifestRefs::default());
         for (leaf, last) in self.leaves.into_values() {
             if last > target { &mut live } else { &mut old }.leaves.push(leaf);
         }
@@ -144,17 +145,17 @@ impl Scan {
     }
 }
 
-/// What some of the versions name.
+/// The leaves and fresh blocks that a range of versions references.
 #[derive(Default)]
-struct Part {
+struct ManifestRefs {
     leaves: Vec<LeafRef>,
-    /// Blocks that are in no leaf, with the cuts that they were shipped for.
+    /// Fresh blocks, each with the cut that it was shipped for.
     fresh: Vec<(Ulid, Option<CutKey>)>,
 }
 
 impl Inner {
-    /// Reads every version above the floor, lowest first. What was written at
-    /// or before `limit_ms` is a grace period old.
+    /// Reads every version above the floor, in ascending order. Anything written at or before
+    /// `limit_ms` is older than the grace period.
     pub(crate) async fn scan(
         &self,
         tenant: &TenantId,
@@ -166,11 +167,12 @@ impl Inner {
         let mut manifests = stream::iter(floor.version + 1..=newest.version())
             .map(|version| self.read_manifest(tenant, version))
             .buffered(IN_FLIGHT);
-        // Of the version above a floor it is known what it did: the raise of
-        // that floor has seen to its marks.
+        // The first version above the floor needs no diff: its marks were written when that floor
+        // was raised.
         let mut previous = (floor.version == 0).then(|| empty(tenant));
-        // A gap means that another collection went by: then the raise fails,
-        // and what is read here only protects.
+        // A missing manifest means that a concurrent run deleted versions. Skipping it is safe:
+        // this run then fails to raise the floor, and uses the references read here only to protect
+        // objects from deletion.
         while let Some(manifest) = manifests.try_next().await? {
             let Some(manifest) = manifest else { continue };
             scan.add(&manifest, limit_ms);
@@ -179,15 +181,16 @@ impl Inner {
             }
             previous = Some(manifest);
         }
-        if floor.seen > floor.version && floor.created_ms <= limit_ms {
-            scan.target = scan.target.max(floor.seen - 1);
+        if floor.observed_version > floor.version && floor.created_ms <= limit_ms {
+            scan.target = scan.target.max(floor.observed_version - 1);
         }
-        // Whatever others have seen, this run knows of nothing newer.
+        // Keep the newest version that this run has read, even if another run saw a newer one.
         scan.target = scan.target.min(scan.last.saturating_sub(1));
         Ok(scan)
     }
 
-    /// The marks that the versions up to the one above `target` call for.
+    /// Returns the block marks of all versions up to `target + 1`, which must be written before the
+    /// floor is raised to `target`.
     pub(crate) async fn marks_due(
         &self,
         scan: &Scan,
@@ -195,41 +198,43 @@ impl Inner {
         target: u64,
     ) -> Result<Vec<(Ulid, Mark)>> {
         let mut marks = Vec::new();
-        for step in scan.steps.iter().filter(|s| s.version <= target + 1) {
+        for step in scan.diffs.iter().filter(|s| s.version <= target + 1) {
             let (before, after) = (step.before.levels(by).await?, step.after.levels(by).await?);
             let version = step.version;
             let removed = before.keys().filter(|id| !after.contains_key(id));
-            marks.extend(removed.map(|id| (*id, Mark { fate: Fate::Removed, version })));
+            marks.extend(removed.map(|id| (*id, Mark { kind: MarkKind::Removed, version })));
             let added = after.iter().filter(|(id, level)| !before.contains_key(id) && **level > 0);
-            marks.extend(added.map(|(id, _)| (*id, Mark { fate: Fate::Listed, version })));
+            marks.extend(added.map(|(id, _)| (*id, Mark { kind: MarkKind::Listed, version })));
         }
         Ok(marks)
     }
 
-    /// What stays, and what may go with the versions up to `target`; both by
-    /// way of any snapshot of the tenant.
-    pub(crate) async fn names(
+    /// Returns the objects to keep and the objects that can be deleted along with the versions up
+    /// to `target`. Leaves are read through `by`, which can be any snapshot of the tenant.
+    pub(crate) async fn references(
         &self,
         by: &Snapshot,
         scan: Scan,
         target: u64,
-    ) -> Result<(Names, Names)> {
+    ) -> Result<(References, References)> {
         let (live, old) = scan.split(target);
-        Ok((self.names_of(by, live).await?, self.names_of(by, old).await?))
+        Ok((self.resolve_references(by, live).await?, self.resolve_references(by, old).await?))
     }
 
-    async fn names_of(&self, by: &Snapshot, part: Part) -> Result<Names> {
-        let mut names = Names::default();
+    async fn resolve_references(&self, by: &Snapshot, part: ManifestRefs) -> Result<References> {
+        let mut references = References::default();
         for reference in part.leaves {
             let leaf = by.leaf(&reference).await?;
-            names.blocks.extend(leaf.blocks.iter().map(|b| b.id));
-            names.cuts.extend(leaf.blocks.iter().filter_map(|b| Some((b.id, recover::cut_of(b)?))));
-            names.leaves.insert(reference.name);
+            references.blocks.extend(leaf.blocks.iter().map(|b| b.id));
+            references
+                .cuts
+                .extend(leaf.blocks.iter().filter_map(|b| Some((b.id, recover::cut_of(b)?))));
+            references.leaves.insert(reference.name);
         }
         for (id, cut) in part.fresh {
-            names.blocks.insert(id);
-            names.cuts.extend(cut.map(|cut| (id, cut)));
+            references.blocks.insert(id);
+            references.cuts.extend(cut.map(|cut| (id, cut)));
         }
-        Ok(names)
+        Ok(references)
     }
 }

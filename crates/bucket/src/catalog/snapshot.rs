@@ -1,4 +1,4 @@
-//! One version of a tenant's catalog, as a reader sees it.
+//! Read access to one version of a tenant's catalog.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use super::error::{CatalogError, Result};
 use super::format::{Leaf, LeafRef, ListedDeletion, Manifest};
 use super::leaves::Leaves;
 
-/// Leaves read at once.
+/// Maximum number of concurrent leaf reads.
 const READS_IN_FLIGHT: usize = 64;
 
-/// An immutable version of a tenant's catalog. Version 0 is empty and has no
-/// manifest. Leaves are read when they are needed.
+/// An immutable version of a tenant's catalog. Version 0 is empty and has no manifest. Leaves are
+/// loaded on demand.
 pub struct Snapshot {
     tenant: TenantId,
     manifest: Manifest,
@@ -29,18 +29,17 @@ impl Snapshot {
         Self { tenant, manifest, leaves }
     }
 
-    /// Whose catalog it is.
+    /// Returns the tenant that owns the catalog.
     pub fn tenant(&self) -> &TenantId {
         &self.tenant
     }
 
-    /// The version's number.
+    /// Returns the version number.
     pub fn version(&self) -> u64 {
         self.manifest.version
     }
 
-    /// When it was committed, by the committer's clock, in milliseconds since
-    /// the epoch.
+    /// Returns the commit time according to the committer's clock, in milliseconds since the epoch.
     pub fn created_ms(&self) -> i64 {
         self.manifest.created_ms
     }
@@ -49,28 +48,28 @@ impl Snapshot {
         &self.manifest
     }
 
-    /// Up to when raw samples have expired, in milliseconds since the epoch: for that
-    /// time they may be incomplete, and rollups answer alone.
+    /// Returns the time up to which raw samples have expired, in milliseconds since the epoch. Up
+    /// to this time, raw blocks may be incomplete and queries must use only rollups.
     pub fn raw_horizon(&self) -> i64 {
         self.manifest.raw_horizon.unwrap_or(i64::MIN)
     }
 
-    /// The deletions of which some blocks still hold samples: they are to be applied to
-    /// every block that was made from an older version than theirs.
+    /// Returns the active deletions. Readers must apply each deletion to every block that was built
+    /// from a catalog version older than the deletion's.
     pub fn deletions(&self) -> &[ListedDeletion] {
         &self.manifest.deletions
     }
 
-    /// Number of blocks.
+    /// Returns the number of blocks.
     pub fn block_count(&self) -> u64 {
         let fresh: usize = self.manifest.fresh.iter().map(|f| f.blocks.len()).sum();
         self.manifest.leaves.iter().map(|l| l.blocks).sum::<u64>() + fresh as u64
     }
 
-    /// The leaves whose blocks may hold samples of `range`, in order of their
-    /// windows. With the ids of [`Self::fresh`] their names are a key under
-    /// which a result over `range` may be cached: when an entry there changes,
-    /// one of them does.
+    /// Returns the leaves whose blocks may hold samples in `range`, sorted by window.
+    ///
+    /// The leaf names, together with the block IDs from [`Self::fresh`], form a cache key for query
+    /// results over `range`. The key changes whenever a block entry in the range changes.
     pub fn leaves(&self, range: TimeRange) -> impl Iterator<Item = &LeafRef> {
         let touches = move |l: &&LeafRef| {
             l.blocks > 0 && TimeRange::new(l.start, l.window_end).overlaps(&range)
@@ -78,14 +77,15 @@ impl Snapshot {
         self.manifest.leaves.iter().filter(touches)
     }
 
-    /// Blocks that are in no leaf yet and may hold samples of `range`.
+    /// Returns the fresh blocks (listed in the manifest, not yet in a leaf) that may hold samples
+    /// in `range`.
     pub fn fresh(&self, range: TimeRange) -> impl Iterator<Item = &BlockEntry> {
         let all = self.manifest.fresh.iter().flat_map(|leaf| &leaf.blocks);
         all.filter(move |block| block.range.overlaps(&range))
     }
 
-    /// Every block that may hold samples of `range`, in order of their windows
-    /// and ids. A version that was collected meanwhile is `VersionGone`.
+    /// Returns every block that may hold samples in `range`, sorted by window and ID. Fails with
+    /// `VersionGone` if this version has been garbage collected.
     pub async fn blocks(&self, range: TimeRange) -> Result<Vec<BlockEntry>> {
         let references: Vec<LeafRef> = self.leaves(range).cloned().collect();
         let leaves: Vec<Arc<Leaf>> = stream::iter(references)
@@ -103,13 +103,12 @@ impl Snapshot {
         Ok(all)
     }
 
-    /// Every block.
+    /// Returns all blocks in this version.
     pub async fn all_blocks(&self) -> Result<Vec<BlockEntry>> {
         self.blocks(TimeRange::ALL).await
     }
 
-    /// Whether a cut has been committed, its blocks being listed still or
-    /// replaced since.
+    /// Returns whether a cut has been committed, even if its blocks were replaced since.
     pub async fn has_cut(&self, cut: CutKey) -> Result<bool> {
         let has = |leaf: &Leaf| leaf.cuts.binary_search(&cut).is_ok();
         if self.manifest.fresh_of(cut.window_end).is_some_and(has) {
@@ -121,7 +120,7 @@ impl Snapshot {
         }
     }
 
-    /// All that a window has, whether it is in its leaf yet or not.
+    /// Returns all entries and cuts of a window, from both its leaf and its fresh entries.
     pub(crate) async fn window(&self, window: i64) -> Result<Leaf> {
         let mut all = match self.manifest.leaf_of(window) {
             Some(reference) => Leaf::clone(&*self.leaf(reference).await?),
@@ -156,8 +155,8 @@ impl std::fmt::Debug for Snapshot {
     }
 }
 
-/// A snapshot that a reader holds, for a bounded time: the files it names are
-/// sure to be there until then.
+/// A snapshot that a reader holds for a limited time. The files that it references are guaranteed
+/// to exist until the pin expires.
 #[derive(Clone)]
 pub struct Pin {
     snapshot: Arc<Snapshot>,
@@ -170,7 +169,7 @@ impl Pin {
         Self { snapshot, clock, until_ms }
     }
 
-    /// The snapshot, or `VersionGone` when it has been held for too long.
+    /// Returns the snapshot, or `VersionGone` if the pin has expired.
     pub fn snapshot(&self) -> Result<&Arc<Snapshot>> {
         if self.clock.now_ms() < self.until_ms {
             return Ok(&self.snapshot);
@@ -179,7 +178,7 @@ impl Pin {
         Err(CatalogError::VersionGone { tenant, version, floor: version })
     }
 
-    /// The pinned version's number.
+    /// Returns the pinned version number.
     pub fn version(&self) -> u64 {
         self.snapshot.version()
     }

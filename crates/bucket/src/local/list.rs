@@ -1,6 +1,7 @@
-//! Listings: one folder of the tree at a time, in order of name.
+//! Listings of a local store, one directory at a time, in name order.
 //!
-//! What vanishes meanwhile is left out, as are names that no object has.
+//! Entries that disappear during the listing are skipped, as are names that are not valid object
+//! paths.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,23 +11,23 @@ use object_store::path::{Path, PathPart};
 use object_store::{Error, ObjectMeta, Result};
 
 use super::LocalStore;
-use super::folder::{Folder, failed, meta};
+use super::root_dir::{RootDir, meta, store_error};
 use super::scratch::SCRATCH;
 
-/// What lies directly in a folder.
+/// The objects and subdirectories directly in one directory.
 #[derive(Default)]
 pub(super) struct Level {
     pub(super) objects: Vec<ObjectMeta>,
-    pub(super) folders: Vec<Path>,
+    pub(super) dirs: Vec<Path>,
 }
 
-impl Folder {
+impl RootDir {
     pub(super) fn level(&self, prefix: &Path) -> Result<Level> {
         let dir = self.dir(prefix);
         let mut level = Level::default();
         let names = match self.disk().list(&dir) {
             Err(error) if is_gone(&error) => return Ok(level),
-            other => other.map_err(|error| failed(&dir, error))?,
+            other => other.map_err(|error| store_error(&dir, error))?,
         };
         for name in names {
             let Ok(part) = PathPart::parse(&name) else { continue };
@@ -35,10 +36,10 @@ impl Folder {
             }
             let location = prefix.clone().join(part);
             match self.disk().stat(&dir.join(&name)) {
-                Ok(stat) if stat.is_dir => level.folders.push(location),
+                Ok(stat) if stat.is_dir => level.dirs.push(location),
                 Ok(stat) => level.objects.push(meta(location, stat)),
                 Err(error) if is_gone(&error) => {}
-                Err(error) => return Err(failed(&dir.join(&name), error)),
+                Err(error) => return Err(store_error(&dir.join(&name), error)),
             }
         }
         Ok(level)
@@ -49,14 +50,14 @@ fn is_gone(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Every object below a prefix.
+/// Lists all objects under a prefix recursively.
 pub(super) fn list(store: LocalStore, prefix: Path) -> BoxStream<'static, Result<ObjectMeta>> {
     let waiting = VecDeque::from([prefix]);
     let levels = stream::try_unfold((store, waiting), |(store, mut waiting)| async move {
         let Some(prefix) = waiting.pop_front() else { return Ok::<_, Error>(None) };
-        let level = store.run(move |folder| folder.level(&prefix)).await?;
-        for folder in level.folders.into_iter().rev() {
-            waiting.push_front(folder);
+        let level = store.run(move |root| root.level(&prefix)).await?;
+        for dir in level.dirs.into_iter().rev() {
+            waiting.push_front(dir);
         }
         let objects = stream::iter(level.objects.into_iter().map(Ok));
         Ok(Some((objects, (store, waiting))))

@@ -1,12 +1,11 @@
-//! A local folder as an object store, on a [`Disk`](varve_disk::Disk).
+//! An object store backed by a local directory on a [`Disk`](varve_disk::Disk).
 //!
-//! An object is written to a scratch file, synced, and then given its name,
-//! which is synced too: it is there whole or not at all, and durable once its
-//! writer or anybody who read it whole knows of it. Any number of processes
-//! may use one folder at once.
+//! An object is written to a scratch file, synced, and then given its final name, which is also
+//! synced. Writes are therefore atomic. An object is durable once its write has returned or any
+//! process has read it in full. Any number of processes may use the same directory concurrently.
 
-mod folder;
 mod list;
+mod root_dir;
 mod scratch;
 #[cfg(test)]
 mod tests;
@@ -28,31 +27,31 @@ use object_store::{
 use varve_disk::{Disk, DiskFile};
 use varve_runtime::spawn_blocking;
 
-use folder::{Folder, generic};
+use root_dir::{RootDir, generic};
 
-/// Bytes that are read at a time.
+/// Maximum number of bytes per file read.
 const READ_BYTES: u64 = 4 << 20;
-/// Deletions of one stream that are under way at once.
+/// Maximum number of concurrent deletes per delete stream.
 const DELETES_IN_FLIGHT: usize = 8;
 
-/// The store. Clones share it.
+/// An object store in a local directory. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct LocalStore(Arc<Folder>);
+pub(crate) struct LocalStore(Arc<RootDir>);
 
 impl LocalStore {
-    /// Opens a folder, which is created if there is none, and removes what
-    /// uploads left in it whose process is gone. Blocks.
+    /// Opens the store, creating the directory if necessary, and removes scratch files left by
+    /// processes that have exited. Performs blocking I/O.
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &FilePath) -> std::io::Result<Self> {
-        Ok(Self(Arc::new(Folder::open(disk, root)?)))
+        Ok(Self(Arc::new(RootDir::open(disk, root)?)))
     }
 
-    /// Runs file work on a thread that may block.
+    /// Runs file I/O on a blocking thread.
     async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Folder) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&RootDir) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let folder = Arc::clone(&self.0);
-        spawn_blocking(move || work(&folder)).await?
+        let root = Arc::clone(&self.0);
+        spawn_blocking(move || work(&root)).await?
     }
 }
 
@@ -71,18 +70,18 @@ impl ObjectStore for LocalStore {
         let replace = match options.mode {
             PutMode::Overwrite => true,
             PutMode::Create => false,
-            PutMode::Update(_) => return Err(self.lacks("put_opts with PutMode::Update")),
+            PutMode::Update(_) => return Err(self.not_implemented("put_opts with PutMode::Update")),
         };
         if !options.attributes.is_empty() {
-            return Err(self.lacks("put_opts with attributes"));
+            return Err(self.not_implemented("put_opts with attributes"));
         }
         let location = location.clone();
-        self.run(move |folder| {
-            let target = folder.file(&location)?;
-            let scratch = folder.scratch()?;
+        self.run(move |root| {
+            let target = root.file(&location)?;
+            let scratch = root.scratch()?;
             let parts: Vec<&[u8]> = payload.iter().map(Bytes::as_ref).collect();
             scratch.write(0, &parts)?;
-            scratch.publish(folder, &target, replace)
+            scratch.publish(root, &target, replace)
         })
         .await?;
         Ok(put_result())
@@ -94,17 +93,17 @@ impl ObjectStore for LocalStore {
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         if !options.attributes.is_empty() {
-            return Err(self.lacks("put_multipart_opts with attributes"));
+            return Err(self.not_implemented("put_multipart_opts with attributes"));
         }
         let location = location.clone();
-        let begun = self.run(move |folder| Ok((folder.file(&location)?, folder.scratch()?)));
+        let begun = self.run(move |root| Ok((root.file(&location)?, root.scratch()?)));
         let (target, scratch) = begun.await?;
         Ok(Box::new(upload::Upload::new(self.clone(), target, scratch)))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let location = location.clone();
-        let (first, result) = self.run(move |folder| get(folder, location, &options)).await?;
+        let (first, result) = self.run(move |root| get(root, location, &options)).await?;
         let Some((file, bytes)) = first else { return Ok(result) };
         let begun = result.range.start + bytes.len() as u64;
         let end = result.range.end;
@@ -134,7 +133,7 @@ impl ObjectStore for LocalStore {
             async move {
                 let location = location?;
                 let path = location.clone();
-                store.run(move |folder| folder.remove(&path)).await?;
+                store.run(move |root| root.remove(&path)).await?;
                 Ok(location)
             }
         };
@@ -147,9 +146,9 @@ impl ObjectStore for LocalStore {
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let prefix = prefix.cloned().unwrap_or_default();
-        let level = self.run(move |folder| folder.level(&prefix)).await?;
+        let level = self.run(move |root| root.level(&prefix)).await?;
         let extensions = Default::default();
-        Ok(ListResult { common_prefixes: level.folders, objects: level.objects, extensions })
+        Ok(ListResult { common_prefixes: level.dirs, objects: level.objects, extensions })
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
@@ -158,29 +157,32 @@ impl ObjectStore for LocalStore {
             CopyMode::Create => false,
         };
         let (from, to) = (from.clone(), to.clone());
-        self.run(move |folder| {
-            let (source, target) = (folder.file(&from)?, folder.file(&to)?);
-            // An object's bytes are never changed, so two names may share them.
-            folder.scratch_of(&source)?.publish(folder, &target, replace)
+        self.run(move |root| {
+            let (source, target) = (root.file(&from)?, root.file(&to)?);
+            // Objects are immutable, so two names can be hard links to the same file.
+            root.scratch_of(&source)?.publish(root, &target, replace)
         })
         .await
     }
 }
 
-/// Opens an object and reads its beginning; no bytes where only its
-/// description is asked for.
-#[allow(clippy::type_complexity, reason = "named where it is taken apart")]
+/// Opens an object and reads its first bytes. A HEAD request reads no bytes.
+#[allow(
+    clippy::type_complexity,
+    reason = "the only caller destructures the tuple into named parts"
+)]
 fn get(
-    folder: &Folder,
+    root: &RootDir,
     location: Path,
     options: &GetOptions,
 ) -> Result<(Option<(Arc<dyn DiskFile>, Bytes)>, GetResult)> {
-    let path = folder.file(&location)?;
+    let path = root.file(&location)?;
     if options.range.is_none() {
-        // Who reads a whole object decides by it.
-        folder.settle_for(&path)?;
+        // Callers act on the content of objects that they read in full, such as manifests. Make the
+        // object durable first, so that it cannot disappear in a crash after it was read.
+        root.make_existing_durable(&path)?;
     }
-    let (file, meta) = folder.open_object(&path, location)?;
+    let (file, meta) = root.open_object(&path, location)?;
     options.check_preconditions(&meta)?;
     let all = 0..meta.size;
     let range = match &options.range {
@@ -203,21 +205,21 @@ fn read(file: &dyn DiskFile, at: u64, len: u64) -> Result<Bytes> {
     let mut bytes = vec![0; usize::try_from(len).map_err(generic)?];
     let got = file.read_at(at, &mut bytes).map_err(generic)?;
     if got < bytes.len() {
-        let detail = format!("{len} bytes expected at {at}, the file ends after {got}");
+        let detail = format!("expected {len} bytes at offset {at}, but the file ends after {got}");
         return Err(generic(detail));
     }
     Ok(bytes.into())
 }
 
 impl LocalStore {
-    fn lacks(&self, operation: &str) -> Error {
+    fn not_implemented(&self, operation: &str) -> Error {
         Error::NotImplemented { operation: operation.to_owned(), implementer: self.to_string() }
     }
 }
 
 impl fmt::Display for LocalStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "folder {}", self.0.root().display())
+        write!(f, "directory {}", self.0.root().display())
     }
 }
 

@@ -1,8 +1,8 @@
-//! Files that are becoming objects.
+//! Scratch files, which hold an object's data until it is published.
 //!
-//! They lie in one folder, under names that no object can have, and are
-//! locked by the process that writes them: one that is not locked belongs to
-//! nobody and goes when a process opens the folder.
+//! All scratch files are in one directory, whose name is not a valid object path. The writing
+//! process holds a lock on each file. An unlocked file is abandoned and is removed the next time a
+//! process opens the store.
 
 use std::io::{self, IoSlice};
 use std::path::{Path as FilePath, PathBuf};
@@ -12,60 +12,63 @@ use object_store::{Error, Result};
 use varve_disk::{Disk, DiskFile};
 use varve_runtime::random_bytes;
 
-use super::folder::{Folder, failed, generic};
+use super::root_dir::{RootDir, generic, store_error};
 
-/// The folder of scratch files. Object paths encode `~`, so none begins so.
+/// Name of the scratch directory. Object paths percent-encode `~`, so no object has this prefix.
 pub(super) const SCRATCH: &str = "~scratch";
-/// How often a missing folder is created for one object: another process may
-/// remove it, when it is empty, as often.
-const MAX_TRIES: u32 = 16;
+/// Maximum number of attempts to publish one object. Another process may remove the object's empty
+/// directory between attempts.
+const MAX_ATTEMPTS: u32 = 16;
 
-/// A scratch file; removed when it is dropped.
+/// A scratch file, which is removed on drop.
 pub(super) struct Scratch {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// Open, and so locked, until it is removed or has its name.
+    /// The open file, which holds the lock until the file is removed or published.
     file: Option<Arc<dyn DiskFile>>,
 }
 
 impl Scratch {
-    fn path(folder: &Folder) -> PathBuf {
+    fn path(root: &RootDir) -> PathBuf {
         let name = u128::from_le_bytes(random_bytes());
-        folder.root().join(SCRATCH).join(format!("{name:032x}"))
+        root.root().join(SCRATCH).join(format!("{name:032x}"))
     }
 
-    /// A new empty one.
-    pub(super) fn create(folder: &Folder) -> Result<Self> {
-        let path = Self::path(folder);
-        let disk = Arc::clone(folder.disk());
-        let file = disk.create(&path).map_err(|error| not_there(&path, error))?;
+    /// Creates an empty scratch file and locks it.
+    pub(super) fn create(root: &RootDir) -> Result<Self> {
+        let path = Self::path(root);
+        let disk = Arc::clone(root.disk());
+        let file = disk.create(&path).map_err(|error| write_error(&path, error))?;
         let scratch = Self { disk, path, file: Some(Arc::clone(&file)) };
         if !file.try_lock().map_err(generic)? {
-            return Err(generic("another process took the scratch file for one that was left"));
+            return Err(generic(
+                "failed to lock new scratch file: another process is deleting it during cleanup",
+            ));
         }
         Ok(scratch)
     }
 
-    /// Another name of an object.
-    pub(super) fn link(folder: &Folder, source: &FilePath) -> Result<Self> {
-        let path = Self::path(folder);
-        let disk = Arc::clone(folder.disk());
-        disk.link(source, &path).map_err(|error| failed(source, error))?;
+    /// Creates a scratch file that is a hard link to an existing object.
+    pub(super) fn link(root: &RootDir, source: &FilePath) -> Result<Self> {
+        let path = Self::path(root);
+        let disk = Arc::clone(root.disk());
+        disk.link(source, &path).map_err(|error| store_error(source, error))?;
         Ok(Self { disk, path, file: None })
     }
 
-    /// Writes `parts`, one after the other, at `offset`.
+    /// Writes the concatenation of `parts` at `offset`.
     pub(super) fn write(&self, offset: u64, parts: &[&[u8]]) -> Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let parts: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
         file.write_at(offset, &parts).map_err(generic)
     }
 
-    /// Makes its bytes an object: durable, name and all, when it returns.
+    /// Publishes the file as the object at `target`. The data and the directory entry are durable
+    /// on return.
     ///
-    /// Errors: `AlreadyExists` if there is one and it is not to be replaced;
-    /// that one is durable then. After any other the outcome is unknown.
-    pub(super) fn publish(self, folder: &Folder, target: &FilePath, replace: bool) -> Result<()> {
+    /// Fails with `AlreadyExists` if the object exists and `replace` is false. The existing object
+    /// is durable in that case. After any other error, the outcome is unknown.
+    pub(super) fn publish(self, root: &RootDir, target: &FilePath, replace: bool) -> Result<()> {
         if let Some(file) = &self.file {
             file.sync_data().map_err(generic)?;
         }
@@ -78,11 +81,11 @@ impl Scratch {
                 self.disk.link(&self.path, target)
             };
             match named {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && tries < MAX_TRIES => {
-                    // The folder is missing, or else somebody took the scratch
-                    // file for one that was left.
-                    self.disk.stat(&self.path).map_err(|error| not_there(&self.path, error))?;
-                    folder.make_dir_for(target).map_err(|error| not_there(target, error))?;
+                Err(error) if error.kind() == io::ErrorKind::NotFound && tries < MAX_ATTEMPTS => {
+                    // Either the target directory is missing, or another process removed the
+                    // scratch file as abandoned.
+                    self.disk.stat(&self.path).map_err(|error| write_error(&self.path, error))?;
+                    root.make_dir_for(target).map_err(|error| write_error(target, error))?;
                 }
                 named => break named,
             }
@@ -90,27 +93,28 @@ impl Scratch {
         match &named {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(_) => return named.map_err(|error| not_there(target, error)),
+            Err(_) => return named.map_err(|error| write_error(target, error)),
         }
-        folder.settle(target).map_err(|error| not_there(target, error))?;
-        named.map_err(|error| failed(target, error))
+        root.make_durable(target).map_err(|error| write_error(target, error))?;
+        named.map_err(|error| store_error(target, error))
     }
 }
 
-/// An error of writing. `NotFound` is not what it says to a reader.
-fn not_there(path: &FilePath, error: io::Error) -> Error {
+/// Converts a write error. `NotFound` becomes a generic error, so that it is not mistaken for a
+/// missing object.
+fn write_error(path: &FilePath, error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => generic(format!("{}: {error}", path.display())),
-        _ => failed(path, error),
+        _ => store_error(path, error),
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Renamed, it is not there any more.
+        // The file no longer exists if it was renamed.
         match self.disk.remove(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::debug!(%error, path = %self.path.display(), "scratch file stays");
+                tracing::debug!(%error, path = %self.path.display(), "failed to remove scratch file");
             }
             _ => {}
         }

@@ -1,5 +1,5 @@
-//! The store on a disk that crashes: what was written stays, what was read
-//! stays, and what an upload left goes.
+//! Crash tests of the local store: objects that were written or read are durable, and abandoned
+//! scratch files are removed.
 
 use std::path::Path as FilePath;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ async fn names(store: &LocalStore) -> Vec<String> {
     all.into_iter().map(|meta| meta.location.to_string()).collect()
 }
 
-/// What may be done to one object.
+/// The ways to write an object.
 #[derive(Clone, Copy, Debug)]
 enum Write {
     Put,
@@ -57,11 +57,11 @@ async fn write(store: &LocalStore, path: &Path, how: Write, byte: u8) -> object_
     }
 }
 
-/// A crash at every change in turn, of the process or of the machine, then
-/// another process, and another crash: an object is whole or not there, what
-/// was acknowledged stays, and so does what a process has read.
+/// Crashes the process or the machine at each disk operation in turn, restarts, and crashes again.
+/// The object must be complete or absent, and must survive if its write was acknowledged or a
+/// process has read it.
 #[tokio::test]
-async fn what_was_written_or_read_stays() {
+async fn written_or_read_objects_survive_crashes() {
     for how in [Write::Put, Write::Create, Write::Parts] {
         for at in 1..40 {
             for seed in 0..12 {
@@ -75,12 +75,16 @@ async fn what_was_written_or_read_stays() {
                 let disk = disk.reboot();
                 let found = read(&open(&disk), &p).await;
                 let case = format!("{how:?} {at} {seed}");
-                assert!(found.is_some() || !written, "{case}: lost after a process");
+                assert!(found.is_some() || !written, "{case}: object lost after a process crash");
                 disk.crash(Crash::Power);
                 let disk = disk.reboot();
                 let store = open(&disk);
                 let after = read(&store, &p).await;
-                assert_eq!(after.is_some(), found.is_some(), "{case}: what was read is gone");
+                assert_eq!(
+                    after.is_some(),
+                    found.is_some(),
+                    "{case}: object lost after it was read"
+                );
                 if let Some(bytes) = &after {
                     assert_eq!(bytes, &[1; 50], "{case}");
                 }
@@ -91,15 +95,15 @@ async fn what_was_written_or_read_stays() {
     }
 }
 
-/// Who is told that an object is there may rely upon it, whoever made it.
+/// A caller that gets `AlreadyExists` can rely on the object, regardless of who created it.
 #[tokio::test]
-async fn what_is_there_already_is_durable() {
+async fn object_is_durable_when_create_returns_already_exists() {
     for seed in 0..20 {
         let disk = SimDisk::new(seed);
         let store = open(&disk);
         let p = path("t/object");
         write(&store, &path("t/other"), Write::Put, 9).await.unwrap();
-        // The last sync of the creation, that of the folder, fails.
+        // Fail the last sync of the creation, which is the directory sync.
         disk.fail_sync(2);
         write(&store, &p, Write::Create, 1).await.unwrap_err();
         let error = write(&store, &p, Write::Create, 2).await.unwrap_err();
@@ -110,10 +114,10 @@ async fn what_is_there_already_is_durable() {
     }
 }
 
-/// A new tenant's first objects cost a sync for each name and each folder that
-/// is made, and none for what was looked for and is not there.
+/// A new tenant's first objects cost one sync per new file name and per new directory. Looking up a
+/// missing object costs none.
 #[tokio::test]
-async fn each_new_folder_is_synced_once() {
+async fn each_new_directory_is_synced_once() {
     let disk = SimDisk::new(1);
     let store = open(&disk);
     write(&store, &path("other/object"), Write::Put, 1).await.unwrap();
@@ -121,24 +125,24 @@ async fn each_new_folder_is_synced_once() {
     let before = disk.syncs();
     assert_eq!(read(&store, &path("t/catalog/hint")).await, None);
     assert_eq!(syncs(before), 0);
-    // The object, its name, and the names of `t`, `blocks` and `1`.
+    // Syncs: the object's data, its name, and the names of `t`, `blocks` and `1`.
     write(&store, &path("t/blocks/1/a"), Write::Put, 1).await.unwrap();
     assert_eq!(syncs(before), 5);
     write(&store, &path("t/blocks/1/b"), Write::Put, 1).await.unwrap();
     assert_eq!(syncs(before), 7);
-    // The object, its name, and that of `catalog`.
+    // Syncs: the object's data, its name, and the name of `catalog`.
     write(&store, &path("t/catalog/1"), Write::Create, 1).await.unwrap();
     assert_eq!(syncs(before), 10);
 }
 
 #[tokio::test]
-async fn scratch_files_go_when_their_process_is_gone() {
+async fn scratch_files_are_removed_after_their_process_exits() {
     let disk = SimDisk::new(1);
     let scratch = FilePath::new(ROOT).join(SCRATCH);
     let first = open(&disk);
     let mut upload = first.put_multipart(&path("t/x")).await.unwrap();
     upload.put_part(vec![1; 10].into()).await.unwrap();
-    // A second process opens the folder while the first one uploads.
+    // A second process opens the store while the first one is uploading.
     let second = open(&disk);
     assert_eq!(disk.list(&scratch).unwrap().len(), 1);
     assert_eq!(names(&second).await, Vec::<String>::new());
@@ -155,13 +159,13 @@ async fn scratch_files_go_when_their_process_is_gone() {
 }
 
 #[tokio::test]
-async fn a_real_folder_keeps_the_same_rules() {
+async fn local_store_operations_work_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let open = || LocalStore::open(Arc::new(RealDisk), dir.path()).unwrap();
     let store = open();
     let mut upload = store.put_multipart(&path("a/big")).await.unwrap();
     let other = open();
-    // Larger than what is read at a time.
+    // Larger than `READ_BYTES`.
     let bytes: Vec<u8> = (0..9 << 20).map(|n: u32| (n % 251) as u8).collect();
     upload.put_part(bytes.clone().into()).await.unwrap();
     upload.complete().await.unwrap();

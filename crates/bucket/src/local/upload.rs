@@ -1,5 +1,5 @@
-//! An upload in parts: each is written where it belongs as it comes, and the
-//! object appears when all are there.
+//! Multipart uploads to a local store. Each part is written at its offset as it arrives, and the
+//! object appears when the upload completes.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,9 +15,9 @@ use super::{LocalStore, generic, put_result};
 pub(super) struct Upload {
     store: LocalStore,
     target: PathBuf,
-    /// Until it is complete or given up.
+    /// The file being written; `None` after the upload is completed or aborted.
     scratch: Option<Arc<Scratch>>,
-    /// Where the next part goes.
+    /// Offset of the next part.
     end: u64,
 }
 
@@ -34,7 +34,8 @@ impl MultipartUpload for Upload {
         self.end += data.content_length() as u64;
         let (store, scratch) = (self.store.clone(), self.scratch.clone());
         Box::pin(async move {
-            let scratch = scratch.ok_or_else(|| generic("the upload has ended"))?;
+            let scratch =
+                scratch.ok_or_else(|| generic("the upload was already completed or aborted"))?;
             let write = move |_: &_| {
                 let parts: Vec<&[u8]> = data.iter().map(Bytes::as_ref).collect();
                 scratch.write(at, &parts)
@@ -45,9 +46,11 @@ impl MultipartUpload for Upload {
 
     async fn complete(&mut self) -> Result<PutResult> {
         let scratch = self.scratch.take().and_then(Arc::into_inner);
-        let scratch = scratch.ok_or_else(|| generic("the upload has ended, or a part has not"))?;
+        let scratch = scratch.ok_or_else(|| {
+            generic("the upload was already completed or aborted, or a part is still in flight")
+        })?;
         let target = self.target.clone();
-        self.store.run(move |folder| scratch.publish(folder, &target, true)).await?;
+        self.store.run(move |root| scratch.publish(root, &target, true)).await?;
         Ok(put_result())
     }
 

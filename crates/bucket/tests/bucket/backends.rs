@@ -1,12 +1,12 @@
-//! One contract, held against every store: memory, a local folder, S3 (moto),
-//! Azure (azurite) and GCS (a fake). Then the catalog with 24 writers at once.
+//! Runs the same contract tests against every backend: memory, a local directory, S3 (moto), Azure
+//! (azurite) and a fake GCS. Also tests the catalog with 24 concurrent writers on each.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use varve_bucket::{Bucket, BucketError, Committed, ObjectPath, PutOutcome, paths};
+use varve_bucket::{Bucket, BucketError, CommitOutcome, ObjectPath, PutOutcome, paths};
 use varve_model::ErrorKind;
 use varve_runtime::SystemClock;
 
@@ -22,7 +22,7 @@ fn open(url: &str, options: &[(&str, String)]) -> Bucket {
     common::stores::open(url, options.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect())
 }
 
-/// Everything that the rest of Varve relies upon.
+/// Checks every bucket behavior that the rest of Varve relies on.
 async fn contract(bucket: &Bucket) {
     objects(bucket).await;
     ranges(bucket).await;
@@ -94,20 +94,20 @@ async fn creation(bucket: &Bucket) {
 }
 
 async fn listing(bucket: &Bucket) {
-    let folder = path(&["listing"]);
-    assert!(bucket.list_folder(&folder).await.unwrap().objects.is_empty());
+    let dir = path(&["listing"]);
+    assert!(bucket.list_dir(&dir).await.unwrap().objects.is_empty());
     let names: BTreeSet<String> = (0..120).map(|n| format!("{n:03}")).collect();
     for name in &names {
-        let parent = if name.ends_with('7') { folder.join("sub-*") } else { folder.clone() };
+        let parent = if name.ends_with('7') { dir.join("sub-*") } else { dir.clone() };
         bucket.put(&parent.join(name), Bytes::from_static(b"x")).await.unwrap();
     }
     bucket.put(&path(&["listing2", "x"]), Bytes::new()).await.unwrap();
-    let all: Vec<_> = bucket.list(&folder).try_collect().await.unwrap();
+    let all: Vec<_> = bucket.list(&dir).try_collect().await.unwrap();
     let found: BTreeSet<String> = all.iter().map(|o| o.path.file_name().to_owned()).collect();
     assert_eq!((all.len(), found), (120, names));
-    let one = bucket.list_folder(&folder).await.unwrap();
+    let one = bucket.list_dir(&dir).await.unwrap();
     assert_eq!(one.objects.len(), 108);
-    assert_eq!(one.folders.len(), 1);
+    assert_eq!(one.dirs.len(), 1);
     let sub: Vec<_> = bucket.list(&path(&["listing", "sub-*"])).try_collect().await.unwrap();
     assert_eq!(sub.len(), 12);
     bucket.delete(&sub[0].path).await.unwrap();
@@ -129,8 +129,8 @@ async fn files(bucket: &Bucket) {
     assert_eq!(none.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
-/// 24 catalogs (24 processes) commit at the same time, twice each, and repeat
-/// one commit: every change is in exactly one version, none is lost.
+/// Tests concurrent commits from 24 catalogs, which simulate 24 processes. Each catalog commits two
+/// changes and repeats each commit. Every change must be committed in exactly one version.
 async fn contention(bucket: &Bucket) {
     let manual = clock();
     let writers = (0..24u32).map(|n| {
@@ -142,9 +142,9 @@ async fn contention(bucket: &Bucket) {
                 let change = shipment(&bucket, &manual, cut(n, i64::from(n % 3), round)).await;
                 let id = change.add[0].id;
                 let first = own.commit(&tenant(), change.clone()).await.unwrap();
-                assert!(matches!(first, Committed::Now { .. }), "{first:?}");
+                assert!(matches!(first, CommitOutcome::Applied { .. }), "{first:?}");
                 let second = own.commit(&tenant(), change).await.unwrap();
-                assert!(matches!(second, Committed::Already { .. }), "{second:?}");
+                assert!(matches!(second, CommitOutcome::AlreadyApplied { .. }), "{second:?}");
                 assert!(second.version() >= first.version());
                 done.push((first.version(), id));
             }
@@ -157,8 +157,8 @@ async fn contention(bucket: &Bucket) {
     ids.sort();
     assert_eq!(listed(bucket, &manual).await, ids);
     let versions: BTreeSet<u64> = done.iter().map(|(v, _)| *v).collect();
-    assert_eq!(versions, (1..=48).collect(), "each commit made a version of its own");
-    // Each version has what was committed up to it, and nothing of later ones.
+    assert_eq!(versions, (1..=48).collect(), "each commit creates its own version");
+    // Each version contains the changes committed up to it, and no later ones.
     let reader = catalog(bucket, &manual);
     for (version, id) in done {
         let has = |blocks: Vec<varve_block::BlockEntry>| blocks.iter().any(|b| b.id == id);
@@ -176,45 +176,45 @@ async fn all(bucket: Bucket) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory() {
+async fn memory_backend_satisfies_contract() {
     all(open("memory://backends", &[])).await;
-    // The same name is the same bucket, within the process.
+    // Within a process, the same name refers to the same bucket.
     let again = open("memory://backends", &[]);
     assert!(again.head(&paths::manifest(&tenant(), 1)).await.is_ok());
     let other = open("memory://other", &[]);
     assert!(other.head(&paths::manifest(&tenant(), 1)).await.is_err());
-    // A prefix is a folder of it.
+    // A prefix opens a subdirectory of the bucket.
     let inside = open("memory://backends/team-a/catalog", &[]);
     let manifest = path(&["00000000000000000001.json"]);
     assert!(inside.head(&manifest).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn local_folder() {
+async fn local_backend_satisfies_contract() {
     let store = Shared::local();
     all(store.open()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s3() {
+async fn s3_backend_satisfies_contract() {
     let Some(store) = Shared::s3() else { return };
     all(store.open()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn azure() {
+async fn azure_backend_satisfies_contract() {
     let Some(store) = Shared::azure() else { return };
     all(store.open()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gcs() {
+async fn gcs_backend_satisfies_contract() {
     let store = Shared::gcs().await;
     all(store.open()).await;
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_is_unavailable() {
+async fn unreachable_store_returns_unavailable() {
     let options = [
         ("aws_endpoint", "http://127.0.0.1:9".to_owned()),
         ("aws_region", "us-east-1".to_owned()),

@@ -1,4 +1,4 @@
-//! The catalog's promises, each against the accident that would break it.
+//! Tests each catalog guarantee against the failure that would violate it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::memory::InMemory;
 use varve_bucket::catalog::{Cause, Floor, gc};
-use varve_bucket::{Bucket, Catalog, CatalogError, Change, Committed, paths};
+use varve_bucket::{Bucket, Catalog, CatalogError, Change, CommitOutcome, paths};
 use varve_model::{ErrorKind, TimeRange, WINDOW_MS};
 use varve_runtime::{Clock, ManualClock};
 use varve_testkit::FaultyStore;
@@ -16,41 +16,41 @@ use crate::common::{
     tenant, upload,
 };
 
-struct Rig {
+struct Fixture {
     store: FaultyStore,
     bucket: Bucket,
     clock: Arc<ManualClock>,
     catalog: Catalog,
 }
 
-fn rig() -> Rig {
+fn rig() -> Fixture {
     let store = FaultyStore::new(Arc::new(InMemory::new()));
     let bucket = over(Arc::new(store.clone()));
     let clock = clock();
     let catalog = catalog(&bucket, &clock);
-    Rig { store, bucket, clock, catalog }
+    Fixture { store, bucket, clock, catalog }
 }
 
-impl Rig {
-    /// Another process on the same bucket.
+impl Fixture {
+    /// Returns a new catalog on the same bucket, which simulates another process.
     fn process(&self) -> Catalog {
         catalog(&self.bucket, &self.clock)
     }
 
-    fn pass(&self, ms: i64) {
+    fn advance(&self, ms: i64) {
         self.clock.advance(Duration::from_millis(ms as u64));
     }
 
-    async fn ship(&self, by: &Catalog, partition: u32, number: u64) -> Committed {
+    async fn ship(&self, by: &Catalog, partition: u32, number: u64) -> CommitOutcome {
         let change = shipment(&self.bucket, &self.clock, cut(partition, 0, number)).await;
         by.commit(&tenant(), change).await.unwrap()
     }
 
-    /// Commits and collects until versions up to `version` are gone.
+    /// Commits and runs garbage collection until the floor reaches `version`.
     async fn collect_beyond(&self, by: &Catalog, version: u64) {
         for number in version * 100.. {
             self.ship(by, 1000, number).await;
-            self.pass(2 * HOUR_MS);
+            self.advance(2 * HOUR_MS);
             let report = gc::collect(by, &tenant()).await.unwrap();
             if report.floor >= version {
                 return;
@@ -60,7 +60,7 @@ impl Rig {
 }
 
 #[tokio::test]
-async fn an_unknown_tenant_is_empty() {
+async fn unknown_tenant_has_empty_catalog() {
     let rig = rig();
     let newest = rig.catalog.newest(&tenant()).await.unwrap();
     assert_eq!((newest.version(), newest.block_count()), (0, 0));
@@ -70,7 +70,7 @@ async fn an_unknown_tenant_is_empty() {
 }
 
 #[tokio::test]
-async fn steady_state_costs_one_small_request_and_no_list() {
+async fn refresh_in_steady_state_makes_one_request_and_no_list() {
     let rig = rig();
     for number in 0..5 {
         rig.ship(&rig.catalog, 1, number).await;
@@ -78,10 +78,10 @@ async fn steady_state_costs_one_small_request_and_no_list() {
     rig.store.take_log();
     rig.catalog.refresh(&tenant()).await.unwrap();
     assert_eq!(rig.store.take_log(), ["get team-a/catalog/00000000000000000006.json"]);
-    // Within fresh_ms not even that.
+    // Within `max_staleness`, no request is made at all.
     rig.catalog.newest(&tenant()).await.unwrap();
     assert!(rig.store.take_log().is_empty());
-    // A process that starts needs a handful, and no LIST.
+    // A new process needs only a few requests, and no LIST.
     let fresh = rig.process();
     assert_eq!(fresh.newest(&tenant()).await.unwrap().version(), 5);
     let log = rig.store.take_log();
@@ -89,7 +89,7 @@ async fn steady_state_costs_one_small_request_and_no_list() {
 }
 
 #[tokio::test]
-async fn a_commit_is_seen_by_everybody_at_once() {
+async fn commit_is_immediately_visible_to_other_processes() {
     let rig = rig();
     let reader = rig.process();
     for number in 0..4 {
@@ -103,25 +103,31 @@ async fn a_commit_is_seen_by_everybody_at_once() {
 }
 
 #[tokio::test]
-async fn a_cut_is_committed_once() {
+async fn cut_is_committed_only_once() {
     let rig = rig();
     let first = rig.ship(&rig.catalog, 3, 0).await;
-    assert_eq!(first, Committed::Now { version: 1 });
-    // A new leader builds the block again, under another id.
+    assert_eq!(first, CommitOutcome::Applied { version: 1 });
+    // A new leader builds the block again with a different ID.
     let other = rig.process();
-    assert_eq!(rig.ship(&other, 3, 0).await, Committed::Already { version: 1 });
-    assert_eq!(rig.ship(&other, 3, 1).await, Committed::Now { version: 2 });
-    // It is remembered after the block has been merged away, and expired.
+    assert_eq!(rig.ship(&other, 3, 0).await, CommitOutcome::AlreadyApplied { version: 1 });
+    assert_eq!(rig.ship(&other, 3, 1).await, CommitOutcome::Applied { version: 2 });
+    // The cut stays recorded after its block has been compacted, and after it has expired.
     let blocks = other.newest(&tenant()).await.unwrap().all_blocks().await.unwrap();
     let mut merged = meta(new_id(rig.clock.now_ms()), cut(0, 0, 0));
     merged.level = 1;
     let merged = upload(&rig.bucket, &merged).await;
     let change = Change::replace(Cause::Merge, vec![merged.clone()], &blocks);
-    assert_eq!(other.commit(&tenant(), change).await.unwrap(), Committed::Now { version: 3 });
-    assert_eq!(rig.ship(&other, 3, 0).await, Committed::Already { version: 3 });
+    assert_eq!(
+        other.commit(&tenant(), change).await.unwrap(),
+        CommitOutcome::Applied { version: 3 }
+    );
+    assert_eq!(rig.ship(&other, 3, 0).await, CommitOutcome::AlreadyApplied { version: 3 });
     let expire = Change::remove(Cause::Retention, [&merged]);
-    assert_eq!(other.commit(&tenant(), expire).await.unwrap(), Committed::Now { version: 4 });
-    assert_eq!(rig.ship(&rig.process(), 3, 1).await, Committed::Already { version: 4 });
+    assert_eq!(
+        other.commit(&tenant(), expire).await.unwrap(),
+        CommitOutcome::Applied { version: 4 }
+    );
+    assert_eq!(rig.ship(&rig.process(), 3, 1).await, CommitOutcome::AlreadyApplied { version: 4 });
     let newest = rig.process().newest(&tenant()).await.unwrap();
     for (key, expected) in
         [(cut(3, 0, 0), true), (cut(3, 0, 1), true), (cut(3, 0, 2), false), (cut(3, 1, 0), false)]
@@ -132,7 +138,7 @@ async fn a_cut_is_committed_once() {
 }
 
 #[tokio::test]
-async fn waiting_commits_share_a_version() {
+async fn queued_commits_share_a_version() {
     let rig = rig();
     let mut gate = rig.store.hold("00000000000000000001.json");
     let mut changes = Vec::new();
@@ -146,7 +152,7 @@ async fn waiting_commits_share_a_version() {
     let mut tasks = vec![commit(changes.remove(0))];
     gate.arrived().await;
     tasks.extend(changes.into_iter().map(commit));
-    // One that goes away is committed all the same.
+    // Canceling one caller does not affect the other commits.
     tasks.remove(4).abort();
     rig.store.take_log();
     while rig.store.take_log().iter().any(|l| l.starts_with("head")) {
@@ -162,7 +168,7 @@ async fn waiting_commits_share_a_version() {
 }
 
 #[tokio::test]
-async fn merges_of_the_same_blocks_exclude_each_other() {
+async fn only_one_merge_of_the_same_blocks_succeeds() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     rig.ship(&rig.catalog, 1, 1).await;
@@ -177,14 +183,14 @@ async fn merges_of_the_same_blocks_exclude_each_other() {
     rig.catalog.commit(&tenant(), merges[0].clone()).await.unwrap();
     let error = other.commit(&tenant(), merges[1].clone()).await.unwrap_err();
     assert!(matches!(error, CatalogError::BlockGone { version: 3, .. }), "{error}");
-    // The winner's repetition is no error.
+    // Repeating the winning change succeeds.
     let again = other.commit(&tenant(), merges[0].clone()).await.unwrap();
-    assert_eq!(again, Committed::Already { version: 3 });
+    assert_eq!(again, CommitOutcome::AlreadyApplied { version: 3 });
     assert_eq!(listed(&rig.bucket, &rig.clock).await, [merges[0].add[0].id]);
 }
 
 #[tokio::test]
-async fn changes_that_make_no_sense_are_refused() {
+async fn invalid_changes_are_rejected() {
     let rig = rig();
     let good = shipment(&rig.bucket, &rig.clock, cut(1, 0, 0)).await;
     let entry = good.add[0].clone();
@@ -193,26 +199,27 @@ async fn changes_that_make_no_sense_are_refused() {
         assert!(error.to_string().contains(expected), "{error}");
         assert!(!error.kind().is_retryable(), "{error}");
     };
-    check(Change::ship(cut(1, 0, 0), vec![]), "neither adds nor removes").await;
+    check(Change::ship(cut(1, 0, 0), vec![]), "does not add, remove or quarantine").await;
     check(Change::ship(cut(1, 0, 0), vec![entry.clone(), entry.clone()]), "added twice").await;
     let mut empty = entry.clone();
     empty.range = TimeRange::new(5, 5);
     check(Change::ship(cut(1, 0, 0), vec![empty]), "range").await;
     let swap = Change::replace(Cause::Merge, vec![entry.clone()], [&entry]);
-    check(swap, "named twice").await;
+    check(swap, "appears twice").await;
     let mut short = entry.clone();
     short.files.get_mut("series.parquet").unwrap().size = 8;
-    check(Change::ship(cut(1, 0, 0), vec![short]), "series.parquet: 7 bytes").await;
+    check(Change::ship(cut(1, 0, 0), vec![short]), "series.parquet: size is 7 bytes, expected 8")
+        .await;
     let json = paths::block_file(&tenant(), entry.id, "block.json");
     rig.bucket.delete(&json).await.unwrap();
     check(good.clone(), "block.json: not found").await;
-    rig.pass(12 * HOUR_MS);
+    rig.advance(12 * HOUR_MS);
     check(good, "ms ago").await;
     assert!(listed(&rig.bucket, &rig.clock).await.is_empty());
 }
 
 #[tokio::test]
-async fn removal_passes_over_what_is_gone() {
+async fn removal_skips_already_removed_blocks() {
     let rig = rig();
     for window in 0..3 {
         let change = shipment(&rig.bucket, &rig.clock, cut(1, window, 0)).await;
@@ -223,16 +230,16 @@ async fn removal_passes_over_what_is_gone() {
     assert_eq!(old.len(), 2);
     let expire = Change::remove(Cause::Retention, &old);
     let now = rig.catalog.commit(&tenant(), expire.clone()).await.unwrap();
-    assert_eq!(now, Committed::Now { version: 4 });
+    assert_eq!(now, CommitOutcome::Applied { version: 4 });
     let again = rig.process().commit(&tenant(), expire).await.unwrap();
-    assert_eq!(again, Committed::Already { version: 4 });
+    assert_eq!(again, CommitOutcome::AlreadyApplied { version: 4 });
     assert_eq!(listed(&rig.bucket, &rig.clock).await.len(), 1);
-    // A reader of the old version still sees all.
+    // A reader of the old version still sees all blocks.
     assert_eq!(snapshot.all_blocks().await.unwrap().len(), 3);
 }
 
 #[tokio::test]
-async fn ranges_choose_blocks_and_leaves() {
+async fn time_range_selects_blocks_and_leaves() {
     let rig = rig();
     for window in 0..4 {
         let change = shipment(&rig.bucket, &rig.clock, cut(1, window, 0)).await;
@@ -257,7 +264,7 @@ async fn ranges_choose_blocks_and_leaves() {
     check(-5, -4, 0).await;
     check(0, 10, 0).await;
     assert_eq!(snapshot.all_blocks().await.unwrap().len(), 5);
-    // A commit to one window leaves the names of the others' leaves alone.
+    // A commit to one window does not change the leaf names of other windows.
     let past = TimeRange::new(START_MS - 3 * WINDOW_MS, START_MS - 2 * WINDOW_MS);
     let names =
         |s: &varve_bucket::Snapshot| s.leaves(past).map(|l| l.name.clone()).collect::<Vec<_>>();
@@ -269,7 +276,7 @@ async fn ranges_choose_blocks_and_leaves() {
 }
 
 #[tokio::test]
-async fn a_stale_or_lying_hint_only_costs_requests() {
+async fn stale_or_wrong_hint_only_costs_extra_requests() {
     let rig = rig();
     let hint = paths::hint(&tenant());
     let mut old = Bytes::new();
@@ -292,11 +299,12 @@ async fn a_stale_or_lying_hint_only_costs_requests() {
     check(Some("{".into())).await;
     check(Some(r#"{"format":1,"version":7000,"floor_sequence":900}"#.into())).await;
     assert_eq!(rig.process().floor(&tenant()).await.unwrap(), Floor::default());
-    // Below the floor: one LIST.
-    rig.pass(2 * HOUR_MS);
+    // A hint below the floor costs one LIST.
+    rig.advance(2 * HOUR_MS);
     gc::collect(&rig.catalog, &tenant()).await.unwrap();
-    let Floor { sequence, version, seen, .. } = rig.process().floor(&tenant()).await.unwrap();
-    assert_eq!((sequence, version, seen), (1, 38, 40));
+    let Floor { sequence, version, observed_version, .. } =
+        rig.process().floor(&tenant()).await.unwrap();
+    assert_eq!((sequence, version, observed_version), (1, 38, 40));
     rig.bucket.put(&hint, old).await.unwrap();
     rig.store.take_log();
     assert_eq!(rig.process().newest(&tenant()).await.unwrap().version(), 40);
@@ -305,7 +313,7 @@ async fn a_stale_or_lying_hint_only_costs_requests() {
 }
 
 #[tokio::test]
-async fn a_lost_catalog_is_an_error_not_an_empty_one() {
+async fn lost_catalog_is_an_error_not_an_empty_catalog() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     rig.bucket.delete(&paths::manifest(&tenant(), 1)).await.unwrap();
@@ -314,7 +322,7 @@ async fn a_lost_catalog_is_an_error_not_an_empty_one() {
 }
 
 #[tokio::test]
-async fn collected_versions_are_a_typed_error() {
+async fn collected_versions_return_version_gone() {
     let rig = rig();
     let reader = rig.process();
     for number in 0..3 {
@@ -322,14 +330,14 @@ async fn collected_versions_are_a_typed_error() {
     }
     let pin = reader.pin(&tenant()).await.unwrap();
     let old = reader.at(&tenant(), 2).await.unwrap();
-    rig.pass(14 * MINUTE_MS);
+    rig.advance(14 * MINUTE_MS);
     assert_eq!(pin.snapshot().unwrap().version(), 3);
-    rig.pass(2 * MINUTE_MS);
+    rig.advance(2 * MINUTE_MS);
     assert!(pin.snapshot().unwrap_err().is_version_gone());
-    // Version 2 was replaced less than the grace period ago: nothing goes.
+    // Version 2 was superseded less than the grace period ago, so nothing is deleted.
     let report = gc::collect(&rig.catalog, &tenant()).await.unwrap();
     assert_eq!((report.floor, report.manifests), (0, 0));
-    rig.pass(HOUR_MS);
+    rig.advance(HOUR_MS);
     let report = gc::collect(&rig.catalog, &tenant()).await.unwrap();
     assert_eq!((report.floor, report.manifests, report.leaves), (2, 2, 2));
     assert!(report.replaced.is_empty() && report.orphans.is_empty());
@@ -338,26 +346,27 @@ async fn collected_versions_are_a_typed_error() {
         assert!(matches!(error, CatalogError::VersionGone { floor: 2, .. }), "{error}");
         assert_eq!(error.kind(), ErrorKind::Conflict);
     }
-    // A snapshot whose leaf was not read in time says the same.
+    // A snapshot whose leaf was deleted before it was read returns the same error.
     let error = old.all_blocks().await.unwrap_err();
     assert!(error.is_version_gone(), "{error}");
     assert_eq!(rig.process().at(&tenant(), 3).await.unwrap().block_count(), 3);
 }
 
-/// The accident that the floor is for: a committer sleeps before its manifest
-/// while others commit and collect so far that its number is free again.
+/// A committer stalls before creating its manifest. Meanwhile, other processes commit and run
+/// garbage collection until the committer's version number is free again. The floor must prevent
+/// the stalled commit from being lost.
 #[tokio::test]
-async fn a_committer_that_sleeps_through_a_collection_loses_nothing() {
+async fn commit_stalled_during_gc_is_not_lost() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
-    let sleeper = rig.process();
-    sleeper.newest(&tenant()).await.unwrap();
+    let stalled = rig.process();
+    stalled.newest(&tenant()).await.unwrap();
     let change = shipment(&rig.bucket, &rig.clock, cut(7, 0, 0)).await;
     let id = change.add[0].id;
     let mut gate = rig.store.hold("00000000000000000002.json");
     let task = {
-        let sleeper = sleeper.clone();
-        tokio::spawn(async move { sleeper.commit(&tenant(), change).await })
+        let stalled = stalled.clone();
+        tokio::spawn(async move { stalled.commit(&tenant(), change).await })
     };
     gate.arrived().await;
     rig.collect_beyond(&rig.catalog, 2).await;
@@ -366,11 +375,11 @@ async fn a_committer_that_sleeps_through_a_collection_loses_nothing() {
     let committed = task.await.unwrap().unwrap();
     assert!(committed.version() > 2, "{committed:?}");
     assert!(listed(&rig.bucket, &rig.clock).await.contains(&id));
-    // The void manifest is gone, and a reader that slept too is not misled.
+    // The void manifest was deleted, and the stalled process reads the correct version.
     assert!(rig.bucket.head(&paths::manifest(&tenant(), 2)).await.is_err());
-    let newest = sleeper.refresh(&tenant()).await.unwrap();
+    let newest = stalled.refresh(&tenant()).await.unwrap();
     assert_eq!(newest.version(), committed.version());
-    // Nor is the block taken for one that a collected version named.
+    // Garbage collection does not treat the block as referenced by a collected version.
     rig.collect_beyond(&rig.catalog, committed.version()).await;
     assert!(listed(&rig.bucket, &rig.clock).await.contains(&id));
     for file in ["block.json", "series.parquet", "samples.parquet"] {
@@ -378,21 +387,21 @@ async fn a_committer_that_sleeps_through_a_collection_loses_nothing() {
     }
 }
 
-/// A void manifest names a block that its committer is about to commit again:
-/// to a collection that meets it, it must not count as a version that did.
+/// A void manifest references a block that its committer is about to commit again. Garbage
+/// collection must not treat that manifest as a collected version.
 #[tokio::test]
-async fn what_a_void_manifest_names_is_not_collected() {
+async fn gc_keeps_blocks_of_a_commit_that_will_be_retried() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
-    let sleeper = rig.process();
-    sleeper.newest(&tenant()).await.unwrap();
+    let stalled = rig.process();
+    stalled.newest(&tenant()).await.unwrap();
     let change = shipment(&rig.bucket, &rig.clock, cut(7, 0, 0)).await;
     let id = change.add[0].id;
     let mut put = rig.store.hold("00000000000000000002.json");
-    let task = tokio::spawn(async move { sleeper.commit(&tenant(), change).await });
+    let task = tokio::spawn(async move { stalled.commit(&tenant(), change).await });
     put.arrived().await;
     rig.collect_beyond(&rig.catalog, 2).await;
-    // It wins, finds that it is void, and sleeps again before it deletes it.
+    // The committer creates the manifest, finds it void, and stalls again before deleting it.
     let mut delete = rig.store.hold("00000000000000000002.json");
     put.open();
     delete.arrived().await;
@@ -405,83 +414,84 @@ async fn what_a_void_manifest_names_is_not_collected() {
     }
 }
 
-/// The JSON in the frame of a manifest; it is read without the frame too.
+/// Returns the decompressed JSON of a manifest. The catalog also accepts manifests as uncompressed
+/// JSON.
 fn text_of(manifest: &[u8]) -> String {
     String::from_utf8(zstd::bulk::decompress(manifest, 1 << 20).unwrap()).unwrap()
 }
 
-/// Readers and committers that meet a void manifest must not build on it.
+/// Readers and committers that find a void manifest must not use it.
 #[tokio::test]
-async fn a_void_manifest_misleads_nobody() {
+async fn readers_and_committers_ignore_void_manifests() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     let content = rig.bucket.get(&paths::manifest(&tenant(), 1), 1 << 20).await.unwrap();
-    let sleepers: Vec<Catalog> = (0..2).map(|_| rig.process()).collect();
-    for sleeper in &sleepers {
-        sleeper.newest(&tenant()).await.unwrap();
+    let stalled_processes: Vec<Catalog> = (0..2).map(|_| rig.process()).collect();
+    for stalled in &stalled_processes {
+        stalled.newest(&tenant()).await.unwrap();
     }
     rig.collect_beyond(&rig.catalog, 3).await;
-    // What a committer leaves that dies between its manifest and the floor.
+    // Simulate a committer that crashed between creating its manifest and reading the floor.
     let void = text_of(&content);
     let void = void.replace(r#""version":1,"#, r#""version":2,"#);
     assert_ne!(void, text_of(&content));
     rig.bucket.put(&paths::manifest(&tenant(), 2), void.into()).await.unwrap();
     let newest = rig.catalog.refresh(&tenant()).await.unwrap().version();
-    assert_eq!(sleepers[0].refresh(&tenant()).await.unwrap().version(), newest);
+    assert_eq!(stalled_processes[0].refresh(&tenant()).await.unwrap().version(), newest);
     let error = rig.process().at(&tenant(), 2).await.unwrap_err();
     assert!(error.is_version_gone(), "{error}");
-    // A hint that names it, the worst of all.
+    // Worst case: the hint points to the void manifest.
     let hint = r#"{"format":1,"version":2,"floor_sequence":1}"#;
     rig.bucket.put(&paths::hint(&tenant()), hint.into()).await.unwrap();
     assert_eq!(rig.process().newest(&tenant()).await.unwrap().version(), newest);
-    let committed = rig.ship(&sleepers[1], 5, 0).await;
-    assert_eq!(committed, Committed::Now { version: newest + 1 });
-    // The next collection removes it.
+    let committed = rig.ship(&stalled_processes[1], 5, 0).await;
+    assert_eq!(committed, CommitOutcome::Applied { version: newest + 1 });
+    // The next garbage collection run removes the void manifest.
     gc::collect(&rig.catalog, &tenant()).await.unwrap();
     assert!(rig.bucket.head(&paths::manifest(&tenant(), 2)).await.is_err());
 }
 
-/// A committer that sleeps so long that its own files are collected as orphans
-/// finds the number of its version taken.
+/// A committer stalls until its files are deleted as orphans. Its commit must fail, because garbage
+/// collection has used its version number for a fence.
 #[tokio::test]
-async fn a_commit_of_files_that_grew_too_old_does_not_land() {
+async fn stalled_commit_of_orphaned_files_fails() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     let change = shipment(&rig.bucket, &rig.clock, cut(7, 0, 0)).await;
     let old = change.add[0].id;
     let mut gate = rig.store.hold("00000000000000000002.json");
-    let sleeper = rig.process();
+    let stalled = rig.process();
     let task = {
-        let (sleeper, change) = (sleeper.clone(), change.clone());
-        tokio::spawn(async move { sleeper.commit(&tenant(), change).await })
+        let (stalled, change) = (stalled.clone(), change.clone());
+        tokio::spawn(async move { stalled.commit(&tenant(), change).await })
     };
     gate.arrived().await;
-    rig.pass(25 * HOUR_MS);
+    rig.advance(25 * HOUR_MS);
     let report = gc::collect(&rig.catalog, &tenant()).await.unwrap();
     assert_eq!(report.orphans, [old]);
     gate.open();
     let error = task.await.unwrap().unwrap_err();
     assert!(matches!(error, CatalogError::Contended { lost: 1, .. }), "{error}");
-    let error = sleeper.commit(&tenant(), change.clone()).await.unwrap_err();
+    let error = stalled.commit(&tenant(), change.clone()).await.unwrap_err();
     assert!(matches!(error, CatalogError::BlockTooOld { id, .. } if id == old), "{error}");
     assert!(!error.kind().is_retryable());
     let left = listed(&rig.bucket, &rig.clock).await;
     assert_eq!(left.len(), 1);
     assert!(!left.contains(&old));
-    // Built again, the same cut is committed.
-    let again = rig.ship(&sleeper, 7, 0).await;
-    assert!(matches!(again, Committed::Now { .. }), "{again:?}");
+    // The same cut can be committed once its block is built again.
+    let again = rig.ship(&stalled, 7, 0).await;
+    assert!(matches!(again, CommitOutcome::Applied { .. }), "{again:?}");
 }
 
 #[tokio::test]
-async fn answers_that_get_lost_are_found_again() {
+async fn commits_succeed_once_despite_lost_responses() {
     for lose_every in [1, 2, 3, 5] {
         let rig = rig();
         let mut ids = Vec::new();
         for number in 0..10 {
             let change = shipment(&rig.bucket, &rig.clock, cut(1, 0, number)).await;
             ids.push(change.add[0].id);
-            // Every write happens, and some or all of them report an error.
+            // Every write takes effect, but some or all of them report an error.
             rig.store.lose_every(lose_every);
             let mut tries = 0;
             let committed = loop {
@@ -493,7 +503,7 @@ async fn answers_that_get_lost_are_found_again() {
                 tries += 1;
                 assert!(tries < 50, "never committed with lose_every {lose_every}");
                 if lose_every == 1 {
-                    // Puts that never answer can only be found after the fact.
+                    // If every put reports an error, only a later attempt can confirm the commit.
                     rig.store.lose_every(0);
                 }
             };
@@ -506,7 +516,7 @@ async fn answers_that_get_lost_are_found_again() {
 }
 
 #[tokio::test]
-async fn failures_and_outages_lose_nothing() {
+async fn commits_survive_failures_and_outages() {
     let rig = rig();
     rig.store.fail_every(3);
     for number in 0..10 {
@@ -524,7 +534,7 @@ async fn failures_and_outages_lose_nothing() {
 }
 
 #[tokio::test]
-async fn corrupt_objects_are_named() {
+async fn corrupt_objects_return_descriptive_errors() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     let manifest = paths::manifest(&tenant(), 1);
@@ -541,11 +551,11 @@ async fn corrupt_objects_are_named() {
     check(String::new(), ErrorKind::Corrupt, "EOF").await;
     check(text.replace("team-a", "team-b"), ErrorKind::Corrupt, "team-b").await;
     check(text.replace(r#""format":3"#, r#""format":4"#), ErrorKind::Internal, "format 4").await;
-    let leaf = rig.bucket.list_folder(&paths::leaves(&tenant())).await.unwrap();
+    let leaf = rig.bucket.list_dir(&paths::leaves(&tenant())).await.unwrap();
     rig.bucket.put(&manifest, good).await.unwrap();
     let path = &leaf.objects[0].path;
     let mut bytes = rig.bucket.get(path, 1 << 20).await.unwrap().to_vec();
     bytes[20] ^= 1;
     rig.bucket.put(path, bytes.into()).await.unwrap();
-    check(text, ErrorKind::Corrupt, "hash of its name").await;
+    check(text, ErrorKind::Corrupt, "hash in the file name").await;
 }

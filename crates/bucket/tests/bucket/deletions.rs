@@ -1,5 +1,5 @@
-//! Deletions of samples: how long they are in force, what is told of them, and that a
-//! catalog that is made anew has them again.
+//! Tests for sample deletions: how long they stay active, their receipts, and their recovery by a
+//! catalog rebuild.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::common::{
     HOUR_MS, START_MS, catalog, clock, cut, meta, new_id, over, shipment, tenant, upload,
 };
 
-struct Rig {
+struct Fixture {
     bucket: Bucket,
     clock: Arc<ManualClock>,
     catalog: Catalog,
 }
 
-/// The name of the first series of each block.
+/// Returns a selector for metric `a`, the first series of every test block.
 fn a() -> Vec<Vec<Matcher>> {
     vec![vec![Matcher::equal("__name__", "a")]]
 }
 
-impl Rig {
-    /// A catalog with a block in each of so many windows.
+impl Fixture {
+    /// Creates a catalog with one block in each of `shipped` windows.
     async fn new(shipped: i64) -> Self {
         let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
         let catalog = catalog(&bucket, &clock);
@@ -44,7 +44,7 @@ impl Rig {
         self.catalog.delete(&tenant(), selectors, TimeRange::window(START_MS)).await
     }
 
-    async fn in_force(&self) -> Vec<ListedDeletion> {
+    async fn active_deletions(&self) -> Vec<ListedDeletion> {
         self.catalog.refresh(&tenant()).await.unwrap().deletions().to_vec()
     }
 
@@ -52,11 +52,12 @@ impl Rig {
         self.catalog.refresh(&tenant()).await.unwrap().all_blocks().await.unwrap()
     }
 
-    /// Uploads what is left of a block by the newest version.
+    /// Uploads a rewritten copy of a block, built from the newest version.
     async fn rewrite(&self, block: &BlockEntry) -> BlockEntry {
         let newest = self.catalog.refresh(&tenant()).await.unwrap();
         let mut one = meta(new_id(self.clock.now_ms()), cut(0, 0, 0));
-        (one.level, one.sources, one.seen) = (block.level + 1, vec![block.id], newest.version());
+        (one.level, one.sources, one.source_version) =
+            (block.level + 1, vec![block.id], newest.version());
         upload(&self.bucket, &one).await
     }
 
@@ -71,92 +72,94 @@ impl Rig {
         receipts.remove(0)
     }
 
-    async fn pass_and_collect(&self, ms: i64) {
+    async fn advance_and_collect(&self, ms: i64) {
         self.clock.advance(Duration::from_millis(ms as u64));
         gc::collect(&self.catalog, &tenant()).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_receipt_tells_when_samples_are_gone() {
-    let rig = Rig::new(2).await;
+async fn receipt_reports_when_samples_leave_the_bucket() {
+    let rig = Fixture::new(2).await;
     let deleted = rig.delete(a()).await.unwrap();
     assert_eq!(deleted.deletion.version, 3);
-    assert_eq!(rig.in_force().await, std::slice::from_ref(&deleted));
-    let told = async || {
-        let Receipt { id, deletion, asked_ms, erased_ms, gone_ms, .. } = rig.receipt().await;
-        assert_eq!((id, &deletion, asked_ms), (deleted.id, &deleted.deletion, START_MS));
-        (erased_ms.map(|ms| ms - START_MS), gone_ms.map(|ms| ms - START_MS))
+    assert_eq!(rig.active_deletions().await, std::slice::from_ref(&deleted));
+    let progress = async || {
+        let Receipt { id, deletion, requested_ms, erased_ms, files_removed_ms, .. } =
+            rig.receipt().await;
+        assert_eq!((id, &deletion, requested_ms), (deleted.id, &deleted.deletion, START_MS));
+        (erased_ms.map(|ms| ms - START_MS), files_removed_ms.map(|ms| ms - START_MS))
     };
-    assert_eq!(told().await, (None, None));
-    // The other block lies in another window, and needs not be looked at.
+    assert_eq!(progress().await, (None, None));
+    // The other block is in a different window, so the deletion does not affect it.
     let block = rig.blocks().await.remove(1);
-    // Somebody has begun to compact it before, and never ends.
+    // A compaction of the block started earlier and is never committed.
     let orphan = rig.rewrite(&block).await;
     rig.clock.advance(Duration::from_millis(HOUR_MS as u64));
-    let made = rig.rewrite(&block).await;
+    let rewritten = rig.rewrite(&block).await;
     rig.catalog
-        .commit(&tenant(), Change::replace(Cause::Erase, vec![made], [&block]))
+        .commit(&tenant(), Change::replace(Cause::Erase, vec![rewritten], [&block]))
         .await
         .unwrap();
     assert_eq!(
-        rig.in_force().await,
+        rig.active_deletions().await,
         std::slice::from_ref(&deleted),
-        "nobody has said that it is over"
+        "the deletion stays active until a clean change drops it"
     );
     rig.clean(&[]).await;
-    assert_eq!(rig.in_force().await, []);
-    assert_eq!(told().await, (Some(HOUR_MS), None));
-    // Its files stay for a grace period, twice; those of the orphan for a day.
+    assert_eq!(rig.active_deletions().await, []);
+    assert_eq!(progress().await, (Some(HOUR_MS), None));
+    // The old block's files remain for two grace periods, and the orphan's for a day.
     for hours in 2..=24 {
-        rig.pass_and_collect(HOUR_MS).await;
+        rig.advance_and_collect(HOUR_MS).await;
         let left = rig.bucket.head(&paths::block_file(&tenant(), orphan.id, "block.json")).await;
         assert_eq!(
-            (left.is_ok(), told().await.1),
+            (left.is_ok(), progress().await.1),
             (hours < 24, (hours == 24).then_some(24 * HOUR_MS))
         );
     }
-    rig.pass_and_collect(365 * 24 * HOUR_MS).await;
-    assert_eq!(told().await.1, Some(24 * HOUR_MS));
-    rig.pass_and_collect(HOUR_MS).await;
+    rig.advance_and_collect(365 * 24 * HOUR_MS).await;
+    assert_eq!(progress().await.1, Some(24 * HOUR_MS));
+    rig.advance_and_collect(HOUR_MS).await;
     assert_eq!(rig.catalog.receipts(&tenant(), 9).await.unwrap(), []);
 }
 
 #[tokio::test]
-async fn a_block_that_cannot_be_read_keeps_a_deletion_in_force() {
-    let rig = Rig::new(2).await;
+async fn quarantined_block_keeps_deletion_active() {
+    let rig = Fixture::new(2).await;
     let [other, bad] = <[BlockEntry; 2]>::try_from(rig.blocks().await).unwrap();
     rig.delete(a()).await.unwrap();
-    rig.catalog.set_aside(&tenant(), &bad, "it burnt").await.unwrap();
+    rig.catalog.quarantine(&tenant(), &bad, "disk error").await.unwrap();
     rig.clean(&[other]).await;
-    assert_eq!(rig.in_force().await.len(), 1);
+    assert_eq!(rig.active_deletions().await.len(), 1);
     assert_eq!(rig.receipt().await.unreadable, [bad.id]);
     rig.catalog.commit(&tenant(), Change::remove(Cause::Retention, [&bad])).await.unwrap();
     rig.clean(&[]).await;
-    assert_eq!(rig.in_force().await, []);
+    assert_eq!(rig.active_deletions().await, []);
     assert_eq!(rig.receipt().await.unreadable, []);
 }
 
-/// Deletions are known again, and blocks that are made then are newer than they.
+/// A catalog rebuild restores the deletions, and creates a version that is higher than the version
+/// of any deletion.
 #[tokio::test]
-async fn a_rebuilt_catalog_deletes_the_same() {
-    let mut rig = Rig::new(1).await;
+async fn rebuild_restores_deletions() {
+    let mut rig = Fixture::new(1).await;
     for _ in 0..3 {
         rig.delete(a()).await.unwrap();
     }
-    let before = rig.in_force().await;
+    let before = rig.active_deletions().await;
     let all = rig.bucket.list(&paths::catalog(&tenant())).map_ok(|o| o.path);
     for path in all.try_collect::<Vec<_>>().await.unwrap() {
         rig.bucket.delete(&path).await.unwrap();
     }
     rig.catalog = catalog(&rig.bucket, &rig.clock);
     assert!(rebuild_catalog(&rig.catalog, &tenant()).await.unwrap().version > 4);
-    assert_eq!(rig.in_force().await, before);
+    assert_eq!(rig.active_deletions().await, before);
 }
 
 #[tokio::test]
-async fn deletions_have_bounds() {
-    let rig = Rig::new(1).await;
+async fn deletion_limits_are_enforced() {
+    let rig = Fixture::new(1).await;
     let check = async |selectors: Vec<Vec<Matcher>>, kind: ErrorKind, expected: &str| {
         let error = rig.delete(selectors).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
@@ -168,25 +171,29 @@ async fn deletions_have_bounds() {
     for _ in 0..16 {
         rig.delete(long(64 << 10)).await.unwrap();
     }
-    check(long(1), ErrorKind::Limited, "16 deletions in force, 1048577 bytes").await;
+    check(long(1), ErrorKind::Limited, "16 deletions, 1048577 bytes").await;
     rig.clean(&rig.blocks().await).await;
     let many = (0..1000).map(|_| rig.delete(long(1)));
     futures::future::try_join_all(many).await.unwrap();
     check(long(1), ErrorKind::Limited, "the limits are 1000 and 1048576").await;
 }
 
-/// A rollup stands beside the blocks that it was made from: had these been written anew
-/// without deleted samples meanwhile, it would bring them back.
+/// A rollup is added without removing its source blocks. If the sources were rewritten to erase
+/// deleted samples while the rollup was being built, committing the rollup would resurrect those
+/// samples.
 #[tokio::test]
-async fn what_rests_on_blocks_that_are_gone_is_refused() {
-    let rig = Rig::new(1).await;
+async fn change_is_rejected_if_required_blocks_were_removed() {
+    let rig = Fixture::new(1).await;
     let old = rig.blocks().await;
     let rollup = rig.rewrite(&old[0]).await;
-    let made = rig.rewrite(&old[0]).await;
-    rig.catalog.commit(&tenant(), Change::replace(Cause::Merge, vec![made], &old)).await.unwrap();
-    let late = Change::replace(Cause::Rollup, vec![rollup.clone()], []).given(&old);
+    let rewritten = rig.rewrite(&old[0]).await;
+    rig.catalog
+        .commit(&tenant(), Change::replace(Cause::Merge, vec![rewritten], &old))
+        .await
+        .unwrap();
+    let late = Change::replace(Cause::Rollup, vec![rollup.clone()], []).requiring(&old);
     let error = rig.catalog.commit(&tenant(), late).await.unwrap_err();
     assert!(matches!(error, CatalogError::BlockGone { id, .. } if id == old[0].id), "{error}");
-    let now = Change::replace(Cause::Rollup, vec![rollup], []).given(&rig.blocks().await);
+    let now = Change::replace(Cause::Rollup, vec![rollup], []).requiring(&rig.blocks().await);
     rig.catalog.commit(&tenant(), now).await.unwrap();
 }

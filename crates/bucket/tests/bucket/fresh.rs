@@ -1,6 +1,6 @@
-//! Entries that are in a manifest and not yet in a leaf: whoever loses a race
-//! puts them there. Readers, later commits, collections and rebuilds must not
-//! see a difference.
+//! Tests for fresh entries: block entries that a committer stores in the manifest instead of a leaf
+//! after a commit conflict. Readers, later commits, garbage collection and rebuilds must treat them
+//! like entries in leaves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +10,26 @@ use object_store::memory::InMemory;
 use ulid::Ulid;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_bucket::catalog::{Cause, gc};
-use varve_bucket::{Bucket, Catalog, Change, Committed, paths};
+use varve_bucket::{Bucket, Catalog, Change, CommitOutcome, paths};
 use varve_model::{TimeRange, WINDOW_MS};
 use varve_runtime::ManualClock;
 use varve_testkit::FaultyStore;
 
 use crate::common::{HOUR_MS, catalog, clock, cut, listed, over, shipment, tenant};
 
-struct Rig {
+struct Fixture {
     store: FaultyStore,
     bucket: Bucket,
     clock: Arc<ManualClock>,
     catalog: Catalog,
-    /// The block of version 1, which is in a leaf, and that of version 2.
+    /// The IDs of two blocks. The first was added in version 1 and is in a leaf. The second was
+    /// added in version 2 and is a fresh entry.
     ids: [Ulid; 2],
 }
 
-/// A catalog whose version 2 lost its first race: its block is in no leaf.
-async fn rig() -> Rig {
+/// Creates a catalog whose version 2 was committed after a lost race, so its block is a fresh
+/// entry.
+async fn rig() -> Fixture {
     let store = FaultyStore::new(Arc::new(InMemory::new()));
     let (bucket, clock) = (over(Arc::new(store.clone())), clock());
     let (first, late) = (catalog(&bucket, &clock), catalog(&bucket, &clock));
@@ -38,50 +40,51 @@ async fn rig() -> Rig {
     ];
     let ids = [changes[0].add[0].id, changes[1].add[0].id];
     let [one, two] = changes;
-    assert_eq!(first.commit(&tenant(), one).await.unwrap(), Committed::Now { version: 1 });
-    assert_eq!(late.commit(&tenant(), two).await.unwrap(), Committed::Now { version: 2 });
+    assert_eq!(first.commit(&tenant(), one).await.unwrap(), CommitOutcome::Applied { version: 1 });
+    assert_eq!(late.commit(&tenant(), two).await.unwrap(), CommitOutcome::Applied { version: 2 });
     let catalog = catalog(&bucket, &clock);
-    let rig = Rig { store, bucket, clock, catalog, ids };
+    let rig = Fixture { store, bucket, clock, catalog, ids };
     assert_eq!(rig.fresh().await, [ids[1]]);
     rig
 }
 
-impl Rig {
-    /// Blocks of the newest version that are in no leaf.
+impl Fixture {
+    /// Returns the IDs of the fresh blocks in the newest version.
     async fn fresh(&self) -> Vec<Ulid> {
         let newest = self.catalog.refresh(&tenant()).await.unwrap();
         newest.fresh(TimeRange::ALL).map(|b| b.id).collect()
     }
 
-    async fn ship(&self, partition: u32, window: i64) -> (Ulid, Committed) {
+    async fn ship(&self, partition: u32, window: i64) -> (Ulid, CommitOutcome) {
         let change = shipment(&self.bucket, &self.clock, cut(partition, window, 0)).await;
         let id = change.add[0].id;
         (id, self.catalog.commit(&tenant(), change).await.unwrap())
     }
 
-    /// The file names in a block's folder.
+    /// Returns the file names in a block's directory.
     async fn files(&self, id: Ulid) -> Vec<String> {
         let files = self.bucket.list(&paths::block(&tenant(), id));
         files.map_ok(|o| o.path.file_name().to_owned()).try_collect().await.unwrap()
     }
 
-    /// Commits and collects until a version is collected; returns the newest.
-    async fn outlive(&self, version: u64) -> u64 {
+    /// Commits and runs garbage collection until `version` is collected. Returns the newest
+    /// version.
+    async fn collect_through(&self, version: u64) -> u64 {
         let mut newest = 0;
         while self.catalog.floor(&tenant()).await.unwrap().version < version {
             newest = self.ship(100 + newest as u32, 0).await.1.version();
             self.collect().await;
         }
-        // A collection may have written one itself.
+        // Garbage collection may have created a fence version.
         self.catalog.refresh(&tenant()).await.unwrap().version().max(newest)
     }
 
-    async fn collect(&self) -> gc::Report {
+    async fn collect(&self) -> gc::GcReport {
         self.clock.advance(Duration::from_millis(2 * HOUR_MS as u64));
         gc::collect(&self.catalog, &tenant()).await.unwrap()
     }
 
-    async fn remove(&self, by: &Catalog, id: Ulid) -> varve_bucket::catalog::Result<Committed> {
+    async fn remove(&self, by: &Catalog, id: Ulid) -> varve_bucket::catalog::Result<CommitOutcome> {
         let newest = self.catalog.refresh(&tenant()).await.unwrap();
         let all = newest.all_blocks().await.unwrap();
         let change = Change::remove(Cause::Retention, all.iter().filter(|b| b.id == id));
@@ -90,7 +93,7 @@ impl Rig {
 }
 
 #[tokio::test]
-async fn readers_see_no_difference() {
+async fn readers_see_fresh_entries_like_leaf_entries() {
     let rig = rig().await;
     let newest = rig.catalog.refresh(&tenant()).await.unwrap();
     assert_eq!(newest.block_count(), 2);
@@ -102,34 +105,35 @@ async fn readers_see_no_difference() {
         let blocks = newest.blocks(range).await.unwrap();
         blocks.iter().map(|b| b.id).collect::<Vec<_>>()
     };
-    assert_eq!(ids(TimeRange::window(end)).await, rig.ids, "in order of their ids");
+    assert_eq!(ids(TimeRange::window(end)).await, rig.ids, "blocks are sorted by ID");
     assert_eq!(ids(TimeRange::window(end + WINDOW_MS)).await, []);
-    let leaves = rig.bucket.list_folder(&paths::leaves(&tenant())).await.unwrap();
-    assert_eq!(leaves.objects.len(), 2, "that of version 1, and that of the lost race");
+    let leaves = rig.bucket.list_dir(&paths::leaves(&tenant())).await.unwrap();
+    assert_eq!(leaves.objects.len(), 2, "one leaf from version 1 and one from the lost race");
 }
 
 #[tokio::test]
-async fn a_cut_is_committed_once() {
+async fn cut_stored_as_a_fresh_entry_is_committed_only_once() {
     let rig = rig().await;
     let (_, again) = rig.ship(2, 0).await;
-    assert_eq!(again, Committed::Already { version: 2 });
+    assert_eq!(again, CommitOutcome::AlreadyApplied { version: 2 });
 }
 
 #[tokio::test]
-async fn a_calm_commit_puts_all_into_leaves() {
-    // Of the same window, and of another one.
+async fn uncontended_commit_moves_fresh_entries_into_leaves() {
+    // Commit to the same window, and to a different one.
     for window in [0, 1] {
         let rig = rig().await;
         let (id, committed) = rig.ship(3, window).await;
-        assert_eq!(committed, Committed::Now { version: 3 });
+        assert_eq!(committed, CommitOutcome::Applied { version: 3 });
         assert_eq!(rig.fresh().await, []);
         assert_eq!(listed(&rig.bucket, &rig.clock).await, [&rig.ids[..], &[id]].concat());
     }
 }
 
-/// Whoever lost a race does not write leaves at first the next time.
+/// After a commit conflict, the process's next commit stores its blocks as fresh entries from the
+/// first attempt.
 #[tokio::test]
-async fn who_has_raced_expects_others() {
+async fn commit_after_a_conflict_uses_fresh_entries() {
     let rig = rig().await;
     let racer = catalog(&rig.bucket, &rig.clock);
     racer.newest(&tenant()).await.unwrap();
@@ -141,14 +145,14 @@ async fn who_has_raced_expects_others() {
     }
 }
 
-/// What arrives in a process while it has lost a race goes along.
+/// Changes that are queued while a committer backs off join its batch.
 #[tokio::test]
-async fn who_makes_way_takes_along_what_arrives() {
+async fn changes_queued_during_backoff_join_the_batch() {
     let rig = rig().await;
     let racer = catalog(&rig.bucket, &rig.clock);
     racer.newest(&tenant()).await.unwrap();
     rig.ship(3, 0).await;
-    // Its look at what it has missed.
+    // Block the committer's poll for the versions that it missed.
     let mut gate = rig.store.hold_call("00000000000000000004.json");
     let ready = |partition| shipment(&rig.bucket, &rig.clock, cut(partition, 0, 0));
     let commit = |change| {
@@ -160,7 +164,7 @@ async fn who_makes_way_takes_along_what_arrives() {
     let change = ready(5).await;
     rig.store.take_counts();
     let second = commit(change);
-    // It has looked at its block's three files, and waits.
+    // Wait until the second commit has checked its block's three files and is queued.
     let mut heads = 0;
     while heads < 3 {
         tokio::task::yield_now().await;
@@ -171,15 +175,15 @@ async fn who_makes_way_takes_along_what_arrives() {
     }
     gate.open();
     for commit in [first, second] {
-        assert_eq!(commit.await.unwrap().unwrap(), Committed::Now { version: 4 });
+        assert_eq!(commit.await.unwrap().unwrap(), CommitOutcome::Applied { version: 4 });
     }
 }
 
-/// Fresh entries only add: who removes writes the window's leaf, at once after a
-/// lost race too.
+/// Fresh entries can only add blocks. A removal always rewrites the window's leaf, even right after
+/// a lost race.
 #[tokio::test]
-async fn who_has_raced_removes_for_good() {
-    // What is in a leaf, and what is fresh.
+async fn removal_after_a_conflict_rewrites_the_leaf() {
+    // Remove a block that is in a leaf, and one that is fresh.
     for nth in [0, 1] {
         let rig = rig().await;
         let racer = catalog(&rig.bucket, &rig.clock);
@@ -187,11 +191,14 @@ async fn who_has_raced_removes_for_good() {
         let (id, _) = rig.ship(3, 1).await;
         let change = shipment(&rig.bucket, &rig.clock, cut(4, 1, 0)).await;
         let raced = change.add[0].id;
-        assert_eq!(racer.commit(&tenant(), change).await.unwrap(), Committed::Now { version: 4 });
+        assert_eq!(
+            racer.commit(&tenant(), change).await.unwrap(),
+            CommitOutcome::Applied { version: 4 }
+        );
         assert_eq!(rig.fresh().await, [raced]);
         let gone = [rig.ids[nth], raced][nth];
         let removed = rig.remove(&racer, gone).await.unwrap();
-        assert_eq!(removed, Committed::Now { version: 5 });
+        assert_eq!(removed, CommitOutcome::Applied { version: 5 });
         let mut left = [rig.ids[0], rig.ids[1], id, raced].to_vec();
         left.retain(|id| *id != gone);
         assert_eq!(listed(&rig.bucket, &rig.clock).await, left, "without {gone}");
@@ -199,7 +206,7 @@ async fn who_has_raced_removes_for_good() {
 }
 
 #[tokio::test]
-async fn many_become_leaves() {
+async fn too_many_fresh_entries_are_written_as_leaves() {
     for (shipments, fresh) in [(500, 500), (512, 512), (513, 0)] {
         let rig = rig().await;
         let late = catalog(&rig.bucket, &rig.clock);
@@ -212,7 +219,7 @@ async fn many_become_leaves() {
             commits.push(tokio::spawn(async move { late.commit(&tenant(), change).await }));
         }
         for commit in commits {
-            assert_eq!(commit.await.unwrap().unwrap(), Committed::Now { version: 4 });
+            assert_eq!(commit.await.unwrap().unwrap(), CommitOutcome::Applied { version: 4 });
         }
         assert_eq!(rig.fresh().await.len(), fresh);
         assert_eq!(listed(&rig.bucket, &rig.clock).await.len(), 3 + shipments as usize);
@@ -220,13 +227,16 @@ async fn many_become_leaves() {
 }
 
 #[tokio::test]
-async fn collections_keep_what_is_listed_and_delete_what_is_not() {
+async fn gc_deletes_fresh_blocks_only_after_removal() {
     let rig = rig().await;
     for _ in 0..20 {
         rig.collect().await;
     }
-    assert!(rig.files(rig.ids[1]).await.contains(&"block.json".to_owned()), "it is live");
-    assert_eq!(rig.fresh().await, [rig.ids[1]], "nobody commits, so it stays where it is");
+    assert!(
+        rig.files(rig.ids[1]).await.contains(&"block.json".to_owned()),
+        "the live block is kept"
+    );
+    assert_eq!(rig.fresh().await, [rig.ids[1]], "the entry stays fresh without new commits");
     rig.remove(&rig.catalog, rig.ids[1]).await.unwrap();
     assert_eq!(
         (rig.fresh().await, listed(&rig.bucket, &rig.clock).await),
@@ -239,13 +249,16 @@ async fn collections_keep_what_is_listed_and_delete_what_is_not() {
     assert_eq!(replaced, [rig.ids[1]]);
     assert_eq!(rig.files(rig.ids[1]).await, Vec::<String>::new());
     let (_, again) = rig.ship(2, 0).await;
-    assert!(matches!(again, Committed::Already { .. }), "its cut is remembered: {again:?}");
+    assert!(
+        matches!(again, CommitOutcome::AlreadyApplied { .. }),
+        "the cut is still recorded: {again:?}"
+    );
 }
 
-/// A committer removes one and dies before its mark: a collection makes up for
-/// it, so that a rebuild at any time does not bring it back.
+/// A committer removes a fresh block and crashes before writing its mark. Garbage collection writes
+/// the mark first, so that a rebuild can never resurrect the block.
 #[tokio::test]
-async fn a_removed_one_does_not_rise() {
+async fn gc_writes_missing_removal_mark_before_deleting() {
     let rig = rig().await;
     let mut gate = rig.store.hold("removed-");
     {
@@ -265,11 +278,14 @@ async fn a_removed_one_does_not_rise() {
         log.iter().position(call).unwrap_or_else(|| panic!("no {part}: {log:?}"))
     };
     let marked = position("removed-00000000000000000003");
-    assert!(marked < position("delete"), "the mark comes first: {log:?}");
+    assert!(
+        marked < position("delete"),
+        "the mark is written before the block is deleted: {log:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_rebuilt_catalog_has_them() {
+async fn rebuild_restores_fresh_blocks() {
     let rig = rig().await;
     let all: Vec<_> = rig.bucket.list(&paths::catalog(&tenant())).try_collect().await.unwrap();
     for object in all {
@@ -281,14 +297,14 @@ async fn a_rebuilt_catalog_has_them() {
     let fresh = catalog(&rig.bucket, &rig.clock);
     let change = shipment(&rig.bucket, &rig.clock, cut(2, 0, 0)).await;
     let again = fresh.commit(&tenant(), change).await.unwrap();
-    assert_eq!(again, Committed::Already { version: rebuilt.version });
+    assert_eq!(again, CommitOutcome::AlreadyApplied { version: rebuilt.version });
 }
 
-/// Another leader built a block of the same cut and died before its commit. It
-/// must not take the place of one that was collected without ever having been
-/// in a leaf.
+/// A block is stored as a fresh entry, removed and garbage collected without ever being in a leaf.
+/// Another leader uploaded a duplicate block for the same cut and crashed before committing it. A
+/// rebuild must not list the duplicate.
 #[tokio::test]
-async fn a_rebuild_knows_the_cuts_of_collected_ones() {
+async fn rebuild_skips_blocks_of_collected_cuts() {
     let rig = rig().await;
     rig.remove(&rig.catalog, rig.ids[1]).await.unwrap();
     while !rig.files(rig.ids[1]).await.is_empty() {
@@ -300,47 +316,48 @@ async fn a_rebuild_knows_the_cuts_of_collected_ones() {
         rig.bucket.delete(&object.path).await.unwrap();
     }
     rebuild_catalog(&rig.catalog, &tenant()).await.unwrap();
-    assert!(!rig.files(other).await.is_empty(), "it lies there");
+    assert!(!rig.files(other).await.is_empty(), "the uncommitted block is in the bucket");
     assert_eq!(listed(&rig.bucket, &rig.clock).await, [rig.ids[0]]);
 }
 
-/// A version with fresh entries is remembered until its leaf is collected; what
-/// is committed then to another window has to write that leaf again.
+/// A process caches a version with fresh entries, and that version's leaf is then garbage
+/// collected. The process's next commit needs the deleted leaf to merge the fresh entries, so it
+/// must first refresh its cached version.
 #[tokio::test]
-async fn who_remembers_what_is_gone_looks_again() {
+async fn commit_refreshes_when_cached_version_was_collected() {
     let rig = rig().await;
     let idle = catalog(&rig.bucket, &rig.clock);
     assert_eq!(idle.newest(&tenant()).await.unwrap().version(), 2);
-    let newest = rig.outlive(2).await;
+    let newest = rig.collect_through(2).await;
     let change = shipment(&rig.bucket, &rig.clock, cut(1000, 9, 0)).await;
     let committed = idle.commit(&tenant(), change).await.unwrap();
-    assert_eq!(committed, Committed::Now { version: newest + 1 });
+    assert_eq!(committed, CommitOutcome::Applied { version: newest + 1 });
 }
 
-/// Two committers slept until the number that they wanted was collected. One
-/// has created it and died; the other finds it, and must not take it for the
-/// newest version, nor tell its readers that it is.
+/// Two committers stalled until their version number was garbage collected. One created the void
+/// manifest and crashed. The other finds that manifest, and must neither build on it nor return it
+/// to readers as the newest version.
 #[tokio::test]
-async fn who_loses_to_a_void_version_asks_for_the_floor() {
+async fn conflict_with_a_void_manifest_rereads_the_gc_floor() {
     let rig = rig().await;
     rig.ship(3, 0).await;
-    let sleeper = catalog(&rig.bucket, &rig.clock);
-    assert_eq!(sleeper.newest(&tenant()).await.unwrap().version(), 3);
+    let stalled = catalog(&rig.bucket, &rig.clock);
+    assert_eq!(stalled.newest(&tenant()).await.unwrap().version(), 3);
     rig.ship(4, 0).await;
     let fourth = paths::manifest(&tenant(), 4);
     let void = rig.bucket.get(&fourth, 1 << 20).await.unwrap();
-    let newest = rig.outlive(5).await;
+    let newest = rig.collect_through(5).await;
     rig.bucket.put(&fourth, void).await.unwrap();
 
-    // Of a window of its own, so that it needs no leaf that is gone.
+    // Use a separate window, so that the commit needs no deleted leaf.
     let change = shipment(&rig.bucket, &rig.clock, cut(1000, 9, 0)).await;
     let mut gate = rig.store.hold("00000000000000000005.json");
-    let late = sleeper.clone();
+    let late = stalled.clone();
     let commit = tokio::spawn(async move { late.commit(&tenant(), change).await });
     tokio::select! {
         () = gate.arrived() => {}
-        done = commit => assert_eq!(done.unwrap().unwrap(), Committed::Now { version: newest + 1 }),
+        done = commit => assert_eq!(done.unwrap().unwrap(), CommitOutcome::Applied { version: newest + 1 }),
     }
-    let seen = sleeper.newest(&tenant()).await.unwrap().version();
-    assert!(seen >= newest, "version {seen} is taken for the newest, {newest} is there");
+    let seen = stalled.newest(&tenant()).await.unwrap().version();
+    assert!(seen >= newest, "got version {seen} as the newest, but {newest} exists");
 }

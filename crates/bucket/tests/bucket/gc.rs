@@ -1,16 +1,12 @@
-//! Random schedules of committers, readers and collections on one bucket,
-//! against a model: nothing that is live, pinned or under way is ever deleted,
-//! and nothing dead stays. And that the model would notice.
+//! Runs random schedules of committers, readers and garbage collectors against a model. Live,
+//! pinned and in-flight blocks must never be deleted, and dead blocks must eventually be deleted.
+//! One test verifies that the model detects violations.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestError, TestRunner};
 
-use crate::common::world::{Bed, PROCESSES, SKEW_MS, Step, World, step};
+use crate::common::world::{CommitPoint, PROCESSES, SKEW_MS, Step, World, step};
 use crate::common::{HOUR_MS, MINUTE_MS};
-
-/// Schedules tried, the same each time; `make explore` draws new ones. An
-/// unoptimised build is a tenth as fast.
-const SCHEDULES: u32 = if cfg!(debug_assertions) { 50 } else { 500 };
 
 fn run(skew_ms: [i64; PROCESSES], steps: &[Step]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -25,20 +21,19 @@ fn run(skew_ms: [i64; PROCESSES], steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(SCHEDULES))]
+    #![proptest_config(ProptestConfig::with_cases(varve_testkit::by_tier(50, 500)))]
     #[test]
-    fn what_is_needed_stays_and_what_is_not_goes(
+    fn gc_deletes_only_unreferenced_objects(
         steps in prop::collection::vec(step(), 1..60),
     ) {
         run(SKEW_MS, &steps);
     }
 }
 
-/// Clocks that differ by more than is promised break what rests on them, and
-/// the model sees it. How many schedules that takes is not the point: a fixed
-/// seed, and a bound.
+/// Clock skew beyond the supported bound breaks the guarantees, and the model must detect the
+/// violation. The test uses a fixed seed and stops at the first failing schedule.
 #[test]
-fn clocks_beyond_the_bound_are_found_out() {
+fn model_detects_excessive_clock_skew() {
     let config = Config { max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(
         Config { cases: 2000, ..config },
@@ -51,25 +46,34 @@ fn clocks_beyond_the_bound_are_found_out() {
         run(skew_ms, &steps);
         Ok(())
     });
-    assert!(matches!(found, Err(TestError::Fail(..))), "no loss was found: {found:?}");
+    assert!(
+        matches!(found, Err(TestError::Fail(..))),
+        "the model detected no violation: {found:?}"
+    );
 }
 
-/// A manifest must not land when what it names has been collected as orphans:
-/// its committer may never wake again to mend it.
+/// A manifest must not be created after the files that it references were deleted as orphans,
+/// because its committer may crash before it can repair that.
 #[test]
-fn nothing_lands_whose_files_are_gone() {
-    use Step::{Build, Collect, Die, Doze, ExpireAsleep, Pass, Ship, ShipAsleep};
-    let bed = Bed::BeforeManifest;
-    for asleep in [ShipAsleep(0, bed), ExpireAsleep(0, bed)] {
-        let steps = [Build(0), Ship(0), Build(0), asleep, Pass(25 * HOUR_MS)];
-        run([0; 3], &[&steps[..], &[Collect(1), Doze(0), Collect(1), Die(0)]].concat());
+fn commit_fails_after_its_files_were_collected() {
+    use Step::{
+        AdvanceTime, Build, Collect, Crash, ExpireAndPause, ResumeToNextPause, Ship, ShipAndPause,
+    };
+    let point = CommitPoint::BeforeManifest;
+    for paused in [ShipAndPause(0, point), ExpireAndPause(0, point)] {
+        let steps = [Build(0), Ship(0), Build(0), paused, AdvanceTime(25 * HOUR_MS)];
+        run(
+            [0; 3],
+            &[&steps[..], &[Collect(1), ResumeToNextPause(0), Collect(1), Crash(0)]].concat(),
+        );
     }
 }
 
-/// The two accidents that a collection must not turn into a loss.
+/// A ship commit and a merge commit stall across several garbage collection runs. Neither commit
+/// may lose data.
 #[test]
-fn sleepers_are_woken_after_collections() {
-    use Step::{Build, Collect, MergeAsleep, Pass, Ship, ShipAsleep, Wake};
+fn stalled_commits_resume_safely_after_gc() {
+    use Step::{AdvanceTime, Build, Collect, MergeAndPause, Resume, Ship, ShipAndPause};
     run(
         SKEW_MS,
         &[
@@ -78,61 +82,63 @@ fn sleepers_are_woken_after_collections() {
             Build(1),
             Ship(1),
             Build(2),
-            ShipAsleep(0, Bed::BeforeManifest),
-            MergeAsleep(1, Bed::BeforeManifest),
+            ShipAndPause(0, CommitPoint::BeforeManifest),
+            MergeAndPause(1, CommitPoint::BeforeManifest),
             Build(0),
             Ship(0),
-            Pass(2 * HOUR_MS),
+            AdvanceTime(2 * HOUR_MS),
             Build(0),
             Ship(0),
             Collect(0),
-            Pass(2 * HOUR_MS),
+            AdvanceTime(2 * HOUR_MS),
             Collect(1),
-            Wake(0),
-            Wake(0),
+            Resume(0),
+            Resume(0),
             Collect(0),
         ],
     );
 }
 
-/// A manifest that says that it is hours old although it was created now must
-/// not let the version before it go at once.
+/// A stalled committer creates a manifest whose timestamp is hours old. The old timestamp must not
+/// cause the previous version to be deleted immediately.
 #[test]
-fn what_a_late_manifest_replaces_stays_for_its_readers() {
-    use Step::{Build, Collect, MergeAsleep, Pass, Pin, Ship, Wake};
-    let asleep = MergeAsleep(1, Bed::BeforeManifest);
-    let steps = [Build(1), Ship(1), Build(1), Ship(1), asleep, Pass(3 * HOUR_MS), Pin(1), Wake(0)];
+fn manifest_with_an_old_timestamp_does_not_shorten_the_grace_period() {
+    use Step::{AdvanceTime, Build, Collect, MergeAndPause, Pin, Resume, Ship};
+    let paused = MergeAndPause(1, CommitPoint::BeforeManifest);
+    let steps =
+        [Build(1), Ship(1), Build(1), Ship(1), paused, AdvanceTime(3 * HOUR_MS), Pin(1), Resume(0)];
     run([0; 3], &[&steps[..], &[Collect(1)]].concat());
 }
 
-/// A commit that lands after so long that its block may be taken for an orphan,
-/// by one who then sleeps again while what it replaced is collected.
+/// A merge is committed so late that its block could be treated as an orphan. Its committer then
+/// stalls again while the source blocks are garbage collected.
 #[test]
-fn a_late_merge_stays_whole() {
-    use Step::{Build, Collect, Doze, MergeAsleep, Pass, Ship, Wake};
-    for dozes in 1..=3 {
-        let asleep = MergeAsleep(1, Bed::BeforeManifest);
-        let mut steps = vec![Build(1), Ship(1), Build(1), Ship(1), asleep, Pass(19 * HOUR_MS)];
-        steps.extend(vec![Doze(0); dozes]);
+fn gc_keeps_the_files_of_a_merge_that_commits_late() {
+    use Step::{AdvanceTime, Build, Collect, MergeAndPause, Resume, ResumeToNextPause, Ship};
+    for resumes in 1..=3 {
+        let paused = MergeAndPause(1, CommitPoint::BeforeManifest);
+        let mut steps =
+            vec![Build(1), Ship(1), Build(1), Ship(1), paused, AdvanceTime(19 * HOUR_MS)];
+        steps.extend(vec![ResumeToNextPause(0); resumes]);
         for _ in 0..3 {
-            steps.extend([Build(1), Ship(1), Pass(90 * MINUTE_MS), Collect(1)]);
+            steps.extend([Build(1), Ship(1), AdvanceTime(90 * MINUTE_MS), Collect(1)]);
         }
-        steps.extend([Wake(0), Collect(1)]);
+        steps.extend([Resume(0), Collect(1)]);
         run([0; 3], &steps);
     }
 }
 
-/// A committer that sleeps before its marks until what they are about has been
-/// deleted leaves a folder of marks, which goes as an orphan.
+/// A committer writes its marks after the marked blocks were deleted. This leaves directories that
+/// contain only marks, which must be deleted as orphans.
 #[test]
-fn marks_that_come_too_late_go_as_orphans() {
-    use Step::{Build, Collect, Die, ExpireAsleep, MergeAsleep, Pass, Ship, Wake};
-    for bed in [Bed::AfterManifest, Bed::AfterFloor] {
-        for asleep in [ExpireAsleep(0, bed), MergeAsleep(0, bed)] {
-            for ends in [Wake(0), Die(0)] {
-                let mut steps = vec![Build(0), Ship(0), Build(1), Ship(1), asleep];
-                steps.extend([Pass(2 * HOUR_MS), Collect(1)].repeat(5));
-                steps.extend([ends, Collect(1), Pass(2 * HOUR_MS), Collect(1)]);
+fn marks_written_after_block_deletion_are_collected_as_orphans() {
+    use Step::{AdvanceTime, Build, Collect, Crash, ExpireAndPause, MergeAndPause, Resume, Ship};
+    for point in [CommitPoint::AfterManifest, CommitPoint::AfterFloor] {
+        for paused in [ExpireAndPause(0, point), MergeAndPause(0, point)] {
+            for ends in [Resume(0), Crash(0)] {
+                let mut steps = vec![Build(0), Ship(0), Build(1), Ship(1), paused];
+                steps.extend([AdvanceTime(2 * HOUR_MS), Collect(1)].repeat(5));
+                steps.extend([ends, Collect(1), AdvanceTime(2 * HOUR_MS), Collect(1)]);
                 run(SKEW_MS, &steps);
             }
         }

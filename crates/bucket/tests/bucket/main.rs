@@ -1,15 +1,15 @@
-//! Every test of the bucket and its catalog through their public interface.
+//! Integration tests of the bucket and the catalog through their public API.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod backends;
 mod catalog;
 mod common;
+mod contention;
 mod deletions;
 mod fresh;
 mod gc;
 mod merged;
+mod paused_commits;
 mod readers;
 mod rebuild;
-mod settle;
-mod stopped;
 mod store;

@@ -1,5 +1,4 @@
-//! Blocks that merges made, blocks that cannot be read, and what a catalog that
-//! is made anew says of them.
+//! Tests for compacted and quarantined blocks, and for how a catalog rebuild handles them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +9,19 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_bucket::catalog::{CatalogError, Cause, gc};
-use varve_bucket::{Bucket, Catalog, Change, Committed, paths};
+use varve_bucket::{Bucket, Catalog, Change, CommitOutcome, paths};
 use varve_runtime::{Clock, ManualClock};
 
 use crate::common::{HOUR_MS, catalog, clock, cut, meta, new_id, over, shipment, tenant, upload};
 
-struct Rig {
+struct Fixture {
     bucket: Bucket,
     clock: Arc<ManualClock>,
     catalog: Catalog,
 }
 
-impl Rig {
-    /// A catalog of one window with so many shipped blocks.
+impl Fixture {
+    /// Creates a catalog with `shipped` blocks in one window.
     async fn new(shipped: u32) -> Self {
         let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
         let catalog = catalog(&bucket, &clock);
@@ -33,7 +32,7 @@ impl Rig {
         rig
     }
 
-    async fn ship(&self, partition: u32) -> Committed {
+    async fn ship(&self, partition: u32) -> CommitOutcome {
         let change = shipment(&self.bucket, &self.clock, cut(partition, 0, 0)).await;
         self.catalog.commit(&tenant(), change).await.unwrap()
     }
@@ -46,8 +45,8 @@ impl Rig {
         self.blocks().await.iter().map(|b| b.id).collect()
     }
 
-    /// Uploads so many blocks that are made from others, and merges those.
-    async fn merge(&self, sources: &[BlockEntry], count: usize) -> Committed {
+    /// Uploads `count` blocks built from `sources` and commits them as a merge.
+    async fn merge(&self, sources: &[BlockEntry], count: usize) -> CommitOutcome {
         let mut made = Vec::new();
         for _ in 0..count {
             let mut one = meta(new_id(self.clock.now_ms()), cut(0, 0, 0));
@@ -60,7 +59,7 @@ impl Rig {
         self.catalog.commit(&tenant(), change).await.unwrap()
     }
 
-    /// The names in a block's folder that begin so.
+    /// Returns the files in a block's directory whose names start with `prefix`.
     async fn files(&self, id: Ulid, prefix: &str) -> Vec<paths::ObjectPath> {
         let files = self.bucket.list(&paths::block(&tenant(), id)).map_ok(|o| o.path);
         let mut files: Vec<_> = files.try_collect().await.unwrap();
@@ -85,18 +84,17 @@ impl Rig {
     }
 }
 
-/// A committer may die among its marks. Whichever it has written, the catalog
-/// that is made of them lists the two new blocks, or those that they were made
-/// from: all that there is, and each once.
+/// A committer may crash after writing only some marks. In every case, the rebuilt catalog lists
+/// either both new blocks or both sources, so it holds all data exactly once.
 #[tokio::test]
-async fn marks_that_are_missing_hide_nothing() {
-    // Each bit is a mark: of the new blocks first, as they are written.
+async fn rebuild_with_partial_marks_loses_no_data() {
+    // Each bit represents one mark, in write order: the new blocks' marks come first.
     for written in 0..1_u32 << 4 {
         let (listed, removed) = (written & 3, written >> 2);
         if removed > 0 && listed < 3 {
             continue;
         }
-        let mut rig = Rig::new(2).await;
+        let mut rig = Fixture::new(2).await;
         let old = rig.blocks().await;
         rig.merge(&old, 2).await;
         let new = rig.ids().await;
@@ -115,13 +113,13 @@ async fn marks_that_are_missing_hide_nothing() {
 }
 
 #[tokio::test]
-async fn merges_of_merges_replace_all_that_is_in_them() {
-    let mut rig = Rig::new(4).await;
+async fn rebuild_handles_multi_level_merges() {
+    let mut rig = Fixture::new(4).await;
     for _ in 0..2 {
         let some: Vec<_> = rig.blocks().await.into_iter().filter(|b| b.level == 0).collect();
         rig.merge(&some[..2], 2).await;
     }
-    // One dies between upload and commit.
+    // A compactor crashes between upload and commit.
     let mut orphan = meta(new_id(rig.clock.now_ms()), cut(0, 0, 0));
     (orphan.level, orphan.sources) = (2, rig.ids().await);
     upload(&rig.bucket, &orphan).await;
@@ -135,36 +133,38 @@ async fn merges_of_merges_replace_all_that_is_in_them() {
     assert_eq!(rig.ids().await, before);
 }
 
-/// Rollups stand for what was born by the version that they saw.
+/// A block's `data_version` is the catalog version that added its newest data. A rollup includes
+/// the blocks whose `data_version` is at most the version that the rollup was built from.
 #[tokio::test]
-async fn blocks_say_when_their_newest_data_was_listed() {
-    let mut rig = Rig::new(3).await;
-    let born = async |rig: &Rig| rig.blocks().await.iter().map(|b| b.born).collect::<Vec<_>>();
-    assert_eq!(born(&rig).await, [1, 2, 3]);
+async fn data_version_tracks_the_newest_data_in_a_block() {
+    let mut rig = Fixture::new(3).await;
+    let data_version =
+        async |rig: &Fixture| rig.blocks().await.iter().map(|b| b.data_version).collect::<Vec<_>>();
+    assert_eq!(data_version(&rig).await, [1, 2, 3]);
     rig.merge(&rig.blocks().await[..2], 2).await;
-    assert_eq!(born(&rig).await, [3, 2, 2]);
-    // Where nobody knows any more, it is later than the truth: for the shipped
-    // one now, for the others when the merge was committed.
+    assert_eq!(data_version(&rig).await, [3, 2, 2]);
+    // A rebuild overestimates `data_version`: it uses the new version for the shipped block, and
+    // the merge's version for the merged blocks.
     rig.rebuild().await;
-    let born = born(&rig).await;
-    assert!(born[0] > 4 && born[1..] == [4, 4], "{born:?}");
+    let data_version = data_version(&rig).await;
+    assert!(data_version[0] > 4 && data_version[1..] == [4, 4], "{data_version:?}");
 }
 
 #[tokio::test]
-async fn a_block_that_cannot_be_read_stays_listed_as_such() {
-    let mut rig = Rig::new(2).await;
+async fn quarantined_block_stays_listed_with_its_reason() {
+    let mut rig = Fixture::new(2).await;
     let [bad, good] = <[BlockEntry; 2]>::try_from(rig.blocks().await).unwrap();
-    let set = rig.catalog.set_aside(&tenant(), &bad, "it burnt").await.unwrap();
-    assert_eq!(set, Committed::Now { version: 3 });
-    let again = rig.catalog.set_aside(&tenant(), &bad, "it burnt again").await.unwrap();
-    assert_eq!(again, Committed::Already { version: 3 });
-    let expected = [Some("it burnt".to_owned()), None];
-    let reasons = async |rig: &Rig| {
+    let set = rig.catalog.quarantine(&tenant(), &bad, "disk error").await.unwrap();
+    assert_eq!(set, CommitOutcome::Applied { version: 3 });
+    let again = rig.catalog.quarantine(&tenant(), &bad, "another disk error").await.unwrap();
+    assert_eq!(again, CommitOutcome::AlreadyApplied { version: 3 });
+    let expected = [Some("disk error".to_owned()), None];
+    let reasons = async |rig: &Fixture| {
         let blocks = rig.blocks().await;
-        blocks.into_iter().map(|b| b.set_aside).collect::<Vec<_>>()
+        blocks.into_iter().map(|b| b.quarantine_reason).collect::<Vec<_>>()
     };
     assert_eq!(reasons(&rig).await, expected);
-    // Also where its files are missing.
+    // A rebuild lists the block even if its files are missing.
     for file in ["block.json", "series.parquet"] {
         rig.bucket.delete(&paths::block_file(&tenant(), bad.id, file)).await.unwrap();
     }
@@ -172,7 +172,8 @@ async fn a_block_that_cannot_be_read_stays_listed_as_such() {
     assert_eq!(rig.ids().await, [bad.id, good.id]);
     assert!(reasons(&rig).await[0].is_some());
 
-    // When its time has come it goes like any other, note and all.
+    // Retention removes the quarantined block like any other block, together with its quarantine
+    // note.
     let change = Change::remove(Cause::Retention, [&bad]);
     rig.catalog.commit(&tenant(), change).await.unwrap();
     rig.collect().await;
@@ -181,10 +182,10 @@ async fn a_block_that_cannot_be_read_stays_listed_as_such() {
     assert_eq!(rig.ids().await, [good.id]);
 }
 
-/// Of two that roll up the same day at once one has worked for nothing.
+/// If two compactors roll up the same day concurrently, only one commit succeeds.
 #[tokio::test]
 async fn rollups_of_one_resolution_never_overlap() {
-    let rig = Rig::new(1).await;
+    let rig = Fixture::new(1).await;
     let roll_up = async |resolution: i64, old: &[BlockEntry]| {
         let mut one = meta(new_id(rig.clock.now_ms()), cut(0, 0, 0));
         (one.level, one.resolution) = (1, resolution);

@@ -1,6 +1,5 @@
-//! Readers with stale hints, collected versions and dead pins: each ends in
-//! the right answer, or in an error that says "pin anew", and then in the
-//! right answer.
+//! Tests for readers with stale hints, collected versions and expired pins. A reader either gets
+//! the correct result, or gets `VersionGone` and then the correct result after pinning again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use varve_testkit::FaultyStore;
 
 use crate::common::{HOUR_MS, MINUTE_MS, catalog, clock, cut, over, shipment, tenant};
 
-/// A tenant with 40 versions and, behind the floor, more.
-struct Shop {
+/// A tenant's catalog with one writer, and the set of blocks that it should list.
+struct Fixture {
     inner: Arc<InMemory>,
     bucket: Bucket,
     clock: Arc<ManualClock>,
@@ -26,7 +25,7 @@ struct Shop {
     live: BTreeSet<Ulid>,
 }
 
-impl Shop {
+impl Fixture {
     async fn open() -> Self {
         let inner = Arc::new(InMemory::new());
         let (bucket, clock) = (over(inner.clone()), clock());
@@ -34,7 +33,7 @@ impl Shop {
         Self { inner, bucket, clock, writer, next: 0, live: BTreeSet::new() }
     }
 
-    /// Makes versions; every third one removes a block.
+    /// Commits `versions` versions. Every third one removes a block.
     async fn commit(&mut self, versions: usize) {
         for _ in 0..versions {
             self.next += 1;
@@ -53,26 +52,26 @@ impl Shop {
         }
     }
 
-    fn pass(&self, ms: i64) {
+    fn advance(&self, ms: i64) {
         self.clock.advance(Duration::from_millis(ms as u64));
     }
 
-    /// Collects every version that is there now.
+    /// Garbage collects all versions that currently exist.
     async fn collect(&mut self) {
         self.commit(2).await;
         for _ in 0..2 {
-            self.pass(2 * HOUR_MS);
+            self.advance(2 * HOUR_MS);
             gc::collect(&self.writer, &tenant()).await.unwrap();
         }
     }
 
-    /// A reader that knows nothing yet, and its way to the store.
+    /// Returns a reader with a cold cache, and the fault-injecting store that it uses.
     fn reader(&self) -> (Catalog, FaultyStore) {
         let store = FaultyStore::new(self.inner.clone());
         (catalog(&over(Arc::new(store.clone())), &self.clock), store)
     }
 
-    async fn is_right(&self, snapshot: &Snapshot) -> bool {
+    async fn matches_expected(&self, snapshot: &Snapshot) -> bool {
         let all = snapshot.all_blocks().await.unwrap();
         all.into_iter().map(|b| b.id).collect::<BTreeSet<_>>() == self.live
     }
@@ -91,15 +90,15 @@ fn hint(version: u64, floor_sequence: u64) -> Option<Bytes> {
 }
 
 #[tokio::test]
-async fn whatever_the_hint_says_the_newest_version_is_found() {
-    let mut shop = Shop::open().await;
+async fn newest_version_is_found_with_any_hint() {
+    let mut rig = Fixture::open().await;
     for collected in [false, true] {
         if collected {
-            shop.collect().await;
+            rig.collect().await;
         }
-        shop.commit(40).await;
-        let newest = shop.writer.refresh(&tenant()).await.unwrap().version();
-        let floor = shop.writer.floor(&tenant()).await.unwrap();
+        rig.commit(40).await;
+        let newest = rig.writer.refresh(&tenant()).await.unwrap().version();
+        let floor = rig.writer.floor(&tenant()).await.unwrap();
         assert_eq!(floor.version > 0, collected);
         for (name, content) in [
             ("right", hint(newest, floor.sequence)),
@@ -114,60 +113,63 @@ async fn whatever_the_hint_says_the_newest_version_is_found() {
             ("the last number", hint(u64::MAX, u64::MAX)),
             ("no JSON", Some("{".into())),
             ("empty", Some(Bytes::new())),
-            ("another thing", Some("[1,2]".into())),
+            ("wrong JSON type", Some("[1,2]".into())),
             ("a newer format", Some(r#"{"format":9,"version":"x"}"#.into())),
             ("missing", None),
         ] {
-            shop.hint(content).await;
-            let (reader, _) = shop.reader();
+            rig.hint(content).await;
+            let (reader, _) = rig.reader();
             let found = reader.newest(&tenant()).await.unwrap_or_else(|e| panic!("{name}: {e}"));
             assert_eq!(found.version(), newest, "{name}");
-            assert!(shop.is_right(&found).await, "{name}");
-            assert!(shop.is_right(reader.pin(&tenant()).await.unwrap().snapshot().unwrap()).await);
+            assert!(rig.matches_expected(&found).await, "{name}");
+            assert!(
+                rig.matches_expected(reader.pin(&tenant()).await.unwrap().snapshot().unwrap())
+                    .await
+            );
         }
     }
 }
 
-/// A reader stands still at every request of its search in turn, while what it
-/// has found so far is collected.
+/// Pauses a reader at each request of its search for the newest version, one request per iteration.
+/// During the pause, the versions that the reader has found so far are garbage collected.
 #[tokio::test]
-async fn versions_that_are_collected_during_the_search_mislead_nobody() {
+async fn search_finds_newest_version_despite_concurrent_gc() {
     for warm in [false, true] {
         for at in 1..=8 {
-            let mut shop = Shop::open().await;
-            shop.commit(10).await;
-            let (reader, store) = shop.reader();
+            let mut rig = Fixture::open().await;
+            rig.commit(10).await;
+            let (reader, store) = rig.reader();
             if warm {
                 reader.newest(&tenant()).await.unwrap();
-                shop.commit(5).await;
-                shop.pass(MINUTE_MS);
+                rig.commit(5).await;
+                rig.advance(MINUTE_MS);
             }
             let mut gate = store.hold_nth(at);
             let search = {
                 let reader = reader.clone();
                 tokio::spawn(async move { reader.newest(&tenant()).await })
             };
-            let stood = tokio::select! {
+            let paused = tokio::select! {
                 () = gate.arrived() => true,
                 () = finished(&search) => false,
             };
-            if stood {
-                shop.commit(10).await;
-                shop.collect().await;
+            if paused {
+                rig.commit(10).await;
+                rig.collect().await;
             }
             gate.open();
             let found = search.await.unwrap().unwrap();
-            let newest = shop.writer.refresh(&tenant()).await.unwrap().version();
-            // What it saw before it stood still may be what it answers, when it
-            // had found all by then; not for longer than a version is fresh.
+            let newest = rig.writer.refresh(&tenant()).await.unwrap().version();
+            // If the search was complete before the pause, the reader may return that older
+            // version, but only for up to `max_staleness`.
             if found.version() != newest {
-                assert!(stood, "{at}: version {} of {newest}", found.version());
+                assert!(paused, "{at}: version {} of {newest}", found.version());
                 let again = reader.newest(&tenant()).await.unwrap();
                 assert_eq!(again.version(), newest, "request {at}, warm {warm}");
             }
             let again = reader.refresh(&tenant()).await.unwrap();
             assert_eq!(again.version(), newest, "request {at}, warm {warm}");
-            assert!(shop.is_right(&again).await, "request {at}, warm {warm}");
+            assert!(rig.matches_expected(&again).await, "request {at}, warm {warm}");
         }
     }
 }
@@ -179,80 +181,81 @@ async fn finished<T>(task: &tokio::task::JoinHandle<T>) {
 }
 
 #[tokio::test]
-async fn a_dead_pin_says_so_and_a_new_one_is_right() {
-    let mut shop = Shop::open().await;
-    shop.commit(10).await;
-    let (reader, _) = shop.reader();
+async fn expired_pin_fails_and_new_pin_succeeds() {
+    let mut rig = Fixture::open().await;
+    rig.commit(10).await;
+    let (reader, _) = rig.reader();
     let pin = reader.pin(&tenant()).await.unwrap();
-    let before = shop.live.clone();
+    let before = rig.live.clone();
     let held = pin.snapshot().unwrap().clone();
-    shop.pass(14 * MINUTE_MS);
-    shop.commit(3).await;
-    gc::collect(&shop.writer, &tenant()).await.unwrap();
-    // Within its time it reads what it pinned, also what it reads first now.
+    rig.advance(14 * MINUTE_MS);
+    rig.commit(3).await;
+    gc::collect(&rig.writer, &tenant()).await.unwrap();
+    // Before the pin expires, the pinned version is readable, including leaves not read before.
     let all = pin.snapshot().unwrap().all_blocks().await.unwrap();
     assert_eq!(all.into_iter().map(|b| b.id).collect::<BTreeSet<_>>(), before);
-    shop.pass(2 * MINUTE_MS);
+    rig.advance(2 * MINUTE_MS);
     let gone = |error: CatalogError| assert!(error.is_version_gone(), "{error}");
     gone(pin.snapshot().unwrap_err());
-    shop.collect().await;
+    rig.collect().await;
     gone(pin.snapshot().unwrap_err());
-    // Without the pin's warning: the files say it.
-    let (cold, _) = shop.reader();
+    // Without a pin, the missing files cause the same error.
+    let (cold, _) = rig.reader();
     gone(cold.at(&tenant(), held.version()).await.unwrap_err());
     for reader in [&reader, &cold] {
-        let anew = reader.pin(&tenant()).await.unwrap();
-        assert!(anew.version() > held.version());
-        assert!(shop.is_right(anew.snapshot().unwrap()).await);
+        let repinned = reader.pin(&tenant()).await.unwrap();
+        assert!(repinned.version() > held.version());
+        assert!(rig.matches_expected(repinned.snapshot().unwrap()).await);
     }
 }
 
-/// A reader that falls asleep while it pins must not hold for 15 minutes what
-/// was the newest version two hours ago.
+/// A reader that stalls while pinning must not get a 15-minute pin on a version that was the newest
+/// two hours ago.
 #[tokio::test]
-async fn a_pin_counts_from_before_its_version_was_looked_for() {
+async fn pin_duration_starts_before_the_version_lookup() {
     for at in 1..=6 {
-        let mut shop = Shop::open().await;
-        shop.commit(10).await;
-        let (reader, store) = shop.reader();
+        let mut rig = Fixture::open().await;
+        rig.commit(10).await;
+        let (reader, store) = rig.reader();
         let mut gate = store.hold_nth(at);
         let task = {
             let reader = reader.clone();
             tokio::spawn(async move { reader.pin(&tenant()).await })
         };
-        let stood = tokio::select! {
+        let paused = tokio::select! {
             () = gate.arrived() => true,
             () = finished(&task) => false,
         };
-        if stood {
-            shop.collect().await;
+        if paused {
+            rig.collect().await;
         }
         gate.open();
         let pin = task.await.unwrap().unwrap();
         match pin.snapshot() {
-            Ok(snapshot) => assert!(shop.is_right(snapshot).await, "request {at}"),
-            Err(error) => assert!(stood && error.is_version_gone(), "request {at}: {error}"),
+            Ok(snapshot) => assert!(rig.matches_expected(snapshot).await, "request {at}"),
+            Err(error) => assert!(paused && error.is_version_gone(), "request {at}: {error}"),
         }
-        let anew = reader.pin(&tenant()).await.unwrap();
-        assert!(shop.is_right(anew.snapshot().unwrap()).await, "request {at}");
+        let repinned = reader.pin(&tenant()).await.unwrap();
+        assert!(rig.matches_expected(repinned.snapshot().unwrap()).await, "request {at}");
     }
 }
 
-/// A snapshot whose leaves are read for the first time after they are gone.
+/// Reading a snapshot's leaves fails with `VersionGone` if they were garbage collected before the
+/// first read.
 #[tokio::test]
-async fn leaves_that_are_gone_are_a_typed_error() {
-    let mut shop = Shop::open().await;
-    shop.commit(10).await;
-    let (reader, store) = shop.reader();
+async fn collected_leaves_return_version_gone() {
+    let mut rig = Fixture::open().await;
+    rig.commit(10).await;
+    let (reader, store) = rig.reader();
     let snapshot = reader.newest(&tenant()).await.unwrap();
     let mut gate = store.hold_call("get team-a/catalog/leaf/");
     let read = tokio::spawn(async move { snapshot.all_blocks().await });
     gate.arrived().await;
-    shop.commit(10).await;
-    shop.collect().await;
+    rig.commit(10).await;
+    rig.collect().await;
     gate.open();
     let error = read.await.unwrap().unwrap_err();
     assert!(error.is_version_gone(), "{error}");
-    let anew = reader.pin(&tenant()).await.unwrap();
-    assert!(shop.is_right(anew.snapshot().unwrap()).await);
+    let repinned = reader.pin(&tenant()).await.unwrap();
+    assert!(rig.matches_expected(repinned.snapshot().unwrap()).await);
 }

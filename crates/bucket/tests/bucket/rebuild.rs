@@ -1,4 +1,4 @@
-//! A catalog made anew from its blocks equals the one that was lost.
+//! Tests that a catalog rebuilt from its blocks equals the lost catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,31 +9,32 @@ use proptest::prelude::*;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_bucket::catalog::{CatalogError, Cause, gc};
-use varve_bucket::{Bucket, Catalog, Change, Committed, CutKey, paths};
+use varve_bucket::{Bucket, Catalog, Change, CommitOutcome, CutKey, paths};
 use varve_runtime::Clock;
 
 use crate::common::world::{SKEW_MS, Step, World, step};
 use crate::common::{HOUR_MS, catalog, clock, cut, meta, new_id, over, shipment, tenant, upload};
 
-/// What is listed, but for when it was born: a rebuild knows a bound of that.
+/// Returns all listed blocks with `data_version` cleared, because a rebuild only knows an upper
+/// bound for it.
 async fn all_blocks(catalog: &Catalog) -> Vec<BlockEntry> {
     let all = catalog.refresh(&tenant()).await.unwrap().all_blocks().await.unwrap();
-    all.into_iter().map(|block| BlockEntry { born: 0, ..block }).collect()
+    all.into_iter().map(|block| BlockEntry { data_version: 0, ..block }).collect()
 }
 
-/// Which objects of a catalog get lost.
+/// A predicate that selects the catalog objects to delete, to simulate their loss.
 type Loss = fn(&str) -> bool;
 
-async fn lose(bucket: &Bucket, what: impl Fn(&str) -> bool) {
-    let folder = paths::catalog(&tenant());
-    let all: Vec<_> = bucket.list(&folder).try_collect().await.unwrap();
-    for object in all.into_iter().filter(|o| what(o.path.as_str())) {
+async fn lose(bucket: &Bucket, is_lost: impl Fn(&str) -> bool) {
+    let dir = paths::catalog(&tenant());
+    let all: Vec<_> = bucket.list(&dir).try_collect().await.unwrap();
+    for object in all.into_iter().filter(|o| is_lost(o.path.as_str())) {
         bucket.delete(&object.path).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_rebuilt_catalog_knows_what_has_expired() {
+async fn rebuild_restores_raw_horizon() {
     let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
     let before = catalog(&bucket, &clock);
     for number in 0..3 {
@@ -41,7 +42,7 @@ async fn a_rebuilt_catalog_knows_what_has_expired() {
         before.commit(&tenant(), change).await.unwrap();
     }
     let blocks = all_blocks(&before).await;
-    // The horizon rises only.
+    // The horizon never decreases.
     for (horizon, blocks) in [(30, &blocks[..1]), (70, &blocks[1..2]), (50, &[])] {
         before.commit(&tenant(), Change::expire_raw(horizon, blocks)).await.unwrap();
     }
@@ -61,7 +62,7 @@ const LOSSES: [(&str, Loss); 5] = [
 ];
 
 #[tokio::test]
-async fn a_rebuilt_catalog_equals_the_lost_one() {
+async fn rebuilt_catalog_equals_lost_catalog() {
     for (name, loss) in LOSSES {
         let bucket = over(Arc::new(InMemory::new()));
         let clock = clock();
@@ -73,7 +74,7 @@ async fn a_rebuilt_catalog_equals_the_lost_one() {
         }
         clock.advance(Duration::from_millis(2 * HOUR_MS as u64));
         assert_eq!(gc::collect(&before, &tenant()).await.unwrap().floor, 10);
-        // Two are merged; the sources stay in the bucket for the grace period.
+        // Merge two blocks. The sources stay in the bucket for the grace period.
         let blocks = all_blocks(&before).await;
         let mut merged = meta(new_id(clock.now_ms()), cut(0, 0, 0));
         merged.level = 1;
@@ -81,7 +82,7 @@ async fn a_rebuilt_catalog_equals_the_lost_one() {
         let merged = upload(&bucket, &merged).await;
         let change = Change::replace(Cause::Merge, vec![merged], &blocks[10..]);
         before.commit(&tenant(), change).await.unwrap();
-        // Half a block, and a folder that is none.
+        // Add an incomplete block and a directory that is not a block.
         let half = meta(new_id(clock.now_ms()), cut(8, 8, 0));
         let half = upload(&bucket, &half).await;
         let gone = paths::block_file(&tenant(), half.id, "series.parquet");
@@ -105,19 +106,19 @@ async fn a_rebuilt_catalog_equals_the_lost_one() {
             assert_eq!(rebuilt.version, version + 1, "{name}");
         }
         assert_eq!(all_blocks(&after).await, original, "{name}");
-        // Work goes on: cuts are remembered, new ones are committed.
+        // The rebuilt catalog is usable: it detects committed cuts and accepts new ones.
         let again = shipment(&bucket, &clock, cut(0, 0, 0)).await;
         let committed = after.commit(&tenant(), again).await.unwrap();
-        assert!(matches!(committed, Committed::Already { .. }), "{name}: {committed:?}");
+        assert!(matches!(committed, CommitOutcome::AlreadyApplied { .. }), "{name}: {committed:?}");
         let next = shipment(&bucket, &clock, cut(0, 0, 77)).await;
         let committed = catalog(&bucket, &clock).commit(&tenant(), next).await.unwrap();
-        assert_eq!(committed, Committed::Now { version: rebuilt.version + 1 }, "{name}");
+        assert_eq!(committed, CommitOutcome::Applied { version: rebuilt.version + 1 }, "{name}");
     }
 }
 
-/// Neither a commit nor a collection takes a lost catalog for that of a new tenant.
+/// Neither a commit nor garbage collection mistakes a lost catalog for a new tenant.
 #[tokio::test]
-async fn a_lost_catalog_does_not_begin_without_its_blocks() {
+async fn lost_catalog_rejects_commits_until_recovered() {
     for shipped in [1, 5] {
         let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
         let before = catalog(&bucket, &clock);
@@ -142,20 +143,16 @@ async fn a_lost_catalog_does_not_begin_without_its_blocks() {
         assert_eq!(blocks.len() as i64, shipped + 1);
         for block in blocks {
             let json = paths::block_file(&tenant(), block.id, "block.json");
-            bucket.get(&json, 1 << 20).await.expect("its files are there");
+            bucket.get(&json, 1 << 20).await.expect("the block's files still exist");
         }
         let version = after.refresh(&tenant()).await.unwrap().version();
-        assert!(version > last, "heads know version {last}, and wait for it");
+        assert!(version > last, "the new version must exceed {last}, which heads have seen");
     }
 }
 
-/// Histories tried, the same each time; `make explore` draws new ones. An
-/// unoptimised build is a tenth as fast.
-const HISTORIES: u32 = if cfg!(debug_assertions) { 30 } else { 300 };
-
-/// Whatever happened, and whoever stopped in its middle: the rebuilt catalog
-/// holds the same cuts, each once. Besides, it may hold cuts that had been
-/// uploaded and not committed yet, and such whose removal nobody was told of.
+/// Runs `steps`, crashes all processes, loses catalog objects and rebuilds. The rebuilt catalog
+/// must hold the same cuts, each once. It may also hold cuts that were uploaded but not committed,
+/// and cuts whose removal was never acknowledged.
 async fn history(steps: &[Step], (name, loss): (&str, Loss)) {
     let mut world = World::new(SKEW_MS);
     for step in steps {
@@ -164,23 +161,26 @@ async fn history(steps: &[Step], (name, loss): (&str, Loss)) {
     world.end().await;
     world.check().await;
     let before = world.kept.clone();
-    let (uncommitted, hushed) = (world.uncommitted(), world.hushed.clone());
-    let crossed = world.crossed.clone();
-    let is_known = |cut: &&CutKey| !crossed.contains(cut);
+    let (uncommitted, unacked_removals) = (world.uncommitted(), world.unacked_removals.clone());
+    let ambiguous = world.ambiguous.clone();
+    let is_known = |cut: &&CutKey| !ambiguous.contains(cut);
     lose(&world.bucket, loss).await;
     let rebuilt = rebuild_catalog(&world.fresh(), &tenant()).await.unwrap();
-    world.begin_anew().await;
+    world.restart().await;
     assert_eq!(world.live.len() as u64, rebuilt.blocks);
     let after = world.kept.clone();
     let lost: Vec<_> = before.difference(&after).filter(is_known).collect();
     assert!(lost.is_empty(), "{name}: lost {lost:?}, {rebuilt:?}");
-    let risen = after.difference(&before).filter(is_known);
-    let risen: Vec<_> =
-        risen.filter(|cut| !uncommitted.contains(cut) && !hushed.contains(cut)).collect();
-    assert!(risen.is_empty(), "{name}: risen {risen:?}, {rebuilt:?}");
-    // Work goes on, and what is listed now is safe from collections.
+    let resurrected = after.difference(&before).filter(is_known);
+    let resurrected: Vec<_> = resurrected
+        .filter(|cut| !uncommitted.contains(cut) && !unacked_removals.contains(cut))
+        .collect();
+    assert!(resurrected.is_empty(), "{name}: resurrected {resurrected:?}, {rebuilt:?}");
+    // The rebuilt catalog is usable, and garbage collection keeps its blocks.
     for _ in 0..2 {
-        for step in [Step::Build(0), Step::Ship(1), Step::Pass(2 * HOUR_MS), Step::Collect(2)] {
+        for step in
+            [Step::Build(0), Step::Ship(1), Step::AdvanceTime(2 * HOUR_MS), Step::Collect(2)]
+        {
             world.run(step).await;
             world.check().await;
         }
@@ -189,9 +189,9 @@ async fn history(steps: &[Step], (name, loss): (&str, Loss)) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(HISTORIES))]
+    #![proptest_config(ProptestConfig::with_cases(varve_testkit::by_tier(30, 300)))]
     #[test]
-    fn a_rebuilt_catalog_answers_as_before(
+    fn rebuild_preserves_data_after_random_histories(
         steps in prop::collection::vec(step(), 1..40),
         loss in 0..LOSSES.len(),
     ) {

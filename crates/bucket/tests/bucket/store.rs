@@ -1,4 +1,4 @@
-//! What the bucket does when its store misbehaves, and what it counts.
+//! Tests for the bucket's retries, timeouts and metrics when the object store fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,32 +8,34 @@ use object_store::memory::InMemory;
 use prometheus::Registry;
 use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath, PutOutcome};
 use varve_model::ErrorKind;
+use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_testkit::FaultyStore;
 
-struct Rig {
+struct Fixture {
     store: FaultyStore,
     bucket: Bucket,
     registry: Registry,
 }
 
-fn rig(max_retries: u32, timeout_seconds: u64) -> Rig {
+fn rig(max_retries: u32, timeout_seconds: u64) -> Fixture {
     let store = FaultyStore::new(Arc::new(InMemory::new()));
     let registry = Registry::new();
     let config = BucketConfig {
         max_retries,
-        timeout_seconds,
-        retry_pause_ms: 1,
-        retry_max_pause_ms: 2,
-        part_bytes: 5 << 20,
+        timeout: HumanDuration::from_secs(timeout_seconds),
+        min_backoff: HumanDuration::from_millis(1),
+        max_backoff: HumanDuration::from_millis(2),
+        part_size: ByteSize(5 << 20),
         ..BucketConfig::default()
     };
     let metrics = Metrics::new(&registry);
     let bucket = Bucket::from_store(Arc::new(store.clone()), &config, metrics);
-    Rig { store, bucket, registry }
+    Fixture { store, bucket, registry }
 }
 
-impl Rig {
-    /// The value of a counter whose labels hold all of `labels`.
+impl Fixture {
+    /// Returns the sum of the counters or histogram counts named `name` that have all of `labels`
+    /// as label values.
     fn count(&self, name: &str, labels: &[&str]) -> u64 {
         let families = self.registry.gather();
         let of_name = families.iter().filter(|f| f.name() == name);
@@ -47,11 +49,11 @@ impl Rig {
 }
 
 fn path(name: &str) -> ObjectPath {
-    ObjectPath::from_parts(["folder", name])
+    ObjectPath::from_parts(["dir", name])
 }
 
 #[tokio::test]
-async fn passing_failures_are_tried_again_and_counted() {
+async fn transient_failures_are_retried_and_counted() {
     let rig = rig(3, 30);
     rig.store.fail_every(2);
     for n in 0..10 {
@@ -61,7 +63,7 @@ async fn passing_failures_are_tried_again_and_counted() {
     }
     let count = |name: &str, labels: &[&str]| rig.count(name, labels);
     assert_eq!(count("varve_bucket_operations_total", &["put"]), 10);
-    assert_eq!(count("varve_bucket_operation_seconds", &["put"]), 10);
+    assert_eq!(count("varve_bucket_operation_duration_seconds", &["put"]), 10);
     assert_eq!(count("varve_bucket_bytes_total", &["put"]), 1000);
     assert_eq!(count("varve_bucket_bytes_total", &["get_range"]), 200);
     assert_eq!(count("varve_bucket_operation_errors_total", &[]), 0);
@@ -74,7 +76,7 @@ async fn passing_failures_are_tried_again_and_counted() {
     assert_eq!(count("varve_bucket_operation_errors_total", &["get", "unavailable"]), 1);
     rig.store.outage(false);
     rig.store.fail_every(0);
-    // What is certain is not tried again.
+    // Permanent errors are not retried.
     rig.store.take_log();
     assert!(rig.bucket.get(&path("none"), 100).await.unwrap_err().is_not_found());
     assert_eq!(rig.store.take_log().len(), 1);
@@ -82,7 +84,7 @@ async fn passing_failures_are_tried_again_and_counted() {
 }
 
 #[tokio::test]
-async fn no_answer_in_time_is_a_timeout() {
+async fn slow_response_returns_timeout() {
     let rig = rig(1, 1);
     rig.store.delay(Duration::from_secs(60));
     let error = rig.bucket.head(&path("x")).await.unwrap_err();
@@ -91,14 +93,14 @@ async fn no_answer_in_time_is_a_timeout() {
 }
 
 #[tokio::test]
-async fn a_creation_whose_answer_got_lost_is_recognized() {
+async fn put_if_absent_recognizes_own_write_after_lost_response() {
     let rig = rig(3, 30);
-    // The first put happens and fails; its repetition finds an object.
+    // The first put takes effect but reports an error, so the retry finds an existing object.
     rig.store.lose_every(2);
     rig.bucket.put(&path("even"), Bytes::new()).await.unwrap();
     let outcome = rig.bucket.put_if_absent(&path("mine"), "mine".into()).await.unwrap();
     assert_eq!(outcome, PutOutcome::Created);
-    // The same when somebody else's object is there.
+    // If the existing object belongs to another writer, the retry reports `Exists`.
     for content in ["longer than mine", "mime", ""] {
         rig.store.lose_every(0);
         let p = path(&format!("theirs-{content}"));
@@ -117,7 +119,7 @@ async fn a_creation_whose_answer_got_lost_is_recognized() {
         assert_eq!(outcome, PutOutcome::Exists, "{content:?}");
         heal.await.unwrap();
     }
-    // Without any answer the outcome is unknown, and the error says so.
+    // If no attempt gets a response, the outcome is unknown and the error is `Unavailable`.
     rig.store.lose_every(1);
     rig.store.outage(true);
     let error = rig.bucket.put_if_absent(&path("unknown"), "mine".into()).await.unwrap_err();
@@ -125,11 +127,11 @@ async fn a_creation_whose_answer_got_lost_is_recognized() {
 }
 
 #[tokio::test]
-async fn deletes_and_uploads_are_repeated_whole() {
+async fn deletes_and_uploads_are_retried() {
     let rig = rig(5, 30);
     rig.bucket.put(&path("x"), "x".into()).await.unwrap();
     rig.store.lose_every(2);
-    // It happens, fails, and finds nothing the second time.
+    // The delete takes effect but reports an error, so the retry finds no object.
     rig.bucket.delete(&path("x")).await.unwrap();
     assert!(rig.bucket.head(&path("x")).await.unwrap_err().is_not_found());
     rig.store.lose_every(0);

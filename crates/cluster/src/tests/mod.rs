@@ -1,8 +1,8 @@
-//! Clusters of many processes in one: over a network, a bucket and disks that
-//! fail as the tests want, and over TCP.
+//! Multi-node cluster tests in one process, over TCP and over a simulated network, bucket and disks
+//! with fault injection.
 
 mod nodes;
-mod rules;
+mod reconcile;
 mod scale;
 mod simulation;
 mod table;

@@ -1,5 +1,5 @@
-//! What becomes of single nodes: restarted without a bucket, copied, drained,
-//! given up, moved to another address, replaced.
+//! Node lifecycle tests: restart without a bucket, copied data directories, drain, forget, address
+//! changes and replacement.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use tokio::time::{Instant, sleep, timeout};
 use varve_disk::{Disk, SimDisk, read_file};
 use varve_model::ErrorKind;
 
-use super::world::{ALL, Seat, World, simulate};
+use super::world::{ALL, Machine, World, simulate};
 use crate::{Address, ClusterError, Table, Topology};
 
-/// How many partitions an ingester hosts.
+/// Returns the number of partitions that an ingester hosts.
 fn hosted(topology: &Topology, ingester: &Address) -> usize {
     let groups = (0..topology.partitions()).filter_map(|partition| topology.group(partition));
     groups.filter(|group| group.member_at(ingester).is_some()).count()
 }
 
-async fn three(world: &mut World) {
+async fn start_three_nodes(world: &mut World) {
     for number in 0..3 {
         world.add(ALL);
         world.start(number).await;
@@ -27,23 +27,23 @@ async fn three(world: &mut World) {
     world.settle(60).await;
 }
 
-/// Why the process there has ended by itself.
-async fn end(world: &mut World, number: usize, within: u64) -> ClusterError {
-    let process = world.seats[number].process.take().unwrap();
+/// Waits for a process to stop on its own, and returns the reason.
+async fn wait_for_exit(world: &mut World, number: usize, within: u64) -> ClusterError {
+    let process = world.machines[number].process.take().unwrap();
     let ended = timeout(Duration::from_secs(within), process.ended).await;
-    let error = ended.expect("ends in time").unwrap().unwrap_err();
+    let error = ended.expect("the process stops before the timeout").unwrap().unwrap_err();
     assert_eq!(process.cluster.joined().await.err(), Some(error.clone()));
     error
 }
 
 #[test]
-fn a_node_starts_from_its_folder_when_nobody_answers() {
+fn node_restarts_without_peers_or_bucket() {
     simulate(1, |mut world| async move {
-        three(&mut world).await;
+        start_three_nodes(&mut world).await;
         for number in 0..3 {
             world.kill(number).await;
         }
-        world.store.away.store(true, Ordering::Relaxed);
+        world.store.unavailable.store(true, Ordering::Relaxed);
         let cluster = world.start(1).await;
         let joined = timeout(Duration::from_secs(5), cluster.joined()).await.unwrap().unwrap();
         let topology = joined.borrow().clone();
@@ -51,25 +51,25 @@ fn a_node_starts_from_its_folder_when_nobody_answers() {
         assert_eq!(topology.ingesters().len(), 3);
         sleep(Duration::from_secs(10)).await;
         let status = cluster.status().await;
-        assert_eq!(status.nodes.iter().filter(|node| node.answers).count(), 1, "{status:?}");
-        let hurts = status.problems.iter().filter(|problem| problem.hurts.contains("writes"));
-        assert_eq!(hurts.count(), 2, "{status:?}");
+        assert_eq!(status.nodes.iter().filter(|node| node.up).count(), 1, "{status:?}");
+        let impact = status.problems.iter().filter(|problem| problem.impact.contains("writes"));
+        assert_eq!(impact.count(), 2, "{status:?}");
     });
 }
 
 #[test]
-fn a_process_without_a_folder_waits_for_the_nodes_and_names_them() {
+fn new_process_waits_for_admission_and_reports_the_unreachable_node() {
     simulate(2, |mut world| async move {
-        three(&mut world).await;
+        start_three_nodes(&mut world).await;
         for number in 0..3 {
             world.kill(number).await;
         }
         let new = world.add(ALL);
         let cluster = world.start(new).await;
         let joined = timeout(Duration::from_secs(600), cluster.joined()).await;
-        assert!(joined.is_err(), "nobody has let it in");
-        let waits = cluster.waits_for().unwrap();
-        assert!(waits.contains("at seat-") && waits.contains("refused"), "{waits}");
+        assert!(joined.is_err(), "no node is running that could admit the process");
+        let waits = cluster.not_joined_reason().unwrap();
+        assert!(waits.contains("at machine-") && waits.contains("refused"), "{waits}");
         world.start(0).await;
         world.start(2).await;
         timeout(Duration::from_secs(20), cluster.joined()).await.unwrap().unwrap();
@@ -78,37 +78,44 @@ fn a_process_without_a_folder_waits_for_the_nodes_and_names_them() {
 }
 
 #[test]
-fn the_later_one_of_two_copies_is_refused() {
+fn second_process_with_a_copied_data_dir_is_rejected() {
     simulate(3, |mut world| async move {
-        three(&mut world).await;
-        // While the first one works: at once.
+        start_three_nodes(&mut world).await;
+        // While the original is running, the copy is rejected immediately.
         let copy = world.add(ALL);
-        world.seats[copy].disk = world.seats[1].disk.clone();
+        world.machines[copy].disk = world.machines[1].disk.clone();
         world.start(copy).await;
-        let error = end(&mut world, copy, 3).await;
-        assert!(error.to_string().contains("seat-1:9095, works as the same node"), "{error}");
-        // While it does not: when it is back.
+        let error = wait_for_exit(&mut world, copy, 3).await;
+        assert!(
+            error.to_string().contains("machine-1:9095 is running as the same node"),
+            "{error}"
+        );
+        // If the copy starts while the original is down, the original is rejected when it returns.
         world.kill(1).await;
         sleep(Duration::from_secs(10)).await;
         world.start(copy).await;
         sleep(Duration::from_secs(10)).await;
         world.start(1).await;
-        let error = end(&mut world, 1, 10).await;
-        assert!(error.to_string().contains("seat-3:9095, works as the same node"), "{error}");
+        let error = wait_for_exit(&mut world, 1, 10).await;
+        assert!(
+            error.to_string().contains("machine-3:9095 is running as the same node"),
+            "{error}"
+        );
         world.settle(60).await;
         assert_eq!(world.newest().nodes.len(), 3);
     });
 }
 
-/// What a node's data folder has of the cluster.
+/// Returns the cluster files in a node's data directory.
 fn files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
     let names = ["cluster.json", "checkpoints.json"].map(|name| Path::new("/data").join(name));
     names.map(|path| (path.clone(), read_file(disk, &path, 1 << 20).unwrap())).into()
 }
 
 #[test]
-fn replicas_of_a_folder_from_a_backup_are_given_up() {
-    // Whether the others die, too, and whether they start before it.
+fn replicas_restored_from_a_backup_are_replaced() {
+    // `others_die` sets whether the other nodes also crash. `is_last` sets whether the victim
+    // restarts after them.
     for (nodes, victim, others_die, is_last) in [
         (3, 0, false, true),
         (3, 1, false, true),
@@ -123,9 +130,10 @@ fn replicas_of_a_folder_from_a_backup_are_given_up() {
                 world.start(number).await;
             }
             world.settle(60).await;
-            // Between two checkpoints: a write that has begun goes on after a kill here.
+            // Take the backup between two checkpoint writes, because in this simulation a write in
+            // progress survives a kill.
             sleep(Duration::from_secs(62)).await;
-            let backup = files(&world.seats[victim].disk);
+            let backup = files(&world.machines[victim].disk);
             let backed_up = world.newest();
             sleep(Duration::from_secs(300)).await;
             for number in 0..nodes {
@@ -134,7 +142,7 @@ fn replicas_of_a_folder_from_a_backup_are_given_up() {
                 }
             }
             for (path, bytes) in backup {
-                varve_disk::write_file_atomic(&world.seats[victim].disk, &path, &bytes).unwrap();
+                varve_disk::write_file_atomic(&world.machines[victim].disk, &path, &bytes).unwrap();
             }
             if !is_last {
                 world.start(victim).await;
@@ -148,11 +156,11 @@ fn replicas_of_a_folder_from_a_backup_are_given_up() {
             if is_last {
                 world.start(victim).await;
             }
-            let back = world.seats[victim].process.as_ref().unwrap().cluster.clone();
-            assert!(!back.0.pool.is_confirmed(), "nobody has said so yet");
+            let back = world.machines[victim].process.as_ref().unwrap().cluster.clone();
+            assert!(!back.0.pool.is_confirmed(), "no other node has confirmed the checkpoint yet");
             let topology = timeout(Duration::from_secs(30), back.joined()).await.unwrap().unwrap();
             let number = back.node().unwrap();
-            // None of those that it knows from before takes part when its roles start.
+            // None of the restored replicas is still in its group when the node's roles start.
             let shared = backed_up.groups().map(|(_, group)| group).filter(|g| g.len() > 1);
             let own: Vec<_> = shared.flatten().filter(|replica| replica.node == number).collect();
             assert_eq!(own.len(), if nodes == 3 { 32 } else { 0 });
@@ -164,12 +172,15 @@ fn replicas_of_a_folder_from_a_backup_are_given_up() {
             world.settle(120).await;
             let newest = world.newest();
             let mut left = newest.groups().flat_map(|(_, group)| group);
-            assert!(!left.any(|replica| own.contains(&replica)), "it still takes part");
+            assert!(
+                !left.any(|replica| own.contains(&replica)),
+                "a restored replica is still in its group"
+            );
             assert_eq!(newest.hosted()[&number].len(), if nodes == 3 { 32 } else { 16 });
-            // Where it had the only replica, answers say that something may be missing.
+            // If the node had the only replica, the table records a possible loss.
             let losses: Vec<u64> = newest.losses.iter().map(|loss| loss.node).collect();
             assert_eq!(losses, if nodes == 3 { vec![] } else { vec![number] });
-            // The next start is one like all others.
+            // A second restart moves no partitions.
             world.kill(victim).await;
             world.start(victim).await.joined().await.unwrap();
             world.settle(60).await;
@@ -179,23 +190,23 @@ fn replicas_of_a_folder_from_a_backup_are_given_up() {
 }
 
 #[test]
-fn a_drained_node_leaves_when_it_holds_nothing() {
+fn drained_node_leaves_once_it_holds_no_data() {
     simulate(4, |mut world| async move {
-        three(&mut world).await;
-        let drained = world.seats[0].process.as_ref().unwrap().cluster.clone();
-        let other = world.seats[2].process.as_ref().unwrap().cluster.clone();
+        start_three_nodes(&mut world).await;
+        let drained = world.machines[0].process.as_ref().unwrap().cluster.clone();
+        let other = world.machines[2].process.as_ref().unwrap().cluster.clone();
         assert_eq!(other.drain(7, false).await.unwrap_err().kind, ErrorKind::NotFound);
         let number = drained.node().unwrap();
-        let asked = [&drained, &other].map(|cluster| async { cluster.status().await.node });
-        let [first, last] = asked;
+        let node_ids = [&drained, &other].map(|cluster| async { cluster.status().await.node });
+        let [first, last] = node_ids;
         assert_eq!((first.await, last.await), (number, other.node().unwrap()));
         other.drain(number, false).await.unwrap();
-        assert_eq!(end(&mut world, 0, 120).await, ClusterError::Left(number));
+        assert_eq!(wait_for_exit(&mut world, 0, 120).await, ClusterError::Left(number));
         world.settle(60).await;
         let newest = world.newest();
         assert!(newest.node(number).is_none());
         assert_eq!(newest.hosted().values().map(Vec::len).collect::<Vec<_>>(), [16, 16]);
-        // Its folder is that of a new node.
+        // The drained data directory joins as a new node.
         let again = world.start(0).await;
         world.settle(60).await;
         assert_eq!(again.node(), Some(4));
@@ -203,67 +214,72 @@ fn a_drained_node_leaves_when_it_holds_nothing() {
 }
 
 #[test]
-fn a_node_is_given_up_only_by_people_and_only_when_it_is_silent() {
+fn node_is_forgotten_only_on_request_and_only_when_down() {
     simulate(5, |mut world| async move {
-        three(&mut world).await;
+        start_three_nodes(&mut world).await;
         let [first, last] =
-            [0, 2].map(|n| world.seats[n].process.as_ref().unwrap().cluster.clone());
+            [0, 2].map(|n| world.machines[n].process.as_ref().unwrap().cluster.clone());
         let number = last.node().unwrap();
         assert_eq!(first.forget(number).await.unwrap_err().kind, ErrorKind::Execution);
         world.kill(2).await;
         sleep(Duration::from_secs(900)).await;
-        assert_eq!(world.newest().hosted()[&number].len(), 32, "nobody else could have them");
+        assert_eq!(
+            world.newest().hosted()[&number].len(),
+            32,
+            "no other node can take over the partitions"
+        );
         first.forget(number).await.unwrap();
         assert!(!world.newest().hosted().contains_key(&number));
         world.settle(60).await;
-        // It comes back with what nobody reads any more.
+        // The forgotten node is rejected when it returns.
         world.start(2).await;
-        let error = end(&mut world, 2, 10).await;
-        assert!(error.to_string().contains("was given up"), "{error}");
+        let error = wait_for_exit(&mut world, 2, 10).await;
+        assert!(error.to_string().contains("was removed from the cluster"), "{error}");
     });
 }
 
 #[test]
-fn nodes_find_each_other_when_all_addresses_have_changed() {
-    // New ones, one that another had, and each that of the next.
-    for places in [[5, 6, 7], [1, 6, 7], [6, 0, 7], [1, 2, 0], [2, 0, 1]] {
+fn nodes_find_each_other_after_all_addresses_change() {
+    // The cases are: all addresses are new, one node takes over another node's address, and the
+    // nodes swap addresses.
+    for addresses in [[5, 6, 7], [1, 6, 7], [6, 0, 7], [1, 2, 0], [2, 0, 1]] {
         simulate(6, |mut world| async move {
-            three(&mut world).await;
+            start_three_nodes(&mut world).await;
             let before = world.newest();
             for number in 0..3 {
                 world.kill(number).await;
             }
-            for (seat, place) in world.seats.iter_mut().zip(places) {
-                seat.address = Address::Remote(format!("seat-{place}:9095"));
+            for (machine, index) in world.machines.iter_mut().zip(addresses) {
+                machine.address = Address::Remote(format!("machine-{index}:9095"));
             }
             for number in 0..3 {
                 world.start(number).await;
             }
             world.settle(60).await;
-            let tells = |table: &Table, seat: &Seat| {
-                let node = seat.process.as_ref().unwrap().cluster.node().unwrap();
-                table.node(node).unwrap().info.address == seat.address
+            let has_address = |table: &Table, machine: &Machine| {
+                let node = machine.process.as_ref().unwrap().cluster.node().unwrap();
+                table.node(node).unwrap().info.address == machine.address
             };
-            let begun = Instant::now();
-            while !world.seats.iter().all(|seat| tells(&world.newest(), seat)) {
-                assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", world.newest());
+            let started = Instant::now();
+            while !world.machines.iter().all(|machine| has_address(&world.newest(), machine)) {
+                assert!(started.elapsed() < Duration::from_secs(30), "{:?}", world.newest());
                 sleep(Duration::from_secs(1)).await;
             }
-            assert_eq!(world.newest().partitions, before.partitions, "nothing has moved");
+            assert_eq!(world.newest().partitions, before.partitions, "no partition has moved");
         });
     }
 }
 
 #[test]
-fn the_only_node_is_replaced_when_its_signs_end() {
+fn sole_node_is_replaced_after_its_lease_expires() {
     for stopped_empty in [false, true] {
         simulate(7, |mut world| async move {
             world.add(ALL);
             let first = world.start(0).await;
             timeout(Duration::from_secs(1), first.joined()).await.unwrap().unwrap();
-            // As long as it leaves signs nobody takes its place, reached or not.
+            // While the node renews its lease, it is not replaced, even if it is unreachable.
             let next = world.add(ALL);
-            world.net.apart.lock().insert(world.seats[0].address.clone());
+            world.net.isolated.lock().insert(world.machines[0].address.clone());
             let second = world.start(next).await;
             sleep(Duration::from_secs(1000)).await;
             assert_eq!(second.node(), None);
@@ -271,28 +287,28 @@ fn the_only_node_is_replaced_when_its_signs_end() {
             if stopped_empty {
                 first.stopped_empty().await;
             }
-            let begun = tokio::time::Instant::now();
+            let started = tokio::time::Instant::now();
             let topology = second.joined().await.unwrap();
-            let waited = begun.elapsed().as_secs();
+            let waited = started.elapsed().as_secs();
             let expected = if stopped_empty { 0..15 } else { 115..200 };
             assert!(expected.contains(&waited), "{waited} s, {stopped_empty}");
             sleep(Duration::from_secs(3)).await;
             assert_eq!(hosted(&topology.borrow(), second.address()), 32);
-            // Whoever comes back with the old folder is told.
+            // A process that returns with the old data directory is rejected.
             world.start(0).await;
-            let error = end(&mut world, 0, 10).await;
-            assert!(error.to_string().contains("was given up"), "{error}");
+            let error = wait_for_exit(&mut world, 0, 10).await;
+            assert!(error.to_string().contains("was removed from the cluster"), "{error}");
         });
     }
 }
 
 #[test]
-fn a_bucket_and_a_folder_of_two_clusters_are_refused() {
+fn data_dir_and_bucket_of_different_clusters_are_rejected() {
     simulate(8, |mut world| async move {
         world.add(ALL);
         world.start(0).await.joined().await.unwrap();
         world.kill(0).await;
-        // An empty bucket gets the table that the node knows.
+        // The node writes its saved table to a bucket that has none.
         world.store = Default::default();
         world.start(0).await.joined().await.unwrap();
         assert_eq!(world.store.versions().len(), 1);
@@ -302,20 +318,20 @@ fn a_bucket_and_a_folder_of_two_clusters_are_refused() {
         let other = world.add(ALL);
         world.start(other).await.joined().await.unwrap();
         world.start(0).await;
-        let error = end(&mut world, 0, 10).await;
-        assert!(error.to_string().contains("the data folder belongs to cluster"), "{error}");
+        let error = wait_for_exit(&mut world, 0, 10).await;
+        assert!(error.to_string().contains("the data directory belongs to cluster"), "{error}");
     });
 }
 
 #[test]
-fn a_process_with_a_copy_of_the_bucket_is_refused() {
+fn process_with_a_copy_of_the_bucket_is_rejected() {
     simulate(12, |mut world| async move {
-        three(&mut world).await;
+        start_three_nodes(&mut world).await;
         let before = world.newest();
         world.store = Arc::new(world.store.copy());
         let other = world.add(ALL);
         world.start(other).await;
-        let error = end(&mut world, other, 60).await;
+        let error = wait_for_exit(&mut world, other, 60).await;
         assert!(error.to_string().contains("delete __varve/cluster"), "{error}");
         let known = world.running().next().and_then(|cluster| cluster.0.table());
         assert_eq!(known.map(|table| table.version), Some(before.version));
@@ -323,20 +339,20 @@ fn a_process_with_a_copy_of_the_bucket_is_refused() {
 }
 
 #[test]
-fn an_empty_bucket_in_place_of_the_cluster_s_is_refused() {
+fn existing_node_rejects_an_empty_bucket() {
     simulate(13, |mut world| async move {
-        three(&mut world).await;
+        start_three_nodes(&mut world).await;
         world.kill(0).await;
-        // Without the table alone it goes on.
+        // If only the table is missing from the bucket, the node continues.
         let bucket = std::mem::take(&mut world.store);
         world.start(0).await;
         sleep(Duration::from_secs(60)).await;
-        assert!(world.store.newest_bytes().is_some(), "has the table that the node knows");
+        assert!(world.store.newest_bytes().is_some(), "the node restores its table to the bucket");
         world.kill(0).await;
         world.store = Arc::default();
         world.store.blank.store(true, Ordering::Relaxed);
         world.start(0).await;
-        let error = end(&mut world, 0, 60).await;
+        let error = wait_for_exit(&mut world, 0, 60).await;
         assert!(error.to_string().contains("the bucket is empty"), "{error}");
         assert!(world.store.newest_bytes().is_none());
         world.store = bucket;
@@ -346,13 +362,13 @@ fn an_empty_bucket_in_place_of_the_cluster_s_is_refused() {
 }
 
 #[test]
-fn the_first_ingester_gets_all_partitions_of_a_cluster_without_one() {
+fn first_ingester_to_join_gets_all_partitions() {
     simulate(9, |mut world| async move {
         let (querier, compactor) = (world.add(&["querier"]), world.add(&["compactor"]));
         let querier = world.start(querier).await;
         world.start(compactor).await;
         world.settle(20).await;
-        assert!(querier.status().await.problems[0].what.contains("have no ingester"));
+        assert!(querier.status().await.problems[0].summary.contains("have no ingester"));
         let ingester = world.add(ALL);
         let ingester = world.start(ingester).await;
         world.settle(20).await;
@@ -364,19 +380,19 @@ fn the_first_ingester_gets_all_partitions_of_a_cluster_without_one() {
 }
 
 #[test]
-fn a_damaged_file_is_named() {
+fn error_for_unreadable_cluster_file_includes_its_path() {
     simulate(10, |mut world| async move {
         world.add(ALL);
         let path = std::path::Path::new("/data/cluster.json");
-        let disk = world.seats[0].disk.clone();
+        let disk = world.machines[0].disk.clone();
         varve_disk::write_file_atomic(&disk, path, b"{\"folder\":\"x\",\"table\":{\"format\":9}}")
             .unwrap();
         let dir = std::path::PathBuf::from("/data");
         let opened =
-            crate::folder::Folder::open(std::sync::Arc::new(disk.clone()), dir, "y".into());
+            crate::data_dir::DataDir::open(std::sync::Arc::new(disk.clone()), dir, "y".into());
         let error = opened.await.err().unwrap();
         assert!(
-            error.starts_with("/data/cluster.json") && error.contains("newer build"),
+            error.starts_with("failed to load /data/cluster.json") && error.contains("newer build"),
             "{error}"
         );
         disk.remove(path).unwrap();

@@ -1,20 +1,20 @@
-//! Tables as bytes, whole and damaged, and the topology that they say.
+//! Tests for table encoding, validation and deltas, and for the derived topology.
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::delta::Deltas;
 use crate::table::{FIRST_REPLICA, FORMAT, NodeInfo};
-use crate::{Address, Standing, Table, TableError, Topology};
+use crate::{Address, ReplicaState, Table, TableError, Topology};
 
 fn info(name: &str, roles: &[&str]) -> NodeInfo {
     let address = Address::Remote(format!("{name}:1"));
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-    NodeInfo { folder: name.to_owned(), address, zone: "z".to_owned(), roles, format: FORMAT }
+    NodeInfo { data_dir_id: name.to_owned(), address, zone: "z".to_owned(), roles, format: FORMAT }
 }
 
 fn table() -> Table {
-    let mut table = Table::found("c".to_owned(), info("a", &["ingester"]), (3, 1), 7);
+    let mut table = Table::bootstrap("c".to_owned(), info("a", &["ingester"]), (3, 1), 7);
     table.admit(info("b", &["ingester", "store-gateway"]), 8);
     table.admit(info("q", &["querier", "of-a-newer-build"]), 9);
     table.host(1, &[2, 1]);
@@ -22,7 +22,7 @@ fn table() -> Table {
 }
 
 #[test]
-fn a_topology_is_what_the_table_says() {
+fn topology_reflects_the_table() {
     let table = table();
     let [a, b] = ["a:1", "b:1"].map(|name| Address::Remote(name.to_owned()));
     let topology = Topology::of(&table, None);
@@ -33,29 +33,28 @@ fn a_topology_is_what_the_table_says() {
     };
     assert_eq!([0, 1, 3].map(members), [Some(vec![&a]), Some(vec![&b, &a]), None]);
     let first = FIRST_REPLICA;
-    let standings = [0, first, first + 1, first + 3, first + 4, first + 5];
-    use Standing::{Current, Former, Unknown};
+    let states = [0, first, first + 1, first + 3, first + 4, first + 5];
+    use ReplicaState::{Current, Former, Unknown};
     assert_eq!(
-        standings.map(|replica| topology.standing(replica)),
+        states.map(|replica| topology.replica_state(replica)),
         [Unknown, Current, Former, Current, Current, Unknown]
     );
     assert_eq!(topology.ingesters().iter().collect::<Vec<_>>(), [&a, &b]);
     assert_eq!(topology.store_gateways(), std::slice::from_ref(&b));
 
-    // A process that has moved hosts what it has hosted.
+    // A process with a new address keeps its replicas.
     let new = Address::Remote("new:1".to_owned());
     let topology = Topology::of(&table, Some((1, &new)));
     assert_eq!(topology.group(1).unwrap().member_at(&new), Some(first + 4));
-    // Nobody needs what has shipped.
+    // Replicas of dropped former groups are no longer needed.
     let topology = topology.without_former();
-    assert_eq!(topology.standing(first + 1), Standing::Gone);
+    assert_eq!(topology.replica_state(first + 1), ReplicaState::Gone);
     assert!(!topology.ingesters().contains(&a));
 }
 
-/// What is in buckets stays readable, and what is written is what the page
-/// docs/formats/cluster.md draws.
+/// Existing tables stay readable, and the written JSON matches docs/formats/cluster.md.
 #[test]
-fn the_first_format_stays_what_it_is() {
+fn format_1_matches_golden_file() {
     let golden = include_str!("../../testdata/table-v1.json").trim_end();
     let table = Table::decode(golden.as_bytes()).unwrap();
     assert_eq!(String::from_utf8_lossy(&table.encode()), golden);
@@ -64,7 +63,7 @@ fn the_first_format_stays_what_it_is() {
 }
 
 #[test]
-fn newer_formats_are_refused_by_name() {
+fn newer_format_is_rejected_with_its_version() {
     let mut newer = table();
     newer.format = FORMAT + 1;
     assert_eq!(Table::decode(&newer.encode()), Err(TableError::TooNew(FORMAT + 1)));
@@ -73,12 +72,12 @@ fn newer_formats_are_refused_by_name() {
 }
 
 #[test]
-fn tables_that_contradict_themselves_are_refused() {
+fn inconsistent_tables_are_rejected() {
     let check = |change: fn(&mut Table)| {
         let mut table = table();
         change(&mut table);
         let decoded = Table::decode(&table.encode());
-        assert!(matches!(decoded, Err(TableError::Damaged(_))), "{decoded:?}");
+        assert!(matches!(decoded, Err(TableError::Corrupt(_))), "{decoded:?}");
     };
     let whole = table();
     assert_eq!(Table::decode(&whole.encode()), Ok(whole));
@@ -89,34 +88,35 @@ fn tables_that_contradict_themselves_are_refused() {
     check(|table| table.next_replica = 1 << 33);
     check(|table| table.nodes.swap(0, 1));
     check(|table| table.nodes[1].info.address = table.nodes[0].info.address.clone());
-    check(|table| table.nodes[1].info.folder = table.nodes[0].info.folder.clone());
+    check(|table| table.nodes[1].info.data_dir_id = table.nodes[0].info.data_dir_id.clone());
     check(|table| table.partitions[0].replicas[0].node = 9);
     check(|table| table.partitions[0] = table.partitions[1].clone());
 }
 
 #[test]
-fn deltas_lead_to_the_same_table_unless_they_are_larger() {
-    let first = Table::found("c".to_owned(), info("a", &["ingester"]), (16, 1), 7);
+fn deltas_rebuild_the_table_unless_they_exceed_its_size() {
+    let first = Table::bootstrap("c".to_owned(), info("a", &["ingester"]), (16, 1), 7);
     let (mut versions, mut deltas) = (vec![first], Deltas::default());
     let mut change = |change: fn(&mut Table)| {
         let old = &versions[versions.len() - 1];
         let mut new = Table { version: old.version + 1, ..old.clone() };
         change(&mut new);
         deltas.push(old, &new);
-        let made = |old: &Table| old.with(&deltas.since(old.version)).unwrap();
+        let made = |old: &Table| old.with_deltas(&deltas.since(old.version)).unwrap();
         let reach = versions.iter().filter(|old| made(old) == new).count();
-        assert!(new.with(&deltas.since(old.version)).is_err() || reach == 0);
+        assert!(new.with_deltas(&deltas.since(old.version)).is_err() || reach == 0);
         versions.push(new);
         reach
     };
     assert_eq!(change(|table| assert_eq!(table.admit(info("b", &["ingester"]), 8), 2)), 1);
     assert_eq!(change(|table| table.host(3, &[2, 1])), 2);
     assert_eq!(change(|table| table.nodes[0].leaving = true), 3);
-    assert_eq!(change(|table| table.give_up(2, None, 9)), 4);
+    assert_eq!(change(|table| table.forget_node(2, None, 9)), 4);
     assert_eq!(change(|table| (0..16).for_each(|partition| table.host(partition, &[1]))), 1);
 }
 
-/// Bytes of which some are changed, most often to what may stand in JSON, and that may be cut.
+/// Generates corrupted copies of `whole`: some bytes are replaced, often with JSON characters, and
+/// the end may be truncated.
 fn damaged(whole: &[u8]) -> impl Strategy<Value = Vec<u8>> + use<> {
     let changes = prop::collection::vec((0..whole.len(), any::<u8>()), 0..4);
     (Just(whole.to_vec()), changes, prop::option::of(0..whole.len())).prop_map(
@@ -131,7 +131,7 @@ fn damaged(whole: &[u8]) -> impl Strategy<Value = Vec<u8>> + use<> {
     )
 }
 
-/// One that moves a partition of [`table`].
+/// Returns a delta that moves one partition of [`table`].
 fn delta() -> Bytes {
     let (mut new, mut deltas) = (Table { version: 2, ..table() }, Deltas::default());
     new.host(2, &[2]);
@@ -141,20 +141,20 @@ fn delta() -> Bytes {
 
 proptest! {
     #[test]
-    fn damaged_deltas_are_refused_or_make_a_whole_table(bytes in damaged(&delta())) {
-        if let Ok(table) = table().with(&[bytes.into()]) {
+    fn corrupt_delta_is_rejected_or_yields_a_valid_table(bytes in damaged(&delta())) {
+        if let Ok(table) = table().with_deltas(&[bytes.into()]) {
             prop_assert_eq!(Topology::of(&table, None).version(), table.version);
         }
     }
 
-    /// Whatever was done to its bytes, a table is refused or one that can be used.
+    /// A corrupted table is either rejected or safe to use.
     #[test]
-    fn damaged_tables_are_refused_or_whole(bytes in damaged(&table().encode())) {
+    fn mutated_table_is_rejected_or_safe_to_use(bytes in damaged(&table().encode())) {
         if let Ok(mut table) = Table::decode(&bytes) {
             let again = Table::decode(&table.encode());
             prop_assert_eq!(again, Ok(table.clone()));
             prop_assert_eq!(Topology::of(&table, None).version(), table.version);
-            table.give_up(1, None, 0);
+            table.forget_node(1, None, 0);
             table.admit(info("new", &["ingester"]), 0);
         }
     }

@@ -1,4 +1,4 @@
-//! Three processes over TCP.
+//! Tests a three-node cluster over real TCP connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use varve_wire::v1::cluster_server::ClusterServer;
 use super::world::{ALL, MemoryStore};
 use crate::grpc::Service;
 use crate::{
-    Address, Cluster, ClusterConfig, Deps, Held, LateRoutes, LocalNetwork, NodeConfig, Pool,
-    RpcConfig, serve_local, serve_tcp,
+    Address, Cluster, ClusterConfig, Deps, LateRoutes, LocalNetwork, NodeConfig, Pool,
+    ReplicaReport, RpcConfig, serve_local, serve_tcp,
 };
 
 struct Process {
@@ -48,7 +48,7 @@ async fn start(store: &Arc<MemoryStore>, shutdown: &Shutdown) -> Process {
         cluster: ClusterConfig { partitions: 9, ..ClusterConfig::default() },
     };
     let cluster = Cluster::open(config, deps).await.unwrap();
-    cluster.set_held(Held::default);
+    cluster.set_replica_report_fn(ReplicaReport::default);
     let (routes, connections) = (cluster.routes(), Connections::new("test", 100));
     tokio::spawn(serve_tcp(
         listener,
@@ -63,7 +63,7 @@ async fn start(store: &Arc<MemoryStore>, shutdown: &Shutdown) -> Process {
 }
 
 #[tokio::test]
-async fn three_processes_with_one_bucket_are_a_cluster() {
+async fn three_processes_with_one_bucket_form_a_cluster() {
     let (store, shutdown) = (Arc::new(MemoryStore::default()), Shutdown::new());
     let mut processes = Vec::new();
     for _ in 0..3 {
@@ -71,32 +71,36 @@ async fn three_processes_with_one_bucket_are_a_cluster() {
     }
     for process in &processes {
         let joined = timeout(Duration::from_secs(30), process.cluster.joined()).await;
-        let mut topology = joined.expect("joins in time").unwrap();
+        let mut topology = joined.expect("the node joins before the timeout").unwrap();
         let even = topology.wait_for(|topology| {
             topology.ingesters().len() == 3
                 && topology.groups().count() == 9
                 && topology.groups().all(|group| group.members.len() == 3)
         });
-        timeout(Duration::from_secs(30), even).await.expect("spreads in time").unwrap();
+        timeout(Duration::from_secs(30), even)
+            .await
+            .expect("partitions are placed before the timeout")
+            .unwrap();
     }
     let status = processes[2].cluster.status().await;
     assert!(status.problems.is_empty(), "{status:?}");
-    assert_eq!(status.nodes.iter().filter(|node| node.answers).count(), 3);
+    assert_eq!(status.nodes.iter().filter(|node| node.up).count(), 3);
 
-    // Without the secret nobody gets an answer, not even about the cluster.
+    // Calls without the secret are rejected, even by the `Cluster` service.
     let [first, second, _] = &processes[..] else { unreachable!() };
     let stranger = Endpoint::from_shared(format!("http://{}", first.address)).unwrap();
     let refused = ClusterClient::new(stranger.connect_lazy()).hello(v1::HelloRequest {}).await;
     assert_eq!(kind(&refused.unwrap_err()), ErrorKind::Unauthenticated);
 
-    // What comes later is refused until then, from outside and from within.
+    // Routes fail with UNAVAILABLE until `complete` adds them, for both remote and in-process
+    // callers.
     for process in [first, second] {
-        let ask = || async {
+        let call = || async {
             let channel = process.pool.channel(&first.address).unwrap();
             let store = v1::store_client::StoreClient::new(channel);
             { store }.select(v1::SelectRequest::default()).await.err().map(|e| kind(&e))
         };
-        assert_eq!(ask().await, Some(ErrorKind::Unavailable));
+        assert_eq!(call().await, Some(ErrorKind::Unavailable));
     }
     first.routes.complete(tonic::service::Routes::new(ClusterServer::new(Service(Arc::clone(
         &second.cluster.0,

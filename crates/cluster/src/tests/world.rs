@@ -1,5 +1,5 @@
-//! What the nodes of a simulation stand on: a network that loses and cuts, a
-//! bucket that can be away, disks that stay when a process dies.
+//! The simulated environment: a network with packet loss and partitions, a bucket with outages, and
+//! disks that survive process crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Status};
 use varve_disk::{Disk, SimDisk};
 use varve_model::{Error, ErrorKind};
-use varve_runtime::{Clock, Shutdown, Steps};
+use varve_runtime::{Clock, Shutdown, SimScheduler};
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster as _;
 
@@ -25,36 +25,36 @@ use crate::grpc::Service;
 use crate::member::Member;
 use crate::peers::Peers;
 use crate::{
-    Address, Cluster, ClusterConfig, ClusterError, Deps, Held, LocalNetwork, NodeConfig, Pool,
-    RpcConfig, Standing, Table, TableStore,
+    Address, Cluster, ClusterConfig, ClusterError, Deps, LocalNetwork, NodeConfig, Pool,
+    ReplicaReport, ReplicaState, RpcConfig, Table, TableStore,
 };
 
-/// The cluster's folder of a bucket, in memory.
+/// An in-memory [`TableStore`].
 #[derive(Default)]
 pub(super) struct MemoryStore {
     objects: Mutex<BTreeMap<String, Bytes>>,
-    pub(super) away: AtomicBool,
-    /// Whether the next creation happens and its answer gets lost.
-    pub(super) mute: AtomicBool,
+    pub(super) unavailable: AtomicBool,
+    /// Whether the next `create` takes effect but loses its response.
+    pub(super) lose_next_response: AtomicBool,
     pub(super) requests: AtomicU64,
-    /// Whether no tenant has anything in the bucket.
+    /// Whether the bucket has no tenant data.
     pub(super) blank: AtomicBool,
 }
 
 impl MemoryStore {
-    async fn ask<T>(
+    async fn request<T>(
         &self,
-        answer: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
+        operation: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
     ) -> Result<T, Error> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(20)).await;
-        if self.away.load(Ordering::Relaxed) {
-            return Err(Error::new(ErrorKind::Unavailable, "the bucket is away"));
+        if self.unavailable.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::Unavailable, "the bucket is unavailable"));
         }
-        Ok(answer(&mut self.objects.lock()))
+        Ok(operation(&mut self.objects.lock()))
     }
 
-    /// Another bucket with the same objects.
+    /// Returns a separate bucket with the same objects.
     pub(super) fn copy(&self) -> Self {
         Self { objects: Mutex::new(self.objects.lock().clone()), ..Self::default() }
     }
@@ -64,7 +64,7 @@ impl MemoryStore {
         objects.iter().rfind(|(name, _)| name.starts_with('0')).map(|(_, newest)| newest.clone())
     }
 
-    /// All versions of the table.
+    /// Returns all versions of the table.
     pub(super) fn versions(&self) -> Vec<Table> {
         let objects = self.objects.lock();
         let versions = objects.iter().filter(|(name, _)| name.starts_with('0'));
@@ -75,11 +75,11 @@ impl MemoryStore {
 #[async_trait]
 impl TableStore for MemoryStore {
     async fn names(&self) -> Result<Vec<String>, Error> {
-        self.ask(|objects| objects.keys().cloned().collect()).await
+        self.request(|objects| objects.keys().cloned().collect()).await
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        self.ask(|objects| objects.get(name).cloned()).await
+        self.request(|objects| objects.get(name).cloned()).await
     }
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error> {
@@ -90,23 +90,23 @@ impl TableStore for MemoryStore {
             }
             is_new
         };
-        let created = self.ask(created).await;
-        if self.mute.swap(false, Ordering::Relaxed) {
-            return Err(Error::new(ErrorKind::Timeout, "the answer got lost"));
+        let created = self.request(created).await;
+        if self.lose_next_response.swap(false, Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::Timeout, "the response was lost"));
         }
         created
     }
 
     async fn is_blank(&self) -> Result<bool, Error> {
-        self.ask(|_| self.blank.load(Ordering::Relaxed)).await
+        self.request(|_| self.blank.load(Ordering::Relaxed)).await
     }
 
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        self.ask(|objects| drop(objects.insert(name.to_owned(), bytes))).await
+        self.request(|objects| drop(objects.insert(name.to_owned(), bytes))).await
     }
 }
 
-/// Time as tokio has it, which passes by itself when all tasks wait.
+/// A clock based on Tokio's paused time, which advances when all tasks are idle.
 struct PausedClock(Instant);
 
 impl Clock for PausedClock {
@@ -119,26 +119,26 @@ impl Clock for PausedClock {
     }
 }
 
-/// All lines between processes.
+/// The simulated network between all processes.
 pub(super) struct Net {
     members: Mutex<BTreeMap<Address, Weak<Member>>>,
-    /// Addresses that reach only each other.
-    pub(super) apart: Mutex<BTreeSet<Address>>,
-    /// Calls of a thousand that get lost, on the way there or back.
+    /// One side of a network partition: these addresses reach only each other.
+    pub(super) isolated: Mutex<BTreeSet<Address>>,
+    /// Probability that a request or a response is lost, in thousandths.
     pub(super) lost: AtomicU64,
     pub(super) calls: AtomicU64,
-    /// Bytes of tables and their deltas.
+    /// Bytes of tables and deltas sent.
     pub(super) bytes: AtomicU64,
     random: Mutex<StdRng>,
 }
 
-/// The lines of one process.
-struct Lines {
+/// One process's access to the simulated network.
+struct Transport {
     net: Arc<Net>,
     from: Address,
 }
 
-impl Lines {
+impl Transport {
     async fn travel(&self, to: &Address) {
         let (is_lost, time) = {
             let mut random = self.net.random.lock();
@@ -146,8 +146,8 @@ impl Lines {
             (lost, Duration::from_micros(random.random_range(200..20_000)))
         };
         sleep(time).await;
-        let apart = |address| self.net.apart.lock().contains(address);
-        if is_lost || apart(&self.from) != apart(to) {
+        let isolated = |address| self.net.isolated.lock().contains(address);
+        if is_lost || isolated(&self.from) != isolated(to) {
             std::future::pending::<()>().await;
         }
     }
@@ -161,11 +161,11 @@ impl Lines {
 }
 
 #[async_trait]
-impl Peers for Lines {
+impl Peers for Transport {
     async fn hello(&self, to: &Address) -> Result<v1::HelloResponse, Status> {
-        let answer = self.reach(to).await?.hello(Request::new(v1::HelloRequest {})).await;
+        let response = self.reach(to).await?.hello(Request::new(v1::HelloRequest {})).await;
         self.travel(to).await;
-        Ok(answer?.into_inner())
+        Ok(response?.into_inner())
     }
 
     async fn report(
@@ -173,28 +173,29 @@ impl Peers for Lines {
         to: &Address,
         report: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
-        let answer = self.reach(to).await?.report(Request::new(report)).await;
+        let response = self.reach(to).await?.report(Request::new(report)).await;
         self.travel(to).await;
-        let answer = answer?.into_inner();
-        let bytes = answer.deltas.iter().chain([&answer.table]).map(|bytes| bytes.len() as u64);
+        let response = response?.into_inner();
+        let bytes = response.deltas.iter().chain([&response.table]).map(|bytes| bytes.len() as u64);
         self.net.bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
-        Ok(answer)
+        Ok(response)
     }
 
     async fn status(&self, to: &Address) -> Result<v1::ClusterStatus, Status> {
-        let answer = self.reach(to).await?.status(Request::new(v1::StatusRequest {})).await;
+        let response = self.reach(to).await?.status(Request::new(v1::StatusRequest {})).await;
         self.travel(to).await;
-        Ok(answer?.into_inner())
+        Ok(response?.into_inner())
     }
 }
 
-/// A place for a process: an address and a disk.
-pub(super) struct Seat {
+/// A simulated machine: an address and a disk on which a process can run.
+pub(super) struct Machine {
     pub(super) address: Address,
     pub(super) disk: SimDisk,
     pub(super) roles: &'static [&'static str],
     pub(super) zone: String,
-    /// Rounds for which its replicas have something after they were taken away.
+    /// Simulates shipping: for each replica, the number of further reports in which it holds data
+    /// after its partition has moved away.
     held: Arc<Mutex<BTreeMap<u64, u32>>>,
     pub(super) process: Option<Process>,
 }
@@ -206,29 +207,29 @@ pub(super) struct Process {
 
 pub(super) const ALL: &[&str] = &["ingester", "querier", "store-gateway"];
 
-/// Everything.
+/// The complete state of a simulation.
 pub(super) struct World {
     pub(super) net: Arc<Net>,
     pub(super) store: Arc<MemoryStore>,
-    pub(super) seats: Vec<Seat>,
+    pub(super) machines: Vec<Machine>,
     pub(super) random: StdRng,
     pub(super) partitions: u32,
     clock: Arc<PausedClock>,
 }
 
-/// Runs a simulation in which all that is random follows from the seed.
-pub(super) fn simulate<F: Future<Output = ()>>(seed: u64, life: impl FnOnce(World) -> F) {
+/// Runs a simulation in which all randomness derives from `seed`.
+pub(super) fn simulate<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(World) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
-    Steps::new(seed).enter();
-    runtime.block_on(async { life(World::new(seed)).await });
+    SimScheduler::new(seed).enter();
+    runtime.block_on(async { scenario(World::new(seed)).await });
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let net = Net {
             members: Mutex::default(),
-            apart: Mutex::default(),
+            isolated: Mutex::default(),
             lost: AtomicU64::new(0),
             calls: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -237,20 +238,20 @@ impl World {
         Self {
             net: Arc::new(net),
             store: Arc::default(),
-            seats: Vec::new(),
+            machines: Vec::new(),
             random: StdRng::seed_from_u64(seed),
             partitions: 32,
             clock: Arc::new(PausedClock(Instant::now())),
         }
     }
 
-    /// A new place; returns its number.
+    /// Adds a machine and returns its index.
     pub(super) fn add(&mut self, roles: &'static [&'static str]) -> usize {
-        let number = self.seats.len();
-        let address = Address::Remote(format!("seat-{number}:9095"));
+        let number = self.machines.len();
+        let address = Address::Remote(format!("machine-{number}:9095"));
         let disk = self.new_disk();
         let (zone, held) = Default::default();
-        self.seats.push(Seat { address, disk, roles, zone, held, process: None });
+        self.machines.push(Machine { address, disk, roles, zone, held, process: None });
         number
     }
 
@@ -260,76 +261,79 @@ impl World {
         disk
     }
 
-    /// Starts a process there.
+    /// Starts a process on a machine.
     pub(super) async fn start(&mut self, number: usize) -> Cluster {
-        let seat = &mut self.seats[number];
+        let machine = &mut self.machines[number];
         let local = Arc::new(LocalNetwork::new());
         let deps = Deps {
             store: self.store.clone(),
             pool: Arc::new(Pool::new(RpcConfig::default(), local)),
-            disk: Arc::new(seat.disk.clone()),
+            disk: Arc::new(machine.disk.clone()),
             clock: self.clock.clone(),
         };
         let config = NodeConfig {
             data_dir: PathBuf::from("/data"),
-            address: seat.address.clone(),
-            roles: seat.roles.iter().map(|role| (*role).to_owned()).collect(),
+            address: machine.address.clone(),
+            roles: machine.roles.iter().map(|role| (*role).to_owned()).collect(),
             cluster: ClusterConfig {
                 partitions: self.partitions,
-                zone: seat.zone.clone(),
+                zone: machine.zone.clone(),
                 ..ClusterConfig::default()
             },
         };
-        let lines = Lines { net: Arc::clone(&self.net), from: seat.address.clone() };
-        let cluster = Cluster::open_with(config, deps, Arc::new(lines)).await.unwrap();
-        let (topology, address) = (cluster.0.topology.subscribe(), seat.address.clone());
-        let held = Arc::clone(&seat.held);
-        cluster.set_held(move || {
+        let transport = Transport { net: Arc::clone(&self.net), from: machine.address.clone() };
+        let cluster = Cluster::open_with(config, deps, Arc::new(transport)).await.unwrap();
+        let (topology, address) = (cluster.0.topology.subscribe(), machine.address.clone());
+        let held = Arc::clone(&machine.held);
+        cluster.set_replica_report_fn(move || {
             let (topology, mut held) = (topology.borrow(), held.lock());
             held.retain(|replica, _| topology.group_of(*replica).is_some());
             for replica in topology.groups().filter_map(|group| group.member_at(&address)) {
-                let is_current = topology.standing(replica) == Standing::Current;
+                let is_current = topology.replica_state(replica) == ReplicaState::Current;
                 let rounds = held.entry(replica).or_insert(20);
                 *rounds = if is_current { 20 } else { rounds.saturating_sub(1) };
             }
             let holding = held.iter().filter(|(_, rounds)| **rounds > 0);
-            Held { replicas: holding.map(|(replica, _)| *replica).collect(), ..Held::default() }
+            ReplicaReport {
+                replicas: holding.map(|(replica, _)| *replica).collect(),
+                ..ReplicaReport::default()
+            }
         });
-        self.net.members.lock().insert(seat.address.clone(), Arc::downgrade(&cluster.0));
+        self.net.members.lock().insert(machine.address.clone(), Arc::downgrade(&cluster.0));
         let running = cluster.clone();
         let ended =
             tokio::spawn(async move { running.run(Shutdown::new().register(0, "cluster")).await });
-        seat.process = Some(Process { cluster: cluster.clone(), ended });
+        machine.process = Some(Process { cluster: cluster.clone(), ended });
         cluster
     }
 
-    /// Kills the process there.
+    /// Kills the process on a machine.
     pub(super) async fn kill(&mut self, number: usize) {
-        if let Some(process) = self.seats[number].process.take() {
+        if let Some(process) = self.machines[number].process.take() {
             process.ended.abort();
             let _ = process.ended.await;
-            self.net.members.lock().remove(&self.seats[number].address);
+            self.net.members.lock().remove(&self.machines[number].address);
         }
     }
 
-    /// The newest table.
+    /// Returns the newest table in the bucket.
     pub(super) fn newest(&self) -> Table {
-        Table::decode(&self.store.newest_bytes().expect("a table")).unwrap()
+        Table::decode(&self.store.newest_bytes().expect("the bucket has a table")).unwrap()
     }
 
-    /// The processes that run.
+    /// Returns the running processes.
     pub(super) fn running(&self) -> impl Iterator<Item = &Cluster> {
-        self.seats.iter().filter_map(|seat| Some(&seat.process.as_ref()?.cluster))
+        self.machines.iter().filter_map(|machine| Some(&machine.process.as_ref()?.cluster))
     }
 
-    /// Whether all processes are nodes by the newest table and know it, and its
-    /// partitions are spread evenly.
+    /// Checks that all processes are members with the newest table, and that the partitions are
+    /// balanced.
     pub(super) fn has_settled(&self) -> Result<(), String> {
         let newest = self.newest();
         for cluster in self.running() {
             let known = cluster.0.table().map(|table| table.version);
             if known != Some(newest.version) || cluster.node().is_none() {
-                let waits = cluster.waits_for();
+                let waits = cluster.not_joined_reason();
                 let address = cluster.address();
                 return Err(format!("{address} knows {known:?} of {}: {waits:?}", newest.version));
             }
@@ -339,15 +343,15 @@ impl World {
         let shares = ingesters.map(|n| hosted.get(&n.number).map_or(0, Vec::len));
         let shares: Vec<usize> = shares.collect();
         if shares.iter().max() > shares.iter().min().map(|least| least + 1).as_ref() {
-            return Err(format!("shares of {shares:?}"));
+            return Err(format!("unbalanced partition counts: {shares:?}"));
         }
         if newest.partitions.iter().any(|partition| !partition.former.is_empty()) {
-            return Err("something has not shipped".to_owned());
+            return Err("a former group has not shipped".to_owned());
         }
         Ok(())
     }
 
-    /// Waits until all has settled.
+    /// Waits until the cluster has converged.
     pub(super) async fn settle(&self, seconds: u64) {
         let mut last = Ok(());
         for _ in 0..seconds {
@@ -357,6 +361,10 @@ impl World {
                 return;
             }
         }
-        panic!("not settled after {seconds} s: {}\n{:#?}", last.unwrap_err(), self.newest().nodes);
+        panic!(
+            "not converged after {seconds} s: {}\n{:#?}",
+            last.unwrap_err(),
+            self.newest().nodes
+        );
     }
 }

@@ -1,10 +1,13 @@
-//! A seeded model of a disk, for tests that crash.
+//! A seeded disk simulation for crash tests.
 //!
-//! What was not synced may be lost, torn (at any byte) or reach the platter in
-//! another order; names (of folders too) not followed by `sync_dir` may come
-//! and go; a failed sync of a file drops what it should have written for good,
-//! as Linux does; the disk can fill up. Equal seeds and equal calls give equal
-//! outcomes.
+//! The simulation models these faults:
+//!
+//! - Unsynced writes may be lost, torn at any byte, or persisted out of order.
+//! - Changes to directory entries (including subdirectories) may be lost until `sync_dir`.
+//! - A failed file sync permanently drops data that it should have written, as on Linux.
+//! - The disk can fill up.
+//!
+//! The same seed and the same calls always produce the same results.
 
 mod history;
 mod state;
@@ -20,33 +23,36 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Disk, DiskFile, Space, Stat};
 use state::{Change, State};
 
-/// What stops.
+/// The kind of a simulated crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process: the disk keeps what was written, synced or not.
+    /// The process crashes. The disk keeps all writes, synced or not.
     Process,
-    /// The machine: unsynced bytes and names are dropped, torn, reordered.
+    /// The machine loses power. Unsynced data and directory entries may be dropped, torn or
+    /// reordered.
     Power,
 }
 
-/// A sync that is asked for, as [`SimDisk::ignore_syncs`] sees it.
+/// A sync call, as passed to the predicate of [`SimDisk::ignore_syncs`].
 #[derive(Clone, Copy, Debug)]
-pub struct Unsynced<'a> {
-    /// The folder, or the file under the name by which it was opened.
+pub struct SyncCall<'a> {
+    /// The directory, or the path under which the file was opened.
     pub path: &'a Path,
-    /// Whether it is a folder.
+    /// Whether the path is a directory.
     pub is_dir: bool,
-    /// Of a file: where the last write began that is not synced.
+    /// For a file, the start offset of the last unsynced write.
     pub last_offset: Option<u64>,
-    /// Of a folder: the last name in it that was changed and is not synced.
+    /// For a directory, the name of the entry with the last unsynced change.
     pub last_name: Option<&'a OsStr>,
 }
 
-type Ignored = dyn Fn(&Unsynced<'_>) -> bool + Send + Sync;
+type SyncFilter = dyn Fn(&SyncCall<'_>) -> bool + Send + Sync;
 type Hook = dyn Fn() + Send + Sync;
 
-/// A disk in memory that forgets like a real one. Clones share it and crash
-/// together; [`SimDisk::reboot`] gives what the next process sees.
+/// An in-memory disk that loses unsynced data like a real one.
+///
+/// Clones share their state and crash together. [`SimDisk::reboot`] returns the disk as the next
+/// process sees it.
 #[derive(Clone)]
 pub struct SimDisk {
     shared: Arc<Shared>,
@@ -55,7 +61,7 @@ pub struct SimDisk {
 
 struct Shared {
     state: Mutex<State>,
-    ignored: Mutex<Option<Arc<Ignored>>>,
+    ignored: Mutex<Option<Arc<SyncFilter>>>,
     hook: Mutex<Option<Arc<Hook>>>,
 }
 
@@ -67,39 +73,39 @@ impl Shared {
         }
     }
 
-    fn ignores(&self, sync: &Unsynced<'_>) -> bool {
+    fn ignores(&self, sync: &SyncCall<'_>) -> bool {
         let ignored = self.ignored.lock().clone();
         ignored.is_some_and(|ignored| ignored(sync))
     }
 }
 
 impl SimDisk {
-    /// An empty disk with unlimited room.
+    /// Creates an empty disk with unlimited capacity.
     pub fn new(seed: u64) -> Self {
         let state = Mutex::new(State::new(seed));
         let shared = Shared { state, ignored: Mutex::default(), hook: Mutex::default() };
         Self { shared: Arc::new(shared), epoch: 0 }
     }
 
-    /// Stops everything that has files open (their calls fail from here on)
-    /// and, if the power fails, loses what was not synced.
+    /// Simulates a crash. All later calls through existing handles fail, and a power failure may
+    /// lose unsynced data.
     pub fn crash(&self, crash: Crash) {
         self.shared.state.lock().crash(crash);
     }
 
-    /// Crashes in the middle of the `n`th change from now (1 = the next): a
-    /// write or a change of a name has happened but is not synced, a sync has
-    /// not happened.
+    /// Schedules a crash during the `n`th disk change from now, where 1 is the next change. An
+    /// interrupted write or directory change is applied but not synced. An interrupted sync has no
+    /// effect.
     pub fn crash_at(&self, n: u64, crash: Crash) {
         self.shared.state.lock().crash_after(n, crash);
     }
 
-    /// Whether a crash has stopped this process' use of the disk.
+    /// Returns whether a crash has invalidated this handle.
     pub fn has_crashed(&self) -> bool {
         self.shared.state.lock().epoch != self.epoch
     }
 
-    /// The disk as it is after the last crash, for the next process.
+    /// Returns a new handle to the disk in its state after the last crash.
     pub fn reboot(&self) -> Self {
         let mut state = self.shared.state.lock();
         state.crash_at = None;
@@ -111,38 +117,37 @@ impl SimDisk {
         self.shared.state.lock().capacity = bytes;
     }
 
-    /// Bytes in use.
+    /// Returns the number of bytes in use.
     pub fn used(&self) -> u64 {
         self.shared.state.lock().used()
     }
 
-    /// Makes the `n`th sync from now fail (1 = the next). What a file's sync
-    /// should have written is dropped or not, for good; a folder's can be done
-    /// again.
+    /// Makes the `n`th sync from now fail (1 is the next). A failed file sync may permanently drop
+    /// the pending writes. A failed directory sync can be retried.
     pub fn fail_sync(&self, n: u64) {
         let mut state = self.shared.state.lock();
         state.fail_sync_at = Some(state.syncs + n);
     }
 
-    /// Syncs so far, of files and folders.
+    /// Returns the number of file and directory syncs so far.
     pub fn syncs(&self) -> u64 {
         self.shared.state.lock().syncs
     }
 
-    /// Changes so far: writes, changes of names, syncs.
+    /// Returns the number of changes so far: writes, directory changes and syncs.
     pub fn changes(&self) -> u64 {
         self.shared.state.lock().changes
     }
 
-    /// A digest of all changes and crashes so far, and of what they left: equal
-    /// for equal runs. Folders' names are not in it.
+    /// Returns a digest of all changes and crashes so far and of the resulting file contents.
+    /// Identical runs have equal digests. Directory names are not included.
     pub fn history(&self) -> u64 {
         self.shared.state.lock().history()
     }
 
-    /// Makes a liar of the disk: syncs for which `ignored` holds report
-    /// success and do nothing. For tests that must find the loss.
-    pub fn ignore_syncs(&self, ignored: impl Fn(&Unsynced<'_>) -> bool + Send + Sync + 'static) {
+    /// Makes syncs that match `ignored` report success without doing anything. Tests use this to
+    /// verify that they detect a missing sync.
+    pub fn ignore_syncs(&self, ignored: impl Fn(&SyncCall<'_>) -> bool + Send + Sync + 'static) {
         *self.shared.ignored.lock() = Some(Arc::new(ignored));
     }
 
@@ -151,15 +156,16 @@ impl SimDisk {
         *self.shared.hook.lock() = hook;
     }
 
-    /// Changes one byte of a file behind everybody's back, as bad media does.
+    /// Corrupts one byte of a file to simulate bad media. Returns `false` if the byte does not
+    /// exist.
     pub fn flip(&self, path: &Path, offset: usize) -> bool {
         self.shared.state.lock().flip(path, offset)
     }
 
     fn handle(&self, state: &mut State, inode: u64, path: &Path) -> Arc<dyn DiskFile> {
-        let opening = state.opened(inode);
+        let handle_id = state.opened(inode);
         let (shared, path) = (Arc::clone(&self.shared), path.into());
-        Arc::new(SimFile { shared, inode, opening, path, epoch: self.epoch })
+        Arc::new(SimFile { shared, inode, handle_id, path, epoch: self.epoch })
     }
 
     fn lock(&self) -> io::Result<MutexGuard<'_, State>> {
@@ -178,13 +184,13 @@ impl Disk for SimDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         state.create_dir(dir)?;
-        state.passed()
+        state.count_change()
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.change()?;
         let inode = state.create(path)?;
-        state.passed()?;
+        state.count_change()?;
         Ok(self.handle(&mut state, inode, path))
     }
 
@@ -197,25 +203,25 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         state.rename(from, to)?;
-        state.passed()
+        state.count_change()
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         state.link(from, to)?;
-        state.passed()
+        state.count_change()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         state.remove(path)?;
-        state.passed()
+        state.count_change()
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         state.remove_dir(dir)?;
-        state.passed()
+        state.count_change()
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
@@ -245,13 +251,13 @@ impl Disk for SimDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.change()?;
         let inode = state.dir_at(dir)?;
-        state.passed()?;
+        state.count_change()?;
         if state.sync_fails(inode) {
             return Err(io::Error::other("simulated sync failure"));
         }
         let last_name = state.last_name(inode);
         let last_name = last_name.as_deref();
-        if !self.shared.ignores(&Unsynced { path: dir, is_dir: true, last_offset: None, last_name })
+        if !self.shared.ignores(&SyncCall { path: dir, is_dir: true, last_offset: None, last_name })
         {
             state.sync_dir(inode);
         }
@@ -261,7 +267,7 @@ impl Disk for SimDisk {
     fn space(&self, _dir: &Path) -> io::Result<Space> {
         let state = self.lock()?;
         let total = state.capacity;
-        // Unlimited room is not counted.
+        // Skip counting usage if the capacity is unlimited.
         let used = if total == u64::MAX { 0 } else { state.used() };
         Ok(Space { total, free: total.saturating_sub(used) })
     }
@@ -270,7 +276,7 @@ impl Disk for SimDisk {
 struct SimFile {
     shared: Arc<Shared>,
     inode: u64,
-    opening: u64,
+    handle_id: u64,
     path: Box<Path>,
     epoch: u64,
 }
@@ -286,14 +292,14 @@ impl SimFile {
         self.shared.before_change();
         let mut state = self.lock()?;
         state.write(self.inode, len, change)?;
-        state.passed()
+        state.count_change()
     }
 }
 
 impl Drop for SimFile {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
-        state.closed(self.inode, self.opening);
+        state.closed(self.inode, self.handle_id);
     }
 }
 
@@ -321,12 +327,12 @@ impl DiskFile for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         self.shared.before_change();
         let mut state = self.lock()?;
-        state.passed()?;
+        state.count_change()?;
         let fails = state.sync_fails(self.inode);
         let last_offset = state.last_unsynced(self.inode);
-        let sync = Unsynced { path: &self.path, is_dir: false, last_offset, last_name: None };
+        let sync = SyncCall { path: &self.path, is_dir: false, last_offset, last_name: None };
         if fails {
-            state.lose_some(self.inode);
+            state.persist_partially(self.inode);
             return Err(io::Error::other("simulated sync failure"));
         }
         if !self.shared.ignores(&sync) {
@@ -349,6 +355,6 @@ impl DiskFile for SimFile {
     }
 
     fn try_lock(&self) -> io::Result<bool> {
-        Ok(self.lock()?.try_lock(self.inode, self.opening))
+        Ok(self.lock()?.try_lock(self.inode, self.handle_id))
     }
 }

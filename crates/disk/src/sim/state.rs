@@ -1,4 +1,4 @@
-//! The state of the simulated disk, under its lock.
+//! The lock-protected state of the simulated disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -11,10 +11,10 @@ use super::history::History;
 pub(super) use super::tree::Change;
 use super::tree::{Dir, File, Inode, NameChange, Node, ROOT, SplitMix};
 
-/// Unneeded inodes that may gather before they are looked for.
-const SWEEP_EVERY: usize = 64;
-/// Where the disk's clock begins, in milliseconds since the epoch.
-const BEGIN_MS: i64 = 1_700_000_000_000;
+/// Number of new inodes that triggers a sweep for unreachable ones.
+const SWEEP_THRESHOLD: usize = 64;
+/// Start time of the simulated clock, in milliseconds since the Unix epoch.
+const CLOCK_START_MS: i64 = 1_700_000_000_000;
 
 pub(super) struct State {
     pub(super) epoch: u64,
@@ -26,9 +26,9 @@ pub(super) struct State {
     random: SplitMix,
     history: History,
     next_inode: u64,
-    openings: u64,
+    last_handle_id: u64,
     inodes: BTreeMap<u64, Inode>,
-    /// How many inodes may be there before the next sweep.
+    /// Inode count above which the next sweep runs.
     sweep_at: usize,
 }
 
@@ -45,9 +45,9 @@ impl State {
             changes: 0,
             crash_at: None,
             next_inode: ROOT + 1,
-            openings: 0,
+            last_handle_id: 0,
             inodes: BTreeMap::from([(ROOT, root)]),
-            sweep_at: SWEEP_EVERY,
+            sweep_at: SWEEP_THRESHOLD,
         }
     }
 
@@ -58,8 +58,8 @@ impl State {
         Ok(())
     }
 
-    /// Counts a change, and crashes if its turn has come.
-    pub(super) fn passed(&mut self) -> io::Result<()> {
+    /// Counts a change and crashes if a crash is scheduled for it.
+    pub(super) fn count_change(&mut self) -> io::Result<()> {
         self.changes += 1;
         match self.crash_at {
             Some((at, crash)) if at == self.changes => {
@@ -74,12 +74,12 @@ impl State {
         self.crash_at = Some((self.changes + n, crash));
     }
 
-    /// A digest of what happened, and of what is there.
+    /// Returns a digest of all operations and the current file contents.
     pub(super) fn history(&self) -> u64 {
         let mut history = self.history.clone();
         for (number, inode) in &self.inodes {
             if let Node::File(file) = &inode.node {
-                history.with(*number, &file.live, &file.durable);
+                history.contents(*number, &file.live, &file.durable);
             }
         }
         history.digest()
@@ -115,7 +115,7 @@ impl State {
         self.sweep();
     }
 
-    /// Counts a sync, and says whether it is to fail.
+    /// Counts a sync and returns whether it must fail.
     pub(super) fn sync_fails(&mut self, inode: u64) -> bool {
         self.syncs += 1;
         let fails = self.fail_sync_at == Some(self.syncs);
@@ -131,8 +131,10 @@ impl State {
         self.sweep_if_many();
     }
 
-    /// A change of names reaches the platter. A rename that comes without what
-    /// made its old name moves whatever has that name there.
+    /// Makes a directory change durable.
+    ///
+    /// A rename may become durable although the change that created its source name was lost. The
+    /// rename then moves the inode that the source name durably refers to, if there is one.
     fn make_durable(&mut self, number: u64, change: NameChange) {
         let (name, inode) = match change {
             NameChange::Link(name, inode) => (name, Some(inode)),
@@ -157,14 +159,14 @@ impl State {
         used
     }
 
-    /// Numbers of all that has a name or is open; of all that a crash could
-    /// bring back too, if `durable`.
+    /// Returns the inodes that are linked or open. If `durable` is set, also returns the inodes
+    /// that a crash could restore.
     fn reachable(&self, durable: bool) -> BTreeSet<u64> {
         let open = self.inodes.iter().filter(|(_, i)| i.handles > 0).map(|(n, _)| *n);
         let mut stack: Vec<u64> = open.chain([ROOT]).collect();
-        let mut found = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         while let Some(number) = stack.pop() {
-            if !found.insert(number) {
+            if !visited.insert(number) {
                 continue;
             }
             let Some(Inode { node: Node::Dir(dir), .. }) = self.inodes.get(&number) else {
@@ -179,13 +181,13 @@ impl State {
                 }));
             }
         }
-        found
+        visited
     }
 
     fn sweep(&mut self) {
         let needed = self.reachable(true);
         self.inodes.retain(|number, _| needed.contains(number));
-        self.sweep_at = self.inodes.len() + SWEEP_EVERY;
+        self.sweep_at = self.inodes.len() + SWEEP_THRESHOLD;
     }
 
     fn sweep_if_many(&mut self) {
@@ -215,8 +217,8 @@ impl State {
         }
     }
 
-    /// Follows a path; relative ones begin at the root too.
-    fn at(&self, path: &Path) -> io::Result<u64> {
+    /// Resolves a path to an inode. Relative paths also start at the root.
+    fn resolve(&self, path: &Path) -> io::Result<u64> {
         let mut number = ROOT;
         for part in path.components() {
             let Component::Normal(name) = part else { continue };
@@ -227,27 +229,27 @@ impl State {
     }
 
     pub(super) fn dir_at(&self, path: &Path) -> io::Result<u64> {
-        let number = self.at(path)?;
+        let number = self.resolve(path)?;
         self.dir(number).map(|_| number).ok_or_else(|| io::ErrorKind::NotADirectory.into())
     }
 
     pub(super) fn file_at(&self, path: &Path) -> io::Result<u64> {
-        let number = self.at(path)?;
+        let number = self.resolve(path)?;
         match self.dir(number) {
             Some(_) => Err(io::ErrorKind::IsADirectory.into()),
             None => Ok(number),
         }
     }
 
-    /// The folder that a path's last part is in, and that part.
-    fn place(&self, path: &Path) -> io::Result<(u64, OsString)> {
+    /// Returns the inode of the parent directory and the last component of `path`.
+    fn dir_entry(&self, path: &Path) -> io::Result<(u64, OsString)> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.dir_at(path.parent().unwrap_or(Path::new("")))?, name.to_owned()))
     }
 
-    /// A place whose name is free.
-    fn free_place(&self, path: &Path) -> io::Result<(u64, OsString)> {
-        let (dir, name) = self.place(path)?;
+    /// Like `dir_entry`, but fails if the entry already exists.
+    fn vacant_entry(&self, path: &Path) -> io::Result<(u64, OsString)> {
+        let (dir, name) = self.dir_entry(path)?;
         if self.dir(dir).is_some_and(|dir| dir.live.contains_key(&name)) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -275,30 +277,30 @@ impl State {
     }
 
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
-        let place = self.free_place(path)?;
+        let dir_entry = self.vacant_entry(path)?;
         let inode = self.new_inode(Node::Dir(Dir::default()));
-        self.history.folder(inode);
-        self.link_in(place, inode);
+        self.history.new_dir(inode);
+        self.link_in(dir_entry, inode);
         Ok(())
     }
 
     pub(super) fn create(&mut self, path: &Path) -> io::Result<u64> {
-        let place = self.free_place(path)?;
+        let dir_entry = self.vacant_entry(path)?;
         let inode = self.new_inode(Node::File(File::default()));
-        self.add(place, inode);
+        self.add(dir_entry, inode);
         Ok(inode)
     }
 
     pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.file_at(from)?;
-        let place = self.free_place(to)?;
-        self.add(place, inode);
+        let dir_entry = self.vacant_entry(to)?;
+        self.add(dir_entry, inode);
         Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.file_at(from)?;
-        let (from, (dir, to)) = (self.place(from)?, self.place(to)?);
+        let (from, (dir, to)) = (self.dir_entry(from)?, self.dir_entry(to)?);
         self.history.name(from.0, &from.1, None);
         self.history.name(dir, &to, Some(inode));
         if let Some(dir) = self.dir_mut(from.0) {
@@ -325,7 +327,7 @@ impl State {
     }
 
     fn unlink(&mut self, path: &Path) -> io::Result<()> {
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.dir_entry(path)?;
         self.history.name(dir, &name, None);
         if let Some(dir) = self.dir_mut(dir) {
             dir.live.remove(&name);
@@ -342,16 +344,16 @@ impl State {
     }
 
     pub(super) fn stat(&self, path: &Path) -> io::Result<Stat> {
-        let number = self.at(path)?;
+        let number = self.resolve(path)?;
         let inode = self.inodes.get(&number).ok_or(io::ErrorKind::NotFound)?;
-        let modified_ms = BEGIN_MS.saturating_add_unsigned(inode.modified);
+        let modified_ms = CLOCK_START_MS.saturating_add_unsigned(inode.modified);
         Ok(match &inode.node {
             Node::File(file) => Stat { is_dir: false, len: file.live.len() as u64, modified_ms },
             Node::Dir(_) => Stat { is_dir: true, len: 0, modified_ms },
         })
     }
 
-    /// What a process reads of a file.
+    /// Returns the file contents as a process reads them, including unsynced writes.
     pub(super) fn live(&self, number: u64) -> &[u8] {
         match self.inodes.get(&number).map(|inode| &inode.node) {
             Some(Node::File(file)) => &file.live,
@@ -359,7 +361,7 @@ impl State {
         }
     }
 
-    /// Changes a file that is `len` long then, if there is room.
+    /// Applies a change that makes the file `len` bytes long. Fails if the disk is full.
     pub(super) fn write(&mut self, number: u64, len: usize, change: Change) -> io::Result<()> {
         let grows = len.saturating_sub(self.live(number).len()) as u64;
         if grows > 0 && self.capacity < u64::MAX && self.used() + grows > self.capacity {
@@ -382,11 +384,11 @@ impl State {
         }
     }
 
-    /// A sync fails: pieces are written, the others never.
-    pub(super) fn lose_some(&mut self, number: u64) {
+    /// Simulates a failed sync: some fragments are persisted and the others never are.
+    pub(super) fn persist_partially(&mut self, number: u64) {
         let Self { inodes, random, .. } = self;
         if let Some(Inode { node: Node::File(file), .. }) = inodes.get_mut(&number) {
-            file.lose_some(random);
+            file.persist_partially(random);
         }
     }
 
@@ -419,32 +421,33 @@ impl State {
         true
     }
 
-    /// Counts an opening; its number is unique.
+    /// Registers an open handle and returns its unique ID.
     pub(super) fn opened(&mut self, number: u64) -> u64 {
-        self.openings += 1;
+        self.last_handle_id += 1;
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.handles += 1;
         }
-        self.openings
+        self.last_handle_id
     }
 
-    pub(super) fn closed(&mut self, number: u64, opening: u64) {
+    pub(super) fn closed(&mut self, number: u64, handle_id: u64) {
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.handles = inode.handles.saturating_sub(1);
-            if inode.locked.is_some_and(|(_, holder)| holder == opening) {
+            if inode.locked.is_some_and(|(_, holder)| holder == handle_id) {
                 inode.locked = None;
             }
         }
     }
 
-    pub(super) fn try_lock(&mut self, number: u64, opening: u64) -> bool {
+    pub(super) fn try_lock(&mut self, number: u64, handle_id: u64) -> bool {
         let now = self.epoch;
         let Some(inode) = self.inodes.get_mut(&number) else { return true };
         match inode.locked {
-            // A process that crashed holds nothing.
-            Some((epoch, holder)) if epoch == now => holder == opening,
+            // A lock taken before the last crash (in an earlier epoch) belongs to a dead process
+            // and is ignored.
+            Some((epoch, holder)) if epoch == now => holder == handle_id,
             _ => {
-                inode.locked = Some((now, opening));
+                inode.locked = Some((now, handle_id));
                 true
             }
         }

@@ -1,21 +1,22 @@
-//! The simulated disk's files and folders: what a process sees of them, what
-//! a power cut leaves, and what lies between.
+//! Files and directories of the simulated disk. Each has a live state that processes see, a durable
+//! state that survives a power failure, and a list of pending changes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-/// The folder that is always there.
+/// Inode of the root directory.
 pub(super) const ROOT: u64 = 0;
 
-/// A file's or a folder's number by its name.
+/// Directory entries: inode numbers by name.
 pub(super) type Names = BTreeMap<OsString, u64>;
 
 #[derive(Default)]
 pub(super) struct Inode {
     pub(super) node: Node,
-    /// Openings of it that are not dropped.
+    /// Number of open handles.
     pub(super) handles: u32,
-    /// The process and the opening that have locked it.
+    /// The holder of the file lock, as the epoch that identifies its simulated process and its
+    /// handle ID.
     pub(super) locked: Option<(u64, u64)>,
     pub(super) modified: u64,
 }
@@ -36,7 +37,7 @@ pub(super) struct File {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) pending: Vec<Change>,
-    /// Whether a failed sync left bytes that are only seen, and never synced.
+    /// Whether a failed sync left bytes that are readable but will never be persisted.
     pub(super) stale: bool,
 }
 
@@ -53,11 +54,11 @@ pub(super) enum Change {
     Len(usize),
 }
 
-/// A change in one folder.
+/// A change to the entries of one directory.
 #[derive(Clone)]
 pub(super) enum NameChange {
     Link(OsString, u64),
-    /// From a name in a folder, which may be another.
+    /// A rename into this directory. The source may be in another directory.
     Rename {
         from: (u64, OsString),
         to: OsString,
@@ -66,7 +67,7 @@ pub(super) enum NameChange {
     Remove(OsString),
 }
 
-/// Vigna's splitmix64: small, and good enough to choose what is lost.
+/// Vigna's SplitMix64 generator, used to choose which writes are lost.
 pub(super) struct SplitMix(pub(super) u64);
 
 impl SplitMix {
@@ -114,37 +115,37 @@ impl File {
         }
     }
 
-    /// Lets some pieces of what is pending reach the platter, in any order.
-    pub(super) fn lose_some(&mut self, random: &mut SplitMix) {
-        let mut pieces = Vec::new();
+    /// Persists a random subset of fragments of the pending writes, in random order.
+    pub(super) fn persist_partially(&mut self, random: &mut SplitMix) {
+        let mut fragments = Vec::new();
         for change in self.pending.drain(..) {
             match change {
                 Change::Write { mut offset, bytes } => {
                     let mut rest = &bytes[..];
                     while !rest.is_empty() {
-                        let (piece, next) = rest.split_at(1 + random.below(rest.len()));
-                        pieces.push(Change::Write { offset, bytes: piece.to_vec() });
-                        offset += piece.len();
+                        let (fragment, next) = rest.split_at(1 + random.below(rest.len()));
+                        fragments.push(Change::Write { offset, bytes: fragment.to_vec() });
+                        offset += fragment.len();
                         rest = next;
                     }
                 }
-                len @ Change::Len(_) => pieces.push(len),
+                len @ Change::Len(_) => fragments.push(len),
             }
         }
-        for last in (1..pieces.len()).rev() {
-            pieces.swap(last, random.below(last + 1));
+        for last in (1..fragments.len()).rev() {
+            fragments.swap(last, random.below(last + 1));
         }
-        self.stale |= !pieces.is_empty();
-        for piece in pieces {
+        self.stale |= !fragments.is_empty();
+        for fragment in fragments {
             if random.coin() {
-                piece.apply(&mut self.durable);
+                fragment.apply(&mut self.durable);
             }
         }
     }
 
-    /// What is left after a power cut.
+    /// Simulates a power failure, after which only durable bytes remain.
     pub(super) fn power_cut(&mut self, random: &mut SplitMix) {
-        self.lose_some(random);
+        self.persist_partially(random);
         if std::mem::take(&mut self.stale) {
             self.live.clone_from(&self.durable);
         }

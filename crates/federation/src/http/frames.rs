@@ -1,39 +1,39 @@
-//! Frames of a streamed remote read, out of bytes that come in pieces.
+//! Decodes the frames of a streamed remote read response from a byte stream.
 
 use bytes::{Buf, BytesMut};
 use prost::Message;
 use varve_wire::prompb::v1::ChunkedReadResponse;
 
-/// The longest frame that is taken, in bytes. Prometheus sends some of a mebibyte.
+/// Maximum accepted frame size in bytes. Prometheus sends frames of about 1 MiB.
 const MAX_FRAME: usize = 64 << 20;
-/// The longest length of one, as it is coded.
+/// Maximum size of a frame's varint length prefix in bytes.
 const MAX_LENGTH: usize = 10;
 
-/// Bytes that have come, and are not a whole frame yet.
+/// A buffer of received bytes that do not yet form a complete frame.
 #[derive(Debug, Default)]
 pub(crate) struct Frames(BytesMut);
 
-/// Why bytes are no frames.
+/// An error in the framing of a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    /// A length that is no number, or more than is taken.
-    #[error("a frame's length is no number up to {MAX_FRAME}")]
+    /// The length prefix is malformed or too large.
+    #[error("frame length is malformed or exceeds {MAX_FRAME} bytes")]
     Length,
-    /// Bytes that changed on their way.
-    #[error("a frame of {0} bytes is damaged")]
-    Damaged(usize),
-    /// The answer broke off.
-    #[error("the answer ends within a frame")]
-    Cut,
+    /// The frame has a bad checksum or cannot be decoded.
+    #[error("corrupt frame of {0} bytes")]
+    Corrupt(usize),
+    /// The response ended early.
+    #[error("response ended in the middle of a frame")]
+    Truncated,
 }
 
 impl Frames {
-    /// Takes the next piece.
-    pub(crate) fn push(&mut self, piece: &[u8]) {
-        self.0.extend_from_slice(piece);
+    /// Appends received bytes.
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
     }
 
-    /// The next frame, if all of it has come.
+    /// Returns the next frame, or `None` if it has not been fully received.
     pub(crate) fn next(&mut self) -> Result<Option<ChunkedReadResponse>, FrameError> {
         let Some(last) = self.0.iter().take(MAX_LENGTH).position(|byte| byte & 0x80 == 0) else {
             return if self.0.len() < MAX_LENGTH { Ok(None) } else { Err(FrameError::Length) };
@@ -47,16 +47,16 @@ impl Frames {
         self.0.advance(last + 1);
         let checksum = self.0.get_u32();
         let message = self.0.split_to(length);
-        let damaged = FrameError::Damaged(length);
+        let corrupt = FrameError::Corrupt(length);
         if crc32c::crc32c(&message) != checksum {
-            return Err(damaged);
+            return Err(corrupt);
         }
-        ChunkedReadResponse::decode(message).map(Some).map_err(|_| damaged)
+        ChunkedReadResponse::decode(message).map(Some).map_err(|_| corrupt)
     }
 
-    /// Says that nothing more comes.
+    /// Checks that no partial frame remains at the end of the stream.
     pub(crate) fn end(&self) -> Result<(), FrameError> {
-        if self.0.is_empty() { Ok(()) } else { Err(FrameError::Cut) }
+        if self.0.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
     }
 }
 
@@ -68,11 +68,11 @@ mod tests {
 
     use super::*;
 
-    /// All frames of bytes that come in pieces of this length.
-    fn read(bytes: &[u8], piece: usize) -> Result<Vec<ChunkedReadResponse>, FrameError> {
+    /// Decodes all frames, feeding the bytes in fragments of the given size.
+    fn read(bytes: &[u8], size: usize) -> Result<Vec<ChunkedReadResponse>, FrameError> {
         let (mut frames, mut all) = (Frames::default(), Vec::new());
-        for piece in bytes.chunks(piece) {
-            frames.push(piece);
+        for fragment in bytes.chunks(size) {
+            frames.push(fragment);
             while let Some(frame) = frames.next()? {
                 all.push(frame);
             }
@@ -88,23 +88,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_come_whole_in_any_pieces(
+        fn frames_are_reassembled_from_any_fragmentation(
             data in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..5),
-            piece in 1..400_usize,
+            size in 1..400_usize,
             cut in 1..20_usize,
         ) {
             let (mut bytes, sent) = (Vec::new(), data.into_iter().map(frame).collect::<Vec<_>>());
             sent.iter().for_each(|frame| put_frame(frame, &mut bytes));
-            prop_assert_eq!(read(&bytes, piece), Ok(sent));
+            prop_assert_eq!(read(&bytes, size), Ok(sent));
             if bytes.len() > cut {
                 bytes.truncate(bytes.len() - cut);
-                let came = read(&bytes, piece);
-                prop_assert!(came.is_err() || came.is_ok_and(|all| all.len() < 5));
+                let decoded = read(&bytes, size);
+                prop_assert!(decoded.is_err() || decoded.is_ok_and(|all| all.len() < 5));
             }
         }
 
         #[test]
-        fn other_bytes_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
             let _ = read(&bytes, 7);
         }
     }

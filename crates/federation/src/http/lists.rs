@@ -1,4 +1,4 @@
-//! Lists by the routes of the API that answer in JSON.
+//! Lists series, labels, exemplars and metadata through the JSON endpoints of the Prometheus API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use varve_promql::source::{MemoryBudget, Reservation};
 
 use super::HttpClient;
 use crate::client::Failure;
-use crate::lists::{ListQuery, Listed};
+use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
-use crate::unlimited::Unlimited;
+use crate::unlimited::UnlimitedBudget;
 
 type JsonLabels = BTreeMap<String, String>;
 
@@ -27,7 +27,7 @@ struct JsonExemplars {
 struct JsonExemplar {
     labels: JsonLabels,
     value: String,
-    /// Seconds since the epoch.
+    /// Seconds since the Unix epoch.
     timestamp: f64,
 }
 
@@ -48,10 +48,10 @@ impl HttpClient {
         tenant: &TenantId,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Failure> {
+    ) -> Result<ListResult<Labels>, Failure> {
         let list = self.list::<Vec<JsonLabels>>(tenant, "series", query, budget);
         let (series, charge) = list.await?;
-        Ok(Listed { items: series.into_iter().map(labels).collect(), charges: vec![charge] })
+        Ok(ListResult { items: series.into_iter().map(labels).collect(), charges: vec![charge] })
     }
 
     pub(super) async fn list_strings(
@@ -60,10 +60,10 @@ impl HttpClient {
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Failure> {
+    ) -> Result<ListResult<String>, Failure> {
         let path = of.map_or("labels".to_owned(), |name| format!("label/{}/values", escaped(name)));
         let (items, charge) = self.list(tenant, &path, query, budget).await?;
-        Ok(Listed { items, charges: vec![charge] })
+        Ok(ListResult { items, charges: vec![charge] })
     }
 
     pub(super) async fn list_exemplars(
@@ -74,8 +74,14 @@ impl HttpClient {
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
         let selectors: Vec<String> = selectors.iter().map(|one| selector(one)).collect();
         let params = vec![("query", selectors.join(" or "))];
-        let (found, _) = self
-            .get::<Vec<JsonExemplars>>(tenant, "query_exemplars", params, range, &short())
+        let (data, _) = self
+            .get::<Vec<JsonExemplars>>(
+                tenant,
+                "query_exemplars",
+                params,
+                range,
+                &unlimited_budget(),
+            )
             .await?;
         let exemplar = |one: JsonExemplar| {
             let timestamp = (one.timestamp * 1000.0).round() as i64;
@@ -85,7 +91,7 @@ impl HttpClient {
         let series = |one: JsonExemplars| {
             (labels(one.series_labels), one.exemplars.into_iter().map(exemplar).collect())
         };
-        Ok(found.into_iter().map(series).collect())
+        Ok(data.into_iter().map(series).collect())
     }
 
     pub(super) async fn list_metadata(
@@ -95,16 +101,17 @@ impl HttpClient {
     ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure> {
         type Families = BTreeMap<String, Vec<JsonMetadata>>;
         let params = metric.map(|metric| ("metric", metric.to_owned())).into_iter().collect();
-        let (found, _) =
-            self.get::<Families>(tenant, "metadata", params, TimeRange::ALL, &short()).await?;
-        let said = |one: JsonMetadata| {
-            let kind = MetricType::named(&one.r#type);
+        let (data, _) = self
+            .get::<Families>(tenant, "metadata", params, TimeRange::ALL, &unlimited_budget())
+            .await?;
+        let convert = |one: JsonMetadata| {
+            let kind = MetricType::from_name(&one.r#type);
             Metadata { kind, help: one.help.into(), unit: one.unit.into() }
         };
         let family = |(name, all): (String, Vec<JsonMetadata>)| {
-            (name, all.into_iter().map(said).collect::<BTreeSet<_>>())
+            (name, all.into_iter().map(convert).collect::<BTreeSet<_>>())
         };
-        Ok(found.into_iter().map(family).collect())
+        Ok(data.into_iter().map(family).collect())
     }
 
     async fn list<T: DeserializeOwned>(
@@ -123,13 +130,13 @@ impl HttpClient {
     }
 }
 
-/// Of what is short, or not kept.
-fn short() -> Arc<dyn MemoryBudget> {
-    Arc::new(Unlimited)
+/// Returns an unlimited budget, for responses that are small or short-lived.
+fn unlimited_budget() -> Arc<dyn MemoryBudget> {
+    Arc::new(UnlimitedBudget)
 }
 
-/// A label's name in a path, by the escaping of Prometheus' metric names where it has
-/// other characters than ASCII letters, digits and underscores.
+/// Escapes a label name for use in a URL path. Names with characters other than ASCII letters,
+/// digits and underscores use Prometheus' `U__` value encoding.
 fn escaped(name: &str) -> String {
     if name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') {
         return name.to_owned();

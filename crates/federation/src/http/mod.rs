@@ -1,4 +1,4 @@
-//! The client of a cluster that has Prometheus' HTTP API: another Varve, or a Prometheus.
+//! Client for clusters that serve the Prometheus HTTP API: Varve and Prometheus.
 
 mod frames;
 mod lists;
@@ -14,20 +14,20 @@ use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, Part, Reads, Reservation};
-use varve_wire::OWN_DATA;
+use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Subexpr};
+use varve_wire::OWN_DATA_HEADER;
 use varve_wire::v1::ExecuteResponse;
 
-use crate::client::{CONNECT, ClusterClient, Failure, Read, away};
-use crate::lists::{ListQuery, Listed};
+use crate::client::{CONNECT_TIMEOUT, ClusterClient, Failure, ReadResult, unavailable};
+use crate::lists::{ListQuery, ListResult};
 use crate::{ClusterConfig, ConfigError, Execution};
 
-/// Bytes of an error's text that are told.
-const TOLD: usize = 1024;
-/// Memory of a list's string besides its bytes.
-const EACH: usize = 64;
+/// Maximum number of bytes read from an error response.
+const MAX_ERROR_BODY: usize = 1024;
+/// Memory overhead of a list entry in addition to its text, in bytes.
+const ENTRY_OVERHEAD: usize = 64;
 
-/// A client of one cluster.
+/// An HTTP client for one cluster.
 #[derive(Debug)]
 pub(crate) struct HttpClient {
     client: Client,
@@ -35,16 +35,17 @@ pub(crate) struct HttpClient {
     tenant: Option<TenantId>,
 }
 
-/// An error of the API.
+/// The body of a Prometheus API error response.
 #[derive(Deserialize)]
-struct Refusal {
+struct ApiError {
     #[serde(rename = "errorType")]
     kind: String,
     error: String,
 }
 
-/// What is wrong with a request, whoever is asked; `None` = it is the cluster's matter.
-fn kinds(name: &str) -> Option<ErrorKind> {
+/// Returns the error kind for an API `errorType` that is caused by the request. Returns `None` if
+/// the error is caused by the cluster.
+fn request_error_kind(name: &str) -> Option<ErrorKind> {
     match name {
         "bad_data" => Some(ErrorKind::Invalid),
         "execution" => Some(ErrorKind::Execution),
@@ -53,17 +54,18 @@ fn kinds(name: &str) -> Option<ErrorKind> {
     }
 }
 
-/// The `data` of an answer.
+/// The envelope of a successful API response.
 #[derive(Deserialize)]
 struct Data<T> {
     data: T,
 }
 
 impl HttpClient {
-    /// A client that has not connected yet.
+    /// Creates a client without connecting.
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
         let headers = config.header_map()?;
-        let mut client = Client::builder().default_headers(headers).connect_timeout(CONNECT);
+        let mut client =
+            varve_tls::http_client().default_headers(headers).connect_timeout(CONNECT_TIMEOUT);
         if let Some(pem) = config.read(&config.ca_file)? {
             let certificates = Certificate::from_pem_bundle(&pem);
             let certificates = certificates.map_err(|e| config.error("ca_file", &e))?;
@@ -73,40 +75,41 @@ impl HttpClient {
             let identity = Identity::from_pem(&pem);
             client = client.identity(identity.map_err(|e| config.error("identity_file", &e))?);
         }
-        let client = client.build().map_err(|e| config.error("the client", &e))?;
+        let client = client.build().map_err(|e| config.error("HTTP client settings", &e))?;
         let base = config.url.trim_end_matches('/').to_owned();
         Ok(Self { client, base, tenant: config.tenant()? })
     }
 
-    /// Sends a request; the answer is a success.
+    /// Sends a request. Any status other than 2xx is returned as an error.
     async fn send(&self, request: RequestBuilder, tenant: &TenantId) -> Result<Response, Failure> {
         let tenant = self.tenant.as_ref().unwrap_or(tenant);
-        let request = request.header("X-Scope-OrgID", tenant.as_str()).header(OWN_DATA, "true");
-        let mut answer = request.send().await.map_err(away)?;
-        let status = answer.status();
+        let request =
+            request.header("X-Scope-OrgID", tenant.as_str()).header(OWN_DATA_HEADER, "true");
+        let mut response = request.send().await.map_err(unavailable)?;
+        let status = response.status();
         if status.is_success() {
-            return Ok(answer);
+            return Ok(response);
         }
         let mut text = Vec::new();
-        while text.len() < TOLD
-            && let Ok(Some(piece)) = answer.chunk().await
+        while text.len() < MAX_ERROR_BODY
+            && let Ok(Some(fragment)) = response.chunk().await
         {
-            text.extend_from_slice(&piece);
+            text.extend_from_slice(&fragment);
         }
-        text.truncate(TOLD);
-        if let Ok(Refusal { kind, error }) = serde_json::from_slice(&text)
-            && let Some(kind) = kinds(&kind)
+        text.truncate(MAX_ERROR_BODY);
+        if let Ok(ApiError { kind, error }) = serde_json::from_slice(&text)
+            && let Some(kind) = request_error_kind(&kind)
         {
             return Err(Failure::Refused(Error::new(kind, error)));
         }
-        let text = format!("it answers {status}: {}", String::from_utf8_lossy(&text).trim());
+        let text = format!("server returned {status}: {}", String::from_utf8_lossy(&text).trim());
         Err(match status.as_u16() {
-            404 | 501 => Failure::Unable(text),
-            _ => Failure::Away(text),
+            404 | 501 => Failure::Unsupported(text),
+            _ => Failure::Unavailable(text),
         })
     }
 
-    /// The `data` of a route of the API, such as `labels`, over a range.
+    /// Calls an API endpoint, such as `labels`, for a time range and returns its `data` field.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         tenant: &TenantId,
@@ -122,19 +125,19 @@ impl HttpClient {
             params.push(("end", seconds(range.end)));
         }
         let request = self.client.get(format!("{}/api/v1/{path}", self.base)).query(&params);
-        let mut answer = self.send(request, tenant).await?;
+        let mut response = self.send(request, tenant).await?;
         let (mut body, mut reserved) = (Vec::new(), Reservation::new(budget, 0)?);
-        while let Some(piece) = answer.chunk().await.map_err(away)? {
-            // Once as text, once as values.
-            reserved.grow(2 * piece.len() + EACH)?;
-            body.extend_from_slice(&piece);
+        while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
+            // Reserve twice the size, because the body is held both as text and as parsed values.
+            reserved.grow(2 * fragment.len() + ENTRY_OVERHEAD)?;
+            body.extend_from_slice(&fragment);
         }
-        let Data { data } = serde_json::from_slice(&body).map_err(away)?;
+        let Data { data } = serde_json::from_slice(&body).map_err(unavailable)?;
         Ok((data, reserved))
     }
 }
 
-/// Milliseconds as the API takes times and durations.
+/// Formats milliseconds as the decimal seconds that the API expects.
 pub(crate) fn seconds(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     let ms = ms.unsigned_abs();
@@ -143,10 +146,10 @@ pub(crate) fn seconds(ms: i64) -> String {
 
 #[async_trait]
 impl ClusterClient for HttpClient {
-    async fn answers(&self) -> bool {
+    async fn is_reachable(&self) -> bool {
         let url = format!("{}/api/v1/status/buildinfo", self.base);
-        let answer = self.client.get(url).timeout(CONNECT).send().await;
-        answer.is_ok_and(|answer| !answer.status().is_server_error())
+        let response = self.client.get(url).timeout(CONNECT_TIMEOUT).send().await;
+        response.is_ok_and(|response| !response.status().is_server_error())
     }
 
     async fn read(
@@ -154,9 +157,9 @@ impl ClusterClient for HttpClient {
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
-        pays: (&Arc<dyn MemoryBudget>, &Reads),
-    ) -> Result<Read, Failure> {
-        self.read_chunks(tenant, matchers, range, pays).await
+        accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
+    ) -> Result<ReadResult, Failure> {
+        self.read_chunks(tenant, matchers, range, accounting).await
     }
 
     async fn series(
@@ -164,7 +167,7 @@ impl ClusterClient for HttpClient {
         tenant: &TenantId,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Failure> {
+    ) -> Result<ListResult<Labels>, Failure> {
         self.list_series(tenant, query, budget).await
     }
 
@@ -174,7 +177,7 @@ impl ClusterClient for HttpClient {
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Failure> {
+    ) -> Result<ListResult<String>, Failure> {
         self.list_strings(tenant, of, query, budget).await
     }
 
@@ -199,7 +202,7 @@ impl ClusterClient for HttpClient {
         &self,
         tenant: &TenantId,
         execution: &Execution,
-        part: Part,
+        part: Subexpr,
         (label, value): (&str, &str),
         deadline: Duration,
     ) -> Result<ExecuteResponse, Failure> {
@@ -214,7 +217,7 @@ impl ClusterClient for HttpClient {
         let request = self.client.post(format!("{}/api/v1/execute", self.base)).form(&form);
         let starts = execution.start_timestamps.to_string();
         let request = request.header("X-Prometheus-Use-Start-Timestamps", starts);
-        let answer = self.send(request, tenant).await?;
-        ExecuteResponse::decode(answer.bytes().await.map_err(away)?).map_err(away)
+        let response = self.send(request, tenant).await?;
+        ExecuteResponse::decode(response.bytes().await.map_err(unavailable)?).map_err(unavailable)
     }
 }

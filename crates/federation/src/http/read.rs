@@ -1,29 +1,29 @@
-//! Remote read: chunks of samples, streamed in frames.
+//! Reads series with the streamed remote read protocol.
 
 use std::sync::Arc;
 
 use varve_model::{Labels, MatchOp, Matcher, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, Reads, Reservation};
+use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_tsdb::{Chunk, Encoding};
 use varve_wire::prompb::{self, v1};
 
 use super::HttpClient;
 use super::frames::Frames;
-use crate::batches::CodedSeries;
-use crate::client::{Failure, Read, away};
+use crate::batches::EncodedSeries;
+use crate::client::{Failure, ReadResult, unavailable};
 
-/// The form in which a read is answered.
+/// Content type of a streamed remote read response.
 const STREAMED: &str = "application/x-streamed-protobuf";
 
 impl HttpClient {
-    /// The series that match, with the chunks that overlap the range.
+    /// Reads the matching series, with the chunks that overlap `range`.
     pub(super) async fn read_chunks(
         &self,
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
-        (budget, reads): (&Arc<dyn MemoryBudget>, &Reads),
-    ) -> Result<Read, Failure> {
+        (budget, reads): (&Arc<dyn MemoryBudget>, &ReadStats),
+    ) -> Result<ReadResult, Failure> {
         let query = v1::Query {
             start_timestamp_ms: range.start,
             end_timestamp_ms: range.end,
@@ -39,28 +39,33 @@ impl HttpClient {
             .header("Content-Type", "application/x-protobuf")
             .header("Content-Encoding", "snappy")
             .header("X-Prometheus-Remote-Read-Version", "0.1.0");
-        reads.request();
-        let mut answer = self.send(request, tenant).await?;
-        let form = answer.headers().get("content-type").and_then(|form| form.to_str().ok());
-        if !form.is_some_and(|form| form.starts_with(STREAMED)) {
-            return Err(Failure::Away("it cannot stream chunks, or is no remote read".to_owned()));
+        reads.record_request();
+        let mut response = self.send(request, tenant).await?;
+        let content_type = response
+            .headers()
+            .get("content-type")
+            .and_then(|content_type| content_type.to_str().ok());
+        if !content_type.is_some_and(|content_type| content_type.starts_with(STREAMED)) {
+            return Err(Failure::Unavailable(
+                "the server did not return a streamed remote read response".to_owned(),
+            ));
         }
-        // How complete the answer is, as another Varve says it.
-        let coverage = answer.headers().get("x-varve-coverage").and_then(|c| c.to_str().ok());
-        let lacks = coverage.filter(|coverage| coverage.contains("\"complete\":false"));
-        let notes = lacks.map(str::to_owned).into_iter().collect();
+        // A remote Varve cluster uses this header to report whether its response is complete.
+        let coverage = response.headers().get("x-varve-coverage").and_then(|c| c.to_str().ok());
+        let incomplete = coverage.filter(|coverage| coverage.contains("\"complete\":false"));
+        let notes = incomplete.map(str::to_owned).into_iter().collect();
         let (mut frames, mut series) = (Frames::default(), Vec::new());
         let mut reserved = Reservation::new(budget, 0)?;
-        while let Some(piece) = answer.chunk().await.map_err(away)? {
-            reads.came(piece.len());
-            reserved.grow(2 * piece.len())?;
-            frames.push(&piece);
-            while let Some(frame) = frames.next().map_err(away)? {
+        while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
+            reads.record_bytes(fragment.len());
+            reserved.grow(2 * fragment.len())?;
+            frames.push(&fragment);
+            while let Some(frame) = frames.next().map_err(unavailable)? {
                 frame.chunked_series.into_iter().try_for_each(|one| add(&mut series, one))?;
             }
         }
-        frames.end().map_err(away)?;
-        Ok(Read { series, reserved, notes })
+        frames.end().map_err(unavailable)?;
+        Ok(ReadResult { series, reserved, notes })
     }
 }
 
@@ -75,12 +80,13 @@ fn matcher(matcher: &Matcher) -> v1::LabelMatcher {
     v1::LabelMatcher { r#type: kind as i32, name, value }
 }
 
-/// Adds a frame's series; a long one comes in several frames.
-fn add(all: &mut Vec<CodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failure> {
+/// Appends a series from a frame to `all`. A long series can span several frames.
+fn add(all: &mut Vec<EncodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failure> {
     let pairs = one.labels.iter().map(|label| (&label.name, &label.value));
-    let labels = Labels::from_pairs(pairs).map_err(away)?;
-    let unknown =
-        |number| Failure::Away(format!("{labels} has a chunk of the unknown kind {number}"));
+    let labels = Labels::from_pairs(pairs).map_err(unavailable)?;
+    let unknown = |number| {
+        Failure::Unavailable(format!("series {labels} has a chunk with unknown encoding {number}"))
+    };
     let chunk = |chunk: v1::Chunk| {
         let encoding = Encoding::from_number(chunk.r#type).ok_or_else(|| unknown(chunk.r#type))?;
         let (min_time, max_time, data) = (chunk.min_time_ms, chunk.max_time_ms, chunk.data);
@@ -89,7 +95,7 @@ fn add(all: &mut Vec<CodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failure
     let chunks = one.chunks.into_iter().map(chunk).collect::<Result<Vec<_>, _>>()?;
     match all.last_mut().filter(|last| last.labels == labels) {
         Some(last) => last.chunks.extend(chunks),
-        None => all.push(CodedSeries { labels, chunks }),
+        None => all.push(EncodedSeries { labels, chunks }),
     }
     Ok(())
 }

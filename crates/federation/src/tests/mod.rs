@@ -1,4 +1,4 @@
-//! Labels of sources, and unions of sources in memory.
+//! Tests for source labels and selector rewriting.
 
 use varve_model::{Labels, MatchOp, Matcher};
 
@@ -9,7 +9,7 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
 }
 
 #[test]
-fn a_label_is_there_before_matchers_see_a_series() {
+fn source_label_is_applied_before_matchers() {
     let label = SourceLabel::new("region", "eu");
     let with = |pairs: &[(&str, &str)]| label.add(&labels(pairs)).to_string();
     assert_eq!(with(&[("a", "b")]), r#"{a="b", region="eu"}"#);
@@ -17,9 +17,9 @@ fn a_label_is_there_before_matchers_see_a_series() {
     let both = [("original_region", "y"), ("region", "x"), ("z", "1")];
     assert_eq!(with(&both), r#"{original_region="x", region="eu", z="1"}"#);
 
-    let matcher = |op, name, value| Matcher::new(op, name, value).expect("a matcher");
+    let matcher = |op, name, value| Matcher::new(op, name, value).expect("matcher is valid");
     let job = Matcher::equal("job", "a");
-    for (op, value, is_asked) in [
+    for (op, value, can_match) in [
         (MatchOp::Equal, "eu", true),
         (MatchOp::Equal, "us", false),
         (MatchOp::NotEqual, "eu", false),
@@ -27,12 +27,17 @@ fn a_label_is_there_before_matchers_see_a_series() {
         (MatchOp::NotRegex, "e.", false),
         (MatchOp::Equal, "", false),
     ] {
-        let asked = label.ask(&[matcher(op, "region", value), job.clone()]);
-        let expected = is_asked.then(|| vec![job.clone()]);
-        assert_eq!(asked.map(|asked| asked.matchers), expected, "{op:?} {value:?}");
+        let rewritten = label.rewrite(&[matcher(op, "region", value), job.clone()]);
+        let expected = can_match.then(|| vec![job.clone()]);
+        assert_eq!(rewritten.map(|rewritten| rewritten.matchers), expected, "{op:?} {value:?}");
     }
-    let asked = label.ask(&[Matcher::equal("original_region", "x"), job]).expect("it is asked");
-    assert_eq!(asked.matchers.len(), 1);
+    let rewritten = label
+        .rewrite(&[Matcher::equal("original_region", "x"), job])
+        .expect("the source can match");
+    assert_eq!(rewritten.matchers.len(), 1);
     let seen = label.add(&labels(&[("region", "x")]));
-    assert!(asked.takes(&seen) && !asked.takes(&label.add(&labels(&[("job", "a")]))));
+    assert!(
+        rewritten.matches_deferred(&seen)
+            && !rewritten.matches_deferred(&label.add(&labels(&[("job", "a")])))
+    );
 }

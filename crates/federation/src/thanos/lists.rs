@@ -1,4 +1,4 @@
-//! Lists of series, names, values, exemplars and metadata.
+//! Lists series, label names and values, exemplars and metadata through Thanos' gRPC APIs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use varve_wire::thanos::metadata_client::MetadataClient;
 use varve_wire::thanos::{
     ExemplarData, ExemplarsRequest, LabelMatcher, LabelNamesRequest, LabelValuesRequest, Meta,
     MetricMetadataRequest, PartialResponseStrategy, Series, SeriesRequest, exemplars_response,
-    metric_metadata_response, take_labels,
+    from_thanos_labels, metric_metadata_response,
 };
 
 use super::{StoreClient, failure, times};
-use crate::client::{Failure, away};
-use crate::lists::{ListQuery, Listed};
+use crate::client::{Failure, unavailable};
+use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
 
 const ABORT: i32 = PartialResponseStrategy::Abort as i32;
@@ -26,7 +26,7 @@ impl StoreClient {
         &self,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Failure> {
+    ) -> Result<ListResult<Labels>, Failure> {
         let (mut all, mut charge) = (LabelSet::default(), Reservation::new(budget, 0)?);
         let (min_time, max_time) = times(query.time());
         let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
@@ -40,12 +40,12 @@ impl StoreClient {
             };
             let take = |one: Series| {
                 charge.grow(one.encoded_len())?;
-                all.insert(take_labels(&one.labels).map_err(away)?);
+                all.insert(from_thanos_labels(&one.labels).map_err(unavailable)?);
                 Ok(())
             };
             self.each_series(matchers, request, take, &mut Vec::new()).await?;
         }
-        Ok(Listed { items: all.into_iter().collect(), charges: vec![charge] })
+        Ok(ListResult { items: all.into_iter().collect(), charges: vec![charge] })
     }
 
     pub(super) async fn list_strings(
@@ -53,21 +53,22 @@ impl StoreClient {
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Failure> {
+    ) -> Result<ListResult<String>, Failure> {
         let mut charge = Reservation::new(budget, 0)?;
         if query.selectors.is_empty() {
-            // What other clusters have as well does no harm here.
+            // Omit the matchers that exclude directly queried clusters. Duplicate label names and
+            // values from those clusters are harmless.
             let items = self.strings_of(of, query, Vec::new(), &mut charge).await?;
-            return Ok(Listed { items, charges: vec![charge] });
+            return Ok(ListResult { items, charges: vec![charge] });
         }
         let mut all = BTreeSet::new();
         for matchers in &query.selectors {
             all.extend(self.strings_of(of, query, self.matchers(matchers), &mut charge).await?);
         }
-        Ok(Listed { items: all.into_iter().collect(), charges: vec![charge] })
+        Ok(ListResult { items: all.into_iter().collect(), charges: vec![charge] })
     }
 
-    /// The strings of one selector.
+    /// Lists the label names or values for one selector.
     async fn strings_of(
         &self,
         of: Option<&str>,
@@ -90,8 +91,8 @@ impl StoreClient {
                 without_replica_labels,
                 limit,
             };
-            let answer = self.store().label_values(self.request(request)).await;
-            answer.map_err(failure)?.into_inner().values
+            let response = self.store().label_values(self.request(request)).await;
+            response.map_err(failure)?.into_inner().values
         } else {
             let request = LabelNamesRequest {
                 partial_response_disabled,
@@ -102,8 +103,8 @@ impl StoreClient {
                 without_replica_labels,
                 limit,
             };
-            let answer = self.store().label_names(self.request(request)).await;
-            answer.map_err(failure)?.into_inner().names
+            let response = self.store().label_names(self.request(request)).await;
+            response.map_err(failure)?.into_inner().names
         };
         charge.grow(strings.iter().map(|one| size_of::<String>() + one.len()).sum())?;
         Ok(strings)
@@ -114,21 +115,21 @@ impl StoreClient {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
-        let text = |one: &Vec<Matcher>| selector(&[&one[..], &self.elsewhere].concat());
+        let text = |one: &Vec<Matcher>| selector(&[&one[..], &self.exclusions].concat());
         let query = selectors.iter().map(text).collect::<Vec<_>>().join(" or ");
         let (start, end) = times(range);
         let request = ExemplarsRequest { query, start, end, partial_response_strategy: ABORT };
         let mut client = ExemplarsClient::new(self.channel.clone());
         let mut all = Vec::new();
         let mut frames = match client.exemplars(self.request(request)).await.map_err(failure) {
-            Ok(answer) => answer.into_inner(),
-            // Many components have none.
-            Err(Failure::Unable(_)) => return Ok(all),
+            Ok(response) => response.into_inner(),
+            // Many Thanos components do not implement this API.
+            Err(Failure::Unsupported(_)) => return Ok(all),
             Err(failure) => return Err(failure),
         };
         while let Some(frame) = frames.message().await.map_err(failure)? {
-            if let Some(exemplars_response::Result::Data(found)) = frame.result {
-                all.push(exemplars(found)?);
+            if let Some(exemplars_response::Result::Data(data)) = frame.result {
+                all.push(exemplars(data)?);
             }
         }
         Ok(all)
@@ -144,34 +145,34 @@ impl StoreClient {
         let mut all: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
         let mut frames = match client.metric_metadata(self.request(request)).await.map_err(failure)
         {
-            Ok(answer) => answer.into_inner(),
-            Err(Failure::Unable(_)) => return Ok(all),
+            Ok(response) => response.into_inner(),
+            Err(Failure::Unsupported(_)) => return Ok(all),
             Err(failure) => return Err(failure),
         };
         while let Some(frame) = frames.message().await.map_err(failure)? {
-            let Some(metric_metadata_response::Result::Metadata(found)) = frame.result else {
+            let Some(metric_metadata_response::Result::Metadata(data)) = frame.result else {
                 continue;
             };
-            for (family, said) in found.metadata {
-                all.entry(family).or_default().extend(said.metas.into_iter().map(metadata));
+            for (family, meta) in data.metadata {
+                all.entry(family).or_default().extend(meta.metas.into_iter().map(metadata));
             }
         }
         Ok(all)
     }
 }
 
-fn exemplars(found: ExemplarData) -> Result<(Labels, Vec<Exemplar>), Failure> {
+fn exemplars(data: ExemplarData) -> Result<(Labels, Vec<Exemplar>), Failure> {
     let labels = |set: Option<varve_wire::thanos::LabelSet>| {
-        take_labels(&set.unwrap_or_default().labels).map_err(away)
+        from_thanos_labels(&set.unwrap_or_default().labels).map_err(unavailable)
     };
     let exemplar = |one: varve_wire::thanos::Exemplar| {
         Ok(Exemplar { labels: labels(one.labels)?, value: one.value, timestamp: one.ts })
     };
-    let all = found.exemplars.into_iter().map(exemplar).collect::<Result<_, Failure>>()?;
-    Ok((labels(found.series_labels)?, all))
+    let all = data.exemplars.into_iter().map(exemplar).collect::<Result<_, Failure>>()?;
+    Ok((labels(data.series_labels)?, all))
 }
 
-fn metadata(said: Meta) -> Metadata {
-    let Meta { r#type, help, unit } = said;
-    Metadata { kind: MetricType::named(&r#type), help: help.into(), unit: unit.into() }
+fn metadata(meta: Meta) -> Metadata {
+    let Meta { r#type, help, unit } = meta;
+    Metadata { kind: MetricType::from_name(&r#type), help: help.into(), unit: unit.into() }
 }

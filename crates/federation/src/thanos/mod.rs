@@ -1,5 +1,5 @@
-//! The client of a component of Thanos, by its StoreAPI: a sidecar, a store gateway,
-//! a receiver, a ruler, or a querier with all that it knows.
+//! Client for a Thanos component that serves the StoreAPI: a sidecar, store gateway, receiver,
+//! ruler or querier.
 
 mod lists;
 mod read;
@@ -14,37 +14,37 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Extensions, Request, Status};
 use varve_model::{Error, Exemplar, Labels, MatchOp, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, Reads};
+use varve_promql::source::{MemoryBudget, ReadStats};
 use varve_wire::thanos::info::InfoRequest;
 use varve_wire::thanos::info::info_client::InfoClient;
 use varve_wire::thanos::store_client;
-use varve_wire::thanos::{CLUSTER, LabelMatcher, TENANT, TIMES};
+use varve_wire::thanos::{CLUSTER_LABEL, LabelMatcher, TENANT_HEADER, TIME_BOUNDS};
 
-use crate::client::{CONNECT, ClusterClient, Failure, Read, away};
-use crate::lists::{ListQuery, Listed};
+use crate::client::{CONNECT_TIMEOUT, ClusterClient, Failure, ReadResult, unavailable};
+use crate::lists::{ListQuery, ListResult};
 use crate::{Config, ConfigError, Kind};
 
-/// The largest message that is taken, in bytes: one with a long series.
+/// Maximum accepted message size in bytes, large enough for a long series.
 const MAX_MESSAGE: usize = 256 << 20;
 
-/// A client of one component.
+/// A client for one Thanos component.
 pub(crate) struct StoreClient {
     channel: Channel,
-    /// What each call has.
+    /// gRPC metadata sent with every call.
     metadata: MetadataMap,
-    /// Matchers by which a querier of Thanos leaves out clusters that are read here anyway.
-    elsewhere: Vec<Matcher>,
+    /// Matchers that make a Thanos querier skip the Varve clusters that are already read directly.
+    exclusions: Vec<Matcher>,
 }
 
 impl StoreClient {
-    /// The client of a configured cluster, which has not connected yet.
+    /// Creates the client for the cluster at index `at` in the configuration. Does not connect yet.
     pub(crate) fn new(config: &Config, at: usize) -> Result<Self, ConfigError> {
         let cluster = &config.clusters[at];
         let address = cluster.address()?;
         let endpoint = Endpoint::from_shared(address.to_string());
         let mut endpoint = endpoint
-            .map_err(|e| cluster.error("the URL", &e))?
-            .connect_timeout(CONNECT)
+            .map_err(|e| cluster.error("URL", &e))?
+            .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20);
         if address.scheme() == "https" {
@@ -55,19 +55,19 @@ impl StoreClient {
             if let Some(pem) = cluster.read(&cluster.identity_file)? {
                 tls = tls.identity(Identity::from_pem(&pem, &pem));
             }
-            endpoint = endpoint.tls_config(tls).map_err(|e| cluster.error("TLS", &e))?;
+            endpoint = endpoint.tls_config(tls).map_err(|e| cluster.error("TLS settings", &e))?;
         }
         let mut metadata = MetadataMap::from_headers(cluster.header_map()?);
         if let Some(tenant) = cluster.tenant()? {
-            let tenant = tenant.as_str().parse().map_err(|e| cluster.error("the tenant", &e))?;
-            metadata.insert(TENANT, tenant);
+            let tenant = tenant.as_str().parse().map_err(|e| cluster.error("tenant", &e))?;
+            metadata.insert(TENANT_HEADER, tenant);
         }
         let others = config.clusters.iter().filter(|other| other.kind == Kind::Varve);
-        let values = others.map(|other| &other.value).chain([&config.value]);
-        let elsewhere = values.map(|value| Matcher::new(MatchOp::NotEqual, CLUSTER, value));
-        let elsewhere =
-            elsewhere.collect::<Result<_, _>>().map_err(|e| cluster.error("value", &e))?;
-        Ok(Self { channel: endpoint.connect_lazy(), metadata, elsewhere })
+        let values = others.map(|other| &other.label_value).chain([&config.label_value]);
+        let exclusions = values.map(|value| Matcher::new(MatchOp::NotEqual, CLUSTER_LABEL, value));
+        let exclusions =
+            exclusions.collect::<Result<_, _>>().map_err(|e| cluster.error("label_value", &e))?;
+        Ok(Self { channel: endpoint.connect_lazy(), metadata, exclusions })
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -78,36 +78,37 @@ impl StoreClient {
         store_client::StoreClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// A selector as it is sent.
+    /// Converts a selector to StoreAPI matchers, and adds the matchers that exclude directly
+    /// queried clusters.
     fn matchers(&self, matchers: &[Matcher]) -> Vec<LabelMatcher> {
-        matchers.iter().chain(&self.elsewhere).map(LabelMatcher::from).collect()
+        matchers.iter().chain(&self.exclusions).map(LabelMatcher::from).collect()
     }
 }
 
-/// A range as it is sent: with both ends.
+/// Converts a range to the inclusive bounds that the StoreAPI uses.
 fn times(range: TimeRange) -> (i64, i64) {
-    let (first, last) = TIMES;
+    let (first, last) = TIME_BOUNDS;
     (range.start.saturating_add(1).max(first), range.end.min(last))
 }
 
 fn failure(status: Status) -> Failure {
     if status.source().is_some() {
-        return away(status);
+        return unavailable(status);
     }
     let text = status.message().to_owned();
     match status.code() {
         Code::InvalidArgument => Failure::Refused(Error::invalid(text)),
-        Code::Unimplemented => Failure::Unable(text),
-        _ => Failure::Away(text),
+        Code::Unimplemented => Failure::Unsupported(text),
+        _ => Failure::Unavailable(text),
     }
 }
 
 #[async_trait]
 impl ClusterClient for StoreClient {
-    async fn answers(&self) -> bool {
+    async fn is_reachable(&self) -> bool {
         let mut client = InfoClient::new(self.channel.clone());
-        let answer = client.info(self.request(InfoRequest {}));
-        timeout(CONNECT, answer).await.is_ok_and(|answer| answer.is_ok())
+        let response = client.info(self.request(InfoRequest {}));
+        timeout(CONNECT_TIMEOUT, response).await.is_ok_and(|response| response.is_ok())
     }
 
     async fn read(
@@ -115,9 +116,9 @@ impl ClusterClient for StoreClient {
         _: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
-        pays: (&Arc<dyn MemoryBudget>, &Reads),
-    ) -> Result<Read, Failure> {
-        self.read_chunks(matchers, range, pays).await
+        accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
+    ) -> Result<ReadResult, Failure> {
+        self.read_chunks(matchers, range, accounting).await
     }
 
     async fn series(
@@ -125,7 +126,7 @@ impl ClusterClient for StoreClient {
         _: &TenantId,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<Labels>, Failure> {
+    ) -> Result<ListResult<Labels>, Failure> {
         self.list_series(query, budget).await
     }
 
@@ -135,7 +136,7 @@ impl ClusterClient for StoreClient {
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Listed<String>, Failure> {
+    ) -> Result<ListResult<String>, Failure> {
         self.list_strings(of, query, budget).await
     }
 

@@ -1,8 +1,8 @@
-//! The file of samples: coded chunks one behind the other, then an index that
-//! says whose they are, then a footer of fixed length.
+//! The chunk file format: encoded chunks, an index that maps them to series, and a fixed-size
+//! footer.
 //!
-//! Opening reads footer and index; samples are read one chunk at a time, each
-//! with a checksum of its own.
+//! Opening a file reads the footer and the index. Chunks are read individually, and each has its
+//! own checksum.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use varve_disk::{Disk, DiskFile};
 use varve_model::{TenantId, window_end};
 
-use crate::chunk::{Chunk, Coded, Data};
-use crate::codec::{Malformed, Reader, put_bytes, put_i64, put_u64};
+use crate::chunk::{Chunk, ChunkPayload, Data};
+use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::take_tenant;
 use crate::file::SealFile;
 use crate::kind::Kind;
@@ -22,22 +22,23 @@ use crate::windows::Windows;
 use crate::{HeadError, Result};
 
 pub(crate) const MAGIC: &[u8; 8] = b"VRVCHNK3";
-/// Index offset, index length, CRC of the samples, CRC of the index, CRC of
-/// the footer before it, magic.
+/// Size of the footer in bytes. The footer holds the index offset, the index length, three CRCs
+/// (for the chunks, the index and the preceding footer bytes) and the magic bytes.
 const FOOTER: usize = 8 + 8 + 4 + 4 + 4 + 8;
-/// Bytes collected before they are written.
+/// Number of bytes buffered before a write.
 const WRITE_BYTES: usize = 1 << 20;
-/// Bytes read at a time when all samples are checked.
+/// Number of bytes read at a time when verifying all chunks.
 const CHECK_BYTES: u64 = 4 << 20;
-/// Times beyond this have no whole window.
+/// Limit on the absolute value of timestamps. Beyond it, computing a timestamp's window could
+/// overflow.
 const MAX_TIME: i64 = i64::MAX / 2;
 
-/// One chunk as the index names it.
+/// The index entry of one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRow {
     pub(crate) kind: Kind,
-    /// Whether it replaces all chunks of earlier files that are of the same
-    /// series, kind, window and cut.
+    /// Whether this chunk replaces all chunks in earlier files with the same series, kind, window
+    /// and cut.
     pub(crate) merged: bool,
     pub(crate) count: u32,
     pub(crate) min: i64,
@@ -47,27 +48,26 @@ pub(crate) struct IndexRow {
     pub(crate) len: u32,
 }
 
-/// Bit of the kind byte that says [`IndexRow::merged`].
+/// The bit of the kind byte that stores [`IndexRow::merged`].
 const MERGED: u8 = 0x80;
 
 impl IndexRow {
-    /// The chunk, without its content.
+    /// Returns a chunk with this row's metadata and no contents.
     pub(crate) fn chunk(&self) -> Chunk {
         let Self { kind, count, min, max, last_index, .. } = *self;
-        Chunk { kind, count, min, max, last_index, data: Data::Coded(Coded::default()) }
+        Chunk { kind, count, min, max, last_index, data: Data::Encoded(ChunkPayload::default()) }
     }
 }
 
-/// Chunks of one tenant by series, in the order of their references.
+/// One tenant's index rows by series, sorted by reference.
 pub(crate) type TenantRows = (TenantId, Vec<(u64, Vec<IndexRow>)>);
 
-/// Writes a new file of samples: tenant by tenant, series by series, chunk by
-/// chunk.
+/// Writes a new chunk file, ordered by tenant, then by series.
 pub(crate) struct Writer<'a> {
     path: &'a Path,
     file: Arc<dyn DiskFile>,
-    /// The place that the file is to get in memory.
-    place: u16,
+    /// The slot that the file will have in the partition's file table.
+    slot: u16,
     pending: Vec<u8>,
     written: u64,
     crc: u32,
@@ -75,7 +75,7 @@ pub(crate) struct Writer<'a> {
     tenants: Vec<TenantIndex>,
 }
 
-/// The index of one tenant, as far as it is written.
+/// The index of one tenant, as encoded so far.
 struct TenantIndex {
     tenant: TenantId,
     series: u64,
@@ -84,18 +84,19 @@ struct TenantIndex {
 }
 
 impl<'a> Writer<'a> {
-    /// Begins a file; `windows` tell what the chunks have in common.
+    /// Creates a chunk file and returns its writer. The cuts in `windows` determine how chunks are
+    /// grouped into sections.
     pub(crate) fn create(
         disk: &dyn Disk,
         path: &'a Path,
-        place: u16,
+        slot: u16,
         windows: Windows,
     ) -> Result<Self> {
         let file = disk.create(path).map_err(HeadError::io("create", path))?;
         Ok(Self {
             path,
             file,
-            place,
+            slot,
             pending: MAGIC.to_vec(),
             written: 0,
             crc: 0,
@@ -104,13 +105,13 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// What follows is of this tenant.
+    /// Starts a new tenant.
     pub(crate) fn tenant(&mut self, tenant: &TenantId) {
         let tenant = tenant.clone();
         self.tenants.push(TenantIndex { tenant, series: 0, last: 0, bytes: Vec::new() });
     }
 
-    /// What follows is so many chunks of this series.
+    /// Starts a new series that has `chunks` chunks.
     pub(crate) fn series(&mut self, reference: u64, chunks: usize) {
         if let Some(index) = self.tenants.last_mut() {
             put_i64(&mut index.bytes, reference.wrapping_sub(index.last) as i64);
@@ -120,17 +121,22 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds a chunk; returns what is kept of it in memory.
-    pub(crate) fn chunk(&mut self, chunk: &Chunk, coded: &Coded, merged: bool) -> Result<Row> {
+    /// Adds a chunk and returns its compact in-memory row.
+    pub(crate) fn chunk(
+        &mut self,
+        chunk: &Chunk,
+        payload: &ChunkPayload,
+        merged: bool,
+    ) -> Result<Row> {
         let before = self.pending.len();
         let offset = self.written + before as u64;
-        coded.framed(&mut self.pending);
+        payload.framed(&mut self.pending);
         let framed = &self.pending[before..];
         self.crc = crc32c::crc32c_append(self.crc, framed);
-        let too_large = || HeadError::corrupt(self.path, offset, "a chunk is too large to seal");
+        let too_large = || HeadError::corrupt(self.path, offset, "chunk is too large to seal");
         let len = u32::try_from(framed.len()).map_err(|_| too_large())?;
         let section = self.sections.of(chunk).ok_or_else(too_large)?;
-        let row = Row::new(chunk, (self.place, section), (offset, len)).ok_or_else(too_large)?;
+        let row = Row::new(chunk, (self.slot, section), (offset, len)).ok_or_else(too_large)?;
         if let Some(TenantIndex { bytes, .. }) = self.tenants.last_mut() {
             bytes.push(chunk.kind as u8 | if merged { MERGED } else { 0 });
             put_u64(bytes, u64::from(chunk.count));
@@ -145,7 +151,7 @@ impl<'a> Writer<'a> {
         Ok(row)
     }
 
-    /// Writes index and footer; the file's bytes are durable when it returns.
+    /// Writes the index and footer. The file's contents are durable on return.
     pub(crate) fn finish(mut self, id: u64) -> Result<Arc<SealFile>> {
         let index_at = self.written + self.pending.len() as u64;
         let (mut index_len, mut index_crc) = (0u64, 0u32);
@@ -161,7 +167,7 @@ impl<'a> Writer<'a> {
             }
             self.flush()?;
         }
-        debug_assert!(head.is_empty(), "a file of samples has tenants");
+        debug_assert!(head.is_empty(), "a chunk file has at least one tenant");
         let mut footer = Vec::with_capacity(FOOTER);
         footer.extend_from_slice(&index_at.to_le_bytes());
         footer.extend_from_slice(&index_len.to_le_bytes());
@@ -186,8 +192,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Reads an index whose chunks fill the file from the magic to `end`.
-pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, Malformed> {
+/// Decodes an index. Its chunks must exactly fill the file from the magic bytes to `end`.
+pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut offset = MAGIC.len() as u64;
     let mut tenants = Vec::new();
@@ -196,7 +202,7 @@ pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, Ma
         let mut reference = 0u64;
         let mut series = Vec::new();
         for _ in 0..r.count(2)? {
-            let at = r.fail("reference is impossible");
+            let at = r.fail("invalid series reference");
             let step = r.i64()?;
             reference = reference.checked_add_signed(step).filter(|_| step != 0).ok_or(at)?;
             let mut rows = Vec::new();
@@ -204,7 +210,7 @@ pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, Ma
                 let row = decode_row(&mut r, offset)?;
                 offset += u64::from(row.len);
                 if offset > end {
-                    return Err(r.fail("chunks reach beyond the samples"));
+                    return Err(r.fail("chunks extend beyond the data section"));
                 }
                 rows.push(row);
             }
@@ -212,19 +218,19 @@ pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, Ma
         }
         series.sort_unstable_by_key(|(reference, _)| *reference);
         if !series.is_sorted_by(|(a, _), (b, _)| a < b) {
-            return Err(r.fail("a series stands there twice"));
+            return Err(r.fail("duplicate series reference"));
         }
         tenants.push((tenant, series));
     }
     if offset != end {
-        return Err(r.fail("samples that no chunk names"));
+        return Err(r.fail("data section has bytes that belong to no chunk"));
     }
     r.end()?;
     Ok(tenants)
 }
 
-fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, Malformed> {
-    let at = r.fail("chunk is impossible");
+fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, DecodeError> {
+    let at = r.fail("invalid chunk index entry");
     let byte = r.u8()?;
     let merged = byte & MERGED != 0;
     let kind = Kind::from_u8(byte & !MERGED).ok_or_else(|| at.clone())?;
@@ -238,8 +244,8 @@ fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, Malformed> {
     Ok(IndexRow { kind, merged, count, min, max, last_index, offset, len })
 }
 
-/// Opens a file: checks footer and index, and all samples if `verify`. Its
-/// sections are for the caller to fill.
+/// Opens a chunk file and verifies its footer and index. Also verifies all chunks if `verify` is
+/// set. The caller must fill in the file's sections.
 pub(crate) fn open(
     disk: &dyn Disk,
     path: &Path,
@@ -252,10 +258,10 @@ pub(crate) fn open(
     let file = SealFile { id, path: path.to_owned(), file, len, sections: Vec::new() };
     let Some(footer_at) = len.checked_sub(FOOTER as u64).filter(|at| *at >= MAGIC.len() as u64)
     else {
-        return fail(len, "too short for a footer");
+        return fail(len, "file is too short to contain a footer");
     };
     if file.read(0, MAGIC.len())? != MAGIC[..] {
-        return fail(0, "not a file of this kind and version");
+        return fail(0, "invalid magic bytes or unsupported version");
     }
     let footer = file.read(footer_at, FOOTER)?;
     let bad = malformed(path, footer_at);
@@ -264,30 +270,30 @@ pub(crate) fn open(
     let (samples_crc, index_crc) = (r.fixed_u32().map_err(&bad)?, r.fixed_u32().map_err(&bad)?);
     let footer_crc = r.fixed_u32().map_err(&bad)?;
     if footer[FOOTER - 8..] != MAGIC[..] || crc32c::crc32c(&footer[..24]) != footer_crc {
-        return fail(footer_at, "footer does not match its checksum");
+        return fail(footer_at, "footer checksum mismatch");
     }
     if at < MAGIC.len() as u64 || at.checked_add(index_len) != Some(footer_at) {
-        return fail(footer_at, "footer places the index elsewhere");
+        return fail(footer_at, "footer has an invalid index offset or length");
     }
     let index = file.read(at, index_len as usize)?;
     if crc32c::crc32c(&index) != index_crc {
-        return fail(at, "index does not match its checksum");
+        return fail(at, "index checksum mismatch");
     }
     let rows = decode_index(&index, at).map_err(malformed(path, at))?;
     if verify && samples_crc != checksum(&file, at)? {
-        // The chunk that is wrong is worth naming.
+        // Find the corrupt chunk, so that the error can report its offset.
         for row in rows.iter().flat_map(|(_, s)| s).flat_map(|(_, rows)| rows) {
             let bytes = file.read(row.offset, row.len as usize)?;
-            if Coded::unframe(bytes).is_err() {
-                return fail(row.offset, "samples do not match their checksum");
+            if ChunkPayload::unframe(bytes).is_err() {
+                return fail(row.offset, "chunk checksum mismatch");
             }
         }
-        return fail(MAGIC.len() as u64, "samples do not match their checksum");
+        return fail(MAGIC.len() as u64, "data section checksum mismatch");
     }
     Ok((file, rows))
 }
 
-/// CRC-32C of the samples.
+/// Computes the CRC-32C of the data section.
 fn checksum(file: &SealFile, end: u64) -> Result<u32> {
     let (mut at, mut crc) = (MAGIC.len() as u64, 0);
     while at < end {

@@ -1,12 +1,12 @@
-//! The job of a seal: all that it has to write, taken from the state slice by
-//! slice.
+//! A seal job determines the data that a seal must write, one slice of series at a time.
 //!
-//! The entry has closed all buffers; entries behind it only add chunks with
-//! higher indexes; the next `Seal` entry, which could take some away, waits until
-//! this seal is written. So a slice read later tells the same, and no copy of
-//! all series is made. Small chunks of one series and window that are in no cut are merged
-//! when there are several: what is kept of each stays small however often
-//! seals come.
+//! The job does not need to copy all series up front, because the data to seal cannot change while
+//! the job runs. The `Seal` entry has closed all buffers, and later entries only add chunks with
+//! higher log indexes. Only the next `Seal` entry could remove chunks, and it waits for this seal
+//! to finish.
+//!
+//! Small chunks of the same series and window are merged if they are not in a cut yet. Merging
+//! bounds the memory per series, regardless of how often seals run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use crate::state::State;
 use crate::tenant::Tenant;
 use crate::windows::Windows;
 
-/// This many chunks of one series, kind and window are merged into one,
+/// Number of chunks of the same series, kind and window that triggers a merge.
 const MERGE_CHUNKS: usize = 4;
-/// unless they hold more samples than this together.
+/// Maximum number of samples in a merged chunk.
 const MERGE_SAMPLES: u64 = 1500;
 
-/// What a manifest says of the moment of the seal's entry.
+/// The partition state at a `Seal` entry, as recorded in the manifest.
 #[derive(Debug, Default)]
 pub(crate) struct Job {
     pub(crate) term: u64,
@@ -35,66 +35,67 @@ pub(crate) struct Job {
     pub(crate) next_reference: u64,
     pub(crate) windows: Windows,
     pub(crate) tenants: BTreeMap<TenantId, TenantJob>,
-    /// The place that the new file is to get; `None` when there is none.
-    pub(crate) place: Option<u16>,
-    /// Whether room is short: what can wait is not written.
-    pub(crate) short: bool,
+    /// The file table slot for the new chunk file, or `None` if the table is full.
+    pub(crate) slot: Option<u16>,
+    /// Whether disk space is low. If so, optional writes are skipped.
+    pub(crate) low_space: bool,
 }
 
-/// One tenant's part of it.
+/// One tenant's part of a seal job.
 #[derive(Debug)]
 pub(crate) struct TenantJob {
     pub(crate) max_time: i64,
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
-    /// Newest times of series whose chunks do not tell, sorted.
+    /// Reference and newest timestamp of each series whose newest timestamp cannot be derived from
+    /// its chunks, sorted by reference.
     pub(crate) newest: Vec<(u64, i64)>,
-    /// Pages of the series that there were, sorted.
+    /// Sorted numbers of the tenant's `SeriesMap` pages at the time of the seal.
     pub(crate) pages: Vec<u64>,
-    /// How many there were.
+    /// Number of series at the time of the seal.
     pub(crate) series: u64,
 }
 
-/// Some series of one tenant.
+/// A subset of one tenant's series.
 pub(crate) struct Slice {
-    /// Those of which something is to be written.
+    /// The series that have data to write.
     pub(crate) series: Vec<SeriesJob>,
-    /// All of them, by reference.
+    /// All series of the slice, sorted by reference.
     pub(crate) all: Vec<(u64, Pairs)>,
-    /// Resolves their pairs.
+    /// Resolves the label pairs of the series.
     pub(crate) dictionary: Dictionary,
-    /// Numbers of files that keep chunks of them.
+    /// IDs of existing files that still hold chunks of these series.
     pub(crate) files: BTreeSet<u64>,
 }
 
-/// What to write of one series.
+/// The data to write for one series.
 pub(crate) struct SeriesJob {
     pub(crate) reference: u64,
     pub(crate) pairs: Pairs,
-    /// Whether no file names it.
+    /// Whether the series' labels are not yet in any series file.
     pub(crate) new: bool,
-    /// How many unsealed chunks there are, from the first on.
+    /// Number of the series' unsealed chunks that this seal writes, counted from the oldest.
     pub(crate) taken: u32,
     pub(crate) groups: Vec<Group>,
 }
 
-/// Chunks of one kind, window and cut.
+/// A group of one series' chunks that have the same kind, window and cut.
 pub(crate) struct Group {
     key: (Kind, i64, u64),
-    /// Already in files, to be merged with the new ones: where in the series.
+    /// Already sealed chunks to merge with the new ones, with their positions in the series.
     pub(crate) old: Vec<(u32, Chunk)>,
-    /// In memory.
+    /// Unsealed, in-memory chunks.
     pub(crate) new: Vec<Chunk>,
-    /// Whether all become one.
+    /// Whether to merge all chunks of the group into one.
     pub(crate) merge: bool,
 }
 
 impl Job {
-    /// What is told of the present moment; all buffers are closed.
+    /// Creates a job from the current state of the partition. All sample buffers must be closed.
     pub(crate) fn take(state: &State) -> Self {
         let tenant = |(id, tenant): (&TenantId, &Tenant)| {
-            let mut newest = tenant.untold.clone();
+            let mut newest = tenant.newest_overrides.clone();
             newest.sort_unstable();
             let part = TenantJob {
                 max_time: tenant.max_time,
@@ -113,12 +114,12 @@ impl Job {
             next_reference: state.next_reference,
             windows: state.windows.clone(),
             tenants: state.tenants.iter().map(tenant).collect(),
-            place: state.files.free(),
-            short: false,
+            slot: state.files.free(),
+            low_space: false,
         }
     }
 
-    /// The series of some pages, as they were at the seal's entry.
+    /// Returns the series in the given `SeriesMap` pages as they were at the `Seal` entry.
     pub(crate) fn slice(&self, state: &State, tenant: &TenantId, pages: &[u64]) -> Slice {
         let mut slice = Slice {
             series: Vec::new(),
@@ -128,21 +129,22 @@ impl Job {
         };
         let Some(tenant) = state.tenants.get(tenant) else { return slice };
         slice.dictionary = tenant.index.dictionary().clone();
-        let there = |s: &&Series| s.reference < self.next_reference;
-        for series in tenant.series.in_pages(pages).filter(there) {
+        let existed = |s: &&Series| s.reference < self.next_reference;
+        for series in tenant.series.in_pages(pages).filter(existed) {
             let (reference, pairs) = (series.reference, Arc::clone(&series.pairs));
             slice.all.push((reference, Arc::clone(&pairs)));
             let taken = series.unsealed().iter().take_while(|c| c.last_index < self.index).count();
             let groups = self.groups(series, taken, &state.files, &mut slice.files);
             if !groups.is_empty() {
-                let (new, taken) = (!series.named, taken as u32);
+                let (new, taken) = (!series.labels_sealed, taken as u32);
                 slice.series.push(SeriesJob { reference, pairs, new, taken, groups });
             }
         }
         slice
     }
 
-    /// What to write of a series; notes the files of what stays where it is.
+    /// Groups the chunks to write for a series. Adds the files of chunks that stay in place to
+    /// `keep`.
     fn groups(
         &self,
         series: &Series,
@@ -162,20 +164,20 @@ impl Job {
                 }
             }
         }
-        let mut olds: Vec<(usize, u32, &Row)> = Vec::new();
+        let mut old_rows: Vec<(usize, u32, &Row)> = Vec::new();
         for (at, row) in (0u32..).zip(series.sealed.iter()) {
             let Some(section) = files.section(row) else { continue };
             let key = (section.kind, section.window, cut(section.window, section.index));
             match groups.iter().position(|g| g.key == key) {
-                Some(group) => olds.push((group, at, row)),
+                Some(group) => old_rows.push((group, at, row)),
                 None => keep.extend(files.file(row).map(|f| f.id)),
             }
         }
         for (i, group) in groups.iter_mut().enumerate() {
-            let rows = olds.iter().filter(|(g, ..)| *g == i);
+            let rows = old_rows.iter().filter(|(g, ..)| *g == i);
             let samples = rows.clone().map(|(_, _, row)| u64::from(row.count())).sum::<u64>()
                 + group.new.iter().map(|c| u64::from(c.count)).sum::<u64>();
-            group.merge = !self.short
+            group.merge = !self.low_space
                 && group.key.0 != Kind::Exemplar
                 && group.key.2 == u64::MAX
                 && rows.clone().count() + group.new.len() >= MERGE_CHUNKS

@@ -1,44 +1,46 @@
-//! The manifest: what a partition is, and which files hold its samples.
+//! The seal manifest: a partition's metadata and the list of files that hold its samples.
 //!
-//! One file, replaced atomically. What it does not say follows from the files
-//! it names, or from the log behind its index.
+//! The manifest is a single file that is replaced atomically. All other state is derived from the
+//! files it lists or from the log after its index.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use varve_model::{Metadata, MetricType, TenantId};
 
-use crate::codec::{Malformed, Reader, put_bytes, put_i64, put_u64};
+use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::{put_versions, take_tenant, take_versions};
 use crate::windows::{CutState, ShippedState, Windows};
 
 pub(crate) const MAGIC: &[u8; 8] = b"VRVHEAD1";
 
-/// What the manifest file says.
+/// The contents of a manifest file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Manifest {
     pub(crate) partition: u32,
-    /// Position of the last entry that it covers.
+    /// Term of the last log entry that the seal covers. `index` is that entry's index.
     pub(crate) term: u64,
     pub(crate) index: u64,
     pub(crate) next_reference: u64,
-    /// Without counts of uncut samples, which follow from the chunks.
+    /// Windows and their cuts. Uncut sample counts are not stored; they are derived from the
+    /// chunks.
     pub(crate) windows: Windows,
     pub(crate) tenants: BTreeMap<TenantId, TenantManifest>,
-    /// Numbers of the files of samples.
+    /// IDs of the chunk files.
     pub(crate) chunks: Vec<u64>,
-    /// Numbers of the files of series, and how many each names.
+    /// ID and series count of each series file.
     pub(crate) series: Vec<(u64, u64)>,
 }
 
-/// What it says of one tenant.
+/// The manifest data of one tenant.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct TenantManifest {
     pub(crate) max_time: i64,
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
-    /// Newest times of series whose chunks do not tell.
+    /// Reference and newest timestamp of each series whose newest timestamp cannot be derived from
+    /// its chunks.
     pub(crate) newest: Vec<(u64, i64)>,
 }
 
@@ -66,7 +68,7 @@ impl Manifest {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let (partition, term, index) = (r.u32()?, r.u64()?, r.u64()?);
         let next_reference = r.u64()?;
@@ -103,7 +105,7 @@ fn put_tenant(out: &mut Vec<u8>, tenant: &TenantManifest) {
     }
 }
 
-fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, Malformed> {
+fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, DecodeError> {
     let (max_time, out_of_order, released_at) = (r.i64()?, r.i64()?, r.u64()?);
     let mut metadata = BTreeMap::new();
     for _ in 0..r.count(2)? {
@@ -141,14 +143,14 @@ fn put_windows(out: &mut Vec<u8>, windows: &Windows) {
     }
 }
 
-fn take_windows(r: &mut Reader<'_>) -> Result<Windows, Malformed> {
+fn take_windows(r: &mut Reader<'_>) -> Result<Windows, DecodeError> {
     let mut windows = Windows { last_number: r.u64()?, ..Windows::default() };
     for _ in 0..r.count(2)? {
         let end = r.i64()?;
         let window = windows.by_end.entry(end).or_default();
         for _ in 0..r.count(5)? {
             let (number, term, index, at_ms) = (r.u64()?, r.u64()?, r.u64()?, r.i64()?);
-            let at = r.fail("cut has impossible flags or order");
+            let at = r.fail("cut has invalid flags or is out of order");
             let flags = r.u8()?;
             if flags > 3 || flags == 2 || window.cuts.last().is_some_and(|c| c.index >= index) {
                 return Err(at);
@@ -169,7 +171,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn round_trip() {
+    fn manifest_round_trips() {
         let tenant = TenantId::anonymous();
         let shipped = ShippedState { at_ms: -5, versions: BTreeMap::from([(tenant.clone(), 9)]) };
         let mut windows = Windows { last_number: 12, ..Windows::default() };
@@ -210,7 +212,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_safe(bytes in proptest::collection::vec(0u8..6, 0..80)) {
+        fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(0u8..6, 0..80)) {
             let _ = Manifest::decode(&bytes);
         }
     }

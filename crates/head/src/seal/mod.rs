@@ -1,9 +1,9 @@
-//! Seals: everything a partition holds, as immutable files and a manifest.
+//! Seals persist a partition's data as immutable files and a manifest.
 //!
-//! A seal writes the chunks and the series that no earlier seal wrote, then
-//! replaces the manifest, which names all files that count. The manifest is
-//! the commit: a crash before it leaves files that nobody names, a crash
-//! after it only repeats a purge. docs/formats/seal.md draws the files.
+//! A seal writes the chunks and series that no earlier seal wrote. It then replaces the manifest,
+//! which lists all live files. Replacing the manifest is the commit point: a crash before it leaves
+//! unreferenced files, and a crash after it only repeats a purge. docs/formats/seal.md describes
+//! the files.
 
 mod chunks;
 mod job;
@@ -15,7 +15,7 @@ mod series_file;
 mod write;
 
 pub(crate) use job::Job;
-pub(crate) use load::{Opened, load};
+pub(crate) use load::{LoadedSeal, load};
 pub(crate) use placement::Placement;
 pub(crate) use write::Sealer;
 

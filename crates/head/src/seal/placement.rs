@@ -1,60 +1,65 @@
-//! Locations of the chunks of some series since a seal: which each replaces.
+//! Records where a seal wrote each series' chunks and which chunks they replace.
 //!
-//! Kept flat, since a seal places every series of a partition.
+//! The data is stored in flat vectors, because a seal covers every series of a partition.
 
 use crate::sealed::Row;
 
-/// Series in the order in which they were sealed.
+/// The new chunk locations of several series, in the order they were sealed.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    series: Vec<Head>,
+    series: Vec<SeriesHeader>,
     merged: Vec<u32>,
     rows: Vec<Row>,
 }
 
 #[derive(Debug)]
-struct Head {
+struct SeriesHeader {
     reference: u64,
     taken: u32,
     merged: u32,
     rows: u32,
 }
 
-/// One series.
+/// The new chunk locations of one series.
 #[derive(Debug)]
-pub(crate) struct Placed<'a> {
+pub(crate) struct SeriesPlacement<'a> {
     pub(crate) reference: u64,
-    /// Unsealed chunks that are in the file now, from the first on.
+    /// Number of the series' unsealed chunks that are now in the file, counted from the oldest.
     pub(crate) taken: usize,
-    /// Positions of sealed chunks that were merged into new ones, sorted.
+    /// Sorted positions of the previously sealed chunks that were merged into new chunks.
     pub(crate) merged: &'a [u32],
-    /// The new ones.
+    /// Rows of the newly written chunks.
     pub(crate) rows: &'a [Row],
 }
 
 impl Placement {
-    /// Begins a series; its rows follow.
+    /// Starts the record of a series. Add the rows of its new chunks with [`Self::row`].
     pub(crate) fn series(&mut self, reference: u64, taken: u32, merged: &[u32]) {
         self.merged.extend_from_slice(merged);
         let merged = merged.len() as u32;
-        self.series.push(Head { reference, taken, merged, rows: 0 });
+        self.series.push(SeriesHeader { reference, taken, merged, rows: 0 });
     }
 
     pub(crate) fn row(&mut self, row: Row) {
-        if let Some(head) = self.series.last_mut() {
-            head.rows += 1;
+        if let Some(header) = self.series.last_mut() {
+            header.rows += 1;
             self.rows.push(row);
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Placed<'_>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = SeriesPlacement<'_>> {
         let (mut merged, mut rows) = (&self.merged[..], &self.rows[..]);
-        self.series.iter().map(move |head| {
-            let (m, rest) = merged.split_at(head.merged as usize);
+        self.series.iter().map(move |header| {
+            let (m, rest) = merged.split_at(header.merged as usize);
             merged = rest;
-            let (r, rest) = rows.split_at(head.rows as usize);
+            let (r, rest) = rows.split_at(header.rows as usize);
             rows = rest;
-            Placed { reference: head.reference, taken: head.taken as usize, merged: m, rows: r }
+            SeriesPlacement {
+                reference: header.reference,
+                taken: header.taken as usize,
+                merged: m,
+                rows: r,
+            }
         })
     }
 }

@@ -1,8 +1,7 @@
-//! The file of series: references and labels, tenant by tenant.
+//! The series file format: references and labels, grouped by tenant.
 //!
-//! A pair of name and value stands in the file once, where it is used first;
-//! from there on its number names it. The numbers are the file's own. Nothing
-//! is created when there is nothing to name.
+//! A label pair is written out at its first use and referenced by number afterwards. The numbers
+//! are local to the file. No file is created if there are no series.
 
 use std::collections::HashMap;
 use std::io::IoSlice;
@@ -12,20 +11,20 @@ use std::sync::Arc;
 use varve_disk::{Disk, DiskFile};
 use varve_model::{Labels, TenantId};
 
-use crate::codec::{Malformed, Reader, put_bytes, put_u64};
+use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
 use crate::dictionary::{Dictionary, PairId};
 use crate::entry::take_tenant;
 use crate::{HeadError, Result};
 
 pub(crate) const MAGIC: &[u8; 8] = b"VRVSERS2";
-/// Bytes collected before they are written.
+/// Number of bytes buffered before a write.
 const WRITE_BYTES: usize = 1 << 20;
-/// Stands for a step behind a tenant's last series.
+/// Reference delta that marks the end of a tenant's series.
 const END: u64 = 0;
-/// Names and values are shorter.
+/// Exclusive upper bound on the length of label names and values.
 const MAX_TEXT: usize = 1 << 24;
 
-/// Writes a new file of series.
+/// Writes a new series file.
 pub(crate) struct SeriesWriter<'a> {
     disk: &'a dyn Disk,
     path: &'a Path,
@@ -34,7 +33,7 @@ pub(crate) struct SeriesWriter<'a> {
     written: u64,
     crc: u32,
     count: u64,
-    /// The tenant at hand: itself while none of its series is written.
+    /// The current tenant, until its first series is written.
     tenant: Option<TenantId>,
     last: u64,
     numbers: HashMap<PairId, u64>,
@@ -56,7 +55,7 @@ impl<'a> SeriesWriter<'a> {
         }
     }
 
-    /// What follows is of this tenant.
+    /// Starts a new tenant.
     pub(crate) fn tenant(&mut self, tenant: &TenantId) {
         self.end_tenant();
         self.tenant = Some(tenant.clone());
@@ -67,11 +66,11 @@ impl<'a> SeriesWriter<'a> {
             put_u64(&mut self.pending, END);
         }
         (self.tenant, self.last) = (None, 0);
-        // Pairs are numbered by tenant: dictionaries are.
+        // Each tenant has its own dictionary, so pair numbers restart.
         self.numbers.clear();
     }
 
-    /// Adds a series; references rise.
+    /// Adds a series. References must be increasing.
     pub(crate) fn push(
         &mut self,
         reference: u64,
@@ -100,9 +99,8 @@ impl<'a> SeriesWriter<'a> {
         if self.pending.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Writes what is left; the file's bytes are durable when it returns.
-    /// Returns how many series it names, and its length; with no series there
-    /// is no file.
+    /// Flushes and syncs the file. Returns the number of series and the file size. If there are no
+    /// series, no file is created.
     pub(crate) fn finish(mut self) -> Result<(u64, u64)> {
         if self.count == 0 {
             return Ok((0, 0));
@@ -135,12 +133,13 @@ impl<'a> SeriesWriter<'a> {
     }
 }
 
-/// Reads the body of a file of series, one by one; returns how many it names.
+/// Decodes the body of a series file, calling `each` for every series. Returns the number of
+/// series.
 pub(crate) fn decode(
     bytes: &[u8],
     next_reference: u64,
     mut each: impl FnMut(&TenantId, u64, Labels),
-) -> std::result::Result<u64, Malformed> {
+) -> std::result::Result<u64, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut count = 0;
     while r.remaining() > 0 {
@@ -148,18 +147,18 @@ pub(crate) fn decode(
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         let mut reference = 0u64;
         loop {
-            let at = r.fail("reference is out of order");
+            let at = r.fail("series reference is out of range");
             let step = r.u64()?;
             if step == END {
                 break;
             }
             reference = reference.checked_add(step).filter(|r| *r < next_reference).ok_or(at)?;
-            let at = r.fail("labels are none");
+            let at = r.fail("invalid label set");
             let labels = (0..r.count(1)?).map(|_| take_pair(&mut r, &mut pairs));
             let labels = labels.collect::<std::result::Result<Vec<_>, _>>()?;
             let is_text = |s: &str| !s.is_empty() && s.len() < MAX_TEXT;
-            let whole = labels.iter().all(|(name, value)| is_text(name) && is_text(value));
-            if !whole || !labels.is_sorted_by(|a, b| a.0 < b.0) {
+            let valid = labels.iter().all(|(name, value)| is_text(name) && is_text(value));
+            if !valid || !labels.is_sorted_by(|a, b| a.0 < b.0) {
                 return Err(at);
             }
             each(&tenant, reference, Labels::from_sorted(labels.into_iter()));
@@ -172,8 +171,8 @@ pub(crate) fn decode(
 fn take_pair<'a>(
     r: &mut Reader<'a>,
     pairs: &mut Vec<(&'a str, &'a str)>,
-) -> std::result::Result<(&'a str, &'a str), Malformed> {
-    let at = r.fail("no such pair of name and value");
+) -> std::result::Result<(&'a str, &'a str), DecodeError> {
+    let at = r.fail("label pair index is out of range");
     let number = usize::try_from(r.u64()?).map_err(|_| at.clone())?;
     if number == pairs.len() {
         pairs.push((r.str()?, r.str()?));

@@ -1,10 +1,10 @@
-//! What is said of a tenant's series is what was appended, sealed or not.
+//! Tests that cardinality statistics match the appended series, before and after a seal.
 
 use varve_model::Labels;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::v1::{Cardinality, NamedCount};
 
-use super::harness::{Bench, MINUTE, T0, tenant};
+use super::harness::{Fixture, MINUTE, T0, tenant};
 
 fn batch(pairs: &[(&str, &str)], times: &[i64]) -> WriteBatch {
     let labels = Labels::from_pairs(pairs.iter().copied()).unwrap();
@@ -14,21 +14,21 @@ fn batch(pairs: &[(&str, &str)], times: &[i64]) -> WriteBatch {
 }
 
 #[tokio::test]
-async fn series_are_counted_by_what_they_consist_of() {
-    let bench = Bench::new(11).await;
+async fn cardinality_counts_series_by_metric_label_and_pair() {
+    let fixture = Fixture::new(11).await;
     let id = tenant("t");
-    assert_eq!(bench.partition.cardinality(&id, 10), Cardinality::default());
+    assert_eq!(fixture.partition.cardinality(&id, 10), Cardinality::default());
     for i in 0..100 {
         let (name, pod) = (if i < 70 { "up" } else { "down" }, format!("pod-{i}"));
         let labels = [("__name__", name), ("job", "test"), ("pod", &*pod)];
-        // All behind the end of a window, which is T0.
-        bench.append(batch(&labels, &[T0 + 1 + i, T0 + 1 + i + MINUTE])).await;
+        // All samples are after T0, which is a window boundary.
+        fixture.append(batch(&labels, &[T0 + 1 + i, T0 + 1 + i + MINUTE])).await;
     }
     for sealed in [false, true] {
         if sealed {
-            bench.partition.seal().await.unwrap();
+            fixture.partition.seal().await.unwrap();
         }
-        let all = bench.partition.cardinality(&id, 2);
+        let all = fixture.partition.cardinality(&id, 2);
         let counts = |list: &[NamedCount]| {
             list.iter().map(|n| format!("{} {}", n.name, n.count)).collect::<Vec<_>>()
         };

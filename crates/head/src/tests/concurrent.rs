@@ -1,4 +1,4 @@
-//! Writers, readers and seals at once.
+//! Tests for concurrent writers, readers and seals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,21 +8,21 @@ use parking_lot::Mutex;
 use varve_disk::Crash;
 use varve_model::{TimeRange, WINDOW_MS};
 
-use super::harness::{Bench, T0, floats, series, tenant};
+use super::harness::{Fixture, T0, floats, series, tenant};
 use crate::AppendLimits;
 
 const WRITERS: usize = 3;
 const ROUNDS: i64 = 150;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn every_read_sees_all_that_was_acknowledged() {
-    let bench = Bench::new(20).await;
+async fn reads_see_all_acknowledged_samples() {
+    let fixture = Fixture::new(20).await;
     let acknowledged: Arc<Vec<AtomicI64>> =
         Arc::new((0..WRITERS).map(|_| AtomicI64::new(0)).collect());
     let done = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for w in 0..WRITERS {
-        let (partition, acknowledged) = (Arc::clone(&bench.partition), Arc::clone(&acknowledged));
+        let (partition, acknowledged) = (Arc::clone(&fixture.partition), Arc::clone(&acknowledged));
         writers.push(tokio::spawn(async move {
             for round in 1..=ROUNDS {
                 let batch = floats(&format!("w{w}"), &[(T0 + round * 1000, round as f64)]);
@@ -35,32 +35,32 @@ async fn every_read_sees_all_that_was_acknowledged() {
     }
     let mut readers = Vec::new();
     for _ in 0..2 {
-        let (partition, acknowledged) = (Arc::clone(&bench.partition), Arc::clone(&acknowledged));
+        let (partition, acknowledged) = (Arc::clone(&fixture.partition), Arc::clone(&acknowledged));
         let done = Arc::clone(&done);
         readers.push(std::thread::spawn(move || {
             while !done.load(Ordering::SeqCst) {
                 let floor: Vec<i64> =
                     acknowledged.iter().map(|a| a.load(Ordering::SeqCst)).collect();
-                let mut found = [0; WRITERS];
+                let mut seen = [0; WRITERS];
                 for read in partition.select(&tenant("t"), &[], TimeRange::ALL) {
                     let read = read.unwrap();
                     let (samples, _) = read.decode(TimeRange::ALL).unwrap();
-                    // Without gaps, each value at its time.
+                    // The samples have no gaps, and each value matches its timestamp.
                     for (i, time) in samples.times.iter().enumerate() {
                         assert_eq!(*time, T0 + (i as i64 + 1) * 1000);
                         assert_eq!(samples.values[i], i as f64 + 1.0);
                     }
                     let w = (0..WRITERS).find(|w| read.labels == series(&format!("w{w}"))).unwrap();
-                    found[w] = samples.len() as i64;
+                    seen[w] = samples.len() as i64;
                 }
                 for w in 0..WRITERS {
-                    assert!(found[w] >= floor[w], "writer {w}: {} of {}", found[w], floor[w]);
+                    assert!(seen[w] >= floor[w], "writer {w}: {} of {}", seen[w], floor[w]);
                 }
             }
         }));
     }
     let sealer = {
-        let (partition, done) = (Arc::clone(&bench.partition), Arc::clone(&done));
+        let (partition, done) = (Arc::clone(&fixture.partition), Arc::clone(&done));
         tokio::spawn(async move {
             while !done.load(Ordering::SeqCst) {
                 partition.seal().await.unwrap();
@@ -77,32 +77,32 @@ async fn every_read_sees_all_that_was_acknowledged() {
     for reader in readers {
         tokio::task::spawn_blocking(move || reader.join().unwrap()).await.unwrap();
     }
-    let before = bench.all(&tenant("t"));
+    let before = fixture.all(&tenant("t"));
     assert!(before.values().all(|samples| samples.len() as i64 == ROUNDS));
-    let bench = bench.crash(Crash::Power).await;
-    assert_eq!(bench.all(&tenant("t")), before);
+    let fixture = fixture.crash(Crash::Power).await;
+    assert_eq!(fixture.all(&tenant("t")), before);
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_away_takes_nothing_back_and_blocks_nobody() {
-    let bench = Bench::new(21).await;
+async fn canceled_appends_do_not_block_later_appends_or_seals() {
+    let fixture = Fixture::new(21).await;
     for round in 1..=20 {
         let batch = floats("a", &[(T0 + round, 1.0)]).encode();
-        let append = bench.partition.append(batch, AppendLimits::default());
-        // Polled once, then dropped.
+        let append = fixture.partition.append(batch, AppendLimits::default());
+        // Poll the append once, then drop it.
         let _ = tokio::time::timeout(std::time::Duration::ZERO, append).await;
     }
-    let outcome = bench.append(floats("a", &[(T0 + 100, 1.0)])).await;
+    let outcome = fixture.append(floats("a", &[(T0 + 100, 1.0)])).await;
     assert_eq!(outcome.samples, 1);
-    bench.partition.seal().await.unwrap();
+    fixture.partition.seal().await.unwrap();
 }
 
-/// Commits of a made-up catalog: version n names the samples of the first n.
+/// A fake catalog. Version n contains the samples of the first n commits.
 type Catalog = Arc<Mutex<Vec<BTreeSet<i64>>>>;
 
-/// Cuts, commits, says so and lets go, again and again.
-async fn ship(bench: &Bench, catalog: &Catalog) {
-    let (id, partition) = (tenant("t"), &bench.partition);
+/// Cuts every window, commits the cuts to the catalog, marks them shipped and releases them.
+async fn ship(fixture: &Fixture, catalog: &Catalog) {
+    let (id, partition) = (tenant("t"), &fixture.partition);
     for key in partition.uncut() {
         let Some(cut) = partition.cut(key.window_end, true).await.unwrap() else { continue };
         let series = partition.cut_series(&cut, &id).unwrap();
@@ -114,17 +114,17 @@ async fn ship(bench: &Bench, catalog: &Catalog) {
         };
         partition.shipped(&cut, BTreeMap::from([(id.clone(), version)])).await.unwrap();
     }
-    bench.clock.advance(std::time::Duration::from_secs(301));
+    fixture.clock.advance(std::time::Duration::from_secs(301));
     partition.seal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nothing_falls_between_head_and_catalog() {
-    let bench = Bench::new(22).await;
+async fn samples_are_always_in_the_head_or_the_catalog() {
+    let fixture = Fixture::new(22).await;
     let catalog = Catalog::default();
     let (acknowledged, done) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicBool::new(false)));
     let reader = {
-        let (partition, catalog) = (Arc::clone(&bench.partition), Arc::clone(&catalog));
+        let (partition, catalog) = (Arc::clone(&fixture.partition), Arc::clone(&catalog));
         let (acknowledged, done) = (Arc::clone(&acknowledged), Arc::clone(&done));
         std::thread::spawn(move || {
             while !done.load(Ordering::SeqCst) {
@@ -135,23 +135,23 @@ async fn nothing_falls_between_head_and_catalog() {
                 if read.released_at > pin as u64 {
                     pin = catalog.lock().len();
                 }
-                let mut found: BTreeSet<i64> =
+                let mut seen: BTreeSet<i64> =
                     read.flat_map(|s| s.unwrap().decode(TimeRange::ALL).unwrap().0.times).collect();
-                found.extend(catalog.lock()[..pin].iter().flatten());
-                let missing = (1..=floor).find(|n| !found.contains(&(T0 + n * 1000)));
-                assert_eq!(missing, None, "of {floor} acknowledged, catalog at {pin}");
+                seen.extend(catalog.lock()[..pin].iter().flatten());
+                let missing = (1..=floor).find(|n| !seen.contains(&(T0 + n * 1000)));
+                assert_eq!(missing, None, "{floor} samples acknowledged, catalog pinned at {pin}");
             }
         })
     };
     for n in 1..=400 {
-        assert_eq!(bench.append(floats("a", &[(T0 + n * 1000, 1.0)])).await.samples, 1);
+        assert_eq!(fixture.append(floats("a", &[(T0 + n * 1000, 1.0)])).await.samples, 1);
         acknowledged.store(n, Ordering::SeqCst);
         if n % 10 == 0 {
-            ship(&bench, &catalog).await;
+            ship(&fixture, &catalog).await;
         }
     }
     done.store(true, Ordering::SeqCst);
     tokio::task::spawn_blocking(move || reader.join().unwrap()).await.unwrap();
-    assert!(bench.all(&tenant("t")).is_empty());
+    assert!(fixture.all(&tenant("t")).is_empty());
     assert_eq!(catalog.lock().iter().map(BTreeSet::len).sum::<usize>(), 400);
 }

@@ -1,4 +1,4 @@
-//! Damaged sealed files: refused with their name and offset, never a panic.
+//! Tests that corrupt sealed files are reported with their name and offset and never cause a panic.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,28 +7,28 @@ use proptest::prelude::*;
 use varve_disk::{Crash, Disk, read_file};
 use varve_model::{ErrorKind, TimeRange};
 
-use super::harness::{Bench, HOUR, T0, dir, exemplar, floats, open, tenant, value};
+use super::harness::{Fixture, HOUR, T0, dir, exemplar, floats, open, tenant, value};
 use crate::HeadError;
 use crate::seal::{decode_chunk_index, decode_series, wrap};
 
-async fn sealed(seed: u64) -> (Bench, Vec<PathBuf>) {
-    let bench = Bench::new(seed).await;
+async fn sealed(seed: u64) -> (Fixture, Vec<PathBuf>) {
+    let fixture = Fixture::new(seed).await;
     let samples: Vec<(i64, f64)> = (1..=200).map(|i| (T0 + i * 60_000, i as f64 / 3.0)).collect();
     let mut batch = floats("a", &samples);
     batch.series[0].exemplars.push(exemplar(T0 + 4 * HOUR, "x"));
     super::harness::push(&mut batch.series[0], T0 + 5 * HOUR, &value(4), 3);
-    bench.append(batch).await;
-    bench.partition.seal().await.unwrap();
-    let names = bench.disk.list(&dir()).unwrap();
+    fixture.append(batch).await;
+    fixture.partition.seal().await.unwrap();
+    let names = fixture.disk.list(&dir()).unwrap();
     assert_eq!(names.len(), 3, "{names:?}");
-    (bench, names.into_iter().map(|n| dir().join(n)).collect())
+    (fixture, names.into_iter().map(|n| dir().join(n)).collect())
 }
 
 #[tokio::test]
-async fn every_flipped_byte_is_noticed_at_the_start() {
-    let (bench, files) = sealed(30).await;
-    bench.disk.crash(Crash::Process);
-    let Bench { disk, clock, partition, .. } = bench;
+async fn flipped_bytes_are_detected_on_open() {
+    let (fixture, files) = sealed(30).await;
+    fixture.disk.crash(Crash::Process);
+    let Fixture { disk, clock, partition, .. } = fixture;
     drop(partition);
     for path in files {
         let disk = disk.reboot();
@@ -36,11 +36,11 @@ async fn every_flipped_byte_is_noticed_at_the_start() {
         for at in (0..len).step_by(1 + len / 60) {
             assert!(disk.flip(&path, at));
             let opened = open(Arc::new(disk.clone()), "/data", Arc::clone(&clock)).await;
-            let Err(HeadError::Corrupt { path: named, .. }) = &opened else {
+            let Err(HeadError::Corrupt { path: reported, .. }) = &opened else {
                 let error = opened.err();
-                panic!("byte {at} of {} was not noticed: {error:?}", path.display());
+                panic!("corruption at byte {at} of {} was not detected: {error:?}", path.display());
             };
-            assert_eq!(named, &path);
+            assert_eq!(reported, &path);
             assert_eq!(opened.err().unwrap().kind(), ErrorKind::Corrupt);
             assert!(disk.flip(&path, at));
         }
@@ -49,41 +49,42 @@ async fn every_flipped_byte_is_noticed_at_the_start() {
 }
 
 #[tokio::test]
-async fn samples_that_go_bad_later_fail_their_reader_only() {
-    let (bench, files) = sealed(31).await;
+async fn corruption_after_open_fails_only_the_affected_read() {
+    let (fixture, files) = sealed(31).await;
     let chunks = files.iter().find(|f| f.extension().is_some_and(|e| e == "chunks")).unwrap();
-    assert!(bench.disk.flip(chunks, 12));
-    let errors = bench.partition.select(&tenant("t"), &[], TimeRange::ALL).filter_map(Result::err);
+    assert!(fixture.disk.flip(chunks, 12));
+    let errors =
+        fixture.partition.select(&tenant("t"), &[], TimeRange::ALL).filter_map(Result::err);
     let errors: Vec<HeadError> = errors.collect();
     assert!(matches!(&errors[..], [HeadError::Corrupt { offset: 8, .. }]), "{errors:?}");
-    bench.append(floats("b", &[(T0 + 6 * HOUR, 1.0)])).await;
+    fixture.append(floats("b", &[(T0 + 6 * HOUR, 1.0)])).await;
 }
 
 #[tokio::test]
-async fn a_missing_file_is_refused() {
+async fn open_fails_if_a_sealed_file_is_missing() {
     for extension in ["chunks", "series"] {
-        let (bench, files) = sealed(32).await;
-        let gone = files.iter().find(|f| f.extension().is_some_and(|e| e == extension)).unwrap();
-        bench.disk.remove(gone).unwrap();
-        bench.disk.crash(Crash::Process);
-        let Bench { disk, clock, partition, .. } = bench;
+        let (fixture, files) = sealed(32).await;
+        let missing = files.iter().find(|f| f.extension().is_some_and(|e| e == extension)).unwrap();
+        fixture.disk.remove(missing).unwrap();
+        fixture.disk.crash(Crash::Process);
+        let Fixture { disk, clock, partition, .. } = fixture;
         drop(partition);
         let error = open(Arc::new(disk.reboot()), "/data", clock).await.err().unwrap();
-        assert!(error.to_string().contains(gone.to_str().unwrap()), "{error}");
+        assert!(error.to_string().contains(missing.to_str().unwrap()), "{error}");
     }
 }
 
-/// Content that is wrong behind a checksum that is right: taken or refused.
+/// Invalid contents with a valid checksum may be accepted or rejected, but must not cause a panic.
 #[tokio::test]
-async fn lying_manifests_and_series_are_safe() {
-    let (bench, files) = sealed(33).await;
-    let cut = bench.partition.cut(T0 + 2 * HOUR, true).await.unwrap().unwrap();
+async fn invalid_manifest_and_series_contents_never_panic() {
+    let (fixture, files) = sealed(33).await;
+    let cut = fixture.partition.cut(T0 + 2 * HOUR, true).await.unwrap().unwrap();
     let versions = [(tenant("t"), 3)].into_iter().collect();
-    bench.partition.shipped(&cut, versions).await.unwrap();
-    bench.append(floats("b", &[(T0 + 6 * HOUR, 1.0)])).await;
-    bench.partition.seal().await.unwrap();
-    bench.disk.crash(Crash::Process);
-    let Bench { disk, clock, partition, .. } = bench;
+    fixture.partition.shipped(&cut, versions).await.unwrap();
+    fixture.append(floats("b", &[(T0 + 6 * HOUR, 1.0)])).await;
+    fixture.partition.seal().await.unwrap();
+    fixture.disk.crash(Crash::Process);
+    let Fixture { disk, clock, partition, .. } = fixture;
     drop(partition);
     for path in files.iter().filter(|f| f.extension().is_none_or(|e| e == "series")) {
         let good = read_file(&disk.reboot(), path, 1 << 20).unwrap();
@@ -106,8 +107,9 @@ async fn lying_manifests_and_series_are_safe() {
 }
 
 #[test]
-fn an_index_names_each_series_once() {
-    // References 1, 3, and one that is `last` (zigzag) further on, of a chunk each.
+fn chunk_index_rejects_duplicate_or_invalid_references() {
+    // Builds an index with the references 1, 3 and 3 + `last` (zigzag-encoded), each with one
+    // chunk.
     let index = |last: u8| {
         let mut bytes = vec![1, 1, b't', 3];
         for step in [2, 4, last] {
@@ -128,14 +130,14 @@ fn an_index_names_each_series_once() {
 
 proptest! {
     #[test]
-    fn any_index_and_series_bytes_are_safe(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_index_and_series_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode_chunk_index(&bytes, 1 << 20);
         let _ = decode_series(&bytes, u64::MAX, |_, _, _| {});
     }
 
-    /// Close to what is valid, so that more of the decoder is reached.
+    /// Mutates a valid index, so that the input reaches deeper into the decoder.
     #[test]
-    fn damaged_indexes_are_safe(at in 0usize..40, to: u8, cut in 0usize..60) {
+    fn corrupt_indexes_never_panic(at in 0usize..40, to: u8, cut in 0usize..60) {
         let mut bytes = vec![1, 1, b't', 1, 2, 2];
         for _ in 0..2 {
             bytes.extend([0, 3, 2, 4, 9, 5]);

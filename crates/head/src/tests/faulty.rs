@@ -1,4 +1,4 @@
-//! A disk on which one step of a seal fails, while the log goes on.
+//! A disk that fails one step of a seal while the WAL keeps working.
 
 use std::io;
 use std::path::Path;
@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use varve_disk::{Crash, Disk, DiskFile, SimDisk, Space, Stat};
 
-use super::harness::{Bench, T0, floats, tenant};
+use super::harness::{Fixture, T0, floats, tenant};
 
-/// Which step fails next.
+/// Selects the seal step that fails next.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fault(Arc<AtomicU8>);
 
@@ -17,13 +17,13 @@ pub(super) struct Fault(Arc<AtomicU8>);
 pub(super) const STEPS: u8 = 4;
 
 impl Fault {
-    /// Lets a step fail once: 1 the file of samples, 2 a scratch file, 3 the
-    /// new name of the manifest, 4 the sync of that name. 0 = none.
+    /// Makes a step fail once: 1 creating the chunk file, 2 creating the temporary manifest, 3
+    /// renaming the manifest, 4 syncing that rename. 0 disables the fault.
     pub(super) fn set(&self, step: u8) {
         self.0.store(step, Ordering::SeqCst);
     }
 
-    fn strikes(&self, step: u8) -> io::Result<()> {
+    fn trigger(&self, step: u8) -> io::Result<()> {
         match self.0.compare_exchange(step, 0, Ordering::SeqCst, Ordering::SeqCst) {
             Ok(_) => Err(io::Error::other(format!("fault in step {step}"))),
             Err(_) => Ok(()),
@@ -32,7 +32,7 @@ impl Fault {
 }
 
 /// A simulated disk with a [`Fault`].
-pub(super) struct Faulty {
+pub(super) struct FaultyDisk {
     pub(super) disk: SimDisk,
     pub(super) fault: Fault,
 }
@@ -41,7 +41,7 @@ fn ends(path: &Path, end: &str) -> bool {
     path.to_str().is_some_and(|p| p.ends_with(end))
 }
 
-impl Disk for Faulty {
+impl Disk for FaultyDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.create_dir(dir)
     }
@@ -49,9 +49,9 @@ impl Disk for Faulty {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.create(path)?;
         if ends(path, ".chunks") {
-            self.fault.strikes(1)?;
+            self.fault.trigger(1)?;
         } else if ends(path, ".tmp") {
-            self.fault.strikes(2)?;
+            self.fault.trigger(2)?;
         }
         Ok(file)
     }
@@ -62,7 +62,7 @@ impl Disk for Faulty {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if ends(to, "/manifest") {
-            self.fault.strikes(3)?;
+            self.fault.trigger(3)?;
         }
         self.disk.rename(from, to)?;
         if ends(to, "/manifest") && self.fault.0.load(Ordering::SeqCst) == 4 {
@@ -97,7 +97,7 @@ impl Disk for Faulty {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         if ends(dir, "/head") {
-            self.fault.strikes(5)?;
+            self.fault.trigger(5)?;
         }
         self.disk.sync_dir(dir)
     }
@@ -107,18 +107,18 @@ impl Disk for Faulty {
     }
 }
 
-/// A killed process has named a manifest and not synced the name. The next one purges
-/// the log by it, so it makes sure that the name lasts.
+/// A process is killed after renaming the manifest but before syncing the directory. The next
+/// process purges the log based on that manifest, so it must make the rename durable first.
 #[tokio::test]
-async fn a_name_that_was_not_synced_does_not_purge_the_log() {
+async fn unsynced_manifest_is_made_durable_before_the_log_is_purged() {
     for seed in 0..16 {
-        let mut bench = Bench::new(seed).await;
-        bench.append(floats("a", &[(T0, 1.0)])).await;
-        bench.fault.set(STEPS);
-        bench.partition.seal().await.unwrap_err();
-        bench = bench.crash(Crash::Process).await;
-        bench.partition.seal().await.unwrap();
-        bench = bench.crash(Crash::Power).await;
-        assert_eq!(bench.all(&tenant("t")).len(), 1, "seed {seed}");
+        let mut fixture = Fixture::new(seed).await;
+        fixture.append(floats("a", &[(T0, 1.0)])).await;
+        fixture.fault.set(STEPS);
+        fixture.partition.seal().await.unwrap_err();
+        fixture = fixture.crash(Crash::Process).await;
+        fixture.partition.seal().await.unwrap();
+        fixture = fixture.crash(Crash::Power).await;
+        assert_eq!(fixture.all(&tenant("t")).len(), 1, "seed {seed}");
     }
 }

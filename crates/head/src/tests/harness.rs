@@ -1,4 +1,4 @@
-//! A partition on a disk that can crash, and short ways to feed and read it.
+//! Test fixture: a partition on a simulated disk, with helpers to append and read samples.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,23 +13,23 @@ use varve_runtime::ManualClock;
 use varve_wal::{PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::faulty::{Fault, Faulty};
+use super::faulty::{Fault, FaultyDisk};
 use super::shared_log::ReplicaLog;
 use crate::buffer::Value;
 use crate::{AppendLimits, AppendOutcome, HeadConfig, Metrics, Partition, Result};
 
-/// An aligned window's start long after 1970.
+/// A window boundary well after the Unix epoch.
 pub(super) const T0: i64 = 1_700_006_400_000;
 pub(super) const MINUTE: i64 = 60_000;
 pub(super) const HOUR: i64 = 60 * MINUTE;
 
-/// A partition and what it stands on.
-pub(super) struct Bench {
+/// A partition and its dependencies.
+pub(super) struct Fixture {
     pub(super) disk: SimDisk,
     pub(super) fault: Fault,
     pub(super) clock: Arc<ManualClock>,
     pub(super) partition: Arc<Partition>,
-    /// Its view of a log that has several replicas; else it has one on its disk.
+    /// The replica's view of a shared log. If `None`, the partition uses a WAL on its own disk.
     pub(super) replica: Option<ReplicaLog>,
     pub(super) metrics: Metrics,
 }
@@ -71,19 +71,20 @@ fn metrics() -> Metrics {
     Metrics::new(&prometheus::Registry::new()).unwrap()
 }
 
-impl Bench {
+impl Fixture {
     pub(super) async fn new(seed: u64) -> Self {
         Self::start(SimDisk::new(seed), Arc::new(ManualClock::new(T0)), None).await
     }
 
-    /// One of several replicas, on a disk of its own.
+    /// Creates one of several replicas, with its own disk.
     pub(super) async fn replica(seed: u64, clock: &Arc<ManualClock>, log: ReplicaLog) -> Self {
         Self::start(SimDisk::new(seed), Arc::clone(clock), Some(log)).await
     }
 
     async fn start(disk: SimDisk, clock: Arc<ManualClock>, replica: Option<ReplicaLog>) -> Self {
         let (fault, metrics) = (Fault::default(), metrics());
-        let faulty: Arc<dyn Disk> = Arc::new(Faulty { disk: disk.clone(), fault: fault.clone() });
+        let faulty: Arc<dyn Disk> =
+            Arc::new(FaultyDisk { disk: disk.clone(), fault: fault.clone() });
         let log = match &replica {
             Some(log) => Arc::new(log.clone()),
             None => log(&faulty, "/data").unwrap(),
@@ -92,13 +93,13 @@ impl Bench {
         Self { disk, fault, clock, partition: partition.unwrap(), replica, metrics }
     }
 
-    /// Opens anew what a crash left.
+    /// Simulates a crash and reopens the partition.
     pub(super) async fn crash(self, crash: Crash) -> Self {
         self.disk.crash(crash);
         self.reboot().await
     }
 
-    /// Opens anew after the disk has crashed.
+    /// Reopens the partition after the disk has crashed.
     pub(super) async fn reboot(self) -> Self {
         let Self { disk, clock, partition, replica, .. } = self;
         drop(partition);
@@ -114,7 +115,7 @@ impl Bench {
         self.partition.append(batch.encode(), limits).await.unwrap()
     }
 
-    /// All samples of a tenant by series and time, with start timestamps.
+    /// Returns all samples of a tenant by series and time, with their start timestamps.
     pub(super) fn all(&self, id: &TenantId) -> BTreeMap<String, BTreeMap<i64, (String, i64)>> {
         self.read(id, &[], TimeRange::ALL)
     }
@@ -129,7 +130,10 @@ impl Bench {
         for series in self.partition.select(id, matchers, range) {
             let (labels, samples) = decode(&series.unwrap(), range);
             if !samples.is_empty() {
-                assert!(out.insert(labels.clone(), samples).is_none(), "{labels} came twice");
+                assert!(
+                    out.insert(labels.clone(), samples).is_none(),
+                    "{labels} was returned twice"
+                );
             }
         }
         out
@@ -147,15 +151,15 @@ pub(super) fn decode(
     }
     for (i, time) in histograms.times.iter().enumerate() {
         let value = Value::Histogram(Arc::clone(&histograms.values[i]));
-        let there = samples.insert(*time, (show(&value), histograms.start(i)));
-        assert!(there.is_none(), "a float and a histogram at {time}");
+        let previous = samples.insert(*time, (show(&value), histograms.start(i)));
+        assert!(previous.is_none(), "a float and a histogram at {time}");
     }
     (series.labels.to_string(), samples)
 }
 
-/// A value as text, equal for equal data.
+/// Formats a value so that equal values produce equal strings.
 pub(super) fn show(value: &Value) -> String {
-    match value.clone().normal() {
+    match value.clone().normalize() {
         Value::Float(v) => format!("{:#x}", v.to_bits()),
         Value::Histogram(h) => format!("{h:?}"),
     }
@@ -165,7 +169,7 @@ pub(super) fn series(name: &str) -> Labels {
     Labels::from_pairs([("__name__", name), ("job", "test")]).unwrap()
 }
 
-/// A batch of one new series with floats.
+/// Builds a batch with one new series of float samples.
 pub(super) fn floats(name: &str, samples: &[(i64, f64)]) -> WriteBatch {
     let mut one = BatchSeries::new(SeriesId::New(series(name)));
     for (time, value) in samples {
@@ -174,7 +178,7 @@ pub(super) fn floats(name: &str, samples: &[(i64, f64)]) -> WriteBatch {
     WriteBatch { tenant: tenant("t"), series: vec![one], metadata: Vec::new() }
 }
 
-/// One of a few values: floats, stale markers, histograms of all kinds.
+/// Returns one of eight test values: floats, stale markers and several kinds of histogram.
 pub(super) fn value(n: u8) -> Value {
     let histogram = |sum: f64, hint: ResetHint, counts: Counts| {
         Value::Histogram(Arc::new(Histogram {

@@ -1,18 +1,18 @@
-//! Tests of a whole partition over a real segment log and a simulated disk.
+//! Tests for a whole partition, with a real WAL on a simulated disk.
 //!
-//! [`model`] is a naive reference; the other files hold a partition against it
-//! or against single expectations.
+//! [`model`] is a naive reference implementation. The other modules compare a partition with it or
+//! check individual scenarios.
 
 mod cardinality;
 mod concurrent;
-mod copies;
 mod corrupt;
+mod disk_use;
 mod faulty;
+mod ha_dedup;
 mod harness;
 mod model;
+mod orphan_files;
 mod random;
 mod replicas;
-mod room;
 mod scenarios;
 mod shared_log;
-mod strangers;

@@ -1,4 +1,4 @@
-//! A naive head: a list of samples, scanned for everything.
+//! A naive reference implementation of the head that scans lists of samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::harness::show;
 use crate::buffer::Value;
 use crate::{AppendOutcome, RefusalReason};
 
-/// Index of the entry that a sample came with, and the cut that took it.
+/// A stored sample and the cut it belongs to, if any.
 #[derive(Clone, Debug)]
 struct Sample {
     time: i64,
@@ -18,10 +18,10 @@ struct Sample {
 }
 
 #[derive(Clone, Debug)]
-struct OneExemplar {
+struct StoredExemplar {
     exemplar: Exemplar,
     cut: Option<u64>,
-    /// Still in the buffer in which repetitions are noticed.
+    /// Whether the exemplar is still in the open buffer, where duplicates are detected.
     open: bool,
 }
 
@@ -30,7 +30,7 @@ struct Series {
     reference: u64,
     newest: i64,
     samples: Vec<Sample>,
-    exemplars: Vec<OneExemplar>,
+    exemplars: Vec<StoredExemplar>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,12 +45,12 @@ struct Tenant {
 pub(super) struct ModelCut {
     pub(super) window: i64,
     pub(super) number: u64,
-    /// When it shipped, and the version.
+    /// Shipping time and catalog version.
     pub(super) shipped: Option<(i64, u64)>,
     pub(super) released: bool,
 }
 
-/// What a partition should hold.
+/// The expected contents of a partition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Model {
     tenants: BTreeMap<TenantId, Tenant>,
@@ -58,7 +58,7 @@ pub(super) struct Model {
     pub(super) cuts: Vec<ModelCut>,
 }
 
-/// One series to append: by reference or by labels.
+/// One series to append, identified by reference or by labels.
 #[derive(Clone, Debug)]
 pub(super) struct ModelWrite {
     pub(super) labels: Labels,
@@ -102,7 +102,7 @@ impl Model {
             let mut refuse = |reason, time| refuse(&mut outcome, position, reason, time);
             let (mut floats, mut histograms) = (0, 0);
             for (time, value, start) in samples {
-                let there: Vec<&Sample> =
+                let existing: Vec<&Sample> =
                     series.samples.iter().filter(|s| s.time == time).collect();
                 let shipped = |s: &Sample| {
                     let cut = self
@@ -114,11 +114,12 @@ impl Model {
                 let mut stored = false;
                 if time > series.newest {
                     stored = true;
-                } else if there.iter().any(|s| s.cut.is_none() && s.value.same(&value)) {
-                } else if there.iter().any(|s| s.value.same(&value)) {
-                    // It is stored again, as its block may lose it to a deletion.
-                    stored = !there.iter().any(|s| !shipped(s) && !s.value.same(&value));
-                } else if there.iter().any(|s| !shipped(s)) {
+                } else if existing.iter().any(|s| s.cut.is_none() && s.value.same(&value)) {
+                } else if existing.iter().any(|s| s.value.same(&value)) {
+                    // Store the value again, because a deletion may remove the earlier copy from
+                    // its block.
+                    stored = !existing.iter().any(|s| !shipped(s) && !s.value.same(&value));
+                } else if existing.iter().any(|s| !shipped(s)) {
                     refuse(RefusalReason::Duplicate, time);
                     continue;
                 } else if time <= tenant.max_time.saturating_sub(out_of_order) {
@@ -147,7 +148,7 @@ impl Model {
                 exemplars += 1;
                 if !series.exemplars.iter().any(|e| e.open && e.exemplar == *exemplar) {
                     let exemplar = exemplar.clone();
-                    series.exemplars.push(OneExemplar { exemplar, cut: None, open: true });
+                    series.exemplars.push(StoredExemplar { exemplar, cut: None, open: true });
                 }
             }
             outcome.samples += floats;
@@ -157,7 +158,7 @@ impl Model {
         outcome
     }
 
-    /// Windows with something that is in no cut.
+    /// Returns the windows that have uncut data.
     pub(super) fn uncut(&self) -> Vec<i64> {
         let series = self.tenants.values().flat_map(|t| t.series.values());
         let windows: BTreeSet<i64> = series
@@ -190,11 +191,13 @@ impl Model {
         self.cuts.push(ModelCut { window, number, shipped: None, released: false });
     }
 
-    pub(super) fn seal(&mut self, now: i64, hold: i64) {
+    pub(super) fn seal(&mut self, now: i64, shipped_retention: i64) {
         let windows: BTreeSet<i64> = self.cuts.iter().map(|c| c.window).collect();
         for window in windows {
             for cut in self.cuts.iter_mut().filter(|c| c.window == window && !c.released) {
-                let Some((_, version)) = cut.shipped.filter(|(at, _)| now >= at + hold) else {
+                let Some((_, version)) =
+                    cut.shipped.filter(|(at, _)| now >= at + shipped_retention)
+                else {
                     break;
                 };
                 cut.released = true;
@@ -229,25 +232,25 @@ impl Model {
         self.tenants.get(id).map_or(0, |t| t.released_at)
     }
 
-    /// What a select answers: by labels and time, the value of the first cut.
+    /// Returns the expected result of a select, by labels and time.
     pub(super) fn read(
         &self,
         id: &TenantId,
-        takes: impl Fn(&Labels) -> bool,
+        is_selected: impl Fn(&Labels) -> bool,
         from: i64,
         to: i64,
     ) -> BTreeMap<String, BTreeMap<i64, (String, i64)>> {
         let mut out = BTreeMap::new();
         for (labels, series) in self.tenants.get(id).iter().flat_map(|t| &t.series) {
             let samples = best(series.samples.iter().filter(|s| from < s.time && s.time <= to));
-            if takes(labels) && !samples.is_empty() {
+            if is_selected(labels) && !samples.is_empty() {
                 out.insert(labels.to_string(), samples);
             }
         }
         out
     }
 
-    /// What a cut holds of a tenant.
+    /// Returns a tenant's expected samples in a cut.
     pub(super) fn cut_content(
         &self,
         id: &TenantId,
@@ -267,7 +270,7 @@ impl Model {
         out
     }
 
-    /// Exemplar times by series, each exemplar once.
+    /// Returns the deduplicated exemplar timestamps of each series.
     pub(super) fn exemplars(&self, id: &TenantId) -> BTreeMap<String, Vec<i64>> {
         let mut out = BTreeMap::new();
         for (labels, series) in self.tenants.get(id).iter().flat_map(|t| &t.series) {
@@ -282,7 +285,7 @@ impl Model {
     }
 }
 
-/// By time the greatest sample, as between blocks.
+/// Picks the greatest sample at each timestamp, as block merging does.
 fn best<'a>(samples: impl Iterator<Item = &'a Sample>) -> BTreeMap<i64, (String, i64)> {
     let rank = |s: &Sample| match &s.value {
         Value::Float(v) if is_stale(*v) => (0, 0.0, s.start),
@@ -290,14 +293,14 @@ fn best<'a>(samples: impl Iterator<Item = &'a Sample>) -> BTreeMap<i64, (String,
         Value::Float(v) => (2, *v, s.start),
         Value::Histogram(h) => (3, h.count(), s.start),
     };
-    let mut found: BTreeMap<i64, &Sample> = BTreeMap::new();
+    let mut winners: BTreeMap<i64, &Sample> = BTreeMap::new();
     for sample in samples {
-        let there = found.entry(sample.time).or_insert(sample);
-        if rank(sample) > rank(there) {
-            *there = sample;
+        let existing = winners.entry(sample.time).or_insert(sample);
+        if rank(sample) > rank(existing) {
+            *existing = sample;
         }
     }
-    found.into_iter().map(|(time, s)| (time, (show(&s.value), s.start))).collect()
+    winners.into_iter().map(|(time, s)| (time, (show(&s.value), s.start))).collect()
 }
 
 fn refuse(outcome: &mut AppendOutcome, position: u32, reason: RefusalReason, time: i64) {

@@ -1,7 +1,8 @@
-//! Random lives of a partition, held against the naive model.
+//! Property tests that compare a partition with the reference model.
 //!
-//! Appends in and out of order, repeated, conflicting, of all kinds; seals,
-//! cuts, shipments, restarts, power cuts, also in the middle of a seal.
+//! The generated steps include in-order, out-of-order, repeated and conflicting appends of all
+//! sample types. They also include seals, cuts, shipping, restarts and power failures, some in the
+//! middle of a seal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +16,12 @@ use varve_runtime::{Clock, ManualClock};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::faulty::STEPS;
-use super::harness::{Bench, HOUR, MINUTE, T0, decode, exemplar, open, push, tenant, value};
+use super::harness::{Fixture, HOUR, MINUTE, T0, decode, exemplar, open, push, tenant, value};
 use super::model::{Model, ModelWrite};
 use crate::{AppendLimits, AppendOutcome, Cut, HeadConfig, Partition};
 
-/// One series of an append: which, by reference, samples, exemplars.
+/// One series of an append: its number, whether to send it by reference, its samples and its
+/// exemplars.
 type Write = (u8, bool, Vec<(i16, u8, bool)>, Vec<(i16, u8)>);
 
 #[derive(Clone, Debug)]
@@ -35,13 +37,14 @@ pub(super) enum Step {
     Wait(u16),
     Restart,
     PowerCut,
-    /// A crash at a change of the disk while sealing.
+    /// Crashes a seal at the given disk operation. The flag selects a power failure instead of a
+    /// process crash.
     CrashInSeal(u8, bool),
-    /// A step of a seal fails; the partition goes on.
+    /// Fails one step of a seal. The partition keeps running.
     FailInSeal(u8),
 }
 
-/// `crashes` weighs seals that do not come to their end.
+/// Generates steps. `crashes` is the weight of interrupted seals.
 pub(super) fn steps(
     count: std::ops::Range<usize>,
     crashes: u32,
@@ -87,16 +90,16 @@ fn tenant_of(n: u8) -> TenantId {
     tenant(["one", "two"][usize::from(n % 2)])
 }
 
-/// The batch of a step, with the writes as the model takes them.
+/// Builds the batch for a step and the equivalent writes for the model.
 fn batch(model: &Model, id: &TenantId, writes: &[Write]) -> (WriteBatch, Vec<ModelWrite>) {
     let mut out = WriteBatch::new(id.clone());
-    let mut told = Vec::new();
+    let mut model_writes = Vec::new();
     for (n, by_reference, samples, exemplars) in writes {
         let labels = labels(*n);
         let reference = model.reference(id, &labels).filter(|_| *by_reference);
         let series = reference.map_or(SeriesId::New(labels.clone()), SeriesId::Known);
         let mut one = BatchSeries::new(series);
-        // The model takes floats first at equal times, like the head.
+        // Like the head, the model applies floats first at equal timestamps.
         for (slot, kind, start) in samples {
             push(&mut one, time(*slot), &value(*kind), i64::from(*start) * (time(*slot) - 7));
         }
@@ -105,10 +108,15 @@ fn batch(model: &Model, id: &TenantId, writes: &[Write]) -> (WriteBatch, Vec<Mod
         one.exemplars =
             exemplars.iter().map(|(slot, id)| exemplar(time(*slot), &id.to_string())).collect();
         let exemplars = one.exemplars.clone();
-        told.push(ModelWrite { labels, by_reference: reference.is_some(), samples, exemplars });
+        model_writes.push(ModelWrite {
+            labels,
+            by_reference: reference.is_some(),
+            samples,
+            exemplars,
+        });
         out.series.push(one);
     }
-    (out, told)
+    (out, model_writes)
 }
 
 fn without_details(mut outcome: AppendOutcome) -> AppendOutcome {
@@ -119,9 +127,8 @@ fn without_details(mut outcome: AppendOutcome) -> AppendOutcome {
 
 const WINDOWS: [i64; 4] = [0, 30 * MINUTE, 2 * HOUR, 10 * HOUR];
 
-/// Does what a step says to a partition and to its model; nothing if that is
-/// no work but an accident.
-pub(super) async fn work(
+/// Applies a step to a partition and its model. Fault steps are ignored.
+pub(super) async fn apply_step(
     step: &Step,
     partition: &Partition,
     clock: &ManualClock,
@@ -142,63 +149,64 @@ pub(super) async fn work(
     }
 }
 
-/// Checks all reads every so many steps and at the end.
+/// Runs the steps, checking all reads every `check_every` steps and at the end.
 async fn run(steps: Vec<Step>, seed: u64, check_every: usize) {
-    let mut bench = Bench::new(seed).await;
+    let mut fixture = Fixture::new(seed).await;
     let mut model = Model::default();
     for (i, step) in steps.into_iter().enumerate() {
-        work(&step, &bench.partition, &bench.clock, &mut model).await;
+        apply_step(&step, &fixture.partition, &fixture.clock, &mut model).await;
         match &step {
-            Step::Restart => bench = bench.crash(Crash::Process).await,
-            Step::PowerCut => bench = bench.crash(Crash::Power).await,
+            Step::Restart => fixture = fixture.crash(Crash::Process).await,
+            Step::PowerCut => fixture = fixture.crash(Crash::Power).await,
             Step::FailInSeal(step) => {
-                bench.fault.set(*step);
-                // Not every seal takes every step.
-                let _ = bench.partition.seal().await;
-                bench.fault.set(0);
-                seal(&mut model, &bench.clock);
+                fixture.fault.set(*step);
+                // The seal may succeed, because not every seal performs every step.
+                let _ = fixture.partition.seal().await;
+                fixture.fault.set(0);
+                seal(&mut model, &fixture.clock);
             }
             Step::CrashInSeal(at, power) => {
-                let before = bench.partition.stats().applied;
+                let before = fixture.partition.stats().applied;
                 let crash = if *power { Crash::Power } else { Crash::Process };
-                bench.disk.crash_at(u64::from(*at), crash);
-                // Whether it comes to its end depends on where the disk stops.
-                let _ = bench.partition.seal().await;
-                bench = bench.crash(crash).await;
-                let after = bench.partition.stats().applied;
+                fixture.disk.crash_at(u64::from(*at), crash);
+                // The seal may or may not complete, depending on the crash point.
+                let _ = fixture.partition.seal().await;
+                fixture = fixture.crash(crash).await;
+                let after = fixture.partition.stats().applied;
                 assert!((before..=before + 1).contains(&after), "{before} {after}");
                 if after > before {
-                    seal(&mut model, &bench.clock);
+                    seal(&mut model, &fixture.clock);
                 }
             }
             _ => {}
         }
         if (i + 1) % check_every == 0 {
-            check(&bench.partition, &model);
+            check(&fixture.partition, &model);
         }
     }
-    check(&bench.partition, &model);
+    check(&fixture.partition, &model);
 }
 
 async fn append(
     partition: &Partition,
     model: &mut Model,
-    who: u8,
+    tenant_number: u8,
     out_of_order: u8,
     writes: &[Write],
 ) {
-    let id = tenant_of(who);
+    let id = tenant_of(tenant_number);
     let out_of_order = WINDOWS[usize::from(out_of_order)];
-    let (batch, told) = batch(model, &id, writes);
+    let (batch, model_writes) = batch(model, &id, writes);
     let limits = AppendLimits { max_series: 0, out_of_order_window_ms: out_of_order };
     let outcome = partition.append(batch.encode(), limits).await.unwrap();
-    let expected = model.append(&id, out_of_order, &told);
+    let expected = model.append(&id, out_of_order, &model_writes);
     assert_eq!(without_details(outcome), without_details(expected));
 }
 
 fn seal(model: &mut Model, clock: &ManualClock) {
-    let hold = i64::try_from(HeadConfig::default().hold.as_millis()).unwrap();
-    model.seal(clock.now_ms(), hold);
+    let shipped_retention =
+        i64::try_from(HeadConfig::default().shipped_retention.as_millis()).unwrap();
+    model.seal(clock.now_ms(), shipped_retention);
 }
 
 async fn cut(partition: &Partition, model: &mut Model, n: u8) {
@@ -235,13 +243,13 @@ pub(super) fn check(partition: &Partition, model: &Model) {
     for id in model.tenants() {
         for (i, matchers) in matchers.iter().enumerate() {
             let range = ranges[i % ranges.len()];
-            let takes = |l: &Labels| matchers.iter().all(|m| m.matches(l.get(m.name())));
-            let expected = model.read(id, takes, range.start, range.end);
+            let is_selected = |l: &Labels| matchers.iter().all(|m| m.matches(l.get(m.name())));
+            let expected = model.read(id, is_selected, range.start, range.end);
             let read = partition.select(id, matchers, range);
             assert_eq!(read.released_at, model.released_at(id));
-            let mut found: BTreeMap<_, _> = read.map(|s| decode(&s.unwrap(), range)).collect();
-            found.retain(|_, samples| !samples.is_empty());
-            assert_eq!(found, expected, "{matchers:?} {range:?}");
+            let mut actual: BTreeMap<_, _> = read.map(|s| decode(&s.unwrap(), range)).collect();
+            actual.retain(|_, samples| !samples.is_empty());
+            assert_eq!(actual, expected, "{matchers:?} {range:?}");
             if range == TimeRange::ALL {
                 let series = partition.series(id, matchers, range).flat_map(|some| some.values);
                 let mut names: Vec<String> = series.map(|labels| labels.to_string()).collect();
@@ -249,19 +257,19 @@ pub(super) fn check(partition: &Partition, model: &Model) {
                 assert_eq!(names, expected.keys().cloned().collect::<Vec<_>>());
             }
         }
-        let found = partition.exemplars(id, &[Vec::new()], TimeRange::ALL).unwrap();
+        let actual = partition.exemplars(id, &[Vec::new()], TimeRange::ALL).unwrap();
         let times = |s: &crate::SeriesExemplars| s.exemplars.iter().map(|e| e.timestamp).collect();
-        let found: BTreeMap<String, Vec<i64>> =
-            found.values.iter().map(|s| (s.labels.to_string(), times(s))).collect();
-        assert_eq!(found, model.exemplars(id));
+        let actual: BTreeMap<String, Vec<i64>> =
+            actual.values.iter().map(|s| (s.labels.to_string(), times(s))).collect();
+        assert_eq!(actual, model.exemplars(id));
         for cut in model.cuts.iter().filter(|c| !c.released) {
-            let wanted = Cut { window_end: cut.window, number: cut.number, term: 0, index: 0 };
+            let target = Cut { window_end: cut.window, number: cut.number, term: 0, index: 0 };
             let read: Vec<_> =
-                partition.cut_series(&wanted, id).unwrap().map(|s| s.unwrap()).collect();
+                partition.cut_series(&target, id).unwrap().map(|s| s.unwrap()).collect();
             assert!(
                 read.is_sorted_by(|a, b| varve_block::block_order(&a.labels, &b.labels).is_lt())
             );
-            let found: BTreeMap<String, _> = read
+            let actual: BTreeMap<String, _> = read
                 .into_iter()
                 .map(|s| {
                     let series =
@@ -269,7 +277,7 @@ pub(super) fn check(partition: &Partition, model: &Model) {
                     decode(&series, TimeRange::ALL)
                 })
                 .collect();
-            assert_eq!(found, model.cut_content(id, cut));
+            assert_eq!(actual, model.cut_content(id, cut));
         }
     }
     let open: Vec<(i64, u64)> =
@@ -287,14 +295,15 @@ pub(super) fn block_on(future: impl Future<Output = ()>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, max_shrink_iters: 600, ..ProptestConfig::default() })]
     #[test]
-    fn equals_the_model_whatever_happens(steps in steps(1..60, 1), seed: u64) {
+    fn partition_matches_the_model_under_random_operations(steps in steps(1..60, 1), seed: u64) {
         block_on(run(steps, seed, 1));
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 600, ..ProptestConfig::default() })]
-    /// Crash upon crash, so that what one left meets the next.
+    /// Crashes frequently, so that each recovery starts from the files that the previous crash left
+    /// behind.
     #[test]
     fn interrupted_seals_lose_nothing(steps in steps(20..60, 12), seed: u64) {
         block_on(run(steps, seed, 30));
@@ -304,7 +313,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 30, ..ProptestConfig::default() })]
     #[test]
-    fn equals_the_model_on_a_real_disk(steps in steps(1..40, 1)) {
+    fn partition_matches_the_model_on_a_real_disk(steps in steps(1..40, 1)) {
         block_on(async {
             let dir = tempfile::tempdir().unwrap();
             let root = dir.path().to_str().unwrap().to_owned();
@@ -313,7 +322,7 @@ proptest! {
             let reopen = async || open(Arc::new(RealDisk), &root, Arc::clone(&clock)).await.unwrap();
             let mut partition = reopen().await;
             for step in &steps {
-                work(step, &partition, &clock, &mut model).await;
+                apply_step(step, &partition, &clock, &mut model).await;
                 if let Step::Restart | Step::PowerCut | Step::CrashInSeal(..) | Step::FailInSeal(_) = step {
                     partition.close().await;
                     drop(partition);
@@ -325,16 +334,16 @@ proptest! {
     }
 }
 
-/// The same log applied twice tells the same and holds the same, wherever the
-/// second one restarted and sealed files replaced memory.
+/// Applying the same log gives the same outcomes and contents, even with a restart after every
+/// step.
 #[test]
-fn a_replay_tells_the_same() {
+fn replay_produces_identical_results() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     for _ in 0..10 {
-        let life = steps(30..50, 1).new_tree(&mut runner).unwrap().current();
+        let scenario = steps(30..50, 1).new_tree(&mut runner).unwrap().current();
         let with_restarts: Vec<Step> =
-            life.iter().flat_map(|s| [s.clone(), Step::PowerCut]).collect();
-        block_on(run(life, 1, 1));
+            scenario.iter().flat_map(|s| [s.clone(), Step::PowerCut]).collect();
+        block_on(run(scenario, 1, 1));
         block_on(run(with_restarts, 2, 1));
     }
 }

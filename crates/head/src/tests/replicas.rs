@@ -1,7 +1,6 @@
-//! Two replicas of a partition over one log: one proposes, both apply.
+//! Tests for two replicas that share one log: one proposes, and both apply.
 //!
-//! Each has a disk of its own, on which it must write, purge and start again
-//! without the other.
+//! Each replica has its own disk and must seal, purge and restart independently.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,52 +18,54 @@ use varve_runtime::ManualClock;
 use varve_wal::PartitionLog;
 
 use super::faulty::STEPS;
-use super::harness::{Bench, MINUTE, T0, dir, floats, tenant};
+use super::harness::{Fixture, MINUTE, T0, dir, floats, tenant};
 use super::model::Model;
-use super::random::{Step, block_on, check, steps, work};
+use super::random::{Step, apply_step, block_on, check, steps};
 use super::shared_log::ReplicaLog;
 use crate::{AppendLimits, DiskUse, SealDigest};
 
-/// What does not come within this does not come.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for events that the tests wait for.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn replicas<const N: usize>(seed: u64) -> [Bench; N] {
+async fn replicas<const N: usize>(seed: u64) -> [Fixture; N] {
     let clock = Arc::new(ManualClock::new(T0));
     let mut out = Vec::new();
     for (seed, log) in (seed..).zip(ReplicaLog::several::<N>()) {
-        out.push(Bench::replica(seed, &clock, log).await);
+        out.push(Fixture::replica(seed, &clock, log).await);
     }
-    out.try_into().unwrap_or_else(|_| unreachable!("one a log"))
+    out.try_into().unwrap_or_else(|_| unreachable!("there is one replica per log"))
 }
 
-impl Bench {
+impl Fixture {
     fn log(&self) -> &ReplicaLog {
         self.replica.as_ref().unwrap()
     }
 
-    /// Returns when this replica has applied all there is.
-    async fn follow(&self) {
+    /// Waits until this replica has applied the whole log.
+    async fn catch_up(&self) {
         let last = self.log().last();
         let follows = async {
             while self.partition.stats().applied < last {
                 yield_now().await;
             }
         };
-        timeout(PATIENCE, follows).await.expect("the log is not applied");
+        timeout(WAIT_TIMEOUT, follows).await.expect("timed out waiting for the log to be applied");
     }
 
-    /// Returns when this replica has purged what the last seal of `other` covers.
-    async fn seal_like(&self, other: &Bench) {
+    /// Waits until this replica has purged its log up to the last seal of `other`.
+    async fn wait_for_seal_of(&self, other: &Fixture) {
         let sealed = other.partition.stats().sealed;
-        timeout(PATIENCE, self.log().purged(sealed)).await.expect("the log is not purged");
+        timeout(WAIT_TIMEOUT, self.log().purged(sealed))
+            .await
+            .expect("timed out waiting for the log to be purged");
     }
 
-    /// The digest of the last seal.
+    /// Returns the digest of the last seal.
     fn digest(&self) -> SealDigest {
-        self.partition.digest(Duration::from_secs(1 << 20)).expect("it has sealed")
+        self.partition.digest(Duration::from_secs(1 << 20)).expect("the replica has sealed")
     }
 
-    /// The sealed files.
+    /// Returns the names and contents of the sealed files.
     fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let read = |name: &String| read_file(&self.disk, &dir().join(name), 1 << 20).unwrap();
         let names = self.disk.list(&dir()).unwrap();
@@ -72,26 +73,26 @@ impl Bench {
     }
 }
 
-/// Some samples a minute apart.
+/// Returns ten samples, one minute apart.
 fn samples(first: i64) -> Vec<(i64, f64)> {
     (first..first + 10).map(|n| (T0 + n * MINUTE, n as f64)).collect()
 }
 
-/// Bytes of log and sealed files.
-fn on_disk(bench: &Bench) -> (u64, u64) {
-    let DiskUse { log, sealed, .. } = bench.partition.disk_use();
+/// Returns the sizes of the log and the sealed files in bytes.
+fn on_disk(fixture: &Fixture) -> (u64, u64) {
+    let DiskUse { log, sealed, .. } = fixture.partition.disk_use();
     (log, sealed)
 }
 
 #[tokio::test]
-async fn a_follower_seals_and_lets_go_as_its_leader_does() {
+async fn follower_seals_and_releases_like_its_leader() {
     let [mut leader, mut follower] = replicas(100).await;
     let (id, end) = (tenant("t"), T0 + WINDOW_MS);
     for seal in 0..5 {
         leader.append(floats("a", &samples(seal * 10 + 1))).await;
         leader.append(floats(&format!("b{seal}"), &[(end, 1.0), (end + 1, 2.0)])).await;
         leader.partition.seal().await.unwrap();
-        follower.seal_like(&leader).await;
+        follower.wait_for_seal_of(&leader).await;
         assert_eq!(follower.files(), leader.files(), "seal {seal}");
         assert_eq!(follower.digest(), leader.digest(), "seal {seal}");
     }
@@ -100,12 +101,13 @@ async fn a_follower_seals_and_lets_go_as_its_leader_does() {
     leader.clock.advance(Duration::from_secs(301));
     leader.partition.seal().await.unwrap();
     leader.append(floats("late", &[(end - 1, 3.0)])).await;
-    follower.seal_like(&leader).await;
+    follower.wait_for_seal_of(&leader).await;
     assert_eq!(follower.files(), leader.files(), "released");
 
-    // Then from its own disk, then as the one that proposes.
+    // Check the follower while it runs, after it restarts from its own disk, and after it becomes
+    // the leader.
     for round in 0..2 {
-        follower.follow().await;
+        follower.catch_up().await;
         assert_eq!(follower.all(&id), leader.all(&id));
         assert_eq!(follower.all(&id).len(), 6);
         let read = follower.partition.select(&id, &[], TimeRange::ALL);
@@ -117,30 +119,30 @@ async fn a_follower_seals_and_lets_go_as_its_leader_does() {
     std::mem::swap(&mut leader, &mut follower);
     leader.append(floats("c", &[(end + 2, 1.0)])).await;
     leader.partition.seal().await.unwrap();
-    follower.seal_like(&leader).await;
-    assert_eq!(follower.files(), leader.files(), "the other way round");
+    follower.wait_for_seal_of(&leader).await;
+    assert_eq!(follower.files(), leader.files(), "after swapping roles");
 }
 
-/// A disk that stands still at its next change until this is dropped.
-struct Standstill {
+/// A guard that blocks the next change to a disk until the guard is dropped.
+struct DiskStall {
     reached: watch::Receiver<bool>,
-    _go_on: mpsc::Sender<()>,
+    _resume: mpsc::Sender<()>,
 }
 
-impl Standstill {
+impl DiskStall {
     fn of(disk: &SimDisk) -> Self {
-        let (go_on, gate) = mpsc::channel();
+        let (resume, gate) = mpsc::channel();
         let (reaches, reached) = watch::channel(false);
         let gate = Mutex::new(gate);
         disk.before_change(Some(Arc::new(move || {
             reaches.send_replace(true);
             let _ = gate.lock().recv();
         })));
-        Self { reached, _go_on: go_on }
+        Self { reached, _resume: resume }
     }
 
     async fn reached(&mut self) {
-        timeout(PATIENCE, self.reached.wait_for(|reached| *reached)).await.unwrap().unwrap();
+        timeout(WAIT_TIMEOUT, self.reached.wait_for(|reached| *reached)).await.unwrap().unwrap();
     }
 }
 
@@ -149,78 +151,80 @@ async fn seals_wait_in_the_log_while_one_is_written() {
     let [leader, follower] = replicas(110).await;
     let id = tenant("t");
     leader.append(floats("a", &samples(1))).await;
-    let mut standstill = Standstill::of(&follower.disk);
+    let mut stall = DiskStall::of(&follower.disk);
     leader.partition.seal().await.unwrap();
-    standstill.reached().await;
+    stall.reached().await;
     for round in 1..4 {
         leader.append(floats(&format!("b{round}"), &samples(round))).await;
         leader.partition.seal().await.unwrap();
     }
-    // What came before the second seal is there, the rest comes in time.
-    timeout(PATIENCE, async {
+    // Entries before the second seal are applied now. The rest wait for the disk.
+    timeout(WAIT_TIMEOUT, async {
         while follower.all(&id).len() < 2 {
             yield_now().await;
         }
     })
     .await
     .unwrap();
-    drop(standstill);
-    follower.seal_like(&leader).await;
+    drop(stall);
+    follower.wait_for_seal_of(&leader).await;
     assert_eq!(follower.all(&id), leader.all(&id));
     assert_eq!(follower.files(), leader.files());
 }
 
 #[tokio::test]
-async fn a_seal_that_has_begun_is_finished_before_the_end() {
-    let [bench] = replicas(120).await;
-    bench.append(floats("a", &samples(1))).await;
-    let partition = Arc::clone(&bench.partition);
-    let mut standstill = Standstill::of(&bench.disk);
+async fn close_waits_for_a_seal_in_progress() {
+    let [fixture] = replicas(120).await;
+    fixture.append(floats("a", &samples(1))).await;
+    let partition = Arc::clone(&fixture.partition);
+    let mut stall = DiskStall::of(&fixture.disk);
     let seal = tokio::spawn(async move { partition.seal().await });
-    standstill.reached().await;
-    // Who asked for it goes away, and so does the partition.
+    stall.reached().await;
+    // Cancel the caller of the seal and close the partition.
     seal.abort();
-    let mut close = pin!(bench.partition.close());
-    assert!(timeout(Duration::ZERO, &mut close).await.is_err(), "it is being written");
-    drop(standstill);
-    timeout(PATIENCE, close).await.unwrap();
-    assert_eq!(bench.log().held_bytes(), 0);
-    assert_eq!(bench.files().len(), 3);
-    bench.partition.seal().await.expect("nothing is new");
+    let mut close = pin!(fixture.partition.close());
+    assert!(timeout(Duration::ZERO, &mut close).await.is_err(), "close must wait for the seal");
+    drop(stall);
+    timeout(WAIT_TIMEOUT, close).await.unwrap();
+    assert_eq!(fixture.log().held_bytes(), 0);
+    assert_eq!(fixture.files().len(), 3);
+    fixture.partition.seal().await.expect("a seal without changes succeeds");
     let batch = floats("a", &samples(20)).encode();
-    let error = bench.partition.append(batch, AppendLimits::default()).await.unwrap_err();
+    let error = fixture.partition.append(batch, AppendLimits::default()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
 }
 
 #[tokio::test]
-async fn a_start_finishes_the_seal_that_a_crash_interrupted() {
+async fn open_completes_an_interrupted_seal() {
     for fault in 1..=STEPS {
-        let [mut bench] = replicas(130 + u64::from(fault)).await;
-        bench.append(floats("a", &samples(1))).await;
-        bench.fault.set(fault);
-        bench.partition.seal().await.unwrap_err();
-        assert!(bench.log().held_bytes() > 0);
-        let (last, before) = (bench.log().last(), bench.all(&tenant("t")));
-        bench = bench.crash(Crash::Process).await;
+        let [mut fixture] = replicas(130 + u64::from(fault)).await;
+        fixture.append(floats("a", &samples(1))).await;
+        fixture.fault.set(fault);
+        fixture.partition.seal().await.unwrap_err();
+        assert!(fixture.log().held_bytes() > 0);
+        let (last, before) = (fixture.log().last(), fixture.all(&tenant("t")));
+        fixture = fixture.crash(Crash::Process).await;
         if fault == STEPS {
-            // Only the purge is missing, which the next call does.
-            bench.partition.seal().await.unwrap();
+            // The seal is written but the log is not purged yet. The next call to `seal` purges it.
+            fixture.partition.seal().await.unwrap();
         }
-        timeout(PATIENCE, bench.log().purged(last)).await.expect("the log is not purged");
-        assert_eq!(bench.log().last(), last, "fault {fault}: another seal was proposed");
-        assert_eq!(bench.files().len(), 3);
-        assert_eq!(bench.all(&tenant("t")), before);
+        timeout(WAIT_TIMEOUT, fixture.log().purged(last))
+            .await
+            .expect("timed out waiting for the log to be purged");
+        assert_eq!(fixture.log().last(), last, "fault {fault}: another seal was proposed");
+        assert_eq!(fixture.files().len(), 3);
+        assert_eq!(fixture.all(&tenant("t")), before);
     }
 }
 
 #[tokio::test]
-async fn a_follower_that_cannot_write_counts_it_and_makes_up_for_it() {
+async fn follower_counts_a_failed_seal_and_recovers_with_the_next() {
     let [leader, follower] = replicas(140).await;
     leader.append(floats("a", &samples(1))).await;
     follower.disk.set_capacity(1);
     leader.partition.seal().await.unwrap();
     let failures = &follower.metrics.seal_failures;
-    timeout(PATIENCE, async {
+    timeout(WAIT_TIMEOUT, async {
         while failures.get() == 0 {
             yield_now().await;
         }
@@ -233,22 +237,22 @@ async fn a_follower_that_cannot_write_counts_it_and_makes_up_for_it() {
     follower.disk.set_capacity(u64::MAX);
     leader.append(floats("b", &samples(1))).await;
     leader.partition.seal().await.unwrap();
-    follower.seal_like(&leader).await;
+    follower.wait_for_seal_of(&leader).await;
     assert_eq!((failures.get(), follower.log().held_bytes()), (1, 0));
     let follower = follower.crash(Crash::Power).await;
     assert_eq!(follower.all(&tenant("t")), leader.all(&tenant("t")));
 }
 
-/// A life of two replicas. The leader does all work, accidents hit the other,
-/// which is anywhere behind and takes over when the leader restarts.
-async fn live(steps: Vec<Step>, seed: u64) {
+/// Runs a scenario on two replicas. The leader performs all operations. Faults hit the follower,
+/// which may lag arbitrarily and takes over when the leader restarts.
+async fn run_scenario(steps: Vec<Step>, seed: u64) {
     let [mut leader, mut follower] = replicas(seed).await;
     let mut model = Model::default();
     for (i, step) in steps.into_iter().enumerate() {
-        work(&step, &leader.partition, &leader.clock, &mut model).await;
+        apply_step(&step, &leader.partition, &leader.clock, &mut model).await;
         match step {
             Step::Restart => {
-                follower.follow().await;
+                follower.catch_up().await;
                 follower.fault.set(0);
                 std::mem::swap(&mut leader, &mut follower);
                 follower = follower.crash(Crash::Process).await;
@@ -257,25 +261,25 @@ async fn live(steps: Vec<Step>, seed: u64) {
             Step::CrashInSeal(at, power) => {
                 let crash = if power { Crash::Power } else { Crash::Process };
                 follower.disk.crash_at(u64::from(at), crash);
-                work(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
+                apply_step(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
                 follower = follower.crash(crash).await;
             }
             Step::FailInSeal(step) => {
                 follower.fault.set(step);
-                work(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
+                apply_step(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
             }
             _ => {}
         }
         check(&leader.partition, &model);
         if i % 7 == 0 {
-            follower.follow().await;
+            follower.catch_up().await;
             check(&follower.partition, &model);
         }
     }
     follower.fault.set(0);
     leader.append(floats("last", &samples(0))).await;
-    work(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
-    follower.seal_like(&leader).await;
+    apply_step(&Step::Seal, &leader.partition, &leader.clock, &mut model).await;
+    follower.wait_for_seal_of(&leader).await;
     assert_eq!(follower.digest(), leader.digest());
     for crash in [Crash::Process, Crash::Power] {
         assert_eq!(follower.log().held_bytes(), 0);
@@ -288,7 +292,7 @@ async fn live(steps: Vec<Step>, seed: u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 600, ..ProptestConfig::default() })]
     #[test]
-    fn replicas_agree_whatever_happens(steps in steps(1..60, 4), seed: u64) {
-        block_on(live(steps, seed));
+    fn replicas_agree_under_random_faults(steps in steps(1..60, 4), seed: u64) {
+        block_on(run_scenario(steps, seed));
     }
 }

@@ -1,7 +1,8 @@
-//! One log that several replicas apply: what any of them appends, all receive.
+//! An in-memory log shared by several replicas. Every replica receives the entries that any of them
+//! appends.
 //!
-//! Entries are kept for good, as by a majority of other disks; how far it has
-//! purged them is each replica's own.
+//! Entries are kept forever, as if on a majority of other disks. Each replica tracks its own purge
+//! position.
 
 use std::sync::Arc;
 
@@ -10,24 +11,24 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use varve_wal::{Entry, EntryKind, LogError, LogEvent, PartitionLog, Position};
 
-/// One replica's view of the log; clones are the same replica.
+/// One replica's view of the log. Clones represent the same replica.
 #[derive(Clone)]
 pub(super) struct ReplicaLog {
     entries: Arc<watch::Sender<Vec<Entry>>>,
     purged: Arc<watch::Sender<u64>>,
-    /// Of the entries that this replica appends.
+    /// Term of the entries that this replica appends.
     term: u64,
 }
 
 impl ReplicaLog {
-    /// Replicas of an empty log.
+    /// Creates `N` replicas of an empty log.
     pub(super) fn several<const N: usize>() -> [Self; N] {
         let entries = Arc::new(watch::Sender::default());
         let replica = |term| Self { entries: Arc::clone(&entries), purged: Arc::default(), term };
         std::array::from_fn(|n| replica(n as u64 + 1))
     }
 
-    /// Returns when this replica needs no entry up to `index` any more.
+    /// Waits until this replica has purged all entries up to `index`.
     pub(super) async fn purged(&self, index: u64) {
         self.purged.subscribe().wait_for(|purged| *purged >= index).await.unwrap();
     }
@@ -52,7 +53,7 @@ impl PartitionLog for ReplicaLog {
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
         let (sender, receiver) = mpsc::channel(4);
         let mut entries = self.entries.subscribe();
-        let (there, first) = (self.last(), *self.purged.borrow() + 1);
+        let (initial_last, first) = (self.last(), *self.purged.borrow() + 1);
         let mut next = from.max(1);
         tokio::spawn(async move {
             if next < first {
@@ -61,7 +62,7 @@ impl PartitionLog for ReplicaLog {
             }
             let mut caught_up = false;
             loop {
-                if !caught_up && next > there {
+                if !caught_up && next > initial_last {
                     caught_up = true;
                     sender.send(LogEvent::CaughtUp).await?;
                 }

@@ -1,7 +1,7 @@
-//! Export: history goes out as blocks that Prometheus opens and Thanos takes.
+//! Exports data as TSDB blocks that Prometheus and Thanos can read.
 //!
-//! Time is cut into slices of one length, and each becomes one block. It holds
-//! what is in the bucket: samples that ingesters have not shipped are not there.
+//! The time range is divided into slices of equal length, and each slice becomes one block. Only
+//! data in the bucket is exported, not samples that ingesters have yet to ship.
 
 mod read;
 mod write;
@@ -13,93 +13,96 @@ use tokio::runtime::Handle;
 use varve_block::BlockEntry;
 use varve_bucket::{CacheConfig, Catalog, FileCache};
 use varve_model::{Matcher, TenantId};
+use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, spawn_blocking};
 use varve_tsdb::StartTimestamps;
 use varve_tsdb::block::BlockMeta;
 
 use crate::error::Result;
-use crate::{Place, Scratch};
+use crate::{Location, Scratch};
 
-/// Memory for pages of the blocks that are read.
+/// Size of the page cache for the blocks that are read.
 const CACHE_BYTES: usize = 128 << 20;
 
-/// What is to be exported, and how.
+/// Options for an [`Export`].
 #[derive(Clone, Debug)]
 pub struct ExportOptions {
-    /// Whose history.
+    /// The tenant to export.
     pub tenant: TenantId,
-    /// Time of the first sample, in milliseconds since the epoch; all there is
-    /// when none is given.
+    /// Start of the time range (inclusive), in milliseconds since the epoch. `None` is unbounded.
     pub start: Option<i64>,
-    /// The time before which the last sample lies.
+    /// End of the time range (exclusive), in milliseconds since the epoch. `None` is unbounded.
     pub end: Option<i64>,
-    /// Only series that satisfy all of these.
+    /// Matchers that all exported series must satisfy.
     pub matchers: Vec<Matcher>,
-    /// The length of a block, in milliseconds. Blocks begin at its multiples.
+    /// The time range of a block, in milliseconds. Blocks are aligned to multiples of it.
     pub block_ms: i64,
-    /// External labels, which Thanos wants; they stand in `meta.json` only.
+    /// External labels, which Thanos requires. They are written only to `meta.json`.
     pub external_labels: BTreeMap<String, String>,
-    /// Whether start timestamps go with the samples.
+    /// Whether start timestamps are exported.
     pub starts: StartTimestamps,
 }
 
-/// An export. It needs no running Varve, and disturbs none.
+/// An export. It reads directly from the bucket and is safe to run whether or not Varve is running.
 pub struct Export {
     catalog: Catalog,
     clock: Arc<dyn Clock>,
     scratch: Scratch,
-    to: Place,
+    to: Location,
     options: ExportOptions,
 }
 
 impl Export {
-    /// An export of what `catalog` lists into `to`.
+    /// Creates an export of the blocks in `catalog` to the location `to`.
     pub fn new(
         catalog: Catalog,
         clock: Arc<dyn Clock>,
         scratch: Scratch,
-        to: Place,
+        to: Location,
         options: ExportOptions,
     ) -> Self {
         Self { catalog, clock, scratch, to, options }
     }
 
-    /// Writes all blocks, and tells of each. A slice without samples has none.
-    /// Returns the blocks of Varve that cannot be read and so are missing.
+    /// Writes one block for each slice that has samples, and calls `on_block` after each.
+    ///
+    /// Returns the quarantined blocks in the time range, whose samples are missing from the export.
     ///
     /// # Errors
-    /// When something cannot be read or written; what was told of is whole.
+    /// Fails if reading or writing fails. Blocks that were passed to `on_block` are complete.
     pub async fn run(
         self: Arc<Self>,
-        mut written: impl FnMut(&BlockMeta),
+        mut on_block: impl FnMut(&BlockMeta),
     ) -> Result<Vec<BlockEntry>> {
-        let config =
-            CacheConfig { memory_bytes: CACHE_BYTES, disk_dir: None, ..CacheConfig::default() };
+        let config = CacheConfig {
+            memory_size: ByteSize(CACHE_BYTES as u64),
+            disk_dir: None,
+            ..CacheConfig::default()
+        };
         let files = FileCache::open(self.catalog.bucket().clone(), config).await?;
-        let newest = self.catalog.refresh(&self.options.tenant).await?;
-        let mut blocks = newest.all_blocks().await?;
+        let latest = self.catalog.refresh(&self.options.tenant).await?;
+        let mut blocks = latest.all_blocks().await?;
         blocks.retain(|block| block.resolution == 0 && block.samples > 0);
         let Some((begin, end)) = self.range(&blocks) else { return Ok(Vec::new()) };
         let mut start = begin;
         while let Some(slice) = self.slice(&blocks, start, end) {
             let (export, files, runtime) = (Arc::clone(&self), files.clone(), Handle::current());
             let block = spawn_blocking(move || {
-                let folder = export.scratch.folder()?;
-                let series = runtime.block_on(export.read(slice, &files, folder.path()))?;
+                let dir = export.scratch.create_dir()?;
+                let series = runtime.block_on(export.read(slice, &files, dir.path()))?;
                 export.write(slice, series, &runtime)
             });
             if let Some(meta) = block.await?? {
-                written(&meta);
+                on_block(&meta);
             }
             start = slice.1;
         }
-        let asked = read::range((begin, end));
-        blocks.retain(|block| block.set_aside.is_some() && block.overlaps(&asked));
+        let exported = read::range((begin, end));
+        blocks.retain(|block| block.quarantine_reason.is_some() && block.overlaps(&exported));
         Ok(blocks)
     }
 
-    /// The range of time that there is and that is asked for: from the first up
-    /// to before the second.
+    /// Returns the intersection of the requested and the stored time range, as `[start, end)`.
     fn range(&self, blocks: &[BlockEntry]) -> Option<(i64, i64)> {
         let first = blocks.iter().map(|block| block.min_time).min()?;
         let last = blocks.iter().map(|block| block.max_time).max()?;
@@ -107,7 +110,7 @@ impl Export {
         Some((start, self.options.end.map_or(last + 1, |end| end.min(last + 1))))
     }
 
-    /// The next slice from `start` on that may have samples.
+    /// Returns the first slice at or after `start` that may contain samples.
     fn slice(&self, blocks: &[BlockEntry], start: i64, end: i64) -> Option<(i64, i64)> {
         let later = blocks.iter().filter(|block| block.max_time >= start);
         let first = later.map(|block| block.min_time.max(start)).min()?;

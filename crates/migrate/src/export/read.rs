@@ -1,4 +1,4 @@
-//! Reading a slice of time out of the blocks of the bucket, into a sorter.
+//! Reads one time slice from the blocks in the bucket into a sorter.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,36 +10,36 @@ use varve_model::{Labels, TimeRange};
 
 use super::Export;
 use crate::error::Result;
-use crate::sorter::{Piece, Sorter};
+use crate::sorter::{Fragment, Sorter};
 
-/// The range of Varve that holds the times from `start` up to before `end`.
+/// Converts `[start, end)` to a left-open [`TimeRange`].
 pub(super) fn range((start, end): (i64, i64)) -> TimeRange {
     TimeRange::new(start.saturating_sub(1), end.saturating_sub(1))
 }
 
 impl Export {
-    /// The series of a slice, in pieces. Folder and disk block the thread.
+    /// Reads the series of a slice. The sorter's disk writes block the calling thread.
     pub(super) async fn read(
         &self,
         slice: (i64, i64),
         files: &FileCache,
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Sorter> {
         let (tenant, matchers) = (&self.options.tenant, &self.options.matchers);
-        let mut sorter = Sorter::new(folder, Labels::cmp);
+        let mut sorter = Sorter::new(dir, Labels::cmp);
         let pin = self.catalog.pin(tenant).await?;
         let snapshot = pin.snapshot()?;
         let deletions = || snapshot.deletions().iter().map(|listed| &listed.deletion);
         let mut blocks = snapshot.blocks(range(slice)).await?;
-        blocks.retain(|block| block.resolution == 0 && block.set_aside.is_none());
+        blocks.retain(|block| block.resolution == 0 && block.quarantine_reason.is_none());
         for block in blocks {
             let files = Arc::new(files.files(tenant, &block));
-            let reader = BlockReader::new(block, files).without(deletions());
+            let reader = BlockReader::new(block, files).with_deletions(deletions());
             let mut batches = reader.select(matchers.clone(), range(slice));
             while let Some(batch) = batches.next().await {
                 for series in batch? {
                     let (labels, chunks) = (series.labels, series.chunks);
-                    sorter.push(Piece { part: 0, labels, replica: 0, chunks })?;
+                    sorter.push(Fragment { part: 0, labels, replica: 0, chunks })?;
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Writing sorted series as a block of Prometheus.
+//! Writes sorted series as a Prometheus TSDB block.
 
 use tokio::runtime::Handle;
 use ulid::Ulid;
@@ -13,8 +13,8 @@ use crate::error::Result;
 use crate::sorter::Sorter;
 
 impl Export {
-    /// Writes the block of a slice; `None` when no sample lies in it. Blocks
-    /// the thread.
+    /// Writes the block for a slice, or returns `None` if the slice has no samples. Blocks the
+    /// calling thread.
     pub(super) fn write(
         &self,
         slice: (i64, i64),
@@ -25,19 +25,19 @@ impl Export {
         let id = Ulid::from_parts(now_ms, u128::from_le_bytes(random_bytes())).to_string();
         let block = self.to.begin(&id, &self.scratch)?;
         let mut writer = BlockWriter::create(block.path())?;
-        let (mut sorted, mut written) = (series.sorted()?, false);
-        while let Some(pieces) = sorted.series(0)? {
-            let labels = &pieces[0].labels;
-            let all = pieces.iter().flat_map(|piece| &piece.chunks);
+        let (mut sorted, mut has_samples) = (series.sorted()?, false);
+        while let Some(fragments) = sorted.series(0)? {
+            let labels = &fragments[0].labels;
+            let all = fragments.iter().flat_map(|fragment| &fragment.chunks);
             let (floats, histograms) = merge_chunks(all, range(slice))?;
-            let coded: Result<Vec<Chunk>, _> =
+            let encoded: Result<Vec<Chunk>, _> =
                 chunks(&floats, &histograms, self.options.starts).collect();
-            let coded =
-                coded.map_err(|source| BlockError::Chunk { labels: labels.clone(), source })?;
-            writer.push(labels, &coded)?;
-            written |= !coded.is_empty();
+            let encoded =
+                encoded.map_err(|source| BlockError::Chunk { labels: labels.clone(), source })?;
+            writer.push(labels, &encoded)?;
+            has_samples |= !encoded.is_empty();
         }
-        if !written {
+        if !has_samples {
             return Ok(None);
         }
         let labels = &self.options.external_labels;

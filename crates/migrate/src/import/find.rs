@@ -1,83 +1,87 @@
-//! Finding blocks.
+//! Finds the blocks of an import source.
 //!
-//! They lie at the root of a source (a folder of Prometheus, a bucket of
-//! Thanos), or in a folder for each tenant (a bucket of Mimir or Cortex).
+//! Blocks are either at the root of the source (a Prometheus data directory or a Thanos bucket) or
+//! in one directory per tenant (a Mimir or Cortex bucket).
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
 use varve_model::TenantId;
 use varve_tsdb::block::{BlockMeta, META_JSON};
 
-use super::LeftOut;
+use super::SkippedBlock;
 use crate::error::Result;
-use crate::{ExchangeError, Place};
+use crate::{Location, MigrateError};
 
-/// Blocks that are looked at together.
-const IN_FLIGHT: usize = 16;
-/// What Thanos, Mimir and Cortex put beside a block that another replaces.
+/// Maximum number of blocks whose metadata is read concurrently.
+const META_CONCURRENCY: usize = 16;
+/// The file with which Thanos, Mimir and Cortex mark a block that has been replaced.
 const DELETION_MARK: &str = "deletion-mark.json";
 
-/// A block of the source.
+/// A block in the import source.
 #[derive(Clone, Debug)]
 pub struct SourceBlock {
-    /// Whose it becomes.
+    /// The tenant into which the block is imported.
     pub tenant: TenantId,
-    /// Its folder within the source.
+    /// The block's directory, relative to the source.
     pub path: String,
-    /// What it says of itself.
+    /// The contents of the block's `meta.json`.
     pub meta: BlockMeta,
 }
 
-/// Every block, in order of its folder, or why it is none.
+/// Returns each block in path order, or the reason why it is skipped.
 pub(super) async fn find(
-    source: &Place,
+    source: &Location,
     tenant: Option<&TenantId>,
-) -> Result<Vec<Result<SourceBlock, LeftOut>>> {
+) -> Result<Vec<Result<SourceBlock, SkippedBlock>>> {
     let root = blocks(source, "").await?;
-    let mut folders = Vec::new();
+    let mut dirs = Vec::new();
     if root.is_empty() {
-        let mut tenants = source.folders("").await?;
+        let mut tenants = source.dirs("").await?;
         tenants.retain(|name| tenant.is_none_or(|tenant| tenant.as_str() == name));
         for name in tenants {
             let Ok(tenant) = TenantId::new(&name) else { continue };
             let blocks = blocks(source, &name).await?;
-            folders.extend(blocks.into_iter().map(|id| (tenant.clone(), format!("{name}/{id}"))));
+            dirs.extend(blocks.into_iter().map(|id| (tenant.clone(), format!("{name}/{id}"))));
         }
     } else {
         let tenant = tenant.cloned().unwrap_or_else(TenantId::anonymous);
-        folders.extend(root.into_iter().map(|id| (tenant.clone(), id)));
+        dirs.extend(root.into_iter().map(|id| (tenant.clone(), id)));
     }
-    if folders.is_empty() {
+    if dirs.is_empty() {
         let detail =
-            "no blocks, neither in it nor in the folders of tenants: name what they lie in"
+            "no blocks found at the top level or in tenant directories; pass the directory that \
+             contains the blocks"
                 .to_owned();
-        return Err(ExchangeError::Place { place: source.to_string(), detail });
+        return Err(MigrateError::Location { location: source.to_string(), detail });
     }
-    let look = |(tenant, path)| look(source, tenant, path);
-    stream::iter(folders).map(look).buffered(IN_FLIGHT).try_collect().await
+    let read_meta = |(tenant, path)| read_meta(source, tenant, path);
+    stream::iter(dirs).map(read_meta).buffered(META_CONCURRENCY).try_collect().await
 }
 
-/// The folders in `path` that have the name of a block.
-async fn blocks(source: &Place, path: &str) -> Result<Vec<String>> {
-    let mut folders = source.folders(path).await?;
-    folders.retain(|name| Ulid::from_string(name).is_ok());
-    Ok(folders)
+/// Returns the subdirectories of `path` whose names are ULIDs.
+async fn blocks(source: &Location, path: &str) -> Result<Vec<String>> {
+    let mut dirs = source.dirs(path).await?;
+    dirs.retain(|name| Ulid::from_string(name).is_ok());
+    Ok(dirs)
 }
 
-async fn look(
-    source: &Place,
+async fn read_meta(
+    source: &Location,
     tenant: TenantId,
     path: String,
-) -> Result<Result<SourceBlock, LeftOut>> {
-    let left_out = |path, why: &str| Ok(Err(LeftOut { path, why: why.to_owned() }));
+) -> Result<Result<SourceBlock, SkippedBlock>> {
+    let skipped = |path, reason: &str| Ok(Err(SkippedBlock { path, reason: reason.to_owned() }));
     let Some(meta) = source.get(&format!("{path}/{META_JSON}")).await? else {
-        return left_out(path, "it has no meta.json: its upload or deletion did not end");
+        return skipped(
+            path,
+            "meta.json is missing: the block's upload or deletion did not finish",
+        );
     };
     if source.get(&format!("{path}/{DELETION_MARK}")).await?.is_some() {
-        return left_out(path, "it is marked for deletion: another block has its samples");
+        return skipped(path, "marked for deletion: another block contains its samples");
     }
     match BlockMeta::from_json(&meta) {
         Ok(meta) => Ok(Ok(SourceBlock { tenant, path, meta })),
-        Err(error) => left_out(path, &error.to_string()),
+        Err(error) => skipped(path, &error.to_string()),
     }
 }

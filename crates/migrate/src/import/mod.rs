@@ -1,13 +1,13 @@
-//! Import: blocks of Prometheus, Thanos, Mimir and Cortex become Varve's.
+//! Imports Prometheus, Thanos, Mimir and Cortex blocks into Varve's bucket.
 //!
 //! ```text
-//! find ─▶ plan ─▶ one job after the other:  read ─▶ sort ─▶ write a block a day ─▶ upload ─▶ commit
+//! find ─▶ plan ─▶ for each job:  read ─▶ sort ─▶ write one block per day ─▶ upload ─▶ commit
 //! ```
 //!
-//! A job is one source block, or those of several replicas that share days. It
-//! is committed as a whole, like a cut that an ingester ships: the catalog takes
-//! the same cut once, so an import that was killed goes on where it was, and
-//! several at once double nothing.
+//! A job is one source block, or the blocks of several replicas that cover the same days. Each job
+//! is committed atomically under a unique key, in the same way as a cut that an ingester ships. The
+//! catalog accepts each key only once, so an interrupted import can be resumed and concurrent
+//! imports create no duplicates.
 
 mod downsampled;
 mod find;
@@ -23,62 +23,62 @@ use futures::stream::{self, StreamExt};
 use tokio::runtime::Handle;
 use varve_bucket::Catalog;
 use varve_model::TenantId;
-use varve_runtime::{Clock, random_share, spawn_blocking};
+use varve_runtime::{Clock, random_fraction, spawn_blocking};
 
 pub use self::find::SourceBlock;
-pub use self::plan::{Job, LeftOut, Plan};
+pub use self::plan::{Job, Plan, SkippedBlock};
 use crate::error::Result;
-use crate::{ExchangeError, Place, Scratch};
+use crate::{Location, MigrateError, Scratch};
 
-/// What is to be imported, and how.
+/// Options for an [`Import`].
 #[derive(Clone, Debug, Default)]
 pub struct ImportOptions {
-    /// Of a source that has tenants, only this one; of one that has none, whose
-    /// the blocks become (`anonymous` unless set).
+    /// If the source has one directory per tenant, only this tenant is imported. Otherwise, all
+    /// blocks are imported into this tenant, which defaults to `anonymous`.
     pub tenant: Option<TenantId>,
-    /// The label in which replicas of one Prometheus differ: it is dropped, and
-    /// of their samples one series is made.
+    /// The label that distinguishes the replicas of an HA pair. It is dropped, and the replicas'
+    /// samples are deduplicated into one series.
     pub replica_label: Option<String>,
-    /// Blocks that Thanos has downsampled are taken, too, where their raw samples
-    /// are gone. What they hold are approximations, so their series get this
-    /// label, whose value is the length of a window: `5m` or `1h`.
+    /// The label that marks series from Thanos' downsampled blocks, with the value `5m` or `1h`. If
+    /// set, downsampled blocks are imported for time ranges that have no finer block. Their values
+    /// are approximations.
     pub downsampled_label: Option<String>,
-    /// Jobs at once, at least one. Each takes some 200 MiB, and the strings of
-    /// its blocks' indexes.
+    /// Number of concurrent jobs; 0 is treated as 1. Each needs about 200 MiB of memory plus the
+    /// symbol tables of its blocks.
     pub jobs: usize,
 }
 
-/// An import. It needs no running Varve, and disturbs none.
+/// An import. It writes directly to the bucket and is safe to run whether or not Varve is running.
 pub struct Import {
-    source: Place,
+    source: Location,
     catalog: Catalog,
     clock: Arc<dyn Clock>,
     scratch: Scratch,
     options: ImportOptions,
-    /// Series that have been read, of all jobs.
+    /// Number of series read so far, over all jobs.
     series: AtomicU64,
 }
 
-/// What became of a job.
+/// The outcome of a job.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Its samples are in the catalog now.
+    /// The job's samples were committed to the catalog.
     Imported {
-        /// Samples that were written.
+        /// Number of samples read from the source blocks.
         samples: u64,
-        /// Blocks that were made.
+        /// Number of blocks created.
         blocks: usize,
     },
-    /// It had been imported before.
-    Before,
-    /// It was left out, and why.
-    Failed(ExchangeError),
+    /// The job had already been imported.
+    AlreadyImported,
+    /// The job failed, and none of its samples were committed.
+    Failed(MigrateError),
 }
 
 impl Import {
-    /// An import from `source` into the bucket of `catalog`.
+    /// Creates an import from `source` into the bucket of `catalog`.
     pub fn new(
-        source: Place,
+        source: Location,
         catalog: Catalog,
         clock: Arc<dyn Clock>,
         scratch: Scratch,
@@ -87,47 +87,51 @@ impl Import {
         Self { source, catalog, clock, scratch, options, series: AtomicU64::new(0) }
     }
 
-    /// Looks what the source has. Reads the `meta.json` of each block.
+    /// Reads the `meta.json` of each source block and groups the blocks into jobs.
     ///
     /// # Errors
-    /// When the source cannot be read, or holds no blocks.
+    /// Fails if the source cannot be read or contains no blocks.
     pub async fn plan(&self) -> Result<Plan> {
-        let found = find::find(&self.source, self.options.tenant.as_ref()).await?;
-        Ok(Plan::new(found, &self.options))
+        let blocks = find::find(&self.source, self.options.tenant.as_ref()).await?;
+        Ok(Plan::new(blocks, &self.options))
     }
 
-    /// Does the jobs of a plan, and tells of each as it ends. One that fails
-    /// holds up no other.
-    pub async fn run(self: Arc<Self>, mut jobs: Vec<Job>, mut ended: impl FnMut(&Job, Outcome)) {
-        // Several imports at once begin at different places.
-        let begin = (jobs.len() as f64 * random_share()) as usize % jobs.len().max(1);
+    /// Runs `jobs` and calls `on_finished` as each one ends. A failed job does not affect the
+    /// others.
+    pub async fn run(
+        self: Arc<Self>,
+        mut jobs: Vec<Job>,
+        mut on_finished: impl FnMut(&Job, Outcome),
+    ) {
+        // Start at a random job, so that concurrent imports rarely work on the same one.
+        let begin = (jobs.len() as f64 * random_fraction()) as usize % jobs.len().max(1);
         jobs.rotate_left(begin);
-        let one = |job: Job| {
+        let run_job = |job: Job| {
             let import = Arc::clone(&self);
             async move {
                 let outcome = import.import(&job).await.unwrap_or_else(Outcome::Failed);
                 (job, outcome)
             }
         };
-        let mut all = stream::iter(jobs).map(one).buffer_unordered(self.options.jobs.max(1));
+        let mut all = stream::iter(jobs).map(run_job).buffer_unordered(self.options.jobs.max(1));
         while let Some((job, outcome)) = all.next().await {
-            ended(&job, outcome);
+            on_finished(&job, outcome);
         }
     }
 
-    /// Series that have been read up to now.
+    /// Returns the number of series read so far.
     pub fn series_read(&self) -> u64 {
         self.series.load(Ordering::Relaxed)
     }
 
     async fn import(self: Arc<Self>, job: &Job) -> Result<Outcome> {
         if self.catalog.refresh(&job.tenant).await?.has_cut(job.cut()).await? {
-            return Ok(Outcome::Before);
+            return Ok(Outcome::AlreadyImported);
         }
         let (job, runtime) = (job.clone(), Handle::current());
         spawn_blocking(move || {
-            let folder = self.scratch.folder()?;
-            let read = self.read(&job, folder.path())?;
+            let dir = self.scratch.create_dir()?;
+            let read = self.read(&job, dir.path())?;
             self.write(&job, read, &runtime)
         })
         .await?

@@ -1,5 +1,5 @@
-//! What is done together: one block, or those of several replicas that share
-//! days.
+//! Groups source blocks into jobs. A job is one block, or the blocks of several replicas that cover
+//! the same days.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,137 +9,142 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{ImportOptions, SourceBlock};
 
-/// The length of a day: what a block of Varve is cut at.
+/// The maximum time range of an imported block.
 const DAY_MS: i64 = 12 * WINDOW_MS;
-/// The partition that imported blocks name; none of an ingester has it.
+/// The partition number of imported blocks. No ingester uses it.
 pub(super) const PARTITION: u32 = u32::MAX;
-/// Bits of a cut's number: what is exact in JSON everywhere.
+/// Number of bits in a cut number. It is small enough for every JSON parser to represent the number
+/// exactly.
 const CUT_BITS: u32 = 53;
 
-/// Blocks that are imported as one.
+/// Source blocks that are imported and committed together.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Whose they become.
+    /// The tenant into which the blocks are imported.
     pub tenant: TenantId,
-    /// The blocks, in order of time.
+    /// The source blocks, in time order.
     pub blocks: Vec<SourceBlock>,
 }
 
-/// A block that is not imported.
+/// A source block that is not imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeftOut {
-    /// Its folder within the source.
+pub struct SkippedBlock {
+    /// The block's directory, relative to the source.
     pub path: String,
-    /// Why.
-    pub why: String,
+    /// The human-readable reason for skipping the block.
+    pub reason: String,
 }
 
-/// What an import will do.
+/// The jobs of an import and the blocks that it skips.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// What is imported, in order of tenant and time.
+    /// The jobs, ordered by tenant, external labels and time.
     pub jobs: Vec<Job>,
-    /// What is not.
-    pub left_out: Vec<LeftOut>,
+    /// The blocks that will not be imported.
+    pub skipped: Vec<SkippedBlock>,
 }
 
-/// The end of the day that holds `t`; like windows, days are left-open.
+/// Returns the end of the day that contains `t`. Like windows, days exclude their start and include
+/// their end.
 pub(super) fn day_end(t: i64) -> i64 {
     let days = t.div_euclid(DAY_MS) + i64::from(t.rem_euclid(DAY_MS) > 0);
     days.saturating_mul(DAY_MS)
 }
 
 impl Plan {
-    pub(super) fn new(found: Vec<Result<SourceBlock, LeftOut>>, options: &ImportOptions) -> Self {
+    pub(super) fn new(
+        candidates: Vec<Result<SourceBlock, SkippedBlock>>,
+        options: &ImportOptions,
+    ) -> Self {
         let mut plan = Self::default();
-        let finest = finest(&found);
-        // Those that may have samples of the same series.
-        let mut alike: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
-        for block in found {
+        let finest = finest(&candidates);
+        // Group the blocks that may contain the same series.
+        let mut groups: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
+        for block in candidates {
             match block.and_then(|block| usable(block, &finest, options)) {
-                Err(left_out) => plan.left_out.push(left_out),
+                Err(skipped) => plan.skipped.push(skipped),
                 Ok(block) => {
                     let labels = block.meta.external_labels();
                     let labels = labels.filter(|(name, _)| is_kept(name, options));
                     let labels: Vec<_> =
                         labels.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
                     let key = (block.tenant.clone(), labels, block.meta.resolution());
-                    alike.entry(key).or_default().push(block);
+                    groups.entry(key).or_default().push(block);
                 }
             }
         }
-        for mut blocks in alike.into_values() {
+        for mut blocks in groups.into_values() {
             blocks.sort_by_key(|block| (block.meta.min_time, block.path.clone()));
             plan.add(blocks, options);
         }
         plan
     }
 
-    /// Makes jobs of blocks that are in order of time.
+    /// Creates jobs from `blocks`, which are in time order.
     fn add(&mut self, blocks: Vec<SourceBlock>, options: &ImportOptions) {
         let mut days = i64::MIN;
         for block in blocks {
-            // A sample at midnight is the last of its day.
+            // A sample at midnight belongs to the day that ends then.
             let first = day_end(block.meta.min_time.saturating_add(1));
             let last = day_end(block.meta.max_time.saturating_sub(1));
-            let shares = options.replica_label.is_some() && first <= days;
+            let shares_a_day = options.replica_label.is_some() && first <= days;
             days = days.max(last);
             match self.jobs.last_mut() {
-                Some(job) if shares => job.blocks.push(block),
+                Some(job) if shares_a_day => job.blocks.push(block),
                 _ => self.jobs.push(Job { tenant: block.tenant.clone(), blocks: vec![block] }),
             }
         }
     }
 }
 
-/// The finest resolution that there is of the samples of each block that came
-/// out of a head, by tenant and id: raw and downsampled blocks name the same.
-type Finest = HashMap<(TenantId, String), i64>;
+/// The finest resolution in which the data of each original (level 1) block is available, keyed by
+/// tenant and block ID. Raw and downsampled blocks with the same data list the same original blocks
+/// as their sources.
+type FinestResolutions = HashMap<(TenantId, String), i64>;
 
-fn finest(found: &[Result<SourceBlock, LeftOut>]) -> Finest {
+fn finest(candidates: &[Result<SourceBlock, SkippedBlock>]) -> FinestResolutions {
     let mut finest = HashMap::new();
-    for block in found.iter().flatten() {
+    for block in candidates.iter().flatten() {
         for source in block.meta.compaction.sources.iter().flatten() {
             let source = (block.tenant.clone(), source.clone());
-            let known = finest.entry(source).or_insert(i64::MAX);
-            *known = block.meta.resolution().min(*known);
+            let ms = finest.entry(source).or_insert(i64::MAX);
+            *ms = block.meta.resolution().min(*ms);
         }
     }
     finest
 }
 
-/// Whether series get an external label; what begins with `__` is for the
-/// system that wrote it.
+/// Returns whether an external label is added to the series. The replica label and internal labels,
+/// which start with `__`, are not.
 pub(super) fn is_kept(name: &str, options: &ImportOptions) -> bool {
     !name.starts_with("__") && Some(name) != options.replica_label.as_deref()
 }
 
 fn usable(
     block: SourceBlock,
-    finest: &Finest,
+    finest: &FinestResolutions,
     options: &ImportOptions,
-) -> Result<SourceBlock, LeftOut> {
+) -> Result<SourceBlock, SkippedBlock> {
     let resolution = block.meta.resolution();
     let mut sources = block.meta.compaction.sources.iter().flatten();
     let is_finer = |source: &String| {
-        let known = finest.get(&(block.tenant.clone(), source.clone()));
-        known.is_some_and(|ms| *ms < resolution)
+        finest.get(&(block.tenant.clone(), source.clone())).is_some_and(|ms| *ms < resolution)
     };
-    let why = if resolution == 0 {
+    let reason = if resolution == 0 {
         return Ok(block);
     } else if sources.any(is_finer) {
-        "it was downsampled, and there is a finer block of the same samples".to_owned()
+        "downsampled, and a block with a finer resolution contains the same samples".to_owned()
     } else if options.downsampled_label.is_some() {
         return Ok(block);
     } else {
         let minutes = resolution / 60_000;
-        format!("it was downsampled to {minutes} minutes (--downsampled-label takes such blocks)")
+        format!("downsampled to {minutes} minutes (set --downsampled-label to import such blocks)")
     };
-    Err(LeftOut { path: block.path, why })
+    Err(SkippedBlock { path: block.path, reason })
 }
 
 impl Job {
-    /// By which the catalog knows it: the same blocks have the same.
+    /// Returns the key under which the job is committed. It depends only on the source blocks.
     pub(super) fn cut(&self) -> CutKey {
         let mut ids: Vec<&str> = self.blocks.iter().map(|b| b.meta.ulid.as_str()).collect();
         ids.sort_unstable();
@@ -153,8 +158,8 @@ impl Job {
         }
     }
 
-    /// Its name for people: the folder of its first block, and how many more
-    /// there are.
+    /// Returns a name for progress output: the path of the first block and the number of further
+    /// blocks.
     pub fn name(&self) -> String {
         let first = self.blocks.first().map_or("", |block| &block.path);
         match self.blocks.len() {

@@ -1,4 +1,4 @@
-//! Reading the blocks of a job into a sorter, cut into days.
+//! Reads the blocks of a job into a sorter, split by day.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,31 +10,31 @@ use varve_tsdb::block::{BlockMeta, BlockReader};
 
 use super::plan::{day_end, is_kept};
 use super::{Import, ImportOptions, Job, SourceBlock, downsampled};
-use crate::ExchangeError;
+use crate::MigrateError;
 use crate::error::Result;
-use crate::sorter::{Piece, Sorter};
+use crate::sorter::{Fragment, Sorter};
 
-/// The farthest time from 1970 that is taken, in milliseconds: some 35 million
-/// years. Windows cannot be counted up to the last that a number can say.
+/// Maximum distance of a sample from the epoch, about 35 million years. Window arithmetic would
+/// overflow near the limits of `i64`.
 const MAX_TIME: i64 = 1 << 60;
-/// Most samples of one chunk in the sorter.
+/// Maximum number of samples per chunk in the sorter.
 const CHUNK_SAMPLES: usize = 1 << 16;
 
-/// The samples of a job.
-pub(super) struct Read {
+/// The samples of a job, ready to be sorted.
+pub(super) struct JobData {
     pub(super) series: Sorter,
-    /// Time of the first and last sample of each day, by its end.
+    /// The first and last sample time of each day, keyed by the end of the day.
     pub(super) days: BTreeMap<i64, (i64, i64)>,
     pub(super) samples: u64,
-    /// Names of replicas, by their numbers.
+    /// Replica names, indexed by replica number.
     replicas: Vec<String>,
 }
 
 impl Import {
-    /// Reads all blocks of a job. Blocks the thread.
-    pub(super) fn read(&self, job: &Job, folder: &Path) -> Result<Read> {
-        let mut read = Read {
-            series: Sorter::new(folder, block_order),
+    /// Reads all blocks of a job. Blocks the calling thread.
+    pub(super) fn read(&self, job: &Job, dir: &Path) -> Result<JobData> {
+        let mut read = JobData {
+            series: Sorter::new(dir, block_order),
             days: BTreeMap::new(),
             samples: 0,
             replicas: Vec::new(),
@@ -42,13 +42,13 @@ impl Import {
         for block in &job.blocks {
             self.read_block(block, &mut read).map_err(|error| match job.blocks.len() {
                 1 => error,
-                _ => ExchangeError::Among { path: block.path.clone(), source: Box::new(error) },
+                _ => MigrateError::InBlock { path: block.path.clone(), source: Box::new(error) },
             })?;
         }
         Ok(read)
     }
 
-    fn read_block(&self, block: &SourceBlock, read: &mut Read) -> Result<()> {
+    fn read_block(&self, block: &SourceBlock, read: &mut JobData) -> Result<()> {
         let files = self.source.block(&block.path);
         let reader = BlockReader::open(&*files)?;
         for series in reader.series()? {
@@ -66,8 +66,8 @@ impl Import {
     }
 }
 
-/// The labels that a series gets, and the name of its replica. Of an external
-/// label and its own the external one counts.
+/// Returns the labels of an imported series and the name of its replica. External labels override
+/// the series' own labels.
 fn relabel(labels: &Labels, block: &BlockMeta, options: &ImportOptions) -> (Labels, String) {
     let replica_label = options.replica_label.as_deref();
     let mut replica = replica_label.map_or("", |name| labels.get(name));
@@ -88,11 +88,11 @@ fn relabel(labels: &Labels, block: &BlockMeta, options: &ImportOptions) -> (Labe
     (builder.build(), replica.to_owned())
 }
 
-impl Read {
-    /// The number of a replica.
+impl JobData {
+    /// Returns the number of a replica, assigning one if necessary.
     fn replica(&mut self, name: String) -> u32 {
-        let known = self.replicas.iter().position(|known| *known == name);
-        let number = known.unwrap_or_else(|| {
+        let position = self.replicas.iter().position(|replica| *replica == name);
+        let number = position.unwrap_or_else(|| {
             self.replicas.push(name);
             self.replicas.len() - 1
         });
@@ -109,20 +109,20 @@ impl Read {
         for times in [&floats.times, &histograms.times] {
             let mut ends = times.first().into_iter().chain(times.last());
             if let Some(&time) = ends.find(|time| time.unsigned_abs() > MAX_TIME as u64) {
-                let (labels, most) = (labels.clone(), MAX_TIME);
-                return Err(ExchangeError::Time { labels, time, most });
+                let (labels, max) = (labels.clone(), MAX_TIME);
+                return Err(MigrateError::Time { labels, time, max });
             }
         }
         let mut days: BTreeMap<i64, Vec<EncodedChunk>> = BTreeMap::new();
         let mut add = |times: &[i64], chunk: Option<EncodedChunk>| {
             let (Some(first), Some(last)) = (times.first(), times.last()) else { return };
             let day = day_end(*first);
-            let held = self.days.entry(day).or_insert((*first, *last));
-            *held = (held.0.min(*first), held.1.max(*last));
+            let bounds = self.days.entry(day).or_insert((*first, *last));
+            *bounds = (bounds.0.min(*first), bounds.1.max(*last));
             days.entry(day).or_default().extend(chunk);
             self.samples += times.len() as u64;
         };
-        for at in parts(&floats.times) {
+        for at in split_by_day(&floats.times) {
             let part = FloatSamples {
                 times: floats.times[at.clone()].to_vec(),
                 values: floats.values[at.clone()].to_vec(),
@@ -130,7 +130,7 @@ impl Read {
             };
             add(&part.times, EncodedChunk::from_floats(&part));
         }
-        for at in parts(&histograms.times) {
+        for at in split_by_day(&histograms.times) {
             let part = HistogramSamples {
                 times: histograms.times[at.clone()].to_vec(),
                 values: histograms.values[at.clone()].to_vec(),
@@ -139,14 +139,14 @@ impl Read {
             add(&part.times, EncodedChunk::from_histograms(&part));
         }
         for (part, chunks) in days {
-            self.series.push(Piece { part, labels: labels.clone(), replica, chunks })?;
+            self.series.push(Fragment { part, labels: labels.clone(), replica, chunks })?;
         }
         Ok(())
     }
 }
 
-/// Runs of one day, none too long for a chunk.
-fn parts(times: &[i64]) -> impl Iterator<Item = std::ops::Range<usize>> {
+/// Splits `times` into index ranges that each lie within one day and fit into a chunk.
+fn split_by_day(times: &[i64]) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut from = 0;
     std::iter::from_fn(move || {
         let rest = times.get(from..).filter(|rest| !rest.is_empty())?;

@@ -1,8 +1,8 @@
-//! The buckets that spans name, and merging buckets into coarser ones.
+//! Conversion between spans and bucket indices, and reduction of histogram resolution.
 
 use super::{Counts, Histogram, HistogramError, Span, check_spans};
 
-/// The indices of the buckets that spans name, in their order.
+/// Returns the bucket indices covered by `spans`, in order.
 pub fn bucket_indices(spans: &[Span]) -> impl Iterator<Item = i32> {
     let mut next = 0i32;
     spans.iter().flat_map(move |span| {
@@ -12,8 +12,8 @@ pub fn bucket_indices(spans: &[Span]) -> impl Iterator<Item = i32> {
     })
 }
 
-/// The spans that name buckets of ascending indices.
-pub fn spans_of(indices: impl IntoIterator<Item = i32>) -> Vec<Span> {
+/// Builds the spans that cover the given ascending bucket indices.
+pub fn spans_from_indices(indices: impl IntoIterator<Item = i32>) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     let mut next = 0i32;
     for index in indices {
@@ -26,13 +26,14 @@ pub fn spans_of(indices: impl IntoIterator<Item = i32>) -> Vec<Span> {
     spans
 }
 
-/// The exponential bucket that a bucket falls into `shift` schemas below.
+/// Returns the index of the exponential bucket that contains bucket `index` after the schema is
+/// reduced by `shift`.
 pub fn coarser_bucket(index: i32, shift: i32) -> i32 {
     (index.saturating_sub(1) >> shift.clamp(0, 31)) + 1
 }
 
 impl Histogram {
-    /// The positive buckets: index and count, empty ones included.
+    /// Returns the index and count of each positive bucket, including empty buckets.
     pub fn positive(&self) -> impl Iterator<Item = (i32, f64)> {
         bucket_indices(&self.positive_spans).zip(0..).map(|(index, i)| match &self.counts {
             Counts::Int { positive, .. } => (index, positive.get(i).map_or(0.0, |c| *c as f64)),
@@ -40,7 +41,7 @@ impl Histogram {
         })
     }
 
-    /// The negative buckets: index and count, empty ones included.
+    /// Returns the index and count of each negative bucket, including empty buckets.
     pub fn negative(&self) -> impl Iterator<Item = (i32, f64)> {
         bucket_indices(&self.negative_spans).zip(0..).map(|(index, i)| match &self.counts {
             Counts::Int { negative, .. } => (index, negative.get(i).map_or(0.0, |c| *c as f64)),
@@ -48,11 +49,11 @@ impl Histogram {
         })
     }
 
-    /// Merges exponential buckets so that they fit a coarser schema. One that
-    /// is as coarse already, or has custom buckets, stays as it is.
+    /// Merges exponential buckets to reduce the histogram to `schema`. Does nothing if the
+    /// histogram has custom buckets or is already at least that coarse.
     ///
     /// # Errors
-    /// When spans and counts disagree.
+    /// Fails if the spans do not match the counts.
     pub fn reduce_resolution(&mut self, schema: i32) -> Result<(), HistogramError> {
         let shift = self.schema.saturating_sub(schema);
         if shift <= 0 || self.uses_custom_buckets() {
@@ -89,7 +90,7 @@ fn merge<N: Copy>(
             _ => merged.push((index, *count)),
         }
     }
-    *spans = spans_of(merged.iter().map(|(index, _)| *index));
+    *spans = spans_from_indices(merged.iter().map(|(index, _)| *index));
     *counts = merged.into_iter().map(|(_, count)| count).collect();
     Ok(())
 }
@@ -100,7 +101,7 @@ mod tests {
     use crate::ResetHint;
 
     #[test]
-    fn coarser_buckets_hold_the_finer_ones() {
+    fn coarser_bucket_contains_the_finer_bucket() {
         let pairs = [(-3, -1), (-2, -1), (-1, 0), (0, 0), (1, 1), (2, 1), (3, 2), (4, 2)];
         for (fine, coarse) in pairs {
             assert_eq!(coarser_bucket(fine, 1), coarse, "{fine}");
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_merged_in_either_kind_of_counts() {
+    fn reduce_resolution_merges_integer_and_float_counts() {
         let span = |offset, length| Span { offset, length };
         let counts = vec![1u64, 2, 3, 4, 5];
         let mut int = Histogram {
@@ -124,7 +125,7 @@ mod tests {
         let mut float = int.to_float();
         int.reduce_resolution(8).unwrap();
         float.reduce_resolution(8).unwrap();
-        // -4 falls into -1, -3 and -2 into 0; 8 into 2, 9 into 3.
+        // Bucket -4 maps to -1, buckets -3 and -2 to 0, bucket 8 to 2, and bucket 9 to 3.
         assert_eq!(int.positive_spans, [span(-1, 2), span(1, 2)]);
         assert_eq!(int.negative_spans, [span(1, 2)]);
         let (positive, negative) = (vec![1, 5, 4, 5], vec![10, 5]);

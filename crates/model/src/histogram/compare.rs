@@ -1,22 +1,21 @@
-//! Comparing two histograms: whether a counter was reset between them, and
-//! whether they hold the same.
+//! Histogram comparison: counter reset detection and equality of observations.
 
 use super::{Counts, Histogram, Span, bucket_indices, check_spans};
 
 impl Histogram {
-    /// Whether the buckets of two histograms have the same bounds.
+    /// Returns whether both histograms have the same bucket boundaries.
     pub fn same_layout(&self, other: &Self) -> bool {
         self.schema == other.schema
             && self.zero_threshold == other.zero_threshold
             && self.custom_bounds == other.custom_bounds
     }
 
-    /// Whether any count went down since `before`, so that the counter was reset.
+    /// Returns whether any count has decreased since `before`, which indicates a counter reset.
     ///
-    /// `None` where counts cannot be compared one by one: layouts or kinds of
-    /// counts differ, spans do not fit the counts, or a count is not a number.
-    pub fn fell_since(&self, before: &Self) -> Option<bool> {
-        if !self.same_layout(before) || !self.is_regular() || !before.is_regular() {
+    /// Returns `None` if the counts cannot be compared bucket by bucket. That is the case if the
+    /// layouts or count types differ, the spans do not match the counts, or a count is NaN.
+    pub fn decreased_since(&self, before: &Self) -> Option<bool> {
+        if !self.same_layout(before) || !self.has_valid_spans() || !before.has_valid_spans() {
             return None;
         }
         let spans = (&*before.positive_spans, &*self.positive_spans);
@@ -26,7 +25,10 @@ impl Histogram {
                 Counts::Int { count: a, zero: az, positive: ap, negative: an },
                 Counts::Int { count: b, zero: bz, positive: bp, negative: bn },
             ) => Some(
-                b < a || bz < az || buckets_fell(spans, (ap, bp)) || buckets_fell(below, (an, bn)),
+                b < a
+                    || bz < az
+                    || any_bucket_decreased(spans, (ap, bp))
+                    || any_bucket_decreased(below, (an, bn)),
             ),
             (
                 Counts::Float { count: a, zero: az, positive: ap, negative: an },
@@ -35,24 +37,24 @@ impl Histogram {
                 let numbers = [a, az, b, bz];
                 let mut all = numbers.into_iter().chain(ap).chain(an).chain(bp).chain(bn);
                 let comparable = !all.any(|v| v.is_nan());
-                let fell = || {
+                let decreased = || {
                     b < a
                         || bz < az
-                        || buckets_fell(spans, (ap, bp))
-                        || buckets_fell(below, (an, bn))
+                        || any_bucket_decreased(spans, (ap, bp))
+                        || any_bucket_decreased(below, (an, bn))
                 };
-                comparable.then(fell)
+                comparable.then(decreased)
             }
             _ => None,
         }
     }
 
-    /// Whether two histograms hold the same observations, to the last bit. Empty
-    /// buckets, kinds of counts and reset hints do not matter.
+    /// Returns whether both histograms contain bitwise identical observations. Empty buckets, count
+    /// types and reset hints are ignored.
     pub fn same_observations(&self, other: &Self) -> bool {
         let populated = |(_, count): &(i32, f64)| *count != 0.0;
         let bits = |(index, count): (i32, f64)| (index, count.to_bits());
-        // With custom buckets there is no zero bucket.
+        // Histograms with custom buckets have no zero bucket.
         let zero = |h: &Self| if h.uses_custom_buckets() { 0 } else { h.zero_count().to_bits() };
         self.same_layout(other)
             && self.count().to_bits() == other.count().to_bits()
@@ -70,8 +72,8 @@ impl Histogram {
                 .eq(other.negative().filter(populated).map(bits))
     }
 
-    /// Whether the spans name each count once and in order.
-    fn is_regular(&self) -> bool {
+    /// Returns whether the spans are ordered and cover exactly one bucket per count.
+    fn has_valid_spans(&self) -> bool {
         let (positive, negative) = match &self.counts {
             Counts::Int { positive, negative, .. } => (positive.len(), negative.len()),
             Counts::Float { positive, negative, .. } => (positive.len(), negative.len()),
@@ -81,8 +83,8 @@ impl Histogram {
     }
 }
 
-/// Whether a bucket holds less than before, or has gone while it held something.
-fn buckets_fell<T: Copy + PartialOrd + Default>(
+/// Returns whether any bucket has decreased. A missing bucket counts as zero.
+fn any_bucket_decreased<T: Copy + PartialOrd + Default>(
     (spans_before, spans): (&[Span], &[Span]),
     (before, now): (&[T], &[T]),
 ) -> bool {
@@ -92,8 +94,8 @@ fn buckets_fell<T: Copy + PartialOrd + Default>(
     let mut now = bucket_indices(spans).zip(now).peekable();
     for (index, &count) in bucket_indices(spans_before).zip(before) {
         while now.next_if(|(i, _)| *i < index).is_some() {}
-        let found = now.peek().filter(|(i, _)| *i == index).map_or(T::default(), |(_, c)| **c);
-        if found < count {
+        let current = now.peek().filter(|(i, _)| *i == index).map_or(T::default(), |(_, c)| **c);
+        if current < count {
             return true;
         }
     }

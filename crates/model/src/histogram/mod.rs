@@ -1,163 +1,163 @@
-//! Native histograms: exponential and custom buckets, integer and float
-//! counts, counters and gauges.
+//! Native histograms with exponential or custom buckets and integer or float counts.
 //!
-//! The layout is Prometheus': spans say which buckets are populated, counts
-//! hold one entry a bucket. Integer counts are kept absolute here; the delta
-//! form of the wire is made and undone at the edge.
+//! The layout follows Prometheus: spans list the populated buckets, and there is one count per
+//! bucket. Integer counts are absolute. The delta encoding of the wire formats is applied only when
+//! encoding and decoding.
 
 mod buckets;
 mod compare;
 
-pub use buckets::{bucket_indices, coarser_bucket, spans_of};
+pub use buckets::{bucket_indices, coarser_bucket, spans_from_indices};
 
-/// The schema number that means custom bucket bounds.
+/// The schema number of histograms with custom bucket bounds.
 pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 /// The coarsest exponential schema.
 pub const MIN_EXPONENTIAL_SCHEMA: i32 = -4;
 /// The finest exponential schema.
 pub const MAX_EXPONENTIAL_SCHEMA: i32 = 8;
-/// The finest exponential schema that senders may use: what is finer than
-/// [`MAX_EXPONENTIAL_SCHEMA`] is made coarser.
-pub const MAX_SENT_SCHEMA: i32 = 52;
+/// The finest exponential schema accepted from senders. Histograms finer than
+/// [`MAX_EXPONENTIAL_SCHEMA`] are reduced to that schema.
+pub const MAX_ACCEPTED_SCHEMA: i32 = 52;
 
-/// A run of populated buckets: how many to skip, how many follow.
+/// A run of consecutive populated buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// Gap to the end of the span before it; of the first one, the index of
-    /// its first bucket. Only the first may be negative.
+    /// The gap after the previous span or, for the first span, the index of its first bucket. Only
+    /// the first span may have a negative offset.
     pub offset: i32,
     /// Number of consecutive buckets.
     pub length: u32,
 }
 
-/// What a histogram says of a counter reset before it.
+/// A hint about whether a counter reset occurred before a histogram sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ResetHint {
-    /// Has to be found out by comparing.
+    /// A reset must be detected by comparing with the previous sample.
     #[default]
     Unknown = 0,
-    /// There was a reset.
+    /// A counter reset occurred.
     CounterReset = 1,
-    /// There was none.
+    /// No counter reset occurred.
     NotCounterReset = 2,
-    /// Not a counter.
+    /// The histogram is a gauge, so resets do not apply.
     Gauge = 3,
 }
 
-/// The counts of a histogram, in the kind in which they were sent.
+/// The counts of a histogram, as integers or floats depending on how they were sent.
 #[derive(Clone, Debug)]
 pub enum Counts {
-    /// Integer counts, absolute.
+    /// Absolute integer counts.
     Int {
         /// Number of observations.
         count: u64,
-        /// Observations in the zero bucket.
+        /// Number of observations in the zero bucket.
         zero: u64,
-        /// One count a positive bucket, in span order.
+        /// Count of each positive bucket, in span order.
         positive: Vec<u64>,
-        /// One count a negative bucket, in span order.
+        /// Count of each negative bucket, in span order.
         negative: Vec<u64>,
     },
     /// Float counts.
     Float {
         /// Number of observations.
         count: f64,
-        /// Observations in the zero bucket.
+        /// Number of observations in the zero bucket.
         zero: f64,
-        /// One count a positive bucket, in span order.
+        /// Count of each positive bucket, in span order.
         positive: Vec<f64>,
-        /// One count a negative bucket, in span order.
+        /// Count of each negative bucket, in span order.
         negative: Vec<f64>,
     },
 }
 
-/// One native histogram.
+/// A native histogram.
 #[derive(Clone, Debug)]
 pub struct Histogram {
-    /// −4 to 8: bucket bounds are powers of 2^(2^−schema); −53: `custom_bounds`.
+    /// The bucket schema. For schemas −4 to 8, the bucket bounds are powers of 2^(2^−schema). For
+    /// schema −53, `custom_bounds` specifies the bounds.
     pub schema: i32,
-    /// Half width of the zero bucket.
+    /// Half the width of the zero bucket.
     pub zero_threshold: f64,
-    /// Sum of observations. The stale marker here marks the series as gone.
+    /// Sum of observations. A stale NaN here marks the series as stale.
     pub sum: f64,
-    /// What is known of a reset before it.
+    /// Whether a counter reset occurred before this sample.
     pub reset_hint: ResetHint,
-    /// Populated positive buckets.
+    /// Spans of the populated positive buckets.
     pub positive_spans: Vec<Span>,
-    /// Populated negative buckets; none with custom bounds.
+    /// Spans of the populated negative buckets. Empty if the histogram has custom bounds.
     pub negative_spans: Vec<Span>,
     /// Upper bounds of custom buckets, strictly increasing, without +Inf.
     pub custom_bounds: Vec<f64>,
-    /// The counts.
+    /// The total, zero bucket and per-bucket counts.
     pub counts: Counts,
 }
 
-/// Why a histogram was refused.
+/// A histogram validation error.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum HistogramError {
-    /// Neither −4 to 8 nor −53.
+    /// The schema is neither in the range −4 to 8 nor −53.
     #[error("histogram schema {0} is not supported: use -4 to 8, or -53 for custom buckets")]
     Schema(i32),
-    /// Spans and counts disagree.
-    #[error("histogram has {counts} {side} counts but its spans name {spans} buckets")]
+    /// The number of counts differs from the number of buckets in the spans.
+    #[error("histogram has {counts} {side} counts but its spans cover {spans} buckets")]
     SpanCounts {
-        /// "positive" or "negative".
+        /// The affected side: "positive" or "negative".
         side: &'static str,
         /// Number of counts.
         counts: usize,
         /// Number of buckets in the spans.
         spans: u64,
     },
-    /// A span after the first goes back.
-    #[error("histogram {side} span {index} has the negative offset {offset}")]
+    /// A span other than the first has a negative offset.
+    #[error("histogram {side} span {index} has negative offset {offset}")]
     SpanOffset {
-        /// "positive" or "negative".
+        /// The affected side: "positive" or "negative".
         side: &'static str,
-        /// Which span.
+        /// Zero-based index of the span.
         index: usize,
-        /// Its offset.
+        /// Offset of the span.
         offset: i32,
     },
-    /// A span names buckets beyond the 32 bits of their indices.
+    /// A span covers a bucket index that does not fit in 32 bits.
     #[error(
         "{side} side: span number {number} {edge} at bucket index {index}: histogram has a span whose bucket index is out of range"
     )]
     SpanIndex {
-        /// "positive" or "negative".
+        /// The affected side: "positive" or "negative".
         side: &'static str,
-        /// Which span, from 1.
+        /// One-based number of the span.
         number: usize,
-        /// "starts" or "ends".
+        /// The end of the span that is out of range: "starts" or "ends".
         edge: &'static str,
-        /// The index there.
+        /// The out-of-range bucket index.
         index: i64,
     },
-    /// A bucket's count went below zero.
-    #[error("histogram {side} bucket {index} has the negative count {count}")]
+    /// A bucket has a negative count.
+    #[error("histogram {side} bucket {index} has negative count {count}")]
     NegativeCount {
-        /// "positive" or "negative".
+        /// The affected counts: "positive", "negative", "zero" or "total".
         side: &'static str,
-        /// Which bucket.
+        /// Position of the bucket among those counts.
         index: usize,
-        /// Its count.
+        /// The negative count.
         count: f64,
     },
-    /// The count is smaller than the sum of the buckets.
-    #[error("histogram count {count} does not fit the {buckets} observations in its buckets")]
+    /// The total count does not match the sum of the bucket counts.
+    #[error("histogram count {count} does not match the {buckets} observations in its buckets")]
     CountMismatch {
-        /// The count sent.
+        /// The total count in the histogram.
         count: f64,
         /// The sum of zero, positive and negative buckets.
         buckets: f64,
     },
-    /// Custom bounds are not finite and strictly increasing.
+    /// The custom bounds are not all finite, or are not strictly increasing.
     #[error("histogram custom bounds must be finite and strictly increasing, bound {0} is not")]
     CustomBounds(usize),
-    /// Custom buckets with negative buckets, a zero bucket or a zero threshold.
+    /// A histogram with custom buckets has negative buckets, a zero bucket or a zero threshold.
     #[error("histogram with custom buckets must not have {0}")]
     CustomWith(&'static str),
-    /// More buckets than bounds.
+    /// A bucket index exceeds the number of custom bounds.
     #[error("histogram has {bounds} custom bounds, too few for bucket {bucket}")]
     CustomTooFew {
         /// Number of bounds.
@@ -165,16 +165,16 @@ pub enum HistogramError {
         /// The highest bucket index in use.
         bucket: i64,
     },
-    /// Exponential buckets with custom bounds.
+    /// A histogram with an exponential schema has custom bounds.
     #[error("histogram with schema {0} must not have custom bounds")]
     ExponentialWithBounds(i32),
-    /// A number that cannot be a zero threshold.
+    /// The zero threshold is negative or NaN.
     #[error("histogram zero threshold {0} is negative or not a number")]
     ZeroThreshold(f64),
 }
 
 impl Histogram {
-    /// The number of observations.
+    /// Returns the total number of observations.
     pub fn count(&self) -> f64 {
         match &self.counts {
             Counts::Int { count, .. } => *count as f64,
@@ -182,7 +182,7 @@ impl Histogram {
         }
     }
 
-    /// The observations in the zero bucket.
+    /// Returns the number of observations in the zero bucket.
     pub fn zero_count(&self) -> f64 {
         match &self.counts {
             Counts::Int { zero, .. } => *zero as f64,
@@ -190,17 +190,17 @@ impl Histogram {
         }
     }
 
-    /// Whether the buckets have custom bounds.
+    /// Returns whether the histogram has custom bucket bounds.
     pub fn uses_custom_buckets(&self) -> bool {
         self.schema == CUSTOM_BUCKETS_SCHEMA
     }
 
-    /// Whether it marks the series as gone.
+    /// Returns whether the histogram is a stale marker.
     pub fn is_stale(&self) -> bool {
         crate::is_stale(self.sum)
     }
 
-    /// The same histogram with float counts, as PromQL computes on.
+    /// Returns a copy with float counts, the representation that PromQL uses.
     pub fn to_float(&self) -> Self {
         let counts = match &self.counts {
             Counts::Int { count, zero, positive, negative } => Counts::Float {
@@ -223,7 +223,7 @@ impl Histogram {
         }
     }
 
-    /// Bytes of memory behind this value.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
         let buckets = match &self.counts {
             Counts::Int { positive, negative, .. } => positive.len() + negative.len(),
@@ -234,7 +234,7 @@ impl Histogram {
             + 8 * (self.custom_bounds.len() + buckets)
     }
 
-    /// Checks what Prometheus' `Histogram.Validate` checks.
+    /// Validates the histogram with the same rules as Prometheus' `Histogram.Validate`.
     pub fn validate(&self) -> Result<(), HistogramError> {
         if self.uses_custom_buckets() {
             self.validate_custom()?;
@@ -251,9 +251,10 @@ impl Histogram {
                 check_spans("negative", &self.negative_spans, negative.len())?;
                 let buckets =
                     positive.iter().chain(negative).fold(*zero, |sum, c| sum.saturating_add(*c));
-                // With a NaN sum some observations may be in no bucket.
-                let fits = if self.sum.is_nan() { buckets <= *count } else { buckets == *count };
-                if !fits && !self.is_stale() {
+                // If the sum is NaN, some observations may not be in any bucket.
+                let is_consistent =
+                    if self.sum.is_nan() { buckets <= *count } else { buckets == *count };
+                if !is_consistent && !self.is_stale() {
                     let (count, buckets) = (*count as f64, buckets as f64);
                     return Err(HistogramError::CountMismatch { count, buckets });
                 }
@@ -319,9 +320,9 @@ fn check_spans(side: &'static str, spans: &[Span], counts: usize) -> Result<(), 
             return Err(outside("ends", end - 1));
         }
     }
-    let named: u64 = spans.iter().map(|s| u64::from(s.length)).sum();
-    if named != counts as u64 {
-        return Err(HistogramError::SpanCounts { side, counts, spans: named });
+    let covered: u64 = spans.iter().map(|s| u64::from(s.length)).sum();
+    if covered != counts as u64 {
+        return Err(HistogramError::SpanCounts { side, counts, spans: covered });
     }
     Ok(())
 }
@@ -333,7 +334,7 @@ fn check_float_counts(side: &'static str, counts: &[f64]) -> Result<(), Histogra
     }
 }
 
-/// Histograms are equal when they hold the same bits.
+/// Compares floats bitwise, so identical NaNs are equal.
 impl PartialEq for Histogram {
     fn eq(&self, other: &Self) -> bool {
         let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
@@ -348,7 +349,7 @@ impl PartialEq for Histogram {
     }
 }
 
-/// Counts are equal when they are of one kind and hold the same bits.
+/// Compares floats bitwise. Integer counts never equal float counts.
 impl PartialEq for Counts {
     fn eq(&self, other: &Self) -> bool {
         let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();

@@ -1,9 +1,9 @@
-//! Templates that what a regular expression has taken is put into.
+//! Expansion of capture group references in replacement templates.
 
 use regex::bytes::{Captures, Match, Regex};
 
-/// What a template makes of a match, as Go's `Regexp.Expand`: `$1`, `$name`, `${name}`,
-/// `$$`. A name is the longest run of letters, digits and underscores.
+/// Expands `$1`, `$name`, `${name}` and `$$` in `template`, like Go's `Regexp.Expand`. A name is
+/// the longest run of letters, digits and underscores.
 pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String {
     let mut out = String::new();
     let mut rest = template;
@@ -21,7 +21,7 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String 
         let name = &body[..end];
         let closed = braced.is_none() || body[end..].starts_with('}');
         if name.is_empty() || !closed {
-            // Malformed: the dollar stands for itself.
+            // In a malformed reference, the dollar sign is a literal.
             out.push('$');
             continue;
         }
@@ -29,23 +29,23 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String 
         let digits = name.bytes().all(|b| b.is_ascii_digit());
         let group = match digits && (name.len() == 1 || !name.starts_with('0')) {
             true => name.parse::<usize>().ok().and_then(|i| captures.get(i)),
-            false => named(name, regex, captures),
+            false => named_capture(name, regex, captures),
         };
-        // Of UTF-8 a group takes whole characters.
-        let taken = group.and_then(|g| str::from_utf8(g.as_bytes()).ok());
-        out.push_str(taken.unwrap_or_default());
+        // The input is UTF-8, and groups capture whole characters.
+        let captured = group.and_then(|g| str::from_utf8(g.as_bytes()).ok());
+        out.push_str(captured.unwrap_or_default());
     }
     out + rest
 }
 
-/// What the first group of a name has taken that has taken anything. The names
-/// are those that `super::compile_regex` gives: `_name`, `_name[1]`.
-fn named<'h>(name: &str, regex: &Regex, captures: &Captures<'h>) -> Option<Match<'h>> {
-    let is_it = |group: Option<&str>| {
+/// Returns the capture of the first group with this name that took part in the match.
+/// `super::compile_regex` renames such groups to `_name`, `_name[1]` and so on.
+fn named_capture<'h>(name: &str, regex: &Regex, captures: &Captures<'h>) -> Option<Match<'h>> {
+    let has_name = |group: Option<&str>| {
         let group = group.and_then(|g| g.strip_prefix('_')?.split('[').next());
         group == Some(name)
     };
-    let groups = regex.capture_names().enumerate().filter(|(_, group)| is_it(*group));
+    let groups = regex.capture_names().enumerate().filter(|(_, group)| has_name(*group));
     groups.map(|(i, _)| i).find_map(|i| captures.get(i))
 }
 

@@ -1,8 +1,8 @@
-//! Matchers: the conditions by which a selector takes series.
+//! Label matchers, the conditions in a series selector.
 //!
-//! Regular expressions are Go's RE2, anchored on both ends with `(?s)`, as in
-//! Prometheus 3. A pattern that takes a few known values, or only asks for
-//! text at the start, the end or within, is matched without the regex engine.
+//! As in Prometheus 3, regular expressions use Go's RE2 syntax, are anchored at both ends and have
+//! the `s` flag set. Small sets of literals and prefix, suffix or substring patterns are matched
+//! without the regex engine.
 
 mod compiled;
 mod expand;
@@ -13,25 +13,25 @@ use std::fmt;
 
 use compiled::build;
 pub use expand::expand;
-use re2::Names;
+use re2::ClassNames;
 use regex::bytes::Regex;
 use shape::Shape;
 
-/// How a matcher compares.
+/// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MatchOp {
-    /// `=`
+    /// The value is equal (`=`).
     Equal,
-    /// `!=`
+    /// The value is not equal (`!=`).
     NotEqual,
-    /// `=~`
+    /// The value matches a regular expression (`=~`).
     Regex,
-    /// `!~`
+    /// The value does not match a regular expression (`!~`).
     NotRegex,
 }
 
 impl MatchOp {
-    /// The operator as written.
+    /// Returns the operator in PromQL syntax.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Equal => "=",
@@ -42,23 +42,23 @@ impl MatchOp {
     }
 }
 
-/// One condition on one label; an absent label has the empty value.
+/// A condition on the value of one label. An absent label is treated as an empty value.
 #[derive(Clone)]
 pub struct Matcher {
     name: String,
     op: MatchOp,
     value: String,
-    test: Test,
+    strategy: MatchStrategy,
 }
 
 #[derive(Clone)]
-enum Test {
+enum MatchStrategy {
     Literal,
     Shape(Shape),
     Regex(Regex),
 }
 
-/// Why a matcher could not be made.
+/// An error from compiling a regular expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {reason}")]
 pub struct MatcherError {
@@ -66,45 +66,45 @@ pub struct MatcherError {
 }
 
 impl Matcher {
-    /// Makes a matcher.
+    /// Creates a matcher.
     ///
     /// # Errors
-    /// When the operator is a regex one and the value is not a pattern.
+    /// Fails if `op` is a regex operator and `value` is not a valid pattern.
     pub fn new(op: MatchOp, name: &str, value: &str) -> Result<Self, MatcherError> {
-        let test = match op {
-            MatchOp::Equal | MatchOp::NotEqual => Test::Literal,
+        let strategy = match op {
+            MatchOp::Equal | MatchOp::NotEqual => MatchStrategy::Literal,
             MatchOp::Regex | MatchOp::NotRegex => compile(value)?,
         };
-        Ok(Self { name: name.to_owned(), op, value: value.to_owned(), test })
+        Ok(Self { name: name.to_owned(), op, value: value.to_owned(), strategy })
     }
 
-    /// `name = value`.
+    /// Creates the matcher `name="value"`.
     pub fn equal(name: &str, value: &str) -> Self {
         let (name, value) = (name.to_owned(), value.to_owned());
-        Self { name, op: MatchOp::Equal, value, test: Test::Literal }
+        Self { name, op: MatchOp::Equal, value, strategy: MatchStrategy::Literal }
     }
 
-    /// The label's name.
+    /// Returns the label name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The operator.
+    /// Returns the operator.
     pub fn op(&self) -> MatchOp {
         self.op
     }
 
-    /// The value or pattern as written.
+    /// Returns the value or pattern as it was given.
     pub fn value(&self) -> &str {
         &self.value
     }
 
-    /// Whether a label with this value (empty when absent) is taken.
+    /// Returns whether a label value matches. Pass an empty string for an absent label.
     pub fn matches(&self, value: &str) -> bool {
-        let hit = match &self.test {
-            Test::Literal => self.value == value,
-            Test::Shape(shape) => shape.matches(value),
-            Test::Regex(re) => re.is_match(value.as_bytes()),
+        let hit = match &self.strategy {
+            MatchStrategy::Literal => self.value == value,
+            MatchStrategy::Shape(shape) => shape.matches(value),
+            MatchStrategy::Regex(re) => re.is_match(value.as_bytes()),
         };
         match self.op {
             MatchOp::Equal | MatchOp::Regex => hit,
@@ -112,51 +112,54 @@ impl Matcher {
         }
     }
 
-    /// Whether series without the label are taken.
+    /// Returns whether series without the label match.
     pub fn matches_empty(&self) -> bool {
         self.matches("")
     }
 
-    /// The only values that a positive matcher can take, when they are few and known.
+    /// Returns the complete list of values that this matcher accepts, if the list is known. It is
+    /// known for `=` matchers, and for `=~` matchers whose pattern is a small set of literals.
     pub fn set_matches(&self) -> Option<&[String]> {
-        match (self.op, &self.test) {
+        match (self.op, &self.strategy) {
             (MatchOp::Equal, _) => Some(std::slice::from_ref(&self.value)),
-            (MatchOp::Regex, Test::Shape(Shape::OneOf(values))) => Some(values),
+            (MatchOp::Regex, MatchStrategy::Shape(Shape::OneOf(values))) => Some(values),
             _ => None,
         }
     }
 }
 
-/// Compiles one of Go's regular expressions, anchored on both ends and with
-/// `.` taking newlines too, as `label_replace` does.
+/// Compiles a Go regular expression as `label_replace` does: anchored at both ends, with `.` also
+/// matching newlines.
 ///
 /// # Errors
-/// When Go would refuse the pattern, with Go's text; or when it needs more
-/// than 16 MiB.
+/// Fails with Go's error text if Go would reject the pattern. Also fails if the compiled expression
+/// exceeds 16 MiB.
 pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
-    // What stands around the pattern is part of what Go reads: `\Qa` has no end.
-    let whole = format!("^(?s:{pattern})$");
-    build(&re2::translate(&whole, Names::Loose).map_err(|reason| MatcherError { reason })?)
+    // Go parses the anchors together with the pattern, so `\Qa` quotes the closing `)$`.
+    let anchored = format!("^(?s:{pattern})$");
+    build(&re2::translate(&anchored, ClassNames::Loose).map_err(|reason| MatcherError { reason })?)
 }
 
-/// Compiles one of Go's regular expressions as it stands: it may match a part of a text.
+/// Compiles a Go regular expression without anchors, so that it can match a substring.
 ///
 /// # Errors
-/// As [`compile_regex`].
+/// Fails in the same cases as [`compile_regex`].
 pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
-    build(&re2::translate(pattern, Names::Loose).map_err(|reason| MatcherError { reason })?)
+    build(&re2::translate(pattern, ClassNames::Loose).map_err(|reason| MatcherError { reason })?)
 }
 
-/// Compiles a pattern; one of a simple shape needs no engine.
-fn compile(pattern: &str) -> Result<Test, MatcherError> {
+/// Compiles a matcher pattern, bypassing the regex engine for simple shapes.
+fn compile(pattern: &str) -> Result<MatchStrategy, MatcherError> {
     if !pattern.contains(|c: char| r"\.+*?()[]{}^$".contains(c)) {
-        return Ok(Test::Shape(Shape::one_of(pattern.split('|').map(str::to_owned).collect())));
+        return Ok(MatchStrategy::Shape(Shape::one_of(
+            pattern.split('|').map(str::to_owned).collect(),
+        )));
     }
     let translated =
-        re2::translate(pattern, Names::Exact).map_err(|reason| MatcherError { reason })?;
-    match Shape::of(&translated) {
-        Some(shape) => Ok(Test::Shape(shape)),
-        None => build(&format!("^(?s:{translated})$")).map(Test::Regex),
+        re2::translate(pattern, ClassNames::Exact).map_err(|reason| MatcherError { reason })?;
+    match Shape::from_pattern(&translated) {
+        Some(shape) => Ok(MatchStrategy::Shape(shape)),
+        None => build(&format!("^(?s:{translated})$")).map(MatchStrategy::Regex),
     }
 }
 

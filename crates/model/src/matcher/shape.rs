@@ -1,48 +1,47 @@
-//! Patterns that need no regex engine: a few known values, `.*`, `.+`, and
-//! text at the start, the end or anywhere within.
+//! Fast paths for patterns that do not need the regex engine: small sets of literals, `.*`, `.+`,
+//! and prefix, suffix or substring matches.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-/// Most values that a pattern is spelled out into.
+/// The maximum number of literals that a class or concatenation is expanded into.
 const MAX_VALUES: usize = 256;
 
-/// What a pattern asks for.
+/// A pattern that can be matched with plain string operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// One of these, sorted.
+    /// A sorted set of literals.
     OneOf(Vec<String>),
-    /// `.*text.*` with any of the three left out: what comes before, the
-    /// text, what comes after.
-    Around(Gap, String, Gap),
+    /// A literal between two wildcards, as in `.*text.*`. Each of the three parts may be empty.
+    Around(Wildcard, String, Wildcard),
 }
 
-/// What may stand beside the text.
+/// The wildcard before or after the literal in [`Shape::Around`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gap {
-    /// Nothing.
+pub(super) enum Wildcard {
+    /// No wildcard.
     None,
-    /// `.*`
+    /// Zero or more characters (`.*`).
     Any,
-    /// `.+`
+    /// One or more characters (`.+`).
     Some,
 }
 
-impl Gap {
-    fn least(self) -> usize {
+impl Wildcard {
+    fn min_len(self) -> usize {
         usize::from(self == Self::Some)
     }
 }
 
 impl Shape {
-    /// Any of these values.
+    /// Creates a shape that matches any of `values`.
     pub(super) fn one_of(mut values: Vec<String>) -> Self {
         values.sort_unstable();
         values.dedup();
         Self::OneOf(values)
     }
 
-    /// The shape of a pattern in the syntax of the `regex` crate.
-    pub(super) fn of(pattern: &str) -> Option<Self> {
+    /// Returns the shape of a pattern in `regex` crate syntax, or `None` if it needs the engine.
+    pub(super) fn from_pattern(pattern: &str) -> Option<Self> {
         let hir = regex_syntax::ParserBuilder::new()
             .dot_matches_new_line(true)
             .nest_limit(super::compiled::NEST_LIMIT)
@@ -60,17 +59,17 @@ impl Shape {
             Self::OneOf(values) if values.len() <= 8 => values.iter().any(|v| v == value),
             Self::OneOf(values) => values.binary_search_by(|v| v.as_str().cmp(value)).is_ok(),
             Self::Around(before, text, after) => {
-                let (b, a) = (before.least(), after.least());
+                let (b, a) = (before.min_len(), after.min_len());
                 if value.len() < text.len() + b + a {
                     return false;
                 }
                 match (before, after) {
-                    (Gap::None, Gap::None) => value == text,
-                    (Gap::None, _) => value.starts_with(text.as_str()),
-                    (_, Gap::None) => value.ends_with(text.as_str()),
-                    // What stands beside no text is characters.
+                    (Wildcard::None, Wildcard::None) => value == text,
+                    (Wildcard::None, _) => value.starts_with(text.as_str()),
+                    (_, Wildcard::None) => value.ends_with(text.as_str()),
+                    // Without a literal, the wildcards must count characters rather than bytes.
                     _ if text.is_empty() => value.chars().take(b + a).count() == b + a,
-                    // Bytes, because the first and last byte may lie within a character.
+                    // Search bytes, because the slice may start or end inside a character.
                     _ => {
                         let inner = &value.as_bytes()[b..value.len() - a];
                         inner.windows(text.len()).any(|w| w == text.as_bytes())
@@ -81,7 +80,7 @@ impl Shape {
     }
 }
 
-/// All values that an expression takes, when they are few.
+/// Returns all strings that an expression matches, or `None` if there are too many.
 fn values(hir: &Hir) -> Option<Vec<String>> {
     match hir.kind() {
         HirKind::Empty => Some(vec![String::new()]),
@@ -129,7 +128,7 @@ fn values(hir: &Hir) -> Option<Vec<String>> {
     }
 }
 
-/// `.*text.*` and the like.
+/// Recognizes patterns of the form `.*text.*`.
 fn around(hir: &Hir) -> Option<Shape> {
     let one = std::slice::from_ref(hir);
     let mut parts = match hir.kind() {
@@ -137,17 +136,17 @@ fn around(hir: &Hir) -> Option<Shape> {
         HirKind::Capture(capture) => return around(&capture.sub),
         _ => one,
     };
-    let (mut before, mut after) = (Gap::None, Gap::None);
+    let (mut before, mut after) = (Wildcard::None, Wildcard::None);
     if let Some((first, rest)) = parts.split_first()
-        && let Some(gap) = gap(first)
+        && let Some(wildcard) = wildcard(first)
     {
-        before = gap;
+        before = wildcard;
         parts = rest;
     }
     if let Some((last, rest)) = parts.split_last()
-        && let Some(gap) = gap(last)
+        && let Some(wildcard) = wildcard(last)
     {
-        after = gap;
+        after = wildcard;
         parts = rest;
     }
     let text = match parts {
@@ -161,8 +160,8 @@ fn around(hir: &Hir) -> Option<Shape> {
     Some(Shape::Around(before, text, after))
 }
 
-/// `.*` or `.+`, greedy or not.
-fn gap(hir: &Hir) -> Option<Gap> {
+/// Recognizes `.*` and `.+`, greedy or lazy.
+fn wildcard(hir: &Hir) -> Option<Wildcard> {
     let HirKind::Repetition(r) = hir.kind() else { return None };
     let HirKind::Class(Class::Unicode(class)) = r.sub.kind() else { return None };
     let [range] = class.ranges() else { return None };
@@ -170,8 +169,8 @@ fn gap(hir: &Hir) -> Option<Gap> {
         return None;
     }
     match r.min {
-        0 => Some(Gap::Any),
-        1 => Some(Gap::Some),
+        0 => Some(Wildcard::Any),
+        1 => Some(Wildcard::Some),
         _ => None,
     }
 }

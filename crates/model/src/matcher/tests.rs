@@ -1,16 +1,15 @@
-//! What patterns take, and which are refused with which text. Verdicts and
-//! texts are those of Go 1.26.
+//! Tests for regex matching and error messages. The expected results come from Go 1.26.
 
 use proptest::prelude::*;
 
-use super::{MatchOp, Matcher, Names, Test, compile_regex, re2};
+use super::{ClassNames, MatchOp, MatchStrategy, Matcher, compile_regex, re2};
 
 fn regex(pattern: &str) -> Matcher {
     Matcher::new(MatchOp::Regex, "l", pattern).unwrap_or_else(|e| panic!("{pattern}: {e}"))
 }
 
 #[test]
-fn patterns_take_what_go_takes() {
+fn patterns_match_the_same_values_as_go() {
     let cases: [(&str, &[&str], &[&str]); 32] = [
         ("", &[""], &["a"]),
         ("foo", &["foo"], &["foobar", "xfoo", "FOO"]),
@@ -47,7 +46,7 @@ fn patterns_take_what_go_takes() {
     ];
     for (pattern, yes, no) in cases {
         let m = regex(pattern);
-        // What stands around a pattern is quoted by `\Q` without an end.
+        // An unterminated `\Q` would also quote the anchors around the pattern.
         let open = pattern.contains(r"\Q") && !pattern.contains(r"\E");
         let engine = compile_regex(&format!("{pattern}{}", if open { r"\E" } else { "" }));
         let engine = engine.unwrap_or_else(|e| panic!("{pattern}: {e}"));
@@ -57,7 +56,7 @@ fn patterns_take_what_go_takes() {
                 assert_eq!(
                     engine.is_match(value.as_bytes()),
                     want,
-                    "{pattern} {value:?} by the engine"
+                    "{pattern} {value:?} with the regex engine"
                 );
             }
         }
@@ -65,7 +64,7 @@ fn patterns_take_what_go_takes() {
 }
 
 #[test]
-fn label_replace_reads_a_pattern_with_what_stands_around_it() {
+fn compile_regex_parses_the_pattern_together_with_its_anchors() {
     assert!(compile_regex(r"\Qa").is_err());
     let loose = compile_regex(r"\p{letter}\p{Uppercase Letter}\pl\p{greek}\p{ASCII}");
     assert!(loose.is_ok_and(|r| r.is_match("aBcαd".as_bytes())));
@@ -76,7 +75,7 @@ fn label_replace_reads_a_pattern_with_what_stands_around_it() {
 }
 
 #[test]
-fn patterns_that_go_refuses_are_refused() {
+fn invalid_patterns_fail_with_go_error_messages() {
     let cases = [
         ("b(", "missing closing ): `b(`"),
         ("b)", "unexpected ): `b)`"),
@@ -116,9 +115,9 @@ fn patterns_that_go_refuses_are_refused() {
 }
 
 #[test]
-fn simple_patterns_need_no_engine() {
+fn simple_patterns_bypass_the_regex_engine() {
     for pattern in ["a|b", "a.*", ".*a", "(?:a|b)c", "(a)", "x(1|2|3)", ".+", "a\\.b", "^a$"] {
-        let needs = matches!(regex(pattern).test, Test::Regex(_));
+        let needs = matches!(regex(pattern).strategy, MatchStrategy::Regex(_));
         assert_eq!(needs, pattern == "^a$", "{pattern}");
     }
     let sorted = ["x1".to_owned(), "x2".to_owned()];
@@ -126,9 +125,9 @@ fn simple_patterns_need_no_engine() {
     assert_eq!(regex("x.*").set_matches(), None);
 }
 
-/// In a thread of the runtime, whose stack has two mebibytes.
+/// Runs with a 2 MiB stack, the size used by runtime threads.
 #[test]
-fn deep_patterns_are_matched_or_refused() {
+fn deeply_nested_patterns_do_not_overflow_the_stack() {
     let nested = |depth| format!("{}a{}", "(x?".repeat(depth), ")*".repeat(depth));
     let check = move || {
         assert!(regex(&nested(1000)).matches("xaa"));
@@ -141,32 +140,32 @@ fn deep_patterns_are_matched_or_refused() {
 }
 
 #[test]
-fn time_is_linear_in_the_length() {
+fn translation_time_is_linear_in_pattern_length() {
     for unit in ["{", "{1", "{1,", "[:", "[a[:", "\\Q", "(?i)", "a(?i)", "\\p{L}"] {
         let seconds = |length: usize| {
             let once = |_| {
                 let start = std::time::Instant::now();
-                let _ = re2::translate(&unit.repeat(length / unit.len()), Names::Exact);
+                let _ = re2::translate(&unit.repeat(length / unit.len()), ClassNames::Exact);
                 start.elapsed().as_secs_f64()
             };
-            // The best of several runs, because other programs share the machine.
+            // Use the best of several runs, because other processes share the machine.
             (0..5).map(once).fold(f64::INFINITY, f64::min)
         };
         let (small, large) = (seconds(3_000), seconds(300_000));
-        // Linear time is a hundredfold, quadratic time ten thousandfold.
+        // Linear growth gives a factor of 100, and quadratic growth a factor of 10,000.
         assert!(large < small * 1000.0, "{unit}: {small} s and {large} s");
     }
 }
 
 proptest! {
     #[test]
-    fn no_pattern_panics(pattern in "\\PC{0,20}") {
+    fn arbitrary_patterns_do_not_panic(pattern in "\\PC{0,20}") {
         let _ = Matcher::new(MatchOp::Regex, "l", &pattern);
     }
 
-    /// With and without the engine, the answer is the same.
+    /// The fast paths return the same result as the regex engine.
     #[test]
-    fn shapes_agree_with_the_engine(
+    fn fast_paths_agree_with_the_regex_engine(
         pattern in prop::collection::vec(
             prop::sample::select(&["a", "b", "é", ".*", ".+", ".", "|", "(", ")", "?", "[ab]", "(?i)", "\\."][..]),
             0..8,

@@ -1,25 +1,31 @@
-//! Rollups: what stands for the raw samples of a series once they have expired.
+//! Rollups: downsampled data that replaces the raw samples of a series after they expire.
 //!
-//! Time is cut into windows (w − r, w] of a [`Resolution`] r. Of each window a
-//! [`Rollup`] has *kept samples* and a row of *columns* ([`Windows`]). Functions
-//! of PromQL over whole windows give the same from these as from raw samples:
+//! Time is divided into windows (w − r, w] of a [`Resolution`] r. For each window, a [`Rollup`]
+//! stores *kept samples* and one row of aggregate *columns* ([`Windows`]). PromQL functions over
+//! whole windows return the same results from a rollup as from raw samples.
 //!
-//! * Kept are those samples between which anything happens that columns cannot
-//!   tell: the first and the last two of a window, and both sides of each reset
-//!   and of each change of kind, bucket layout, gauge flag or start timestamp,
-//!   and of each change between NaN and number. What is left out between two
-//!   kept samples rises from the one to the other, unless the floats of the window
-//!   fall more often than a counter does: then columns tell of the falls. A stale
-//!   marker is kept when it ends its window.
-//! * Columns count, add up and compare all samples of the window but stale
-//!   markers. Native histograms are in the counts and changes only. Those that
-//!   are not kept are added up one run at a time, each sum standing where its
-//!   last histogram stood: what adds histograms takes it for one more.
+//! **Kept samples** are raw samples that preserve the events that the columns cannot represent. A
+//! window keeps:
 //!
-//! Each window is made of its own samples alone, so it does not matter how many
-//! are summed up at a time. Rollups are made of raw samples only, also those of
-//! an hour: 5 minute windows have no second moments, and sums of sums would be
-//! rounded in another way.
+//! * Its first sample and its last two samples.
+//! * The samples before and after each counter reset.
+//! * The samples before and after each change of sample kind, bucket layout, gauge flag or start
+//!   timestamp, and each change between NaN and a number.
+//! * A stale marker, if it is the last sample of the window.
+//!
+//! The omitted samples between two kept samples normally never decrease. The exception is a window
+//! with more decreases than a counter would have. Its decreases are recorded in the `decreases` and
+//! `reset_corrections` columns instead.
+//!
+//! **Columns** hold the counts, sums and extremes of all samples in the window except stale
+//! markers. Native histograms contribute only to the counts and changes. Each run of omitted
+//! histograms is summed, and the sum is stored at the timestamp of the run's last histogram.
+//! Functions that add histograms treat the sum as one more sample.
+//!
+//! Each window depends only on its own samples, so the result is the same however many windows are
+//! computed at once. One-hour rollups are built from raw samples, not from five-minute rollups.
+//! Five-minute windows have no second moments (sums of squares and products), and sums of sums
+//! would round differently.
 
 mod join;
 mod resolution;
@@ -30,103 +36,107 @@ pub use resolution::{Resolution, Resolutions};
 
 use crate::{FloatSamples, HistogramSamples, TimeRange};
 
-/// A series in whole windows of one resolution.
+/// The rollup of one series, made of whole windows of one resolution.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rollup {
-    /// The floats that are kept.
+    /// The kept float samples.
     pub floats: FloatSamples,
-    /// The histograms that are kept.
+    /// The kept histogram samples.
     pub histograms: HistogramSamples,
-    /// The columns.
+    /// The aggregate columns.
     pub windows: Windows,
 }
 
-/// The columns of windows, a row a window that has samples.
+/// Aggregate columns with one row per non-empty window.
 ///
-/// A column is as long as `ranges`, or empty when it was not made or not read.
+/// Each column has the same length as `ranges`, or is empty if it was not computed or not read.
 #[derive(Clone, Debug, Default)]
 pub struct Windows {
-    /// The windows, in order of time; none overlap.
+    /// The time range of each window. The ranges are sorted and do not overlap.
     pub ranges: Vec<TimeRange>,
-    /// Number of floats, NaNs included.
+    /// Number of float samples, including NaNs.
     pub floats: Vec<u32>,
-    /// Number of native histograms.
+    /// Number of native histogram samples.
     pub histograms: Vec<u32>,
-    /// Neighbours within the window that differ, as `changes` counts them.
+    /// Number of value changes between consecutive samples, as counted by PromQL's `changes`.
     pub changes: Vec<u32>,
-    /// How much more often the floats fall than those that are kept; 0 in most windows.
-    pub falls: Vec<u32>,
-    /// How much more the floats lose in falls than those that are kept. A fall loses
-    /// the value before it, which is what `rate` adds for a reset.
-    pub lost: Vec<f64>,
-    /// The smallest float; NaN when there is no number.
+    /// Number of times that the float value decreased, excluding the decreases visible in the kept
+    /// samples. It is 0 in most windows. Stored in the `falls` column.
+    pub decreases: Vec<u32>,
+    /// The amount that `rate` adds to correct for counter resets, excluding the resets visible in
+    /// the kept samples. Each decrease contributes the value before it. Stored in the `lost`
+    /// column.
+    pub reset_corrections: Vec<f64>,
+    /// The minimum float, or NaN if the window has no non-NaN float.
     pub min: Vec<f64>,
-    /// The largest float; NaN when there is no number.
+    /// The maximum float, or NaN if the window has no non-NaN float.
     pub max: Vec<f64>,
-    /// Σ(v − [base](Self::base)) of the floats v.
+    /// The sum of the float values v relative to the window's base: Σ(v − [base](Self::base)).
     pub sum: Vec<f64>,
-    /// Σ(v − [base](Self::base))² of the floats. One hour only, as all that follow.
+    /// The sum of squares of the float values v relative to the window's base: Σ(v −
+    /// [base](Self::base))². Only one-hour rollups store this column.
     pub squares: Vec<f64>,
-    /// Σa of the floats, a being the milliseconds from a sample to the end of the
-    /// window.
+    /// The sum of the ages of the float samples. The age of a sample is the time from the sample to
+    /// the end of the window, in milliseconds. Only one-hour rollups store this column.
     pub ages: Vec<f64>,
-    /// Σa²
+    /// The sum of the squared ages of the float samples. Only one-hour rollups store this column.
     pub age_squares: Vec<f64>,
-    /// Σa(v − [base](Self::base))
+    /// The sum of each float sample's age a times its value v relative to the window's base: Σa(v −
+    /// [base](Self::base)). Only one-hour rollups store this column.
     pub products: Vec<f64>,
-    /// Sums of runs of histograms that are not kept, each at the time of its last
-    /// one; both resolutions. Counts are floats, there are no reset hints but
-    /// that of gauges, and no start timestamps.
-    pub left_out: HistogramSamples,
+    /// The sum of each run of omitted histograms, at the timestamp of the run's last sample.
+    ///
+    /// Present in both resolutions. The sums have float counts, no start timestamps, and no reset
+    /// hints other than the gauge hint.
+    pub histogram_sums: HistogramSamples,
 }
 
-/// What a reader needs of a rollup. The windows' ranges and counts it always
-/// gets.
+/// The parts of a rollup that a reader requests. Window ranges and sample counts are always
+/// returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Needs {
-    /// The kept samples.
+pub struct RollupNeeds {
+    /// Requests the kept samples.
     pub samples: bool,
-    /// [`Windows::changes`]
+    /// Requests [`Windows::changes`].
     pub changes: bool,
-    /// [`Windows::falls`] and [`Windows::lost`]
-    pub falls: bool,
-    /// [`Windows::min`]
+    /// Requests [`Windows::decreases`] and [`Windows::reset_corrections`].
+    pub decreases: bool,
+    /// Requests [`Windows::min`].
     pub min: bool,
-    /// [`Windows::max`]
+    /// Requests [`Windows::max`].
     pub max: bool,
-    /// [`Windows::min`] and [`Windows::sum`]; of histograms those kept and
-    /// [`Windows::left_out`].
+    /// Requests [`Windows::min`], [`Windows::sum`], the kept histograms and [`Windows::histogram_sums`].
     pub sum: bool,
-    /// [`Windows::squares`]
+    /// Requests [`Windows::squares`].
     pub squares: bool,
-    /// [`Windows::ages`], [`Windows::age_squares`] and [`Windows::products`].
+    /// Requests [`Windows::ages`], [`Windows::age_squares`] and [`Windows::products`].
     pub products: bool,
 }
 
 impl Rollup {
-    /// Whether it says nothing of any time.
+    /// Returns whether the rollup has no windows and no kept samples.
     pub fn is_empty(&self) -> bool {
-        // A stale marker may have a window for itself, of which there are no columns.
+        // A window that contains only a stale marker has a kept sample but no row.
         self.windows.is_empty() && self.floats.is_empty() && self.histograms.is_empty()
     }
 }
 
 impl Windows {
-    /// How many there are.
+    /// Returns the number of windows.
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no windows.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// Whether they have the columns that are needed.
-    pub fn has(&self, needs: Needs) -> bool {
+    /// Returns whether all columns requested by `needs` are present.
+    pub fn has(&self, needs: RollupNeeds) -> bool {
         let has = |needed: bool, length: usize| !needed || length == self.len();
         has(needs.changes, self.changes.len())
-            && has(needs.falls, self.falls.len().min(self.lost.len()))
+            && has(needs.decreases, self.decreases.len().min(self.reset_corrections.len()))
             && has(needs.min || needs.sum, self.min.len())
             && has(needs.max, self.max.len())
             && has(needs.sum, self.sum.len())
@@ -134,43 +144,44 @@ impl Windows {
             && has(needs.products, self.products.len())
     }
 
-    /// The window that holds a time.
-    pub fn holding(&self, time: i64) -> Option<TimeRange> {
+    /// Returns the window that contains `time`, if any.
+    pub fn containing(&self, time: i64) -> Option<TimeRange> {
         let next = self.ranges.partition_point(|range| range.end < time);
         self.ranges.get(next).copied().filter(|range| range.contains(time))
     }
 
-    /// The window that a range ending at `time` would cut.
-    pub fn cut_at(&self, time: i64) -> Option<TimeRange> {
-        self.holding(time).filter(|range| range.end != time)
+    /// Returns the window that would be split by a range starting or ending at `time`, if any.
+    pub fn split_by(&self, time: i64) -> Option<TimeRange> {
+        self.containing(time).filter(|range| range.end != time)
     }
 
-    /// The coarsest resolution that any of them has.
+    /// Returns the coarsest resolution among the windows.
     pub fn resolution(&self) -> Resolution {
         let longest = self.ranges.iter().map(|range| range.end - range.start).max();
         longest.and_then(Resolution::from_ms).unwrap_or_default()
     }
 
-    /// What the floats of a window are counted from in its sums, so that these
-    /// stay small and exact: the smallest one, if it is finite, else 0.
+    /// Returns the base value that is subtracted from the floats in a window's sums, to keep them
+    /// small and exact. The base is the window's minimum if that is finite, and 0 otherwise.
     pub fn base(&self, window: usize) -> f64 {
         base(self.min.get(window).copied().unwrap_or(0.0))
     }
 
-    /// Bytes of memory behind this value.
+    /// Returns the memory usage in bytes.
     pub fn memory(&self) -> usize {
-        let counts = [&self.floats, &self.histograms, &self.changes, &self.falls];
+        let counts = [&self.floats, &self.histograms, &self.changes, &self.decreases];
         let numbers = self.numbers();
         16 * self.ranges.capacity()
             + 4 * counts.iter().map(|c| c.capacity()).sum::<usize>()
             + 8 * numbers.iter().map(|c| c.capacity()).sum::<usize>()
-            + self.left_out.memory()
+            + self.histogram_sums.memory()
     }
 
-    /// The columns of floating-point numbers.
+    /// Returns all `f64` columns.
     fn numbers(&self) -> [&Vec<f64>; 8] {
-        let Self { lost, min, max, sum, squares, ages, age_squares, products, .. } = self;
-        [lost, min, max, sum, squares, ages, age_squares, products]
+        let Self { reset_corrections, min, max, sum, squares, ages, age_squares, products, .. } =
+            self;
+        [reset_corrections, min, max, sum, squares, ages, age_squares, products]
     }
 }
 
@@ -178,26 +189,26 @@ fn base(min: f64) -> f64 {
     if min.is_finite() { min } else { 0.0 }
 }
 
-/// Two are equal when they hold the same bits.
+/// Compares floats bitwise, so identical NaNs are equal.
 impl PartialEq for Windows {
     fn eq(&self, other: &Self) -> bool {
         let bits =
             |w: &Self| w.numbers().map(|c| c.iter().map(|v| v.to_bits()).collect::<Vec<_>>());
         self.ranges == other.ranges
             && (&self.floats, &self.histograms) == (&other.floats, &other.histograms)
-            && (&self.changes, &self.falls) == (&other.changes, &other.falls)
-            && self.left_out == other.left_out
+            && (&self.changes, &self.decreases) == (&other.changes, &other.decreases)
+            && self.histogram_sums == other.histogram_sums
             && bits(self) == bits(other)
     }
 }
 
-impl Needs {
-    /// What either needs.
-    pub fn and(self, other: Self) -> Self {
+impl RollupNeeds {
+    /// Returns the parts requested by either `self` or `other`.
+    pub fn union(self, other: Self) -> Self {
         Self {
             samples: self.samples || other.samples,
             changes: self.changes || other.changes,
-            falls: self.falls || other.falls,
+            decreases: self.decreases || other.decreases,
             min: self.min || other.min,
             max: self.max || other.max,
             sum: self.sum || other.sum,

@@ -1,27 +1,27 @@
-//! Resolutions: raw samples, and windows of five minutes and of an hour.
+//! Data resolutions: raw samples, five-minute windows and one-hour windows.
 
 use std::fmt;
 
-use super::Needs;
+use super::RollupNeeds;
 use crate::TimeRange;
 
-/// How finely time is resolved; the finer one is less.
+/// The time resolution of stored data. Finer resolutions sort first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Resolution {
-    /// Each sample.
+    /// Raw samples.
     #[default]
     Raw,
-    /// Windows of five minutes.
+    /// Five-minute windows.
     FiveMinutes,
-    /// Windows of an hour.
+    /// One-hour windows.
     Hour,
 }
 
 impl Resolution {
-    /// All, from the finest on.
+    /// All resolutions, finest first.
     pub const ALL: [Self; 3] = [Self::Raw, Self::FiveMinutes, Self::Hour];
 
-    /// The length of a window in milliseconds, 0 for raw samples.
+    /// Returns the window length in milliseconds, or 0 for raw samples.
     pub fn ms(self) -> i64 {
         match self {
             Self::Raw => 0,
@@ -30,22 +30,23 @@ impl Resolution {
         }
     }
 
-    /// The one whose windows are so many milliseconds long, 0 being raw samples.
+    /// Returns the resolution with the given window length in milliseconds. 0 means raw samples.
     pub fn from_ms(ms: i64) -> Option<Self> {
         Self::ALL.into_iter().find(|r| r.ms() == ms)
     }
 
-    /// Whether its windows have all that is needed.
-    pub fn has(self, needs: Needs) -> bool {
+    /// Returns whether this resolution provides everything requested by `needs`.
+    pub fn has(self, needs: RollupNeeds) -> bool {
         self.has_moments() || !(needs.squares || needs.products)
     }
 
-    /// Whether its windows have the moments of floats.
+    /// Returns whether windows of this resolution store second moments: the sums of squares and
+    /// products of float values and sample ages.
     pub(super) fn has_moments(self) -> bool {
         self != Self::FiveMinutes
     }
 
-    /// The window that holds a time; of raw samples the millisecond itself.
+    /// Returns the window that contains `time`. For raw samples, this is a one-millisecond range.
     pub fn window(self, time: i64) -> TimeRange {
         TimeRange::aligned(time, self.ms().max(1))
     }
@@ -56,13 +57,13 @@ impl Resolution {
 pub struct Resolutions(u8);
 
 impl Resolutions {
-    /// Those of both.
+    /// Returns the union of both sets.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Each of them, from the finest on.
+    /// Returns the resolutions in the set, finest first.
     pub fn iter(self) -> impl Iterator<Item = Resolution> {
         Resolution::ALL.into_iter().filter(move |r| self.0 & Self::from(*r).0 != 0)
     }
@@ -74,7 +75,7 @@ impl From<Resolution> for Resolutions {
     }
 }
 
-/// `raw`, `5m` or `1h`
+/// Formats the resolution as `raw`, `5m` or `1h`.
 impl fmt::Display for Resolution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

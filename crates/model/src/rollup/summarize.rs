@@ -1,17 +1,20 @@
-//! Making rollups: which samples are kept, and what the columns say of all.
+//! Builds rollups from raw samples by selecting the kept samples and computing the columns.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::totals::Total;
+use super::totals::HistogramSum;
 use super::{Resolution, Rollup, Windows, base};
 use crate::{
-    FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, greatest, is_stale, least,
+    FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, is_stale, nan_max, nan_min,
 };
 
-/// Falls of the floats of a window up to which both sides of each are kept, so that
-/// resets of counters stay what they were. More take fewer bytes as two numbers.
-const FEW_FALLS: u32 = 2;
+/// The maximum number of float decreases in a window for which the samples before and after each
+/// decrease are kept. Keeping these samples preserves counter resets exactly.
+///
+/// A window with more decreases records them in the `decreases` and `reset_corrections` columns,
+/// which takes less space.
+const MAX_KEPT_DECREASES: u32 = 2;
 
 #[derive(Clone, Copy)]
 enum Value<'a> {
@@ -27,8 +30,10 @@ struct Sample<'a> {
 }
 
 impl Rollup {
-    /// Adds the samples of further windows: whole ones, later than all before.
-    /// Of [`Resolution::Raw`] each sample is a window of its own.
+    /// Appends windows for the given samples. The samples must make up whole windows that are later
+    /// than all existing ones.
+    ///
+    /// With [`Resolution::Raw`], each sample is its own window.
     pub fn extend(
         &mut self,
         resolution: Resolution,
@@ -47,40 +52,44 @@ impl Rollup {
             let h = histogram..after(&histograms.times, histogram);
             (float, histogram) = (f.end, h.end);
             if h.is_empty() && !floats.values[f.clone()].iter().any(|v| v.is_nan()) {
-                self.add_numbers(resolution, range, floats, f);
+                self.add_float_window(resolution, range, floats, f);
             } else {
-                self.add_any(resolution, range, in_order((floats, f), (histograms, h)));
+                self.add_mixed_window(
+                    resolution,
+                    range,
+                    merge_by_time((floats, f), (histograms, h)),
+                );
             }
         }
     }
 
-    /// Adds a window of nothing but numbers, as most are.
-    fn add_numbers(
+    /// Adds a window that has only non-NaN floats. This is the fast path for the common case.
+    fn add_float_window(
         &mut self,
         resolution: Resolution,
         range: TimeRange,
         floats: &FloatSamples,
-        places: Range<usize>,
+        indices: Range<usize>,
     ) {
-        let (times, values) = (&floats.times[places.clone()], &floats.values[places.clone()]);
-        let starts = floats.starts.get(places).unwrap_or_default();
-        let (falls, first) = (Falls::of(values), self.floats.len());
-        let kept = if falls.are_few() { falls.count } else { 0 };
+        let (times, values) = (&floats.times[indices.clone()], &floats.values[indices.clone()]);
+        let starts = floats.starts.get(indices).unwrap_or_default();
+        let (decreases, first) = (Decreases::from_values(values), self.floats.len());
+        let kept = if decreases.are_kept_as_samples() { decreases.count } else { 0 };
         let steady = kept == 0 && starts.windows(2).all(|s| s[0] == s[1]);
-        let apart =
+        let has_event =
             |i: usize| kept > 0 && values[i + 1] < values[i] || starts.get(i) != starts.get(i + 1);
         for i in 0..values.len() {
-            if i == 0 || i + 2 >= values.len() || !steady && (apart(i - 1) || apart(i)) {
+            if i == 0 || i + 2 >= values.len() || !steady && (has_event(i - 1) || has_event(i)) {
                 self.floats.push(times[i], values[i], starts.get(i).copied().unwrap_or(0));
             }
         }
         let changes = values.windows(2).filter(|v| v[0] != v[1]).count();
-        let falls = falls.beyond(&self.floats.values[first..]);
-        self.windows.push(resolution, range, (times, values), (0, changes as u32), falls);
+        let decreases = decreases.excluding(&self.floats.values[first..]);
+        self.windows.push(resolution, range, (times, values), (0, changes as u32), decreases);
     }
 
-    /// Adds a window of whatever there can be.
-    fn add_any<'a>(
+    /// Adds a window with any mix of floats, NaNs, histograms and stale markers.
+    fn add_mixed_window<'a>(
         &mut self,
         resolution: Resolution,
         range: TimeRange,
@@ -101,37 +110,44 @@ impl Rollup {
                     values.push(v);
                 }
             }
-            let (falls, first) = (Falls::of(&values), self.floats.len());
-            let changes = self.keep_some(&window, falls.are_few());
-            let falls = falls.beyond(&self.floats.values[first..]);
+            let (decreases, first) = (Decreases::from_values(&values), self.floats.len());
+            let changes = self.select_samples(&window, decreases.are_kept_as_samples());
+            let decreases = decreases.excluding(&self.floats.values[first..]);
             let histograms = (window.len() - values.len()) as u32;
-            self.windows.push(resolution, range, (&times, &values), (histograms, changes), falls);
+            self.windows.push(
+                resolution,
+                range,
+                (&times, &values),
+                (histograms, changes),
+                decreases,
+            );
         }
         if let Some(marker) = marker {
             self.keep(&marker);
         }
     }
 
-    /// Keeps what has to be kept of a window, both sides of falls of floats among it
-    /// if these are few; adds up the other histograms, and counts changes.
-    fn keep_some(&mut self, window: &[Sample<'_>], few_falls: bool) -> u32 {
-        let (mut changes, mut apart_before) = (0, true);
-        let mut left_out: Option<(i64, Total)> = None;
+    /// Stores the kept samples of a window, sums the omitted histograms and returns the number of
+    /// value changes. If `few_decreases` is set, the samples before and after each float decrease
+    /// are kept.
+    fn select_samples(&mut self, window: &[Sample<'_>], few_decreases: bool) -> u32 {
+        let (mut changes, mut had_event) = (0, true);
+        let mut omitted: Option<(i64, HistogramSum)> = None;
         for (i, sample) in window.iter().enumerate() {
             let next = window.get(i + 1);
-            let apart = next.is_none_or(|next| sample.is_apart_from(next, few_falls));
+            let has_event = next.is_none_or(|next| sample.has_event_before(next, few_decreases));
             changes += u32::from(next.is_some_and(|next| sample.differs_from(next)));
-            if apart_before || apart || i + 2 == window.len() {
-                if let Some((time, total)) = left_out.take() {
-                    self.windows.left_out.push(time, Arc::new(total.into()), 0);
+            if had_event || has_event || i + 2 == window.len() {
+                if let Some((time, total)) = omitted.take() {
+                    self.windows.histogram_sums.push(time, Arc::new(total.into()), 0);
                 }
                 self.keep(sample);
             } else if let Value::Histogram(h) = sample.value {
-                let (time, total) = left_out.get_or_insert_with(|| (0, Total::like(h)));
+                let (time, total) = omitted.get_or_insert_with(|| (0, HistogramSum::empty_like(h)));
                 *time = sample.time;
                 total.add(h);
             }
-            apart_before = apart;
+            had_event = has_event;
         }
         changes
     }
@@ -152,25 +168,25 @@ impl Sample<'_> {
         }
     }
 
-    /// Whether something happens between two neighbours that takes both of them
-    /// to tell; a fall of floats only does when there are few.
-    fn is_apart_from(&self, next: &Self, few_falls: bool) -> bool {
+    /// Returns whether both this sample and `next` must be kept, for example because a counter
+    /// reset lies between them. A float decrease counts only if `few_decreases` is set.
+    fn has_event_before(&self, next: &Self, few_decreases: bool) -> bool {
         let gauge = |h: &Histogram| h.reset_hint == ResetHint::Gauge;
         self.start != next.start
             || match (self.value, next.value) {
                 (Value::Float(a), Value::Float(b)) => {
-                    few_falls && b < a || a.is_nan() != b.is_nan()
+                    few_decreases && b < a || a.is_nan() != b.is_nan()
                 }
                 (Value::Histogram(a), Value::Histogram(b)) => {
                     gauge(a) != gauge(b)
                         || b.reset_hint == ResetHint::CounterReset
-                        || b.fell_since(a) != Some(false)
+                        || b.decreased_since(a) != Some(false)
                 }
                 _ => true,
             }
     }
 
-    /// Whether `changes` counts two neighbours.
+    /// Returns whether PromQL's `changes` counts a change between this sample and `next`.
     fn differs_from(&self, next: &Self) -> bool {
         match (self.value, next.value) {
             (Value::Float(a), Value::Float(b)) => a != b && !(a.is_nan() && b.is_nan()),
@@ -180,93 +196,97 @@ impl Sample<'_> {
     }
 }
 
-/// How often floats fall, and the sum of those that they fall from.
+/// The number of decreases in a sequence of floats, and the sum of the values that precede each
+/// decrease.
 #[derive(Clone, Copy, Default)]
-struct Falls {
+struct Decreases {
     count: u32,
-    lost: f64,
+    correction: f64,
 }
 
-impl Falls {
-    fn of(values: &[f64]) -> Self {
-        let falls = values.windows(2).filter(|v| v[1] < v[0]);
-        let count = falls.clone().count() as u32;
-        let lost = if count == 0 { 0.0 } else { total(falls.map(|v| v[0])) };
-        Self { count, lost }
+impl Decreases {
+    fn from_values(values: &[f64]) -> Self {
+        let decreases = values.windows(2).filter(|v| v[1] < v[0]);
+        let count = decreases.clone().count() as u32;
+        let correction = if count == 0 { 0.0 } else { compensated_sum(decreases.map(|v| v[0])) };
+        Self { count, correction }
     }
 
-    /// Whether samples tell of them. What is infinite cannot be taken apart again.
-    fn are_few(self) -> bool {
-        self.count <= FEW_FALLS || !self.lost.is_finite()
+    /// Returns whether the decreases are represented by kept samples instead of columns.
+    ///
+    /// This is the case if there are few decreases. It is also the case if the correction is not
+    /// finite, because the share of the kept samples could not be subtracted from it.
+    fn are_kept_as_samples(self) -> bool {
+        self.count <= MAX_KEPT_DECREASES || !self.correction.is_finite()
     }
 
-    /// What these are beyond the falls of those floats that are kept.
-    fn beyond(self, kept: &[f64]) -> Self {
-        if self.are_few() {
+    /// Returns the decreases that are not visible in the `kept` values.
+    fn excluding(self, kept: &[f64]) -> Self {
+        if self.are_kept_as_samples() {
             return Self::default();
         }
-        let seen = Self::of(kept);
-        Self { count: self.count - seen.count, lost: self.lost - seen.lost }
+        let visible = Self::from_values(kept);
+        Self { count: self.count - visible.count, correction: self.correction - visible.correction }
     }
 }
 
 impl Windows {
-    /// Adds the row of a window with these floats, so many histograms and changes,
-    /// and falls that kept samples do not show. Resolutions without moments leave
-    /// those out.
+    /// Appends the row for a window from its floats, its histogram and change counts, and the
+    /// decreases not visible in its kept samples. Second moments are omitted if the resolution has
+    /// none.
     fn push(
         &mut self,
         resolution: Resolution,
         range: TimeRange,
         (times, values): (&[i64], &[f64]),
         (histograms, changes): (u32, u32),
-        falls: Falls,
+        decreases: Decreases,
     ) {
-        let (min, max) = (least(values), greatest(values));
+        let (min, max) = (nan_min(values), nan_max(values));
         let base = base(min);
         let above = || values.iter().map(|v| v - base);
         self.ranges.push(range);
         self.floats.push(values.len() as u32);
         self.histograms.push(histograms);
         self.changes.push(changes);
-        self.falls.push(falls.count);
-        self.lost.push(falls.lost);
+        self.decreases.push(decreases.count);
+        self.reset_corrections.push(decreases.correction);
         self.min.push(min);
         self.max.push(max);
-        self.sum.push(total(above()));
+        self.sum.push(compensated_sum(above()));
         if !resolution.has_moments() {
             return;
         }
         let ages = || times.iter().map(|t| range.end.abs_diff(*t));
-        self.squares.push(total(above().map(|v| v * v)));
+        self.squares.push(compensated_sum(above().map(|v| v * v)));
         self.ages.push(ages().sum::<u64>() as f64);
         self.age_squares.push(ages().map(|a| u128::from(a * a)).sum::<u128>() as f64);
-        self.products.push(total(ages().zip(above()).map(|(age, v)| age as f64 * v)));
+        self.products.push(compensated_sum(ages().zip(above()).map(|(age, v)| age as f64 * v)));
     }
 }
 
-/// A sum that is rounded once, about. Unlike [`Sum`](crate::Sum) it is not
-/// Prometheus' to the bit, but takes a third of the time.
-fn total(numbers: impl Iterator<Item = f64>) -> f64 {
-    let (mut sum, mut lost) = (0.0, 0.0);
+/// Sums the numbers with rounding error compensation. This is three times as fast as
+/// [`Sum`](crate::Sum), but the result is not bit-identical to Prometheus'.
+fn compensated_sum(numbers: impl Iterator<Item = f64>) -> f64 {
+    let (mut sum, mut compensation) = (0.0, 0.0);
     for v in numbers {
         let next = sum + v;
         let added = next - sum;
-        lost += (sum - (next - added)) + (v - added);
+        compensation += (sum - (next - added)) + (v - added);
         sum = next;
     }
-    // Beyond all numbers nothing is lost but the sense of it.
-    if f64::is_finite(sum) { sum + lost } else { sum }
+    // The compensation term is meaningless once the sum is not finite.
+    if f64::is_finite(sum) { sum + compensation } else { sum }
 }
 
-/// Some samples of both kinds in order of time.
-fn in_order<'a>(
+/// Merges ranges of float and histogram samples in time order.
+fn merge_by_time<'a>(
     (floats, mut f): (&'a FloatSamples, Range<usize>),
     (histograms, mut h): (&'a HistogramSamples, Range<usize>),
 ) -> impl Iterator<Item = Sample<'a>> {
     std::iter::from_fn(move || {
-        let time = |times: &[i64], places: &Range<usize>| {
-            (!places.is_empty()).then(|| times[places.start])
+        let time = |times: &[i64], indices: &Range<usize>| {
+            (!indices.is_empty()).then(|| times[indices.start])
         };
         let (float, histogram) = (time(&floats.times, &f), time(&histograms.times, &h));
         if float.is_some_and(|t| histogram.is_none_or(|h| t < h)) {

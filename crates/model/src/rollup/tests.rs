@@ -1,5 +1,4 @@
-//! What is kept, what columns say, and that it does not matter how many windows
-//! are summed up at a time.
+//! Tests for kept samples, aggregate columns and incremental rollup construction.
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ fn rollup(floats: &FloatSamples, histograms: &HistogramSamples) -> Rollup {
 }
 
 #[test]
-fn both_sides_of_what_happens_are_kept() {
+fn rollup_keeps_samples_around_resets_and_nans() {
     let (nan, stale) = (f64::NAN, stale_nan());
     let check = |values: &[f64], kept: &[i64]| {
         let got = rollup(&floats(values), &HistogramSamples::default()).floats.times;
@@ -40,16 +39,20 @@ fn both_sides_of_what_happens_are_kept() {
 }
 
 #[test]
-fn columns_tell_of_many_falls() {
-    let check = |values: &[f64], kept: &[i64], (falls, lost): (u32, f64)| {
+fn frequent_decreases_are_recorded_in_columns() {
+    let check = |values: &[f64], kept: &[i64], (decreases, reset_corrections): (u32, f64)| {
         let got = rollup(&floats(values), &HistogramSamples::default());
         let times: Vec<i64> = got.floats.times.iter().map(|t| t / 1000).collect();
         assert_eq!(times, kept, "{values:?}");
-        assert_eq!((got.windows.falls[0], got.windows.lost[0]), (falls, lost), "{values:?}");
+        assert_eq!(
+            (got.windows.decreases[0], got.windows.reset_corrections[0]),
+            (decreases, reset_corrections),
+            "{values:?}"
+        );
     };
     check(&[1.0, 5.0, 2.0, 3.0, 9.0, 4.0, 6.0], &[1, 2, 3, 5, 6, 7], (0, 0.0));
     check(&[1.0, 5.0, 4.0, 3.0, 2.0, 3.0, 2.0, 3.0, 4.0], &[1, 8, 9], (4, 15.0));
-    // The kept ones fall once, from 7.
+    // The decrease from 7 is visible in the kept samples, so the columns exclude it.
     check(&[7.0, 5.0, 4.0, 3.0, 2.0, 3.0, 2.0, 3.0, 4.0], &[1, 8, 9], (4, 15.0));
     let (nan, inf) = (f64::NAN, f64::INFINITY);
     check(&[7.0, 5.0, 4.0, 3.0, 2.0, nan, 1.0, 0.0, 4.0, 5.0], &[1, 5, 6, 7, 9, 10], (4, 13.0));
@@ -57,7 +60,7 @@ fn columns_tell_of_many_falls() {
 }
 
 #[test]
-fn start_timestamps_are_kept_where_they_change() {
+fn samples_around_a_start_timestamp_change_are_kept() {
     let mut samples = FloatSamples::default();
     for (i, start) in [1, 1, 1, 4500, 4500, 4500, 4500].into_iter().enumerate() {
         samples.push(1000 * (i as i64 + 1), i as f64, start);
@@ -68,7 +71,7 @@ fn start_timestamps_are_kept_where_they_change() {
 }
 
 #[test]
-fn columns_sum_up_the_whole_window() {
+fn columns_aggregate_all_samples_of_a_window() {
     let hour = Resolution::Hour.ms();
     let windows = rollup(&floats(&[5.0, 2.0, 2.0, f64::NAN]), &Default::default()).windows;
     assert_eq!(windows.ranges, [TimeRange::new(0, hour)]);
@@ -107,15 +110,15 @@ fn histogram(buckets: &[u64]) -> Arc<Histogram> {
 }
 
 #[test]
-fn histograms_that_are_left_out_are_added_up() {
+fn omitted_histograms_are_summed() {
     let mut samples = HistogramSamples::default();
     let all: [&[u64]; 8] =
         [&[1], &[1, 1], &[2, 1], &[2, 0, 1], &[2, 0, 2], &[3, 0, 2], &[4, 0, 2], &[4, 1, 2]];
     all.iter().zip(1..).for_each(|(h, i)| samples.push(i * 1000, histogram(h), 0));
     let rollup = rollup(&FloatSamples::default(), &samples);
-    // The second bucket falls before the fourth.
+    // The second bucket decreases at the fourth sample.
     assert_eq!(rollup.histograms.times, [1000, 3000, 4000, 7000, 8000]);
-    let sums = &rollup.windows.left_out;
+    let sums = &rollup.windows.histogram_sums;
     assert_eq!(sums.times, [2000, 6000]);
     assert!(sums.values[0].same_observations(&histogram(&[1, 1])));
     let sum = Histogram { sum: 6.0, ..(*histogram(&[5, 0, 4])).clone() };
@@ -123,7 +126,7 @@ fn histograms_that_are_left_out_are_added_up() {
     assert_eq!((rollup.windows.histograms[0], rollup.windows.changes[0]), (8, 7));
 }
 
-/// Floats, stale markers and histograms over some windows of five minutes.
+/// Generates floats, stale markers and histograms across several five-minute windows.
 fn samples() -> impl Strategy<Value = (FloatSamples, HistogramSamples)> {
     proptest::collection::vec((1..3 * WINDOW / 4, 0u8..12), 0..60).prop_map(|gaps| {
         let (mut floats, mut histograms) = <(FloatSamples, HistogramSamples)>::default();
@@ -142,23 +145,23 @@ fn samples() -> impl Strategy<Value = (FloatSamples, HistogramSamples)> {
 
 proptest! {
     #[test]
-    fn windows_are_made_one_by_one_or_at_once((floats, histograms) in samples(), cut in 0..40i64) {
+    fn incremental_rollup_equals_single_pass_rollup((floats, histograms) in samples(), cut in 0..40i64) {
         let (mut whole, mut parts) = <(Rollup, Rollup)>::default();
         whole.extend(Resolution::FiveMinutes, &floats, &histograms);
         for (from, to) in [(0, cut * WINDOW), (cut * WINDOW, i64::MAX)] {
             let within = |t| from < t && t <= to;
-            let (f, h) = (floats.clone().some(within), histograms.clone().some(within));
+            let (f, h) = (floats.clone().filter_times(within), histograms.clone().filter_times(within));
             parts.extend(Resolution::FiveMinutes, &f, &h);
         }
         prop_assert_eq!(whole, parts);
     }
 
     #[test]
-    fn windows_that_are_filled_in_make_the_whole((floats, histograms) in samples(), first: u64) {
+    fn filling_missing_windows_equals_single_pass_rollup((floats, histograms) in samples(), first: u64) {
         let (mut whole, mut parts) = <(Rollup, Rollup)>::default();
         whole.extend(Resolution::FiveMinutes, &floats, &histograms);
         let is_first = |t: i64| first >> ((t - 1) / WINDOW) & 1 == 1;
-        let (f, h) = (floats.clone().some(is_first), histograms.clone().some(is_first));
+        let (f, h) = (floats.clone().filter_times(is_first), histograms.clone().filter_times(is_first));
         parts.extend(Resolution::FiveMinutes, &f, &h);
         parts.fill(Resolution::FiveMinutes, &floats, &histograms);
         prop_assert_eq!(whole, parts);

@@ -1,14 +1,14 @@
-//! Sums of native histograms of one layout.
+//! Compensated sums of native histograms that share a bucket layout.
 
-use crate::{Counts, Histogram, ResetHint, Sum, spans_of};
+use crate::{Counts, Histogram, ResetHint, Sum, spans_from_indices};
 
-/// Buckets by index, in order of index.
+/// Pairs of bucket index and running sum, sorted by index.
 type Buckets = Vec<(i32, Sum)>;
 
-/// A running sum of histograms that share layout and gauge flag.
-pub(super) struct Total {
-    /// What all have in common.
-    like: Histogram,
+/// A running sum of histograms with the same bucket layout and gauge flag.
+pub(super) struct HistogramSum {
+    /// An empty histogram with the shared layout and gauge flag.
+    template: Histogram,
     count: Sum,
     zero: Sum,
     sum: Sum,
@@ -16,16 +16,16 @@ pub(super) struct Total {
     negative: Buckets,
 }
 
-impl Total {
-    /// A sum of nothing, for histograms like this one.
-    pub(super) fn like(h: &Histogram) -> Self {
+impl HistogramSum {
+    /// Creates an empty sum with the layout and gauge flag of `h`.
+    pub(super) fn empty_like(h: &Histogram) -> Self {
         let reset_hint = match h.reset_hint {
             ResetHint::Gauge => ResetHint::Gauge,
             _ => ResetHint::Unknown,
         };
         let counts =
             Counts::Float { count: 0.0, zero: 0.0, positive: Vec::new(), negative: Vec::new() };
-        let like = Histogram {
+        let template = Histogram {
             schema: h.schema,
             zero_threshold: h.zero_threshold,
             sum: 0.0,
@@ -36,7 +36,7 @@ impl Total {
             counts,
         };
         let (count, zero, sum) = Default::default();
-        Self { like, count, zero, sum, positive: Vec::new(), negative: Vec::new() }
+        Self { template, count, zero, sum, positive: Vec::new(), negative: Vec::new() }
     }
 
     pub(super) fn add(&mut self, h: &Histogram) {
@@ -61,9 +61,9 @@ fn add(buckets: &mut Buckets, more: impl Iterator<Item = (i32, f64)>) {
     }
 }
 
-impl From<Total> for Histogram {
-    fn from(total: Total) -> Self {
-        let spans = |buckets: &Buckets| spans_of(buckets.iter().map(|(index, _)| *index));
+impl From<HistogramSum> for Histogram {
+    fn from(total: HistogramSum) -> Self {
+        let spans = |buckets: &Buckets| spans_from_indices(buckets.iter().map(|(index, _)| *index));
         let counts = |buckets: &Buckets| buckets.iter().map(|(_, sum)| sum.value()).collect();
         Self {
             sum: total.sum.value(),
@@ -75,7 +75,7 @@ impl From<Total> for Histogram {
                 positive: counts(&total.positive),
                 negative: counts(&total.negative),
             },
-            ..total.like
+            ..total.template
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Requests and what Prometheus 3.16.0 stored of them.
+//! Conversion tests. The expected series are those that Prometheus 3.16.0 stored for the same
+//! requests.
 
 mod names;
 
@@ -8,12 +9,12 @@ use varve_model::{Histogram, MAX_EXPONENTIAL_SCHEMA, TenantId};
 use varve_wire::prompb::v2;
 use varve_wire::remote_write::{Fingerprints, Protocol, RawRequest};
 
-use crate::{Converted, Encoding, Options, convert, decode, decoded_size};
+use crate::{ConvertedRequest, Encoding, Options, convert, decode, decoded_size};
 
 const T: u64 = 1_700_000_000_001_999_999;
 
-/// Converts a request of one resource and one scope.
-fn converted(resource: &Value, metrics: &Value, options: &Options) -> Converted {
+/// Converts a request with one resource and one scope.
+fn converted(resource: &Value, metrics: &Value, options: &Options) -> ConvertedRequest {
     let body = json!({"resourceMetrics": [{
         "resource": {"attributes": attributes(resource)},
         "scopeMetrics": [{
@@ -43,12 +44,12 @@ fn gauge(name: &str, labels: &Value, value: f64) -> Value {
     json!({"name": name, "gauge": {"dataPoints": [point]}})
 }
 
-/// Each series with its samples, as text, sorted.
-fn texts(request: &v2::Request) -> Vec<String> {
+/// Formats each series with its samples as text, in sorted order.
+fn format_series(request: &v2::Request) -> Vec<String> {
     let message = request.encode_to_vec();
     let raw = RawRequest::new(Protocol::V2, message, 1 << 20);
     let fingerprints = Fingerprints::new([1; 16]).tenant(&TenantId::anonymous());
-    let mut found = Vec::new();
+    let mut lines = Vec::new();
     raw.walk(&fingerprints, |_, series, budget| {
         let mut pairs = series.labels(budget)?.unwrap();
         pairs.sort_unstable();
@@ -60,21 +61,21 @@ fn texts(request: &v2::Request) -> Vec<String> {
             text += &format!(" {}", sample.value);
         }
         for histogram in &series.histograms {
-            text += &format!(" {}", shown(histogram.value.as_ref().unwrap()));
+            text += &format!(" {}", format_histogram(histogram.value.as_ref().unwrap()));
         }
         for exemplar in &series.exemplars {
             text += &format!(" # {:?} {}", exemplar.labels.as_ref().unwrap(), exemplar.value);
         }
-        found.push(text);
+        lines.push(text);
         Ok(())
     })
     .unwrap();
-    found.sort();
-    found
+    lines.sort();
+    lines
 }
 
-/// As the distributor stores it.
-fn shown(h: &Histogram) -> String {
+/// Formats a histogram at the resolution at which the distributor would store it.
+fn format_histogram(h: &Histogram) -> String {
     let mut h = h.clone();
     h.reduce_resolution(MAX_EXPONENTIAL_SCHEMA).unwrap();
     let full = |buckets: Vec<(i32, f64)>| -> Vec<_> {
@@ -117,33 +118,33 @@ fn attributes_become_labels() {
             &json!([gauge("m", &given, 1.0)]),
             &Options::default(),
         );
-        assert_eq!(texts(&out.series), [format!("m{{{}}} 1", sorted.join(","))], "{given}");
+        assert_eq!(format_series(&out.series), [format!("m{{{}}} 1", sorted.join(","))], "{given}");
         assert_eq!(out.rejected.points, 0);
     }
 }
 
 #[test]
-fn a_point_that_is_wrong_is_refused_alone() {
+fn only_invalid_data_points_are_rejected() {
     let delta = json!({"name": "d", "sum": {"aggregationTemporality": 1, "isMonotonic": true,
         "dataPoints": [{"timeUnixNano": T, "asInt": 5}, {"timeUnixNano": T, "asInt": "7"}]}});
     let metrics =
         json!([gauge("good", &json!({}), 1.0), gauge("bad", &json!({"日本": "x"}), 1.0), delta]);
     let out = converted(&json!({"service.name": "s"}), &metrics, &Options::default());
-    assert_eq!(texts(&out.series), [r#"good{job="s"} 1"#]);
+    assert_eq!(format_series(&out.series), [r#"good{job="s"} 1"#]);
     assert_eq!((out.points, out.rejected.points), (4, 3));
     let message = out.rejected.message();
     assert!(message.contains("日本") && message.contains("deltatocumulative"), "{message}");
 }
 
 #[test]
-fn what_identifies_a_resource_is_on_its_series_and_the_rest_in_target_info() {
+fn resource_attributes_become_job_instance_and_target_info() {
     let resource = json!({"service.namespace": "shop", "service.name": "cart",
         "service.instance.id": "pod-1", "k8s.pod.name": "x"});
     let metrics = json!([gauge("m", &json!({}), 1.0)]);
     let out = converted(&resource, &metrics, &Options::default());
-    assert_eq!(texts(&out.series), [r#"m{instance="pod-1",job="shop/cart"} 1"#]);
+    assert_eq!(format_series(&out.series), [r#"m{instance="pod-1",job="shop/cart"} 1"#]);
     let info = r#"target_info{instance="pod-1",job="shop/cart",k8s_pod_name="x"} 1"#;
-    assert_eq!(texts(&out.targets), [info]);
+    assert_eq!(format_series(&out.targets), [info]);
 
     for (resource, series) in [
         (json!({"k8s.pod.name": "x"}), "m{} 1"),
@@ -152,7 +153,10 @@ fn what_identifies_a_resource_is_on_its_series_and_the_rest_in_target_info() {
         (json!({"service.name": "", "a": "b"}), "m{} 1"),
     ] {
         let out = converted(&resource, &metrics, &Options::default());
-        assert_eq!((texts(&out.series), texts(&out.targets)), (vec![series.to_owned()], vec![]));
+        assert_eq!(
+            (format_series(&out.series), format_series(&out.targets)),
+            (vec![series.to_owned()], vec![])
+        );
     }
 
     let promoted = Options {
@@ -162,12 +166,12 @@ fn what_identifies_a_resource_is_on_its_series_and_the_rest_in_target_info() {
     };
     let out = converted(&resource, &metrics, &promoted);
     let expected = r#"m{instance="pod-1",job="shop/cart",k8s_pod_name="x",otel_scope_name="io.lib",otel_scope_schema_url="https://schema",otel_scope_team_name="core",otel_scope_version="1.2.3",service_name="cart"} 1"#;
-    assert_eq!(texts(&out.series), [expected]);
-    assert_eq!(texts(&out.targets), [info]);
+    assert_eq!(format_series(&out.series), [expected]);
+    assert_eq!(format_series(&out.targets), [info]);
 }
 
 #[test]
-fn scopes_are_labels_only_where_points_would_collide() {
+fn scope_labels_are_added_only_on_collision() {
     let scope = |name: &str, value: f64| {
         let metrics =
             [gauge("both", &json!({}), value), gauge("apart", &json!({"of": name}), value)];
@@ -181,11 +185,11 @@ fn scopes_are_labels_only_where_points_would_collide() {
         r#"both{otel_scope_name="a"} 1"#,
         r#"both{otel_scope_name="b"} 2"#,
     ];
-    assert_eq!(texts(&convert(&request, &Options::default()).series), expected);
+    assert_eq!(format_series(&convert(&request, &Options::default()).series), expected);
 }
 
 #[test]
-fn histograms_and_summaries() {
+fn histograms_and_summaries_become_classic_series() {
     let point = json!({"timeUnixNano": T, "count": 6, "sum": 10, "explicitBounds": [1e-7, 2, "Infinity"],
         "bucketCounts": [1, "2", 3, 0], "exemplars": [
             {"asDouble": 1.5, "timeUnixNano": T, "traceId": "0123456789abcdef0123456789ABCDEF", "spanId": "0011223344556677"}]});
@@ -198,7 +202,7 @@ fn histograms_and_summaries() {
         r#"h_seconds_count{} 6"#,
         r#"h_seconds_sum{} 10"#,
     ];
-    assert_eq!(texts(&out.series), expected);
+    assert_eq!(format_series(&out.series), expected);
 
     let summary = json!([{"name": "gc.pause", "unit": "s", "summary": {"dataPoints": [
         {"timeUnixNano": T, "count": "2", "sum": 3.5, "quantileValues": [{"quantile": 0.99, "value": 3}]}]}}]);
@@ -208,17 +212,17 @@ fn histograms_and_summaries() {
         r#"gc_pause_seconds_sum{} 3.5"#,
         r#"gc_pause_seconds{quantile="0.99"} 3"#,
     ];
-    assert_eq!(texts(&out.series), expected);
+    assert_eq!(format_series(&out.series), expected);
 }
 
 #[test]
-fn exponential_histograms_are_native_ones() {
+fn exponential_histograms_become_native_histograms() {
     let stored = |scale: i32, offset: i32, counts: &[u64]| {
         let count: u64 = counts.iter().sum();
         let point = json!({"timeUnixNano": T, "count": count, "scale": scale, "zeroThreshold": 0.25,
             "positive": {"offset": offset, "bucketCounts": counts}});
         let metrics = json!([{"name": "e", "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": [point]}}]);
-        texts(&converted(&json!({}), &metrics, &Options::default()).series).concat()
+        format_series(&converted(&json!({}), &metrics, &Options::default()).series).concat()
     };
     assert_eq!(stored(0, -1, &[1, 0, 0, 0, 0, 2]), "e{} schema 0 sum 0 [(0, 1.0), (5, 2.0)] [] []");
     assert_eq!(stored(9, -2, &[1, 2, 3, 4]), "e{} schema 8 sum 0 [(0, 3.0), (1, 7.0)] [] []");
@@ -226,7 +230,7 @@ fn exponential_histograms_are_native_ones() {
 }
 
 #[test]
-fn times_are_cut_and_target_info_spans_them() {
+fn timestamps_are_truncated_and_target_info_covers_them() {
     let point = |minutes: u64| json!({"timeUnixNano": T + minutes * 60_000_000_000, "asInt": "1"});
     let metrics = json!([{"name": "m", "gauge": {"dataPoints": [point(0), point(10)]}}]);
     let out = converted(&json!({"service.name": "s", "a": "b"}), &metrics, &Options::default());
@@ -237,11 +241,15 @@ fn times_are_cut_and_target_info_spans_them() {
     assert_eq!(times(&out.targets.timeseries[0]), [0, 150, 300, 450, 600]);
     let metrics = json!([{"name": "m", "gauge": {"dataPoints": [{"timeUnixNano": 1, "asInt": 1}, point(0)]}}]);
     let out = converted(&json!({"service.name": "s", "a": "b"}), &metrics, &Options::default());
-    assert_eq!(out.targets.timeseries[0].samples.len(), 1_001, "bounded, whatever times are sent");
+    assert_eq!(
+        out.targets.timeseries[0].samples.len(),
+        1_001,
+        "the number of target_info samples is bounded"
+    );
 }
 
 #[test]
-fn a_small_body_that_decodes_to_much_is_known_before() {
+fn decoded_size_detects_small_bodies_that_expand() {
     let point = |n: usize| {
         let mut points = Vec::new();
         (0..n).for_each(|_| points.extend([0x0a, 0]));

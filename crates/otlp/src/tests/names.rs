@@ -1,5 +1,7 @@
-//! What Prometheus 3.16.0 made of metrics' names: kind, name and unit, then the name by each
-//! strategy in the order of [`Strategy`]; `-` = refused.
+//! Metric name translations recorded from Prometheus 3.16.0.
+//!
+//! Each case lists the type, name and unit, followed by the translated name for each [`Strategy`].
+//! `-` means that the name is rejected.
 
 use crate::Strategy;
 use crate::names::{Suffix, metric_name};
@@ -74,7 +76,7 @@ gauge | foo_bucket |  | foo_bucket | foo_bucket | foo_bucket | foo_bucket
 "#;
 
 #[test]
-fn metrics_are_named_as_prometheus_does() {
+fn metric_names_match_prometheus() {
     let mut seen = 0;
     for line in CASES.lines().filter(|line| !line.is_empty()) {
         let columns: Vec<&str> = line.split('|').map(str::trim).collect();
@@ -85,8 +87,8 @@ fn metrics_are_named_as_prometheus_does() {
             _ => Suffix::Other,
         };
         for (strategy, expected) in STRATEGIES.iter().zip(expected) {
-            let made = metric_name(name, unit, suffix, *strategy);
-            assert_eq!(made.as_deref().unwrap_or("-"), *expected, "{line}, {strategy:?}");
+            let translated = metric_name(name, unit, suffix, *strategy);
+            assert_eq!(translated.as_deref().unwrap_or("-"), *expected, "{line}, {strategy:?}");
             seen += 1;
         }
     }

@@ -1,9 +1,9 @@
-//! The results of common subexpressions: the first occurrence is evaluated and
-//! keeps its result, the others repeat it.
+//! The result cache for common subexpressions.
 //!
-//! A result is more than rows. Annotations and sample counts are kept, too, and
-//! repeated by the others, each at its own place in the query. Rows that take
-//! more than [`MAX_KEPT`] are not kept; every occurrence is then evaluated.
+//! The first occurrence of a subexpression is evaluated and cached, and later occurrences reuse its
+//! rows. Annotations and sample counts are cached too, and are replayed at the position of each
+//! occurrence. If the rows would exceed [`MAX_CACHED_BYTES`], they are not cached and every
+//! occurrence is evaluated.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,84 +11,85 @@ use varve_model::Error;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 
-use super::context::{Context, Hold};
-use super::distinct;
+use super::context::{Context, MemoryGuard};
+use super::deduplicated;
 use super::row::{Batch, Row};
 use super::sample_stats::Counts;
 use super::stream::BatchStream;
 use crate::annotations::{Annotation, Annotations};
 use crate::plan::{CommonId, Node, ScopeId};
 
-/// Bytes of rows that are kept in one query.
-const MAX_KEPT: usize = 16 << 20;
+/// Maximum total size of the cached rows of one query, in bytes.
+const MAX_CACHED_BYTES: usize = 16 << 20;
 
-/// The results of the common subexpressions of a query.
+/// The cached results of a query's common subexpressions.
 #[derive(Debug)]
 pub(crate) struct CommonResults {
     slots: Vec<Mutex<Slot>>,
-    /// Bytes that may still be kept.
-    room: AtomicUsize,
+    /// Remaining capacity of the cache, in bytes.
+    capacity: AtomicUsize,
 }
 
-/// One common subexpression.
+/// The cache slot of one common subexpression.
 #[derive(Debug)]
 struct Slot {
-    /// Occurrences that are still to be evaluated.
-    left: usize,
+    /// Number of occurrences that have not been evaluated yet.
+    remaining: usize,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
-    /// No occurrence was evaluated.
-    New,
-    /// One is being evaluated, or its result was too large.
-    Nothing,
-    /// One was evaluated.
-    Kept(Kept),
+    /// No occurrence has been evaluated yet.
+    Pending,
+    /// The first occurrence is still being evaluated, or its result was too large to cache.
+    Unavailable,
+    /// The result of the first occurrence is cached.
+    Cached(Cached),
 }
 
-/// The result of a part.
+/// The cached result of a subexpression.
 #[derive(Debug)]
-struct Kept {
-    /// Where the part begins.
-    at: u32,
+struct Cached {
+    /// Byte offset of the first occurrence in the query.
+    offset: u32,
     batches: Vec<Vec<Row>>,
-    said: Said,
-    _hold: Option<Hold>,
+    side_effects: SideEffects,
+    _guard: Option<MemoryGuard>,
 }
 
-/// What a part says and counts.
+/// The annotations and sample counts produced by evaluating a subexpression.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct SideEffects {
     annotations: Annotations,
     counts: Vec<(ScopeId, Counts)>,
 }
 
-impl Said {
+impl SideEffects {
     pub(crate) fn annotate(&mut self, annotation: Annotation) {
         self.annotations.add(annotation);
     }
 
     pub(crate) fn count(&mut self, scope: ScopeId, counts: &Counts) {
-        match self.counts.iter_mut().find(|(known, _)| *known == scope) {
+        match self.counts.iter_mut().find(|(existing, _)| *existing == scope) {
             Some((_, sum)) => sum.add(counts),
             None => self.counts.push((scope, counts.clone())),
         }
     }
 
-    /// Repeats it for the same part so many bytes further on.
-    fn again(&self, ctx: &Context<'_>, by: i64) -> Result<(), Error> {
-        self.annotations.iter().for_each(|said| ctx.annotate(said.clone().moved(by)));
+    /// Replays the annotations and counts for an occurrence `by` bytes later in the query.
+    fn replay(&self, ctx: &Context<'_>, by: i64) -> Result<(), Error> {
+        self.annotations.iter().for_each(|a| ctx.annotate(a.clone().shifted(by)));
         self.counts.iter().try_for_each(|(scope, counts)| ctx.count(*scope, counts))
     }
 }
 
 impl CommonResults {
-    /// No results yet, for common subexpressions with so many occurrences each.
+    /// Creates an empty cache. `sizes` holds the number of occurrences of each subexpression.
     pub(crate) fn new(sizes: &[usize]) -> Self {
-        let new = |left: &usize| Mutex::new(Slot { left: *left, state: State::New });
-        Self { slots: sizes.iter().map(new).collect(), room: MAX_KEPT.into() }
+        let new =
+            |remaining: &usize| Mutex::new(Slot { remaining: *remaining, state: State::Pending });
+        Self { slots: sizes.iter().map(new).collect(), capacity: MAX_CACHED_BYTES.into() }
     }
 
     fn slot(&self, id: CommonId) -> MutexGuard<'_, Slot> {
@@ -96,51 +97,55 @@ impl CommonResults {
     }
 }
 
-/// The rows of one occurrence, evaluated in `within` when it is the first.
+/// Returns the rows of one occurrence of a common subexpression. `common` holds the subexpression's
+/// ID and the context in which to evaluate its first occurrence.
 pub(super) fn rows<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
     common: (CommonId, &'a Context<'a>),
 ) -> BatchStream<'a> {
-    stream::once(async move { begin(ctx, node, common) }).try_flatten().boxed()
+    stream::once(async move { start_occurrence(ctx, node, common) }).try_flatten().boxed()
 }
 
-fn begin<'a>(
+fn start_occurrence<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
-    (id, within): (CommonId, &'a Context<'a>),
+    (id, inner_ctx): (CommonId, &'a Context<'a>),
 ) -> Result<BatchStream<'a>, Error> {
-    let mut slot = ctx.common_parts.slot(id);
-    slot.left = slot.left.saturating_sub(1);
-    let Slot { left, state } = &mut *slot;
-    let last = *left == 0;
+    let mut slot = ctx.common_results.slot(id);
+    slot.remaining = slot.remaining.saturating_sub(1);
+    let Slot { remaining, state } = &mut *slot;
+    let last = *remaining == 0;
     match state {
-        State::Nothing => Ok(distinct(ctx, node)),
-        State::New => {
-            *state = State::Nothing;
-            let recorder = Recorder { within, node, id, batches: Vec::new(), hold: None };
-            Ok(recorder.watch(distinct(within, node)))
+        State::Unavailable => Ok(deduplicated(ctx, node)),
+        State::Pending => {
+            *state = State::Unavailable;
+            let recorder = Recorder { inner_ctx, node, id, batches: Vec::new(), guard: None };
+            Ok(recorder.watch(deduplicated(inner_ctx, node)))
         }
-        State::Kept(kept) => {
-            kept.said.again(ctx, i64::from(node.span.start) - i64::from(kept.at))?;
-            let rows = if last { std::mem::take(&mut kept.batches) } else { kept.batches.clone() };
-            let again = rows.into_iter().map(|rows| ctx.batch(rows));
-            let again: Vec<Batch> = again.collect::<Result<_, _>>()?;
+        State::Cached(cached) => {
+            cached
+                .side_effects
+                .replay(ctx, i64::from(node.span.start) - i64::from(cached.offset))?;
+            let rows =
+                if last { std::mem::take(&mut cached.batches) } else { cached.batches.clone() };
+            let reused = rows.into_iter().map(|rows| ctx.batch(rows));
+            let reused: Vec<Batch> = reused.collect::<Result<_, _>>()?;
             if last {
-                *state = State::Nothing;
+                *state = State::Unavailable;
             }
-            Ok(stream::iter(again.into_iter().map(Ok)).boxed())
+            Ok(stream::iter(reused.into_iter().map(Ok)).boxed())
         }
     }
 }
 
 /// Records the result of the first occurrence.
 struct Recorder<'a> {
-    within: &'a Context<'a>,
+    inner_ctx: &'a Context<'a>,
     node: &'a Node,
     id: CommonId,
     batches: Vec<Vec<Row>>,
-    hold: Option<Hold>,
+    guard: Option<MemoryGuard>,
 }
 
 impl<'a> Recorder<'a> {
@@ -150,34 +155,43 @@ impl<'a> Recorder<'a> {
                 recorder.into_iter().for_each(Self::finish);
                 return None;
             };
-            let kept = batch.as_ref().ok();
-            let recorder = recorder.zip(kept).and_then(|(recorder, batch)| recorder.with(batch));
+            let current = batch.as_ref().ok();
+            let recorder =
+                recorder.zip(current).and_then(|(recorder, batch)| recorder.record(batch));
             Some((batch, (batches, recorder)))
         });
         watched.boxed()
     }
 
-    /// With a further batch; `None` when that is too much.
-    fn with(mut self, batch: &Batch) -> Option<Self> {
+    /// Records another batch. Returns `None` if the cache or the memory budget is exhausted.
+    fn record(mut self, batch: &Batch) -> Option<Self> {
         let bytes: usize = batch.rows.iter().map(Row::memory).sum();
-        let room = &self.within.common_parts.room;
-        room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes))
+        let capacity = &self.inner_ctx.common_results.capacity;
+        capacity
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| {
+                capacity.checked_sub(bytes)
+            })
             .ok()?;
-        let mut hold = self.within.hold(bytes, 0).ok()?;
-        hold.assign(self.node.part);
-        match &mut self.hold {
-            Some(all) => all.merge(hold),
-            None => self.hold = Some(hold),
+        let mut guard = self.inner_ctx.reserve(bytes, 0).ok()?;
+        guard.assign(self.node.id);
+        match &mut self.guard {
+            Some(all) => all.merge(guard),
+            None => self.guard = Some(guard),
         }
         self.batches.push(batch.rows.clone());
         Some(self)
     }
 
     fn finish(self) {
-        let mut slot = self.within.common_parts.slot(self.id);
-        if slot.left > 0 {
-            let (at, said) = (self.node.span.start, self.within.take_said());
-            slot.state = State::Kept(Kept { at, batches: self.batches, said, _hold: self.hold });
+        let mut slot = self.inner_ctx.common_results.slot(self.id);
+        if slot.remaining > 0 {
+            let (offset, side_effects) = (self.node.span.start, self.inner_ctx.take_side_effects());
+            slot.state = State::Cached(Cached {
+                offset,
+                batches: self.batches,
+                side_effects,
+                _guard: self.guard,
+            });
         }
     }
 }

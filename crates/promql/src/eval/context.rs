@@ -1,5 +1,5 @@
-//! The context that the operators of one query share: its source of series, its
-//! memory budget, its cancellation and its annotations.
+//! The evaluation context shared by the operators of a query: series source, memory budget,
+//! cancellation token and annotations.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,21 +9,21 @@ use smallvec::SmallVec;
 use varve_model::rollup::{Resolution, Resolutions, Windows};
 use varve_model::{Error, ErrorKind, Series};
 
-use super::common::{CommonResults, Said};
+use super::common::{CommonResults, SideEffects};
 use super::memory::MemoryAccounts;
-use super::profile::PartProfile;
+use super::profile::NodeProfile;
 use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
-use super::stream::SAME_LABELS;
-use super::work::Workers;
+use super::stream::DUPLICATE_LABELS;
+use super::workers::Workers;
 use crate::annotations::{Annotation, Annotations, Severity};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
-use crate::plan::{CommonId, CommonPart, Leaf, PartId, Plan, ScopeId};
+use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{MemoryBudget, Rollups, SelectRequest, Selection, SeriesSource};
 use crate::value::QueryStats;
 
-/// The surroundings of one query, or of a common subexpression of it.
+/// The evaluation context of a query, or of a common subexpression within it.
 #[derive(Clone)]
 pub(crate) struct Context<'a> {
     pub(crate) options: &'a EngineOptions,
@@ -31,259 +31,292 @@ pub(crate) struct Context<'a> {
     pub(crate) source: Arc<dyn SeriesSource>,
     pub(crate) memory: Arc<MemoryAccounts>,
     pub(crate) cancel: Cancel,
-    pub(super) common_parts: Arc<CommonResults>,
+    pub(super) common_results: Arc<CommonResults>,
     annotations: Arc<Mutex<Annotations>>,
-    /// What others have said of parts that they have evaluated: warnings and infos.
-    passed_on: Arc<Mutex<[Vec<String>; 2]>>,
-    /// Whether others may evaluate parts.
-    pub(crate) delegates: bool,
-    /// What is said of a result that may not be used: not told yet.
-    trial: Option<Arc<Mutex<Annotations>>>,
+    /// Rendered warnings and infos returned by delegates, indexed by severity.
+    remote_annotations: Arc<Mutex<[Vec<String>; 2]>>,
+    /// Whether subexpressions may be delegated to other clusters.
+    pub(crate) can_delegate: bool,
+    /// Annotations of a speculative evaluation. They are only reported if its result is used.
+    speculative_annotations: Option<Arc<Mutex<Annotations>>>,
     counters: Arc<Counters>,
     sample_stats: Arc<SampleStats>,
     limits: ReadLimits,
-    /// What the part's selector shares with others, where it does.
-    shared: Arc<HashMap<PartId, Shared>>,
-    /// The selectors whose series may come in any order.
-    pub(crate) counted: Arc<HashSet<PartId>>,
-    /// Whether functions of ranges gather their series before they hand them on.
-    pub(crate) gathers: bool,
-    /// Whether they should have, as some became the same.
-    should_gather: Arc<AtomicBool>,
-    /// One a part, when parts are measured.
-    meters: Option<Arc<[PartProfile]>>,
-    /// What the part says and counts, and those that it is within.
-    said: Vec<Arc<Mutex<Said>>>,
-    /// The surroundings of the common subexpressions that are evaluated in these.
-    within: HashMap<PartId, (CommonId, Self)>,
+    /// The reads that several selectors share, keyed by the plan node of each selector.
+    shared_reads: Arc<HashMap<NodeId, SharedRead>>,
+    /// The selectors whose series may arrive in any order.
+    pub(crate) unordered_selectors: Arc<HashSet<NodeId>>,
+    /// Whether range functions buffer all of their output, so that series with equal labels can be
+    /// merged.
+    pub(crate) buffer_ranges: bool,
+    /// Whether unbuffered range functions produced series with equal labels, so that the query must
+    /// restart with buffering.
+    needs_buffering: Arc<AtomicBool>,
+    /// One profile per plan node, if the query enabled `analyze`.
+    profiles: Option<Arc<[NodeProfile]>>,
+    /// Recorders for the side effects of the enclosing common subexpressions, innermost last.
+    side_effects: Vec<Arc<Mutex<SideEffects>>>,
+    /// The contexts of the common subexpressions directly within this context.
+    common_contexts: HashMap<NodeId, (CommonId, Self)>,
 }
 
 #[derive(Debug, Default)]
 struct Counters {
-    /// Series and samples that were read, when they are limited.
+    /// Numbers of series and samples read. Only counted if the query has read limits.
     series: AtomicU64,
     read: AtomicU64,
     samples: AtomicU64,
     peak: AtomicU64,
 }
 
-/// Memory and samples that are counted until it is dropped.
+/// A guard that accounts for memory and samples until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct MemoryGuard {
     memory: Arc<MemoryAccounts>,
-    /// Bytes by the part whose they are.
-    bytes: SmallVec<[(PartId, usize); 1]>,
+    /// The reserved bytes, by the plan node that they are attributed to.
+    bytes: SmallVec<[(NodeId, usize); 1]>,
     samples: u64,
     counters: Arc<Counters>,
 }
 
-impl Hold {
-    /// Holds what the other holds, too.
+impl MemoryGuard {
+    /// Takes over the memory and samples of `other`.
     pub(crate) fn merge(&mut self, mut other: Self) {
-        for (part, bytes) in std::mem::take(&mut other.bytes) {
-            match self.bytes.iter_mut().find(|(known, _)| *known == part) {
+        for (node_id, bytes) in std::mem::take(&mut other.bytes) {
+            match self.bytes.iter_mut().find(|(existing, _)| *existing == node_id) {
                 Some((_, sum)) => *sum += bytes,
-                None => self.bytes.push((part, bytes)),
+                None => self.bytes.push((node_id, bytes)),
             }
         }
         self.samples += std::mem::take(&mut other.samples);
     }
 
-    /// Says whose memory it is.
-    pub(crate) fn assign(&mut self, part: PartId) {
+    /// Attributes all memory of this guard to the given plan node.
+    pub(crate) fn assign(&mut self, node_id: NodeId) {
         let mut sum = 0;
         for (from, bytes) in std::mem::take(&mut self.bytes) {
-            self.memory.assign(from, part, bytes);
+            self.memory.assign(from, node_id, bytes);
             sum += bytes;
         }
         if sum > 0 {
-            self.bytes.push((part, sum));
+            self.bytes.push((node_id, sum));
         }
     }
 }
 
-impl Drop for Hold {
+impl Drop for MemoryGuard {
     fn drop(&mut self) {
-        for (part, bytes) in &self.bytes {
-            self.memory.release(*part, *bytes);
+        for (node_id, bytes) in &self.bytes {
+            self.memory.release(*node_id, *bytes);
         }
         self.counters.samples.fetch_sub(self.samples, Ordering::Relaxed);
     }
 }
 
 impl<'a> Context<'a> {
-    /// The surroundings of a query that begins. `gathers` says whether functions
-    /// of ranges gather their series.
+    /// Creates the context for a query. `buffer_ranges` selects whether range functions buffer all
+    /// of their output.
     pub(crate) fn new(
         (options, workers): (&'a EngineOptions, &'a Workers),
         source: Arc<dyn SeriesSource>,
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
         (query, plan): (&Query, &Plan),
-        gathers: bool,
+        buffer_ranges: bool,
     ) -> Self {
-        let common_parts = plan.common_parts(&query.text);
-        let whole = Self {
+        let common_subexprs = plan.common_subexprs(&query.text);
+        let root = Self {
             options,
             workers,
-            // Names that are dropped at the end are not dropped in results yet.
-            delegates: source.has_delegates() && !options.delayed_name_removal,
+            // With delayed name removal, partial results would still need their metric names.
+            can_delegate: source.has_delegates() && !options.delayed_name_removal,
             source,
             memory: MemoryAccounts::new(budget, &query.text, plan),
             cancel,
-            common_parts: Arc::new(CommonResults::new(&common_parts.sizes)),
+            common_results: Arc::new(CommonResults::new(&common_subexprs.sizes)),
             annotations: Arc::default(),
-            passed_on: Arc::default(),
-            trial: None,
+            remote_annotations: Arc::default(),
+            speculative_annotations: None,
             counters: Arc::default(),
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
             limits: if options.query_cost { query.limits } else { ReadLimits::default() },
-            shared: Arc::new(shared(plan)),
-            counted: Arc::new(plan.counted(&common_parts)),
-            gathers,
-            should_gather: Arc::default(),
-            meters: query
+            shared_reads: Arc::new(shared_reads(plan)),
+            unordered_selectors: Arc::new(plan.unordered_selectors(&common_subexprs)),
+            buffer_ranges,
+            needs_buffering: Arc::default(),
+            profiles: query
                 .analyze
-                .then(|| plan.parts.iter().map(|_| PartProfile::default()).collect()),
-            said: Vec::new(),
-            within: HashMap::new(),
+                .then(|| plan.nodes.iter().map(|_| NodeProfile::default()).collect()),
+            side_effects: Vec::new(),
+            common_contexts: HashMap::new(),
         };
-        whole.around(&common_parts.all)
+        root.with_common_subexprs(&common_subexprs.all)
     }
 
-    /// The same around these common subexpressions.
-    fn around(self, common_parts: &[CommonPart]) -> Self {
-        let within = |common: &CommonPart| {
+    /// Adds nested contexts for the given common subexpressions.
+    fn with_common_subexprs(self, common_subexprs: &[Occurrence]) -> Self {
+        let common_contexts = |common: &Occurrence| {
             let mut inner = self.clone();
-            inner.said.push(Arc::default());
-            (common.part, (common.id, inner.around(&common.within)))
+            inner.side_effects.push(Arc::default());
+            (common.node_id, (common.id, inner.with_common_subexprs(&common.nested)))
         };
-        let within = common_parts.iter().map(within).collect();
-        Self { within, ..self }
+        let common_contexts = common_subexprs.iter().map(common_contexts).collect();
+        Self { common_contexts, ..self }
     }
 
-    /// The same over other series, all of which are read here. What is evaluated in it is
-    /// shared with nothing outside.
-    pub(super) fn reading(&self, source: Arc<dyn SeriesSource>) -> Self {
-        Self { source, delegates: false, within: HashMap::new(), ..self.clone() }
+    /// Returns a context that reads from `source`, with delegation and the reuse of common
+    /// subexpressions disabled.
+    pub(super) fn with_source(&self, source: Arc<dyn SeriesSource>) -> Self {
+        Self { source, can_delegate: false, common_contexts: HashMap::new(), ..self.clone() }
     }
 
-    /// The same for a result that may not be used.
-    pub(super) fn trying(&self) -> Self {
-        Self { trial: Some(Arc::default()), ..self.clone() }
+    /// Returns a context for a speculative evaluation, whose result may be discarded.
+    pub(super) fn speculative(&self) -> Self {
+        Self { speculative_annotations: Some(Arc::default()), ..self.clone() }
     }
 
-    /// Whether a warning was said while it was tried, or something of custom buckets.
-    pub(super) fn has_warned(&self) -> bool {
-        self.trial.as_deref().map(locked).is_some_and(|said| {
-            said.has(Severity::Warning) || said.mentions(super::delegated::CUSTOM_BUCKETS)
+    /// Returns whether the speculative evaluation produced a warning or an annotation about custom
+    /// buckets.
+    pub(super) fn has_speculative_warnings(&self) -> bool {
+        self.speculative_annotations.as_deref().map(locked).is_some_and(|pending| {
+            pending.has(Severity::Warning) || pending.any_contains(super::delegated::CUSTOM_BUCKETS)
         })
     }
 
-    /// The result is used: says what was said while it was tried.
-    pub(super) fn accept(&self, tried: &Self) {
-        let said = tried.trial.as_ref().map(|said| std::mem::take(&mut *locked(said)));
-        said.into_iter().flatten().for_each(|annotation| self.annotate(annotation));
+    /// Reports the annotations of a speculative evaluation whose result is used.
+    pub(super) fn commit_speculative(&self, speculative_ctx: &Self) {
+        let pending = speculative_ctx
+            .speculative_annotations
+            .as_ref()
+            .map(|pending| std::mem::take(&mut *locked(pending)));
+        pending.into_iter().flatten().for_each(|annotation| self.annotate(annotation));
     }
 
-    /// Says what others have said of a part.
-    pub(super) fn pass_on(&self, warnings: Vec<String>, infos: Vec<String>) {
-        let mut passed_on = locked(&self.passed_on);
-        passed_on[0].extend(warnings);
-        passed_on[1].extend(infos);
+    /// Records the warnings and infos returned by a delegate.
+    pub(super) fn add_remote_annotations(&self, warnings: Vec<String>, infos: Vec<String>) {
+        let mut remote_annotations = locked(&self.remote_annotations);
+        remote_annotations[0].extend(warnings);
+        remote_annotations[1].extend(infos);
     }
 
-    /// What was said here and by others, each once wherever it was said.
-    pub(super) fn with_passed_on(&self, mut own: Vec<String>, severity: Severity) -> Vec<String> {
-        let text = |said: &str| said.rsplit_once(" (").map_or(said, |(text, _)| text).to_owned();
-        let mut seen: HashSet<String> = own.iter().map(|said| text(said)).collect();
-        let others = std::mem::take(&mut locked(&self.passed_on)[severity as usize]);
-        own.extend(others.into_iter().filter(|said| seen.insert(text(said))));
+    /// Appends the delegates' annotations of the given severity to `own`, deduplicated by text
+    /// regardless of position.
+    pub(super) fn merge_remote_annotations(
+        &self,
+        mut own: Vec<String>,
+        severity: Severity,
+    ) -> Vec<String> {
+        let text = |rendered: &str| {
+            rendered.rsplit_once(" (").map_or(rendered, |(text, _)| text).to_owned()
+        };
+        let mut seen: HashSet<String> = own.iter().map(|rendered| text(rendered)).collect();
+        let others = std::mem::take(&mut locked(&self.remote_annotations)[severity as usize]);
+        own.extend(others.into_iter().filter(|rendered| seen.insert(text(rendered))));
         own
     }
 
-    /// The error that ends an evaluation in which series were handed on that are
-    /// one with later ones.
-    pub(crate) fn gather_instead(&self) -> Error {
-        self.should_gather.store(true, Ordering::Relaxed);
-        Error::execution(SAME_LABELS)
+    /// Returns an error that aborts the evaluation so that it restarts with buffered range
+    /// functions.
+    ///
+    /// This is needed when a series has the same labels as another series that was already emitted.
+    pub(crate) fn restart_with_buffering(&self) -> Error {
+        self.needs_buffering.store(true, Ordering::Relaxed);
+        Error::execution(DUPLICATE_LABELS)
     }
 
-    /// Whether that has ended the evaluation.
-    pub(crate) fn should_gather(&self) -> bool {
-        self.should_gather.load(Ordering::Relaxed)
+    /// Returns whether the evaluation was aborted by [`Self::restart_with_buffering`].
+    pub(crate) fn needs_buffering(&self) -> bool {
+        self.needs_buffering.load(Ordering::Relaxed)
     }
 
-    /// The common subexpression that a part is, and what it is evaluated in if it is the
-    /// first of them.
-    pub(super) fn common(&self, part: PartId) -> Option<(CommonId, &Self)> {
-        self.within.get(&part).map(|(id, within)| (*id, within))
+    /// If the plan node is a common subexpression, returns its ID and the context in which to
+    /// evaluate its first occurrence.
+    pub(super) fn common(&self, node_id: NodeId) -> Option<(CommonId, &Self)> {
+        self.common_contexts.get(&node_id).map(|(id, ctx)| (*id, ctx))
     }
 
-    /// What was said and counted in here.
-    pub(super) fn take_said(&self) -> Said {
-        self.said.last().map(|said| std::mem::take(&mut *locked(said))).unwrap_or_default()
+    /// Takes the side effects recorded for the innermost common subexpression.
+    pub(super) fn take_side_effects(&self) -> SideEffects {
+        self.side_effects
+            .last()
+            .map(|effects| std::mem::take(&mut *locked(effects)))
+            .unwrap_or_default()
     }
 
-    fn each_said(&self, say: impl Fn(&mut Said)) {
-        self.said.iter().for_each(|said| say(&mut locked(said)));
+    fn record_side_effect(&self, record: impl Fn(&mut SideEffects)) {
+        self.side_effects.iter().for_each(|effects| record(&mut locked(effects)));
     }
 
-    /// What measures a part, when parts are measured.
-    pub(crate) fn meter(&self, part: PartId) -> Option<&PartProfile> {
-        self.meters.as_ref().map(|meters| &meters[part])
+    /// Returns the profile of a plan node, if the query enabled `analyze`.
+    pub(crate) fn profile(&self, node_id: NodeId) -> Option<&NodeProfile> {
+        self.profiles.as_ref().map(|profiles| &profiles[node_id])
     }
 
-    /// A part's request to storage, the same for all that can share what it reads.
-    pub(crate) fn request(&self, part: PartId, mut selection: Selection) -> SelectRequest {
+    /// Builds the storage request for a selector. Selectors that can share a read get the same
+    /// selection.
+    pub(crate) fn request(&self, node_id: NodeId, mut selection: Selection) -> SelectRequest {
         let mut uses = 1;
-        if let Some(shared) = self.shared.get(&part) {
-            uses = shared.uses;
-            selection.rollups = shared.rollups.clone();
+        if let Some(shared_reads) = self.shared_reads.get(&node_id) {
+            uses = shared_reads.uses;
+            selection.rollups = shared_reads.rollups.clone();
         }
-        let reads = self.meter(part).map(|meter| Arc::clone(&meter.reads)).unwrap_or_default();
-        let in_any_order = uses == 1 && self.counted.contains(&part);
-        SelectRequest { selection, budget: self.memory.of(part), reads, uses, in_any_order }
+        let reads =
+            self.profile(node_id).map(|profile| Arc::clone(&profile.reads)).unwrap_or_default();
+        let in_any_order = uses == 1 && self.unordered_selectors.contains(&node_id);
+        SelectRequest {
+            selection,
+            budget: self.memory.budget_for(node_id),
+            reads,
+            uses,
+            in_any_order,
+        }
     }
 
-    /// What a part has cost, when parts are measured.
-    pub(crate) fn cost(&self, part: PartId) -> Option<Cost> {
-        self.meter(part).map(|meter| meter.cost(self.memory.peak(part)))
+    /// Returns the measured cost of a plan node, if the query enabled `analyze`.
+    pub(crate) fn cost(&self, node_id: NodeId) -> Option<Cost> {
+        self.profile(node_id).map(|profile| profile.cost(self.memory.peak(node_id)))
     }
 
-    /// Says something about the answer.
+    /// Adds an annotation to the query result.
     pub(crate) fn annotate(&self, annotation: Annotation) {
-        if let Some(trial) = &self.trial {
-            return locked(trial).add(annotation);
+        if let Some(speculative_annotations) = &self.speculative_annotations {
+            return locked(speculative_annotations).add(annotation);
         }
-        self.each_said(|said| said.annotate(annotation.clone()));
+        self.record_side_effect(|effects| effects.annotate(annotation.clone()));
         locked(&self.annotations).add(annotation);
     }
 
-    /// All that was said.
+    /// Takes all annotations added so far.
     pub(crate) fn take_annotations(&self) -> Annotations {
         std::mem::take(&mut *locked(&self.annotations))
     }
 
-    /// Counts the samples that a part's selector has read, a window being one.
-    pub(crate) fn count_read(&self, part: PartId, series: &[Series], windows: &[Windows]) -> u64 {
+    /// Records and returns the number of samples that a selector has read. A rollup window counts
+    /// as one sample.
+    pub(crate) fn count_read(
+        &self,
+        node_id: NodeId,
+        series: &[Series],
+        windows: &[Windows],
+    ) -> u64 {
         let samples = series.iter().map(Series::len).sum::<usize>()
             + windows.iter().map(Windows::len).sum::<usize>();
-        if let Some(meter) = self.meter(part) {
-            meter.count(series.len(), samples as u64);
-            meter.read(resolutions(series, windows));
+        if let Some(profile) = self.profile(node_id) {
+            profile.count(series.len(), samples as u64);
+            profile.read(resolutions(series, windows));
         }
         samples as u64
     }
 
-    /// Counts samples of a grid.
+    /// Adds sample counts to the statistics of a grid and enforces the read limits.
     pub(crate) fn count(&self, scope: ScopeId, counts: &Counts) -> Result<(), Error> {
-        self.each_said(|said| said.count(scope, counts));
+        self.record_side_effect(|effects| effects.count(scope, counts));
         self.sample_stats.add(self, scope, counts)?;
         self.check_read(counts)
     }
 
-    /// Holds all that was read to the query's limits.
+    /// Adds `counts` to the numbers of series and samples read, and returns an error if either
+    /// exceeds the query's read limits.
     fn check_read(&self, counts: &Counts) -> Result<(), Error> {
         if self.limits == ReadLimits::default() {
             return Ok(());
@@ -291,18 +324,18 @@ impl<'a> Context<'a> {
         let over = |sum: &AtomicU64, more: u64, limit: u64| {
             sum.fetch_add(more, Ordering::Relaxed) + more > limit && limit > 0
         };
-        let refused =
+        let limit_error =
             |message: &str| Err(Error { kind: ErrorKind::CostLimit, message: message.to_owned() });
         if over(&self.counters.series, counts.series, self.limits.series) {
-            return refused("query would load too many series into memory in query execution");
+            return limit_error("query would load too many series into memory in query execution");
         }
         if over(&self.counters.read, counts.read.iter().sum(), self.limits.samples) {
-            return refused("query would read too many samples in query execution");
+            return limit_error("query would read too many samples in query execution");
         }
         Ok(())
     }
 
-    /// What the query has cost; asked once, at its end.
+    /// Returns the query statistics. Call this only once, after the evaluation has finished.
     pub(crate) fn stats(&self, plan: &Plan) -> QueryStats {
         let Counts { touched, read, series } =
             self.sample_stats.total(&plan.scopes, self.options.query_cost);
@@ -316,17 +349,17 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Charges memory, and counts samples against the limit.
-    pub(crate) fn hold(&self, bytes: usize, samples: u64) -> Result<Hold, Error> {
-        let mut held = SmallVec::new();
+    /// Reserves `bytes` of memory and counts `samples` against the sample limit.
+    pub(crate) fn reserve(&self, bytes: usize, samples: u64) -> Result<MemoryGuard, Error> {
+        let mut reserved = SmallVec::new();
         if bytes > 0 {
             let unassigned = self.memory.unassigned();
             self.memory.reserve(unassigned, bytes)?;
-            held.push((unassigned, bytes));
+            reserved.push((unassigned, bytes));
         }
         let now = self.counters.samples.fetch_add(samples, Ordering::Relaxed) + samples;
         let (memory, counters) = (Arc::clone(&self.memory), Arc::clone(&self.counters));
-        let hold = Hold { memory, bytes: held, samples, counters };
+        let guard = MemoryGuard { memory, bytes: reserved, samples, counters };
         self.counters.peak.fetch_max(now, Ordering::Relaxed);
         let limit = self.options.max_samples;
         if limit > 0 && now > limit {
@@ -337,16 +370,18 @@ impl<'a> Context<'a> {
                         .to_owned(),
             });
         }
-        Ok(hold)
+        Ok(guard)
     }
 
-    /// Charges for the cells of rows that are about to be made, so that no
-    /// grid is too large to be allocated. Held only while they are made.
-    pub(crate) fn room(&self, rows: usize, steps: usize) -> Result<Hold, Error> {
-        self.hold(rows.saturating_mul(steps).saturating_mul(8), 0)
+    /// Reserves memory for the cells of rows that are about to be allocated.
+    ///
+    /// This rejects oversized grids before the allocation. Callers drop the guard once the rows are
+    /// built.
+    pub(crate) fn reserve_cells(&self, rows: usize, steps: usize) -> Result<MemoryGuard, Error> {
+        self.reserve(rows.saturating_mul(steps).saturating_mul(8), 0)
     }
 
-    /// Charges for rows that were just made. Rows without samples are dropped.
+    /// Builds a batch from newly created rows and reserves its memory. Empty rows are dropped.
     pub(crate) fn batch(&self, mut rows: Vec<Row>) -> Result<Batch, Error> {
         let (mut bytes, mut samples) = (0, 0);
         rows.retain(|row| {
@@ -358,10 +393,10 @@ impl<'a> Context<'a> {
             kept
         });
         self.check()?;
-        Ok(Batch { hold: self.hold(bytes, samples)?, rows })
+        Ok(Batch { guard: self.reserve(bytes, samples)?, rows })
     }
 
-    /// An error when the query was ended.
+    /// Returns an error if the query has been canceled or has timed out.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.cancel.check()
     }
@@ -371,46 +406,47 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The resolutions of some series.
+/// Returns the resolutions of the data in the given series.
 fn resolutions(series: &[Series], windows: &[Windows]) -> Resolutions {
     let mut all = Resolutions::default();
     for (i, s) in series.iter().enumerate() {
         let windows = windows.get(i).filter(|windows| !windows.is_empty());
         let lengths = windows.map(|w| w.ranges.iter().map(|range| range.end - range.start));
         let of = lengths.into_iter().flatten().filter_map(Resolution::from_ms);
-        all = of.fold(all, |all, resolution| all.and(resolution.into()));
-        let is_raw = |t: &i64| windows.is_none_or(|windows| windows.holding(*t).is_none());
+        all = of.fold(all, |all, resolution| all.union(resolution.into()));
+        let is_raw = |t: &i64| windows.is_none_or(|windows| windows.containing(*t).is_none());
         if s.floats.times.iter().chain(&s.histograms.times).any(is_raw) {
-            all = all.and(Resolution::Raw.into());
+            all = all.union(Resolution::Raw.into());
         }
     }
     all
 }
 
-/// What several selectors read at once.
-struct Shared {
+/// A read that is shared by several selectors.
+struct SharedRead {
     uses: usize,
-    /// What serves all of them.
+    /// The combined rollup requirements of these selectors.
     rollups: Rollups,
 }
 
-/// What is read for several selectors, by their parts.
-fn shared(plan: &Plan) -> HashMap<PartId, Shared> {
+/// Finds the selectors with equal matchers and time ranges, and returns their shared reads by plan
+/// node.
+fn shared_reads(plan: &Plan) -> HashMap<NodeId, SharedRead> {
     let leaves = plan.leaves();
     if leaves.len() < 2 {
         return HashMap::new();
     }
-    let mut same: HashMap<String, Vec<Leaf>> = HashMap::new();
+    let mut by_selection: HashMap<String, Vec<Leaf>> = HashMap::new();
     for leaf in leaves {
-        let what = format!("{:?} {:?}", leaf.selection.range, leaf.selection.matchers);
-        same.entry(what).or_default().push(leaf);
+        let key = format!("{:?} {:?}", leaf.selection.range, leaf.selection.matchers);
+        by_selection.entry(key).or_default().push(leaf);
     }
     let mut all = HashMap::new();
-    for leaves in same.into_values().filter(|leaves| leaves.len() > 1) {
+    for leaves in by_selection.into_values().filter(|leaves| leaves.len() > 1) {
         let mut rollups = leaves[0].selection.rollups.clone();
-        leaves[1..].iter().for_each(|leaf| rollups.serve(&leaf.selection.rollups));
+        leaves[1..].iter().for_each(|leaf| rollups.merge(&leaf.selection.rollups));
         for leaf in &leaves {
-            all.insert(leaf.part, Shared { uses: leaves.len(), rollups: rollups.clone() });
+            all.insert(leaf.node_id, SharedRead { uses: leaves.len(), rollups: rollups.clone() });
         }
     }
     all

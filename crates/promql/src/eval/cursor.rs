@@ -1,30 +1,30 @@
-//! A cursor over the samples of a series, moved step by step.
+//! A cursor that advances over the samples of a series, one step at a time.
 
-/// Counts the samples up to a time that never goes back.
+/// A cursor that counts the samples up to a given time. The time must never decrease.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
-    /// Samples up to the last time.
+    /// Number of samples up to the most recent time.
     seen: usize,
-    /// How many of them the time before did not see.
+    /// Number of samples that the most recent call advanced by.
     stride: usize,
 }
 
 impl Cursor {
-    /// How many it has counted.
+    /// Returns the number of samples up to the most recent time.
     pub(crate) fn seen(&self) -> usize {
         self.seen
     }
 
-    /// How many of `times`, which are sorted, are not after `at`.
+    /// Advances to `at` and returns how many of the sorted `times` are at or before it.
     #[inline]
     pub(crate) fn up_to(&mut self, times: &[i64], at: i64) -> usize {
         self.up_to_by(times, |t| *t, at)
     }
 
-    /// The same of items that have a time.
+    /// Advances like [`Self::up_to`], using `time` to get the timestamp of each item.
     #[inline]
     pub(crate) fn up_to_by<T>(&mut self, items: &[T], time: impl Fn(&T) -> i64, at: i64) -> usize {
-        // Scrapes and steps are regular: most steps go as far as the last one.
+        // Scrape intervals and steps are regular, so first try advancing as far as last time.
         let (before, likely) = (self.seen, self.seen + self.stride);
         if likely > before && items.get(likely - 1).is_some_and(|item| time(item) <= at) {
             self.seen = likely;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_counts_however_irregular_times_and_steps_are() {
+    fn cursor_handles_irregular_times_and_steps() {
         let times = [1, 2, 3, 10, 11, 12, 13, 14, 40, 41];
         for steps in [vec![0, 1, 4, 4, 12, 60], vec![2, 4, 6, 8, 10, 12, 14, 39, 41], vec![50]] {
             let mut cursor = Cursor::default();

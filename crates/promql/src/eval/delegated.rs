@@ -1,12 +1,13 @@
-//! Parts of a query that other clusters evaluate over their own series, so that results
-//! travel and not samples.
+//! Delegation of subexpressions to other clusters, so that they send results instead of samples.
 //!
-//! What only one of them has series for runs there whole. Of some aggregations over
-//! functions of single series each sends its own result, and the results are aggregated
-//! once more: a sum of sums is the sum of all, the highest of each has the highest of all
-//! among them, and an average is a sum divided by a number. That does not hold where floats
-//! meet histograms, or histograms others that they do not fit; whoever finds such says so,
-//! upon which everything is evaluated here, from samples.
+//! If only one cluster has matching series, it evaluates the whole subexpression. Some aggregations
+//! over per-series functions are split instead: each cluster returns a partial result, and the
+//! partial results are aggregated again. For example, a sum is the sum of the partial sums, and an
+//! average is a sum divided by a count.
+//!
+//! Splitting is not valid if floats are mixed with histograms, or if histograms have incompatible
+//! buckets. A cluster reports these cases with an annotation, and the subexpression is then
+//! evaluated locally from samples.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,21 +17,22 @@ use futures::stream::{StreamExt, once};
 use varve_model::{Error, Labels, Matcher, Series};
 
 use super::aggregate::{aggregate, aggregate_results};
+use super::collect_vector;
 use super::context::Context;
 use super::row::{Batch, Row, is_absent};
 use super::stream::BatchStream;
-use super::whole_vector;
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Grid, Input, Node, Op, RangeFrom};
-use crate::source::{Delegates, Evaluated, Part};
+use crate::source::{DelegateResult, Delegates, Subexpr};
 
-/// Words of all annotations about histograms whose buckets do not fit each other.
+/// A substring of every annotation about incompatible histogram buckets.
 pub(super) const CUSTOM_BUCKETS: &str = "custom buckets";
 
-/// What a part evaluates to, if others are to evaluate it, or some of it.
+/// Evaluates a node with the help of delegates. Returns `None` if the node cannot be delegated.
 pub(super) fn rows<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Option<BatchStream<'a>> {
-    // They know the query's own grid.
-    if !ctx.delegates || node.scope != 0 {
+    // Delegates can only evaluate at the steps of the query itself, not inside a subquery or
+    // step-invariant expression.
+    if !ctx.can_delegate || node.scope != 0 {
         return None;
     }
     let mut selectors = Vec::new();
@@ -40,36 +42,39 @@ pub(super) fn rows<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Option<BatchStre
     let delegates = ctx.source.delegates(&selectors)?;
     match &node.op {
         _ if delegates.rest.is_none() && delegates.all.len() == 1 => {
-            Some(once(whole(ctx, node, delegates)).boxed())
+            Some(once(delegate_whole(ctx, node, delegates)).boxed())
         }
-        Op::Aggregate(a) if is_divisible(a) => Some(once(divided(ctx, node, a, delegates)).boxed()),
+        Op::Aggregate(a) if is_splittable(a) => {
+            Some(once(split_aggregation(ctx, node, a, delegates)).boxed())
+        }
         _ => None,
     }
 }
 
-/// Finds the selectors of a part; says whether these are all that it reads.
-fn find_selectors<'a>(input: Input<'a>, found: &mut Vec<&'a [Matcher]>) -> bool {
+/// Collects the selectors of a subexpression. Returns false if it also reads other series, as
+/// `info` does.
+fn find_selectors<'a>(input: Input<'a>, selectors: &mut Vec<&'a [Matcher]>) -> bool {
     match input {
         Input::Node(node) => {
-            found.extend(node.selector().map(|select| &*select.matchers));
-            let knows = !matches!(node.op, Op::Info(_));
-            knows && node.inputs().into_iter().all(|input| find_selectors(input, found))
+            selectors.extend(node.selector().map(|select| &*select.matchers));
+            let is_static = !matches!(node.op, Op::Info(_));
+            is_static && node.inputs().into_iter().all(|input| find_selectors(input, selectors))
         }
         Input::Range(source) => match &source.from {
             RangeFrom::Series { matchers, .. } => {
-                found.push(matchers);
+                selectors.push(matchers);
                 true
             }
-            RangeFrom::Subquery(node) => find_selectors(Input::Node(node), found),
+            RangeFrom::Subquery(node) => find_selectors(Input::Node(node), selectors),
         },
     }
 }
 
-/// Whether the results of an aggregation over some series each can be aggregated to that
-/// over all.
-fn is_divisible(a: &Aggregation) -> bool {
+/// Returns whether the aggregation can be computed from partial results over disjoint sets of
+/// series.
+fn is_splittable(a: &Aggregation) -> bool {
     let is_number = a.param.as_ref().is_none_or(is_number);
-    let divides = matches!(
+    let can_split = matches!(
         a.op,
         AggregateOp::Sum
             | AggregateOp::Avg
@@ -80,15 +85,15 @@ fn is_divisible(a: &Aggregation) -> bool {
             | AggregateOp::Topk
             | AggregateOp::Bottomk
     );
-    divides && is_number && is_of_single_series(&a.arg)
+    can_split && is_number && is_per_series(&a.arg)
 }
 
 fn is_number(node: &Node) -> bool {
     matches!(node.op, Op::Number(_))
 }
 
-/// Whether each series of a part is made of one that is read.
-fn is_of_single_series(node: &Node) -> bool {
+/// Returns whether every output series of the node is derived from exactly one stored series.
+fn is_per_series(node: &Node) -> bool {
     let are_numbers = |nodes: &[&Option<Box<Node>>]| {
         nodes.iter().all(|node| node.as_ref().is_none_or(|node| is_number(node)))
     };
@@ -103,64 +108,70 @@ fn is_of_single_series(node: &Node) -> bool {
         | Op::Plus(arg)
         | Op::HistogramMap(_, arg)
         | Op::TimestampOf(arg)
-        | Op::Date(_, Some(arg)) => is_of_single_series(arg),
-        Op::Clamp(arg, min, max) => is_of_single_series(arg) && are_numbers(&[min, max]),
-        Op::Round(arg, nearest) => is_of_single_series(arg) && are_numbers(&[nearest]),
-        Op::VectorScalar(b) => is_number(&b.scalar) && is_of_single_series(&b.vector),
+        | Op::Date(_, Some(arg)) => is_per_series(arg),
+        Op::Clamp(arg, min, max) => is_per_series(arg) && are_numbers(&[min, max]),
+        Op::Round(arg, nearest) => is_per_series(arg) && are_numbers(&[nearest]),
+        Op::VectorScalar(b) => is_number(&b.scalar) && is_per_series(&b.vector),
         _ => false,
     }
 }
 
-/// Has the only one evaluate it who has any of its series.
-async fn whole<'a>(
+/// Delegates the whole node to the only cluster that has matching series.
+async fn delegate_whole<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
     delegates: Delegates,
 ) -> Result<Batch, Error> {
-    let [only] = &delegates.all[..] else { return here(ctx, node).await };
-    match only.evaluate(Part { span: node.span, aggregation: None }).await?.filter(is_plain) {
-        Some(found) => {
-            let _room = ctx.room(found.series.len(), node.grid.steps)?;
-            ctx.batch(results(ctx, node, found))
+    let [only] = &delegates.all[..] else { return evaluate_locally(ctx, node).await };
+    match only
+        .evaluate(Subexpr { span: node.span, aggregation: None })
+        .await?
+        .filter(is_context_independent)
+    {
+        Some(result) => {
+            let _cells_guard = ctx.reserve_cells(result.series.len(), node.grid.steps)?;
+            ctx.batch(result_rows(ctx, node, result))
         }
-        None => here(ctx, node).await,
+        None => evaluate_locally(ctx, node).await,
     }
 }
 
-/// Evaluates it from samples, whoever has them.
-async fn here<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
-    let ctx = ctx.reading(Arc::clone(&ctx.source));
-    whole_vector(&ctx, node).await
+/// Evaluates the node locally, reading samples from all clusters.
+async fn evaluate_locally<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
+    let ctx = ctx.with_source(Arc::clone(&ctx.source));
+    collect_vector(&ctx, node).await
 }
 
-/// Aggregates what each has aggregated of its own series.
-async fn divided<'a>(
+/// Evaluates an aggregation by combining the partial results of all clusters.
+async fn split_aggregation<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
     a: &'a Aggregation,
     delegates: Delegates,
 ) -> Result<Batch, Error> {
-    let tried = ctx.trying();
-    let whole = match a.op {
-        AggregateOp::Avg => average(&tried, node, a, &delegates).await?,
-        op => together(&tried, node, (a, op), &delegates).await?,
+    let speculative_ctx = ctx.speculative();
+    let combined = match a.op {
+        AggregateOp::Avg => average(&speculative_ctx, node, a, &delegates).await?,
+        op => combine_partials(&speculative_ctx, node, (a, op), &delegates).await?,
     };
-    let Some(whole) = whole.filter(|_| !tried.has_warned()) else {
-        return here(ctx, node).await;
+    let Some(combined) = combined.filter(|_| !speculative_ctx.has_speculative_warnings()) else {
+        return evaluate_locally(ctx, node).await;
     };
-    ctx.accept(&tried);
-    Ok(whole)
+    ctx.commit_speculative(&speculative_ctx);
+    Ok(combined)
 }
 
-/// The sum of all sums, divided by all numbers. `None` when it has to be found otherwise:
-/// where a sum overflows, and for histograms.
+/// Computes an average from the partial sums and counts.
+///
+/// Returns `None` if the average must be evaluated locally, for example for histograms or if a sum
+/// overflows.
 async fn average(
-    tried: &Context<'_>,
+    speculative_ctx: &Context<'_>,
     node: &Node,
     a: &Aggregation,
     delegates: &Delegates,
 ) -> Result<Option<Batch>, Error> {
-    let by = |op| together(tried, node, (a, op), delegates);
+    let by = |op| combine_partials(speculative_ctx, node, (a, op), delegates);
     let (sums, counts) = join(by(AggregateOp::Sum), by(AggregateOp::Count)).await;
     let (Some(mut sums), Some(counts)) = (sums?, counts?) else { return Ok(None) };
     let counts: HashMap<&Labels, &Row> = counts.rows.iter().map(|row| (&row.labels, row)).collect();
@@ -179,45 +190,53 @@ async fn average(
     Ok(Some(sums))
 }
 
-/// Aggregates by `op` what each has aggregated by it. `None` when somebody cannot, or has
-/// a warning.
-async fn together(
-    tried: &Context<'_>,
+/// Aggregates the series of each cluster separately with `op`, and combines the partial results.
+///
+/// Returns `None` if a delegate cannot evaluate the aggregation, or if any cluster produces a
+/// warning.
+async fn combine_partials(
+    speculative_ctx: &Context<'_>,
     node: &Node,
     (a, op): (&Aggregation, AggregateOp),
     Delegates { all, rest }: &Delegates,
 ) -> Result<Option<Batch>, Error> {
-    let part = Part { span: node.span, aggregation: Some(op).filter(|op| *op != a.op) };
-    let others = join_all(all.iter().map(|one| one.evaluate(part)));
+    let subexpr = Subexpr { span: node.span, aggregation: Some(op).filter(|op| *op != a.op) };
+    let others = join_all(all.iter().map(|one| one.evaluate(subexpr)));
     let own = async {
-        let Some(rest) = rest else { return tried.batch(Vec::new()) };
-        aggregate(&tried.reading(Arc::clone(rest)), node, a, op).await
+        let Some(rest) = rest else { return speculative_ctx.batch(Vec::new()) };
+        aggregate(&speculative_ctx.with_source(Arc::clone(rest)), node, a, op).await
     };
     let (own, others) = join(own, others).await;
     let (own, others) = (own?, others.into_iter().collect::<Result<Option<Vec<_>>, _>>()?);
-    let adds_up = |one: &Evaluated| one.warnings.is_empty() && is_plain(one);
-    let Some(others) = others.filter(|all| !tried.has_warned() && all.iter().all(adds_up)) else {
+    let is_combinable =
+        |one: &DelegateResult| one.warnings.is_empty() && is_context_independent(one);
+    let Some(others) = others
+        .filter(|all| !speculative_ctx.has_speculative_warnings() && all.iter().all(is_combinable))
+    else {
         return Ok(None);
     };
     let count = others.iter().map(|one| one.series.len()).sum();
-    let _room = tried.room(count, node.grid.steps)?;
-    let Batch { mut rows, hold: _hold } = own;
-    for found in others {
-        rows.extend(results(tried, node, found));
+    let _cells_guard = speculative_ctx.reserve_cells(count, node.grid.steps)?;
+    let Batch { mut rows, guard: _guard } = own;
+    for result in others {
+        rows.extend(result_rows(speculative_ctx, node, result));
     }
-    aggregate_results(tried, node, (a, op), rows).await.map(Some)
+    aggregate_results(speculative_ctx, node, (a, op), rows).await.map(Some)
 }
 
-/// Whether a result holds whatever stands around its part. What is said of histograms that
-/// do not fit does not: within `histogram_count`, for one, nobody looks at their buckets.
-fn is_plain(found: &Evaluated) -> bool {
-    !found.warnings.iter().chain(&found.infos).any(|said| said.contains(CUSTOM_BUCKETS))
+/// Returns whether a delegate's result is valid regardless of the enclosing expression.
+///
+/// The result may be invalid if the delegate found histograms with incompatible buckets. An
+/// enclosing function such as `histogram_count` ignores buckets, so the full query would not have
+/// that conflict.
+fn is_context_independent(result: &DelegateResult) -> bool {
+    !result.warnings.iter().chain(&result.infos).any(|text| text.contains(CUSTOM_BUCKETS))
 }
 
-/// The rows of a result, of which is told what was said.
-fn results(ctx: &Context<'_>, node: &Node, found: Evaluated) -> Vec<Row> {
-    let Evaluated { series, warnings, infos } = found;
-    ctx.pass_on(warnings, infos);
+/// Converts a delegate's result to rows and records its annotations.
+fn result_rows(ctx: &Context<'_>, node: &Node, result: DelegateResult) -> Vec<Row> {
+    let DelegateResult { series, warnings, infos } = result;
+    ctx.add_remote_annotations(warnings, infos);
     series.into_iter().map(|one| row(&node.grid, one)).collect()
 }
 
@@ -250,14 +269,14 @@ mod tests {
     use crate::parse::{Options, parse_expr};
     use crate::plan::plan;
 
-    fn divides(text: &str) -> bool {
+    fn can_split(text: &str) -> bool {
         let options = EngineOptions { parse: Options::all(), ..EngineOptions::default() };
         let expr = parse_expr(text, &options.parse).expect("valid");
         let plan = plan(&options, &Query::instant(text, 0), &expr).expect("valid");
-        matches!(&plan.root.op, Op::Aggregate(a) if is_divisible(a))
+        matches!(&plan.root.op, Op::Aggregate(a) if is_splittable(a))
     }
 
-    /// What comes of each cluster, as the docs show it.
+    /// Generates the Markdown table of the operations that can be delegated.
     fn table() -> String {
         let (mut results, mut samples) = (Vec::new(), Vec::new());
         for op in AggregateOp::ALL {
@@ -268,14 +287,14 @@ mod tests {
             };
             let name = op.as_str();
             let names =
-                if divides(&format!("{name}({param}x)")) { &mut results } else { &mut samples };
+                if can_split(&format!("{name}({param}x)")) { &mut results } else { &mut samples };
             names.push(format!("`{name}`"));
         }
-        let operators = ("| aggregation | ".to_owned(), results.join(", "), samples.join(", "));
+        let operators = ("| Aggregation | ".to_owned(), results.join(", "), samples.join(", "));
         let (mut results, mut samples) = (Vec::new(), Vec::new());
         for function in functions::all().iter().filter(|f| f.returns == ValueType::Vector) {
             let example = |(at, kind): (usize, &ValueType)| match kind {
-                // That of `info` is a selector of labels.
+                // The second argument of `info` is a label selector.
                 ValueType::Vector if at > 0 => "{a=\"b\"}",
                 ValueType::Vector => "x",
                 ValueType::Matrix => "x[5m]",
@@ -284,20 +303,27 @@ mod tests {
             };
             let args: Vec<&str> = function.args.iter().enumerate().map(example).collect();
             let text = format!("sum({}({}))", function.name, args.join(", "));
-            let names = if divides(&text) { &mut results } else { &mut samples };
+            let names = if can_split(&text) { &mut results } else { &mut samples };
             names.push(format!("`{}`", function.name));
         }
-        let functions =
-            ("| function within it | ".to_owned(), results.join(", "), samples.join(", "));
+        let functions = (
+            "| Function inside an aggregation | ".to_owned(),
+            results.join(", "),
+            samples.join(", "),
+        );
         let rows = [operators, functions]
             .map(|(head, results, samples)| format!("{head}{results} | {samples} |\n"));
-        format!("| | results come | samples come |\n|---|---|---|\n{}", rows.concat())
+        format!(
+            "| Operation | Evaluated by each cluster | Evaluated locally from samples \
+             |\n|---|---|---|\n{}",
+            rows.concat()
+        )
     }
 
     #[test]
-    fn the_docs_have_the_table() {
-        let docs = include_str!("../../../../docs/operations/federation.md");
+    fn federation_docs_contain_the_generated_table() {
+        let docs = include_str!("../../../../docs/query/federation.md");
         let table = table();
-        assert!(docs.contains(&table), "docs/operations/federation.md should have:\n\n{table}");
+        assert!(docs.contains(&table), "docs/query/federation.md must contain:\n\n{table}");
     }
 }

@@ -1,9 +1,7 @@
-//! Showing a plan: each part with what it is expected to cost, and what it
-//! did cost.
+//! Builds the explain output: the plan with the estimated and measured cost of each node.
 //!
-//! What selectors read is asked of storage, which answers from its indexes.
-//! From there on up, series are counted as if no two became one, except where
-//! an operator leaves one series at most.
+//! Storage estimates the reads of each selector from its indexes. For the other nodes, the estimate
+//! assumes that no series are merged, unless the operator returns at most one series.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,60 +12,60 @@ use futures::future::try_join_all;
 use super::context::Context;
 use crate::ast::{AggregateOp, BinaryOp, Span, ValueType};
 use crate::explain::{Cost, PlanNode};
-use crate::plan::{Grid, Input, Node, Op, PartId, Plan, RangeSource};
+use crate::plan::{Grid, Input, Node, NodeId, Op, Plan, RangeSource};
 use crate::source::{Estimate, SeriesSource};
 
-/// Nanoseconds that reading a sample takes, decoding and merging included.
-/// This and the next were measured by `analyze` over blocks of 15 s.
+/// Time to read, decode and merge one sample, in nanoseconds. This and `CELL_NANOS` were measured
+/// with `analyze` on blocks with a 15 s scrape interval.
 const SAMPLE_NANOS: f64 = 10.0;
-/// Nanoseconds that an operator takes for a series at one step.
+/// Time that an operator takes per series and step, in nanoseconds.
 const CELL_NANOS: f64 = 6.0;
-/// Bytes of a sample in memory.
+/// Memory size of a sample, in bytes.
 const SAMPLE_BYTES: u64 = 16;
-/// Bytes of a series at one step.
+/// Memory size per series and step, in bytes.
 const CELL_BYTES: u64 = 8;
-/// Bytes of a series' labels, about.
+/// Approximate memory size of the labels of a series, in bytes.
 const LABELS_BYTES: u64 = 256;
 
-/// What storage says of the selectors of a plan, by part.
+/// The storage estimates for the selectors of a plan, indexed by plan node.
 pub(crate) struct Estimates(Vec<Option<Estimate>>);
 
 impl Estimates {
-    /// Asks storage, of all selectors at once.
-    pub(crate) async fn ask(plan: &Plan, source: &Arc<dyn SeriesSource>) -> Result<Self, Error> {
-        let asked = plan.leaves().into_iter().map(|leaf| async move {
+    /// Requests the estimates for all selectors from storage concurrently.
+    pub(crate) async fn fetch(plan: &Plan, source: &Arc<dyn SeriesSource>) -> Result<Self, Error> {
+        let requests = plan.leaves().into_iter().map(|leaf| async move {
             let estimate = source.estimate(leaf.selection).await?;
-            Ok::<_, Error>((leaf.part, estimate))
+            Ok::<_, Error>((leaf.node_id, estimate))
         });
-        let mut all = vec![None; plan.parts.len()];
-        for (part, estimate) in try_join_all(asked).await? {
-            all[part] = Some(estimate);
+        let mut all = vec![None; plan.nodes.len()];
+        for (node_id, estimate) in try_join_all(requests).await? {
+            all[node_id] = Some(estimate);
         }
         Ok(Self(all))
     }
 }
 
-/// A plan that is being shown.
-pub(crate) struct Show<'a> {
+/// The builder that converts a plan to a tree of [`PlanNode`]s.
+pub(crate) struct PlanExplainer<'a> {
     text: &'a str,
     plan: &'a Plan,
     estimates: &'a Estimates,
-    /// The evaluation, when there was one.
+    /// The context of the evaluation, if the query was evaluated.
     measured: Option<&'a Context<'a>>,
-    /// Parts that hand on what came of another one.
-    repeated: HashSet<PartId>,
+    /// The nodes that reuse the result of an identical earlier node.
+    repeated: HashSet<NodeId>,
 }
 
-impl<'a> Show<'a> {
+impl<'a> PlanExplainer<'a> {
     pub(crate) fn new(
         (text, plan): (&'a str, &'a Plan),
         estimates: &'a Estimates,
         measured: Option<&'a Context<'a>>,
     ) -> Self {
-        Self { text, plan, estimates, measured, repeated: plan.common_parts(text).repeated() }
+        Self { text, plan, estimates, measured, repeated: plan.common_subexprs(text).repeated() }
     }
 
-    /// The whole plan.
+    /// Returns the explain output for the whole plan.
     pub(crate) fn root(&self) -> PlanNode {
         self.node(&self.plan.root)
     }
@@ -77,53 +75,53 @@ impl<'a> Show<'a> {
             Input::Node(input) => self.node(input),
             Input::Range(source) => self.range(source, node.grid),
         };
-        let parts: Vec<PlanNode> = node.inputs().into_iter().map(of).collect();
-        let (read, steps) = (self.estimates.0[node.part], node.grid.steps);
-        let series = read.map_or_else(|| series_at_most(node, &parts), |read| read.series);
-        let (read, parts) = match self.repeated.contains(&node.part) {
+        let children: Vec<PlanNode> = node.inputs().into_iter().map(of).collect();
+        let (read, steps) = (self.estimates.0[node.id], node.grid.steps);
+        let series = read.map_or_else(|| series_upper_bound(node, &children), |read| read.series);
+        let (read, children) = match self.repeated.contains(&node.id) {
             true => (None, Vec::new()),
-            false => (read, parts),
+            false => (read, children),
         };
-        let cost = Self::cost(read, series, steps, &parts);
-        self.part((node.part, node.span), steps, cost, parts)
+        let cost = Self::cost(read, series, steps, &children);
+        self.plan_node((node.id, node.span), steps, cost, children)
     }
 
     fn range(&self, source: &RangeSource, grid: Grid) -> PlanNode {
-        let parts: Vec<PlanNode> =
+        let children: Vec<PlanNode> =
             source.subquery().map(|node| self.node(node)).into_iter().collect();
-        let (read, span) = (self.estimates.0[source.part], self.plan.parts[source.part].span);
-        let series = read.map_or_else(|| most(&parts), |read| read.series);
-        let cost = Self::cost(read, series, grid.steps, &parts);
-        self.part((source.part, span), grid.steps, cost, parts)
+        let (read, span) = (self.estimates.0[source.id], self.plan.nodes[source.id].span);
+        let series = read.map_or_else(|| max_series(&children), |read| read.series);
+        let cost = Self::cost(read, series, grid.steps, &children);
+        self.plan_node((source.id, span), grid.steps, cost, children)
     }
 
-    /// What a part costs that passes on so many series.
-    fn cost(read: Option<Estimate>, series: u64, steps: usize, parts: &[PlanNode]) -> Cost {
-        let within: f64 = parts.iter().map(|p| p.estimated.seconds).sum();
+    /// Estimates the cost of a node that produces the given number of series.
+    fn cost(read: Option<Estimate>, series: u64, steps: usize, children: &[PlanNode]) -> Cost {
+        let children_seconds: f64 = children.iter().map(|p| p.estimated.seconds).sum();
         let cells = series.saturating_mul(steps as u64);
-        let passed_on = Estimate { series, samples: cells, ..Estimate::default() };
-        let Estimate { samples, bytes, requests, resolutions, .. } = read.unwrap_or(passed_on);
-        let of_samples = if read.is_some() { samples } else { 0 };
+        let produced = Estimate { series, samples: cells, ..Estimate::default() };
+        let Estimate { samples, bytes, requests, resolutions, .. } = read.unwrap_or(produced);
+        let samples_read = if read.is_some() { samples } else { 0 };
         let memory = bytes
-            .saturating_add(of_samples.saturating_mul(SAMPLE_BYTES))
+            .saturating_add(samples_read.saturating_mul(SAMPLE_BYTES))
             .saturating_add(cells.saturating_mul(CELL_BYTES))
             .saturating_add(series.saturating_mul(LABELS_BYTES));
-        let nanos = of_samples as f64 * SAMPLE_NANOS + cells as f64 * CELL_NANOS;
-        let seconds = within + nanos / 1e9;
+        let nanos = samples_read as f64 * SAMPLE_NANOS + cells as f64 * CELL_NANOS;
+        let seconds = children_seconds + nanos / 1e9;
         Cost { series, samples, bytes, requests, memory, resolutions, seconds }
     }
 
-    fn part(
+    fn plan_node(
         &self,
-        (part, span): (PartId, Span),
+        (node_id, span): (NodeId, Span),
         steps: usize,
         estimated: Cost,
-        parts: Vec<PlanNode>,
+        children: Vec<PlanNode>,
     ) -> PlanNode {
         PlanNode {
-            operator: match self.repeated.contains(&part) {
-                true => "again",
-                false => self.plan.parts[part].operator,
+            operator: match self.repeated.contains(&node_id) {
+                true => "reuse",
+                false => self.plan.nodes[node_id].operator,
             },
             span,
             text: self
@@ -133,48 +131,48 @@ impl<'a> Show<'a> {
                 .to_owned(),
             steps,
             estimated,
-            measured: self.measured.and_then(|ctx| ctx.cost(part)),
-            parts,
+            measured: self.measured.and_then(|ctx| ctx.cost(node_id)),
+            children,
         }
     }
 }
 
-/// The largest number of series that any part can have.
-fn most(parts: &[PlanNode]) -> u64 {
-    parts.iter().map(|p| p.estimated.series).max().unwrap_or(1)
+/// Returns the highest estimated series count among the given nodes.
+fn max_series(children: &[PlanNode]) -> u64 {
+    children.iter().map(|p| p.estimated.series).max().unwrap_or(1)
 }
 
-/// How many series a part can pass on.
-fn series_at_most(node: &Node, parts: &[PlanNode]) -> u64 {
+/// Returns an upper bound for the number of series that a node produces.
+fn series_upper_bound(node: &Node, children: &[PlanNode]) -> u64 {
     let one = match &node.op {
-        Op::Nothing | Op::Unused(_) => return 0,
+        Op::Empty | Op::Unused(_) => return 0,
         Op::Absent(..) | Op::AbsentOverTime(..) | Op::VectorOf(_) | Op::Date(_, None) => true,
         Op::Aggregate(a) if a.op == AggregateOp::CountValues => {
-            return most(parts).saturating_mul(node.grid.steps as u64);
+            return max_series(children).saturating_mul(node.grid.steps as u64);
         }
         Op::Aggregate(a) => {
-            let one_a_group = !matches!(
+            let one_per_group = !matches!(
                 a.op,
                 AggregateOp::Topk
                     | AggregateOp::Bottomk
                     | AggregateOp::Limitk
                     | AggregateOp::LimitRatio
             );
-            one_a_group && a.grouping.is_empty() && !a.without
+            one_per_group && a.grouping.is_empty() && !a.without
         }
         Op::HistogramQuantiles(_, _, quantiles) => {
-            return most(parts).saturating_mul(quantiles.len() as u64);
+            return max_series(children).saturating_mul(quantiles.len() as u64);
         }
-        Op::VectorBinary(_) | Op::VectorScalar(_) if joins(node) => {
-            return parts.iter().map(|p| p.estimated.series).fold(0, u64::saturating_add);
+        Op::VectorBinary(_) | Op::VectorScalar(_) if unions_operands(node) => {
+            return children.iter().map(|p| p.estimated.series).fold(0, u64::saturating_add);
         }
         _ => node.value_type == ValueType::Scalar || node.value_type == ValueType::String,
     };
-    if one { 1 } else { most(parts) }
+    if one { 1 } else { max_series(children) }
 }
 
-/// Whether some operator of a chain passes on series of both its sides.
-fn joins(mut node: &Node) -> bool {
+/// Returns whether any operator in a chain can return series from both of its operands.
+fn unions_operands(mut node: &Node) -> bool {
     loop {
         node = match &node.op {
             Op::VectorBinary(b) => {

@@ -1,17 +1,18 @@
-//! Exponentials and logarithms as Go computes them on amd64, to the last bit:
-//! rounding, remainders and comparisons show a number's neighbour.
+//! Exponentials and logarithms, bit-for-bit compatible with Go's amd64 implementation.
 //!
-//! The methods are those of Shibata's SLEEF (`exp`) and FreeBSD's msun.
+//! Exact compatibility matters because rounding, remainders and comparisons can expose a difference
+//! in the last bit. The algorithms come from Shibata's SLEEF (`exp`) and FreeBSD's msun.
 
 use std::f64::consts::{FRAC_1_SQRT_2, LOG2_E, LOG10_E};
 
 use crate::number::NAN;
 
-/// ln 2 in two parts, the first with room for a product; of SLEEF and of msun.
+/// ln 2 split into a high and a low term, as in SLEEF and msun. Products with the high term are
+/// exact.
 const LN_2_SLEEF: [f64; 2] = [0.693147180559663, 2.8235290563031577e-13];
 pub(super) const LN_2_MSUN: [f64; 2] = [0.6931471803691238, 1.9082149292705877e-10];
 
-/// 1/8!, 1/7!, … 1/1!
+/// The Taylor coefficients 1/8!, 1/7!, … 1/1!.
 const TAYLOR: [f64; 8] = [
     2.48015873015873e-5,
     1.984126984126984e-4,
@@ -23,7 +24,7 @@ const TAYLOR: [f64; 8] = [
     1.0,
 ];
 
-/// The approximation of `exp2`, highest power first.
+/// Coefficients of the `exp2` approximation, highest power first.
 const REMEZ: [f64; 5] = [
     4.1381367970572385e-8,
     -1.6533902205465252e-6,
@@ -32,57 +33,58 @@ const REMEZ: [f64; 5] = [
     0.16666666666666602,
 ];
 
-/// The approximation of the logarithm: odd and even coefficients, highest power first.
+/// Odd and even coefficients of the logarithm approximation, highest power first.
 const ODD: [f64; 4] =
     [0.14798198605116586, 0.1818357216161805, 0.2857142874366239, 0.6666666666666735];
 const EVEN: [f64; 3] = [0.15313837699209373, 0.22222198432149784, 0.3999999999940942];
 
-/// The power of two that Go takes for infinity: the result may be finite still.
-const INFINITE: f64 = 1024.0;
+/// The smallest binary exponent for which Go returns infinity, even if the true result is still
+/// finite.
+const OVERFLOW_EXPONENT: f64 = 1024.0;
 
-/// Go's `math.Exp` on a processor that multiplies and adds at once.
+/// Computes e^x like Go's `math.Exp` on a CPU with fused multiply-add.
 pub(crate) fn exp(x: f64) -> f64 {
-    let twos = (x * LOG2_E).round_ties_even();
+    let log2_scale = (x * LOG2_E).round_ties_even();
     if x.is_nan() {
         return x;
     }
-    if twos >= INFINITE {
+    if log2_scale >= OVERFLOW_EXPONENT {
         return f64::INFINITY;
     }
-    if twos < -1075.0 {
+    if log2_scale < -1075.0 {
         return 0.0;
     }
     let [high, low] = LN_2_SLEEF;
-    let x = (-twos).mul_add(low, (-twos).mul_add(high, x)) * 0.0625;
-    let mut less_one = x * TAYLOR.iter().skip(1).fold(TAYLOR[0], |sum, c| sum.mul_add(x, *c));
+    let x = (-log2_scale).mul_add(low, (-log2_scale).mul_add(high, x)) * 0.0625;
+    let mut exp_m1 = x * TAYLOR.iter().skip(1).fold(TAYLOR[0], |sum, c| sum.mul_add(x, *c));
     for _ in 0..3 {
-        less_one *= less_one + 2.0;
+        exp_m1 *= exp_m1 + 2.0;
     }
-    scaled((less_one + 2.0).mul_add(less_one, 1.0), twos as i64)
+    ldexp((exp_m1 + 2.0).mul_add(exp_m1, 1.0), log2_scale as i64)
 }
 
-/// Go's `math.Exp2`
+/// Computes 2^x like Go's `math.Exp2`.
 pub(crate) fn exp2(x: f64) -> f64 {
     if x.is_nan() {
         return x;
     }
-    if x >= INFINITE {
+    if x >= OVERFLOW_EXPONENT {
         return f64::INFINITY;
     }
     if x < -1074.0 {
         return 0.0;
     }
-    let twos = (x + 0.5_f64.copysign(x)).trunc();
-    let rest = x - twos;
-    let [high, low] = LN_2_MSUN.map(|part| rest * part);
+    let log2_scale = (x + 0.5_f64.copysign(x)).trunc();
+    let rest = x - log2_scale;
+    let [high, low] = LN_2_MSUN.map(|term| rest * term);
     let r = high + low;
     let square = r * r;
     let c = r - square * horner(&REMEZ, square);
-    scaled(1.0 - ((-low - r * c / (2.0 - c)) - high), twos as i64)
+    ldexp(1.0 - ((-low - r * c / (2.0 - c)) - high), log2_scale as i64)
 }
 
-/// Go's `math.Log`, which reads subnormal numbers as if their first digit were
-/// there.
+/// Computes the natural logarithm like Go's `math.Log`, which treats subnormal numbers as if they
+/// had an implicit leading bit.
 pub(crate) fn ln(x: f64) -> f64 {
     if x == 0.0 {
         return f64::NEG_INFINITY;
@@ -93,59 +95,60 @@ pub(crate) fn ln(x: f64) -> f64 {
     if !x.is_finite() {
         return x;
     }
-    let (mut half, mut twos) = (half(x), (x.to_bits() >> 52) as f64 - 1022.0);
-    if half <= FRAC_1_SQRT_2 {
-        (half, twos) = (half * 2.0, twos - 1.0);
+    let (mut mantissa, mut log2_scale) = (mantissa(x), (x.to_bits() >> 52) as f64 - 1022.0);
+    if mantissa <= FRAC_1_SQRT_2 {
+        (mantissa, log2_scale) = (mantissa * 2.0, log2_scale - 1.0);
     }
-    let f = half - 1.0;
+    let f = mantissa - 1.0;
     let s = f / (2.0 + f);
     let (second, fourth) = (s * s, s * s * (s * s));
     let series = second * horner(&ODD, fourth) + fourth * horner(&EVEN, fourth);
     let square = 0.5 * f * f;
     let [high, low] = LN_2_MSUN;
-    twos * high - (square - (s * (square + series) + twos * low) - f)
+    log2_scale * high - (square - (s * (square + series) + log2_scale * low) - f)
 }
 
-/// Go's `math.Log10`
+/// Computes the decimal logarithm like Go's `math.Log10`.
 pub(crate) fn log10(x: f64) -> f64 {
     ln(x) * LOG10_E
 }
 
-/// Go's `math.Log2`, which is exact for powers of two.
+/// Computes the binary logarithm like Go's `math.Log2`, which is exact for powers of two.
 pub(crate) fn log2(x: f64) -> f64 {
     if x <= 0.0 || !x.is_finite() {
         return ln(x);
     }
-    match parts(x) {
-        (0.5, twos) => (twos - 1) as f64,
-        (half, twos) => ln(half) * LOG2_E + twos as f64,
+    match frexp(x) {
+        (0.5, log2_scale) => (log2_scale - 1) as f64,
+        (mantissa, log2_scale) => ln(mantissa) * LOG2_E + log2_scale as f64,
     }
 }
 
-/// A polynomial of `x`, its coefficients from the highest power on.
+/// Evaluates a polynomial at `x` using Horner's method. The coefficients start with the highest
+/// power.
 pub(crate) fn horner(coefficients: &[f64], x: f64) -> f64 {
     coefficients.iter().skip(1).fold(coefficients[0], |sum, c| sum * x + c)
 }
 
-/// A number of `[0.5, 1)`, and the power of two that makes `x` of it.
-pub(crate) fn parts(x: f64) -> (f64, i64) {
+/// Splits `x` into a mantissa in `[0.5, 1)` and a binary exponent.
+pub(crate) fn frexp(x: f64) -> (f64, i64) {
     let (x, more) = if x.abs() < f64::MIN_POSITIVE { (x / f64::EPSILON, 52) } else { (x, 0) };
     let exponent = (x.to_bits() >> 52 & 0x7ff) as i64 - 1022;
-    (half(x), exponent - more)
+    (mantissa(x), exponent - more)
 }
 
-/// The digits of `x` as a number of `[0.5, 1)`.
-fn half(x: f64) -> f64 {
+/// Returns the mantissa of `x`, scaled to `[0.5, 1)`.
+fn mantissa(x: f64) -> f64 {
     f64::from_bits(x.to_bits() & !(0x7ff << 52) | 1022 << 52)
 }
 
-/// `x` times a power of two, rounded once.
-pub(crate) fn scaled(x: f64, twos: i64) -> f64 {
-    let (half, own) = parts(x);
-    let exponent = (own + twos).clamp(-1100, 1025);
+/// Multiplies `x` by a power of two, rounding only once.
+pub(crate) fn ldexp(x: f64, log2_scale: i64) -> f64 {
+    let (mantissa, own) = frexp(x);
+    let exponent = (own + log2_scale).clamp(-1100, 1025);
     let normal = exponent.clamp(-1021, 1024);
     let two = |n: i64| f64::from_bits(((1023 + n) as u64) << 52);
-    half * 2.0 * two(normal - 1) * two(exponent - normal)
+    mantissa * 2.0 * two(normal - 1) * two(exponent - normal)
 }
 
 #[cfg(test)]
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exponentials_and_logarithms_are_those_of_go() {
+    fn exponentials_and_logarithms_match_go() {
         type Cases<'a> = (fn(f64) -> f64, &'a [(f64, u64)]);
         const INFINITY: u64 = f64::INFINITY.to_bits();
         let all: [Cases<'_>; 5] = [

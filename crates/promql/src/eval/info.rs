@@ -1,9 +1,8 @@
-//! `info`: labels of info metrics (`target_info` and the like) are added to
-//! the series of the same job and instance.
+//! The `info` function, which adds the labels of info metrics such as `target_info` to series with
+//! the same job and instance.
 //!
-//! Source: Prometheus, promql/info.go. At each step the newest info sample of
-//! each info metric counts; the choice is made per step, the labels are built
-//! once for each combination of info series.
+//! Follows promql/info.go in Prometheus. Each step uses the newest sample of each info metric. The
+//! labels are built once for each combination of info series.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,42 +10,44 @@ use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, is_metadata_labe
 
 use super::context::Context;
 use super::row::{Batch, Row, is_absent};
-use super::select::{self, Take};
-use super::stream::{gather, merge_same};
+use super::select::{self, SampleProperty};
+use super::stream::{collect_batch, merge_duplicates};
 use crate::ast::ValueType;
 use crate::plan::{Info, Node, Op, Select};
 
-/// The labels that say which target a series is of.
+/// The labels that identify the target of a series.
 const IDENTIFYING: [&str; 2] = ["instance", "job"];
 
-/// An info metric and a target.
+/// The name of an info metric and the values of the identifying labels.
 type Key = (String, [String; 2]);
 
 /// Evaluates `info`.
 pub(crate) async fn info(ctx: &Context<'_>, node: &Node, call: &Info) -> Result<Batch, Error> {
-    let Batch { rows, hold } = gather(ctx, super::vector(ctx, &call.arg)).await?;
+    let Batch { rows, guard } = collect_batch(ctx, super::vector(ctx, &call.arg)).await?;
     let (names, data): (Vec<_>, Vec<_>) =
         call.matchers.iter().cloned().partition(|m| m.name() == METRIC_NAME);
     let names = effective_names(names)?;
-    // Info series themselves stay what they are.
+    // Series that are themselves info series are returned unchanged.
     let ignored: Vec<bool> =
         rows.iter().map(|r| names.iter().all(|m| m.matches(r.labels.metric_name()))).collect();
     let mut infos = Vec::new();
-    let mut holds = ctx.hold(0, 0)?;
+    let mut guards = ctx.reserve(0, 0)?;
     for identifying in target_matchers(&rows, &ignored)? {
         let matchers = [identifying, data.clone(), names.clone()].concat();
-        let Batch { rows, hold } = fetch(ctx, node, call, matchers).await?;
+        let Batch { rows, guard } = fetch(ctx, node, call, matchers).await?;
         infos.extend(rows);
-        holds.merge(hold);
+        guards.merge(guard);
     }
-    let combine = Combine::new(&data, &infos);
-    let out = combine.rows(ctx, &rows, &ignored)?;
-    drop(hold);
-    ctx.batch(merge_same(out)?)
+    let join = InfoJoin::new(&data, &infos);
+    let out = join.rows(ctx, &rows, &ignored)?;
+    drop(guard);
+    ctx.batch(merge_duplicates(out)?)
 }
 
-/// The info metrics that are meant: `target_info` unless something else is
-/// named; what is only excluded is excluded from all `*_info`.
+/// Returns the matchers for the names of the info metrics.
+///
+/// The default is `target_info`. If all given matchers are negative, they are applied to all
+/// `*_info` metrics.
 fn effective_names(names: Vec<Matcher>) -> Result<Vec<Matcher>, Error> {
     let matcher = |op, value: &str| {
         Matcher::new(op, METRIC_NAME, value).map_err(|e| Error::execution(e.to_string()))
@@ -62,8 +63,8 @@ fn effective_names(names: Vec<Matcher>) -> Result<Vec<Matcher>, Error> {
     Ok(all)
 }
 
-/// Matchers of the targets of some series: one set for each pattern of
-/// identifying labels that are there.
+/// Returns matchers for the targets of `rows`, with one set for each combination of identifying
+/// labels that occurs.
 fn target_matchers(rows: &[Row], ignored: &[bool]) -> Result<Vec<Vec<Matcher>>, Error> {
     let mut patterns: BTreeMap<[bool; 2], [BTreeSet<&str>; 2]> = BTreeMap::new();
     for (row, _) in rows.iter().zip(ignored).filter(|(_, i)| !**i) {
@@ -90,7 +91,7 @@ fn target_matchers(rows: &[Row], ignored: &[bool]) -> Result<Vec<Vec<Matcher>>, 
     sets.collect::<Result<_, _>>().map_err(|e| Error::execution(e.to_string()))
 }
 
-/// Go's `regexp.QuoteMeta`.
+/// Escapes regex metacharacters like Go's `regexp.QuoteMeta`.
 fn escape(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     for c in value.chars() {
@@ -102,7 +103,7 @@ fn escape(value: &str) -> String {
     out
 }
 
-/// The info series; their cells hold the times of the samples.
+/// Selects the info series. Their cells hold the sample timestamps instead of the values.
 async fn fetch(
     ctx: &Context<'_>,
     node: &Node,
@@ -113,14 +114,16 @@ async fn fetch(
         matchers: matchers.into(),
         lookup: call.lookup,
         lookback: call.lookback,
-        reach: call.lookback,
+        fetch_lookback: call.lookback,
         smoothed: false,
         stats_only: false,
         coarsest: call.coarsest,
     };
-    let Node { part, scope, span, grid, .. } = *node;
-    let selector = Node { part, scope, span, value_type: ValueType::Vector, grid, op: Op::Nothing };
-    let batch = gather(ctx, select::rows(ctx, &selector, &select, Take::FloatTime)).await?;
+    let Node { id, scope, span, grid, .. } = *node;
+    let selector = Node { id, scope, span, value_type: ValueType::Vector, grid, op: Op::Empty };
+    let batch =
+        collect_batch(ctx, select::rows(ctx, &selector, &select, SampleProperty::FloatTime))
+            .await?;
     if let Some(row) = batch.rows.iter().find(|r| r.has_histograms()) {
         let message = format!("this should be an info metric, with float samples: {}", row.labels);
         return Err(Error::execution(message));
@@ -132,16 +135,16 @@ fn key(name: &str, labels: &Labels) -> Key {
     (name.to_owned(), IDENTIFYING.map(|n| labels.get(n).to_owned()))
 }
 
-struct Combine<'a> {
+struct InfoJoin<'a> {
     data: &'a [Matcher],
     infos: &'a [Row],
-    /// The info metrics.
+    /// The names of the info metrics.
     names: BTreeSet<&'a str>,
-    /// Info series by metric and target.
+    /// The indexes of the info series for each metric name and target.
     by_key: HashMap<Key, Vec<usize>>,
 }
 
-impl<'a> Combine<'a> {
+impl<'a> InfoJoin<'a> {
     fn new(data: &'a [Matcher], infos: &'a [Row]) -> Self {
         let names = infos.iter().map(|r| r.labels.metric_name()).collect();
         let mut by_key: HashMap<Key, Vec<usize>> = HashMap::new();
@@ -164,7 +167,8 @@ impl<'a> Combine<'a> {
         Ok(out)
     }
 
-    /// Of two info series of one metric and target, one has to be newer.
+    /// Returns an error if two info series of the same metric and target have samples with the same
+    /// timestamp.
     fn check_newest(&self, base: &[Row]) -> Result<(), Error> {
         for series in self.by_key.values().filter(|s| s.len() > 1) {
             let steps = self.infos[series[0]].floats.len();
@@ -191,7 +195,7 @@ impl<'a> Combine<'a> {
         Ok(())
     }
 
-    /// The newest of some info series at a step.
+    /// Returns the info series in `series` with the newest sample at a step.
     fn newest(&self, series: &[usize], step: usize) -> Option<usize> {
         let present = series.iter().filter(|i| !is_absent(self.infos[**i].floats[step]));
         let newest = present
@@ -199,7 +203,7 @@ impl<'a> Combine<'a> {
         newest.copied()
     }
 
-    /// Divides a series by the info series that belong to it at each step.
+    /// Adds info labels to a row, splitting it if different info series apply at different steps.
     fn enrich(&self, row: &Row, out: &mut Vec<Row>) -> Result<(), Error> {
         let none = Vec::new();
         let keys = self.names.iter().map(|name| key(name, &row.labels));
@@ -229,18 +233,19 @@ impl<'a> Combine<'a> {
         Ok(())
     }
 
-    /// The labels of a series with those of its info series; `None` when there
-    /// are no info series, but a label of them was asked for.
+    /// Returns `base` extended with the labels of the chosen info series.
+    ///
+    /// Returns `None` if there is no info series but the selector requires one of its labels.
     fn labels(&self, base: &Labels, chosen: &[usize]) -> Result<Option<Labels>, Error> {
         if chosen.is_empty() {
-            let wanted = self.data.iter().any(|m| !m.matches_empty());
-            return Ok((!wanted).then(|| base.clone()));
+            let required = self.data.iter().any(|m| !m.matches_empty());
+            return Ok((!required).then(|| base.clone()));
         }
         let mut added = Labels::empty().builder();
         for i in chosen {
             for (name, value) in &self.infos[*i].labels {
-                let asked = self.data.is_empty() || self.data.iter().any(|m| m.name() == name);
-                if is_metadata_label(name) || !asked {
+                let requested = self.data.is_empty() || self.data.iter().any(|m| m.name() == name);
+                if is_metadata_label(name) || !requested {
                     continue;
                 }
                 let before = added.get(name);

@@ -1,18 +1,18 @@
-//! Sums and means with compensation, taken in one number at a time.
+//! Running sums and means with Kahan compensation.
 
 pub(crate) use varve_model::Sum;
 
-/// What numbers come to that are taken in one by one.
-pub(crate) trait Running: Copy + Send + Sync {
-    /// Of one number.
+/// An accumulator that consumes one number at a time.
+pub(crate) trait Accumulator: Copy + Send + Sync {
+    /// Creates an accumulator from its first number.
     fn new(first: f64) -> Self;
-    /// Takes another number in.
+    /// Adds a number.
     fn add(&mut self, v: f64);
-    /// What they come to.
+    /// Returns the accumulated result.
     fn value(self) -> f64;
 }
 
-impl Running for Sum {
+impl Accumulator for Sum {
     fn new(first: f64) -> Self {
         Self::new(first)
     }
@@ -27,8 +27,8 @@ impl Running for Sum {
     }
 }
 
-/// A running mean: a plain sum and count while that does not overflow, from
-/// then on an incremental mean.
+/// A running mean. It uses a sum and a count until the sum overflows, and then switches to an
+/// incremental mean.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mean {
     sum: Sum,
@@ -36,7 +36,7 @@ pub(crate) struct Mean {
     incremental: bool,
 }
 
-impl Running for Mean {
+impl Accumulator for Mean {
     fn new(first: f64) -> Self {
         Self { sum: Sum::new(first), count: 1.0, incremental: false }
     }
@@ -67,20 +67,21 @@ impl Running for Mean {
     }
 }
 
-/// The sums of several columns at once, to the last bit those of [`Sum::add`].
+/// Sums several columns at once. The results are bit-for-bit identical to using [`Sum::add`].
 pub(crate) fn sums<const N: usize>(rows: impl Iterator<Item = [f64; N]> + Clone) -> [Sum; N] {
-    let (mut sums, mut lost) = ([0.0; N], [0.0_f64; N]);
-    // Knuth's two-sum finds what rounding loses without a branch, unless something overflows.
+    let (mut sums, mut errors) = ([0.0; N], [0.0_f64; N]);
+    // Knuth's two-sum computes the rounding error without a branch, but is invalid after an
+    // overflow.
     for row in rows.clone() {
         for i in 0..N {
             let next = sums[i] + row[i];
             let added = next - sums[i];
-            lost[i] += (sums[i] - (next - added)) + (row[i] - added);
+            errors[i] += (sums[i] - (next - added)) + (row[i] - added);
             sums[i] = next;
         }
     }
-    std::array::from_fn(|i| match lost[i].is_finite() {
-        true => Sum { sum: sums[i], c: lost[i] },
+    std::array::from_fn(|i| match errors[i].is_finite() {
+        true => Sum { sum: sums[i], c: errors[i] },
         false => rows.clone().map(|row| row[i]).collect(),
     })
 }

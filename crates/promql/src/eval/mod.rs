@@ -1,15 +1,11 @@
-//! Evaluation of a plan.
+//! Evaluation of a query plan.
 //!
-//! Scalars are evaluated to one number a step, vectors to a stream of
-//! [`row::Batch`]es: rows of one cell a step. An operator works on whole rows;
-//! nothing is evaluated step by step but what depends on other series of the
-//! same step (set operators, `topk`, …).
+//! A scalar evaluates to one number per step. A vector evaluates to a stream of [`row::Batch`]es,
+//! whose rows have one cell per step. Operators process whole rows. Only operators that compare
+//! series within a step, such as the set operators and `topk`, work step by step.
 
 mod aggregate;
-pub(crate) mod arc;
-pub(crate) mod area;
 mod binary;
-pub(crate) mod circular;
 mod common;
 mod context;
 mod cost;
@@ -21,13 +17,15 @@ pub(crate) mod functions;
 pub(crate) mod histogram;
 pub(crate) mod hyperbolic;
 mod info;
+pub(crate) mod inverse_hyperbolic;
+pub(crate) mod inverse_trig;
 mod kahan;
 mod memory;
 pub(crate) mod number;
 pub(crate) mod power;
+mod prefetch;
 mod profile;
 mod range;
-mod read_ahead;
 mod result;
 mod row;
 mod sample_stats;
@@ -35,7 +33,8 @@ mod scalar;
 mod select;
 mod smooth;
 mod stream;
-mod work;
+pub(crate) mod trig;
+mod workers;
 
 use std::sync::Arc;
 use varve_model::Error;
@@ -44,12 +43,12 @@ use futures::{StreamExt, TryStreamExt};
 
 use self::context::Context;
 pub(crate) use self::cost::estimate;
-use self::explain::{Estimates, Show};
+use self::explain::{Estimates, PlanExplainer};
 use self::functions::{absent, date as date_functions, histograms, labels, map, sort};
 use self::row::{Batch, Row};
-use self::select::Take;
-use self::stream::{BatchStream, gather, merge_same};
-pub(crate) use self::work::Workers;
+use self::select::SampleProperty;
+use self::stream::{BatchStream, collect_batch, merge_duplicates};
+pub(crate) use self::workers::Workers;
 use crate::annotations::Severity;
 use crate::ast::{Expr, ValueType};
 use crate::engine::{Cancel, EngineOptions, Query};
@@ -58,7 +57,7 @@ use crate::plan::{Input, Node, Op};
 use crate::source::{MemoryBudget, SeriesSource};
 use crate::value::QueryOutput;
 
-/// Evaluates one parsed query.
+/// Evaluates a parsed query.
 pub(crate) async fn run(
     (options, workers): (&EngineOptions, &Workers),
     query: &Query,
@@ -69,31 +68,41 @@ pub(crate) async fn run(
 ) -> Result<QueryOutput, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
     let estimates = match query.analyze {
-        true => Some(Estimates::ask(&plan, &source).await?),
+        true => Some(Estimates::fetch(&plan, &source).await?),
         false => None,
     };
-    // Series seldom become the same when names are dropped: that is found out.
-    let mut gathers = false;
+    // Dropping metric names rarely makes label sets equal. Start without buffering the output of
+    // range functions, and restart with buffering if duplicates appear.
+    let mut buffer_ranges = false;
     loop {
         let (source, budget) = (Arc::clone(&source), Arc::clone(&budget));
-        let asked = (query, &plan);
-        let ctx = Context::new((options, workers), source, budget, cancel.clone(), asked, gathers);
-        read_ahead::begin(&ctx, &plan);
+        let planned = (query, &plan);
+        let ctx = Context::new(
+            (options, workers),
+            source,
+            budget,
+            cancel.clone(),
+            planned,
+            buffer_ranges,
+        );
+        prefetch::start(&ctx, &plan);
         let value = match result::value(&ctx, query, &plan.root).await {
-            Err(_) if ctx.should_gather() => {
-                gathers = true;
+            Err(_) if ctx.needs_buffering() => {
+                buffer_ranges = true;
                 continue;
             }
             value => value?,
         };
         let annotations = ctx.take_annotations();
-        let render =
-            |severity| ctx.with_passed_on(annotations.render(&query.text, severity), severity);
+        let render = |severity| {
+            ctx.merge_remote_annotations(annotations.render(&query.text, severity), severity)
+        };
         let text = &query.text;
-        let show = |estimates: &Estimates| Show::new((text, &plan), estimates, Some(&ctx)).root();
+        let build_plan =
+            |estimates: &Estimates| PlanExplainer::new((text, &plan), estimates, Some(&ctx)).root();
         return Ok(QueryOutput {
             value,
-            plan: estimates.as_ref().map(show),
+            plan: estimates.as_ref().map(build_plan),
             warnings: render(Severity::Warning),
             infos: render(Severity::Info),
             stats: ctx.stats(&plan),
@@ -101,7 +110,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Plans one parsed query, and tells what it is expected to cost.
+/// Plans a parsed query and estimates the cost of each plan node.
 pub(crate) async fn explain(
     options: &EngineOptions,
     query: &Query,
@@ -109,44 +118,45 @@ pub(crate) async fn explain(
     source: &Arc<dyn SeriesSource>,
 ) -> Result<PlanNode, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
-    let estimates = Estimates::ask(&plan, source).await?;
-    Ok(Show::new((&query.text, &plan), &estimates, None).root())
+    let estimates = Estimates::fetch(&plan, source).await?;
+    Ok(PlanExplainer::new((&query.text, &plan), &estimates, None).root())
 }
 
-/// Evaluates a vector. What a batch of it holds is the node's.
+/// Evaluates a vector node. The memory of the returned batches is attributed to the node.
 pub(crate) fn vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
-    let owned = |mut batch: Batch| {
-        batch.hold.assign(node.part);
+    let assign_memory = |mut batch: Batch| {
+        batch.guard.assign(node.id);
         batch
     };
-    let batches = match ctx.common(node.part) {
+    let batches = match ctx.common(node.id) {
         Some(common) => common::rows(ctx, node, common),
-        None => distinct(ctx, node),
+        None => deduplicated(ctx, node),
     };
-    let batches = batches.map_ok(owned).boxed();
-    let Some(meter) = ctx.meter(node.part) else { return batches };
-    // What a selector reads is counted where it reads it.
-    let passed_on = node.selector().is_none() && !matches!(node.op, Op::Info(_));
-    let counted = move |batch: &Batch| {
-        if passed_on {
-            meter.count(batch.rows.len(), batch.rows.iter().map(Row::samples).sum());
+    let batches = batches.map_ok(assign_memory).boxed();
+    let Some(profile) = ctx.profile(node.id) else { return batches };
+    // Selectors and `info` record their series and samples when they read them.
+    let counts_output = node.selector().is_none() && !matches!(node.op, Op::Info(_));
+    let count_batch = move |batch: &Batch| {
+        if counts_output {
+            profile.count(batch.rows.len(), batch.rows.iter().map(Row::samples).sum());
         }
     };
-    meter.watch(batches).inspect_ok(counted).boxed()
+    profile.watch(batches).inspect_ok(count_batch).boxed()
 }
 
-/// What a part evaluates to, no series twice where that must not be.
-fn distinct<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
-    match repeats(node) {
-        true => map::merged(ctx, batches(ctx, node), merge_same),
+/// Evaluates a vector node, merging series with equal labels if duplicates are possible.
+fn deduplicated<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
+    match may_have_duplicates(node) {
+        true => map::merged(ctx, batches(ctx, node), merge_duplicates),
         false => batches(ctx, node),
     }
 }
 
-/// Whether a series may come twice from what is evaluated once: an instant is
-/// checked for that at its end only, when names are dropped there (see
-/// `histogram_quantiles`), but ranges are in each operator.
-fn repeats(node: &Node) -> bool {
+/// Returns whether the node can receive duplicate series from a step-invariant input.
+///
+/// With delayed name removal, an instant evaluation only checks for duplicates at the end of the
+/// query (see `histogram_quantiles`). A range evaluation checks in every operator.
+fn may_have_duplicates(node: &Node) -> bool {
     let once = |i: &Input<'_>| match i {
         Input::Node(n) => matches!(n.op, Op::Invariant(_)) && n.value_type == ValueType::Vector,
         Input::Range(_) => false,
@@ -155,18 +165,20 @@ fn repeats(node: &Node) -> bool {
 }
 
 fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
-    // What no step of a subquery falls into is not evaluated, nor has errors.
+    // A subquery without steps is not evaluated, so it cannot fail either.
     if node.grid.steps == 0 {
-        return nothing();
+        return empty();
     }
     if let Some(rows) = delegated::rows(ctx, node) {
         return rows;
     }
     match &node.op {
-        Op::Select(s) => select::rows(ctx, node, s, Take::Value),
-        Op::Timestamp(s) => map::dropping(ctx, select::rows(ctx, node, s, Take::Time)),
-        Op::StartTimestamp(_) if !ctx.options.start_timestamps => nothing(),
-        Op::StartTimestamp(s) => map::dropping(ctx, select::rows(ctx, node, s, Take::Start)),
+        Op::Select(s) => select::rows(ctx, node, s, SampleProperty::Value),
+        Op::Timestamp(s) => map::drop_names(ctx, select::rows(ctx, node, s, SampleProperty::Time)),
+        Op::StartTimestamp(_) if !ctx.options.start_timestamps => empty(),
+        Op::StartTimestamp(s) => {
+            map::drop_names(ctx, select::rows(ctx, node, s, SampleProperty::Start))
+        }
         Op::TimestampOf(arg) => map::timestamps(ctx, node.grid, arg),
         Op::Range(call) => range::rows(ctx, node, call),
         Op::Map(f, arg) => map::floats(ctx, vector(ctx, arg), |_, v| Some(f(v))),
@@ -189,7 +201,7 @@ fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
         Op::Unused(arg) => {
             vector(ctx, arg).filter_map(|batch| std::future::ready(batch.err().map(Err))).boxed()
         }
-        Op::Nothing => nothing(),
+        Op::Empty => empty(),
         Op::Fail(e) => futures::stream::once(std::future::ready(Err(e.clone()))).boxed(),
         Op::Invariant(inner) => invariant(ctx, node, inner),
         Op::VectorOf(_)
@@ -202,7 +214,7 @@ fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
         | Op::Info(_)
         | Op::VectorScalar(_)
         | Op::VectorBinary(_)
-        | Op::Aggregate(_) => futures::stream::once(whole(ctx, node)).boxed(),
+        | Op::Aggregate(_) => futures::stream::once(single_batch(ctx, node)).boxed(),
         Op::Number(_)
         | Op::String(_)
         | Op::Time
@@ -218,12 +230,12 @@ fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
     }
 }
 
-fn nothing<'a>() -> BatchStream<'a> {
+fn empty<'a>() -> BatchStream<'a> {
     futures::stream::empty().boxed()
 }
 
-/// The operators that make a whole vector at once.
-async fn whole<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
+/// Evaluates the operators that produce their whole result as a single batch.
+async fn single_batch<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
     ctx.check()?;
     match &node.op {
         Op::VectorOf(s) => {
@@ -247,11 +259,11 @@ async fn whole<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error>
     }
 }
 
-/// Evaluates once and repeats the answer at every step.
+/// Evaluates `inner` once and repeats its result at every step.
 fn invariant<'a>(ctx: &'a Context<'a>, node: &'a Node, inner: &'a Node) -> BatchStream<'a> {
     let steps = node.grid.steps;
     let stream = vector(ctx, inner).and_then(move |batch| async move {
-        let _room = ctx.room(batch.rows.len(), steps)?;
+        let _cells_guard = ctx.reserve_cells(batch.rows.len(), steps)?;
         let rows = batch.rows.iter().map(|once| {
             ctx.check()?;
             let mut row = Row::empty(once.labels.clone(), steps);
@@ -264,7 +276,10 @@ fn invariant<'a>(ctx: &'a Context<'a>, node: &'a Node, inner: &'a Node) -> Batch
     stream.boxed()
 }
 
-/// A whole vector.
-pub(crate) async fn whole_vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
-    gather(ctx, vector(ctx, node)).await
+/// Evaluates a vector node and collects the result into a single batch.
+pub(crate) async fn collect_vector<'a>(
+    ctx: &'a Context<'a>,
+    node: &'a Node,
+) -> Result<Batch, Error> {
+    collect_batch(ctx, vector(ctx, node)).await
 }

@@ -1,9 +1,10 @@
-//! Arithmetic on numbers as Go defines it.
+//! Floating-point arithmetic with Go's semantics.
 
 use crate::ast::BinaryOp;
 use crate::number::NAN;
 
-/// Go's `math.Max`: +Inf wins over NaN, NaN over the rest.
+/// Returns the maximum like Go's `math.Max`: +Inf takes precedence over NaN, and NaN over all other
+/// values.
 pub(crate) fn max(a: f64, b: f64) -> f64 {
     if a == f64::INFINITY || b == f64::INFINITY {
         f64::INFINITY
@@ -18,7 +19,8 @@ pub(crate) fn max(a: f64, b: f64) -> f64 {
     }
 }
 
-/// Go's `math.Min`: -Inf wins over NaN, NaN over the rest.
+/// Returns the minimum like Go's `math.Min`: -Inf takes precedence over NaN, and NaN over all other
+/// values.
 pub(crate) fn min(a: f64, b: f64) -> f64 {
     if a == f64::NEG_INFINITY || b == f64::NEG_INFINITY {
         f64::NEG_INFINITY
@@ -33,7 +35,7 @@ pub(crate) fn min(a: f64, b: f64) -> f64 {
     }
 }
 
-/// Whether a comparison holds, `None` when the operator does not compare.
+/// Applies a comparison operator. Returns `None` if `op` is not a comparison.
 pub(crate) fn compare(op: BinaryOp, a: f64, b: f64) -> Option<bool> {
     Some(match op {
         BinaryOp::Eq => a == b,
@@ -46,7 +48,7 @@ pub(crate) fn compare(op: BinaryOp, a: f64, b: f64) -> Option<bool> {
     })
 }
 
-/// The result of an arithmetic operator, `None` when it is none.
+/// Applies an arithmetic operator. Returns `None` if `op` is not arithmetic.
 pub(crate) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
     Some(match op {
         BinaryOp::Add => a + b,
@@ -55,20 +57,20 @@ pub(crate) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
         BinaryOp::Div => a / b,
         BinaryOp::Mod => a % b,
         BinaryOp::Pow => super::power::pow(a, b),
-        BinaryOp::Atan2 => super::arc::tangent2(a, b),
+        BinaryOp::Atan2 => super::inverse_trig::atan2(a, b),
         _ => return None,
     })
 }
 
-/// An operator between two scalars; comparisons give 0 or 1.
+/// Applies an operator to two scalars. Comparisons return 0 or 1.
 pub(crate) fn binary(op: BinaryOp, a: f64, b: f64) -> f64 {
     match compare(op, a, b) {
-        Some(holds) => f64::from(u8::from(holds)),
+        Some(is_true) => f64::from(u8::from(is_true)),
         None => arithmetic(op, a, b).unwrap_or(NAN),
     }
 }
 
-/// The quantile of some numbers, which change places on the way. NaNs sort first.
+/// Returns the `q`-quantile of `values`, reordering them in the process. NaNs sort first.
 pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || q.is_nan() {
         return NAN;
@@ -82,14 +84,15 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let order = |a: &f64, b: &f64| a.partial_cmp(b).unwrap_or_else(|| b.is_nan().cmp(&a.is_nan()));
     let rank = q * (values.len() as f64 - 1.0);
     let weight = rank - rank.floor();
-    // Go keeps few values in their order, which decides between 0 and -0.
+    // Go's sort is stable for up to 12 values. Use a stable sort too, because it determines whether
+    // the result is 0 or -0.
     if values.len() <= 12 {
         values.sort_by(order);
     } else {
         values.select_nth_unstable_by(rank as usize, order);
     }
     let (lower, above) = (values[rank as usize], &values[rank as usize + 1..]);
-    // The neighbour may be infinite, which no weight makes nothing of.
+    // The next value may be infinite, and multiplying it by a zero weight would give NaN.
     if weight == 0.0 {
         return lower;
     }
@@ -102,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn extremes_are_those_of_go() {
+    fn min_and_max_match_go() {
         assert_eq!(max(f64::NAN, f64::INFINITY), f64::INFINITY);
         assert!(max(f64::NAN, 1.0).is_nan());
         assert_eq!(min(f64::NEG_INFINITY, f64::NAN), f64::NEG_INFINITY);

@@ -1,53 +1,54 @@
-//! Powers as Go computes them, to the last bit: by squaring, so that a high one
-//! is off by hundreds of units in the last place, and what `%` leaves of it is
-//! another number.
+//! Exponentiation, bit-for-bit compatible with Go.
+//!
+//! Go uses repeated squaring, so a high power can be off by hundreds of units in the last place.
+//! That is enough to change the result of a subsequent `%`.
 
-use super::exponential::{exp, ln, parts, scaled};
+use super::exponential::{exp, frexp, ldexp, ln};
 use crate::number::NAN;
 
-/// Exponents from here on are even, and leave only 0, 1 and infinity.
-const HUGE: f64 = (1_u64 << 63) as f64;
-/// A power of two beyond which there is none but 0 and infinity.
-const BEYOND: i64 = 1 << 12;
+/// Exponents of at least this magnitude are even and can only produce 0, 1 or infinity.
+const HUGE_EXPONENT: f64 = (1_u64 << 63) as f64;
+/// Binary exponents beyond this magnitude always underflow to 0 or overflow to infinity.
+const MAX_BINARY_EXPONENT: i64 = 1 << 12;
 
-/// Go's `math.Pow`
+/// Computes `x` to the power of `y` like Go's `math.Pow`.
 pub(crate) fn pow(x: f64, y: f64) -> f64 {
-    // Zeros, infinities and NaN are the same everywhere.
-    if x == 0.0 || !x.is_finite() || !y.is_finite() || y.abs() >= HUGE {
+    // Rust and Go agree on zeros, infinities and NaN.
+    if x == 0.0 || !x.is_finite() || !y.is_finite() || y.abs() >= HUGE_EXPONENT {
         return x.powf(y);
     }
     if y.abs() == 0.5 {
         return if y > 0.0 { x.sqrt() } else { 1.0 / x.sqrt() };
     }
-    let (mut whole, mut rest) = (y.abs().trunc(), y.abs().fract());
-    if rest != 0.0 && x < 0.0 {
+    let (mut integer, mut fraction) = (y.abs().trunc(), y.abs().fract());
+    if fraction != 0.0 && x < 0.0 {
         return NAN;
     }
-    if rest > 0.5 {
-        (whole, rest) = (whole + 1.0, rest - 1.0);
+    if fraction > 0.5 {
+        (integer, fraction) = (integer + 1.0, fraction - 1.0);
     }
-    let mut product = if rest == 0.0 { 1.0 } else { exp(rest * ln(x)) };
+    let mut product = if fraction == 0.0 { 1.0 } else { exp(fraction * ln(x)) };
     let mut exponent = 0;
-    let (mut square, mut twos) = parts(x);
-    let mut left = whole as u64;
-    while left != 0 {
-        if twos.abs() > BEYOND {
-            exponent += twos;
+    let (mut square, mut square_exponent) = frexp(x);
+    let mut remaining = integer as u64;
+    while remaining != 0 {
+        if square_exponent.abs() > MAX_BINARY_EXPONENT {
+            exponent += square_exponent;
             break;
         }
-        if left & 1 == 1 {
+        if remaining & 1 == 1 {
             product *= square;
-            exponent += twos;
+            exponent += square_exponent;
         }
         square *= square;
-        twos *= 2;
+        square_exponent *= 2;
         if square < 0.5 {
             square *= 2.0;
-            twos -= 1;
+            square_exponent -= 1;
         }
-        left >>= 1;
+        remaining >>= 1;
     }
-    if y < 0.0 { scaled(1.0 / product, -exponent) } else { scaled(product, exponent) }
+    if y < 0.0 { ldexp(1.0 / product, -exponent) } else { ldexp(product, exponent) }
 }
 
 #[cfg(test)]
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn powers_are_those_of_go() {
+    fn pow_matches_go() {
         for (x, y, bits) in [
             (3.0, 5.0, 0x406e600000000000_u64),
             (1.0000001, 1e9, 0x48f349445a543ab1),
@@ -69,7 +70,7 @@ mod tests {
             (123.456, 12.6, 0x45674fa8f04b0fd7),
             (5e-324, 0.3, 0x2cc125fbee250689),
             (7.0, -0.5, 0x3fd83091e6a7f7e6),
-            // Below the normal numbers, and out of all range.
+            // Subnormal results, underflow and overflow.
             (1e-5, 63.0, 0x0c1069cd),
             (10.0, -320.0, 0x07e8),
             (1e-300, 2.0, 0),

@@ -1,4 +1,4 @@
-//! Measuring the parts of a query, when that was asked for.
+//! Profiling of plan nodes for queries that enable `analyze`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,53 +8,52 @@ use futures::{Stream, StreamExt};
 use varve_model::rollup::Resolutions;
 
 use crate::explain::Cost;
-use crate::source::Reads;
+use crate::source::ReadStats;
 
-/// What one part of a query has cost so far.
+/// The cost measured so far for one plan node.
 #[derive(Debug, Default)]
-pub(crate) struct PartProfile {
+pub(crate) struct NodeProfile {
     series: AtomicU64,
     samples: AtomicU64,
     nanos: AtomicU64,
     resolutions: Mutex<Resolutions>,
-    /// What its selects have read.
-    pub(crate) reads: Arc<Reads>,
+    /// The storage requests and bytes of the node's selects.
+    pub(crate) reads: Arc<ReadStats>,
 }
 
-impl PartProfile {
-    /// Counts what the part reads or passes on.
+impl NodeProfile {
+    /// Records series and samples that the node has read or produced.
     pub(crate) fn count(&self, series: usize, samples: u64) {
         self.series.fetch_add(series as u64, Ordering::Relaxed);
         self.samples.fetch_add(samples, Ordering::Relaxed);
     }
 
-    /// Notes resolutions that were read.
+    /// Records the resolutions that the node has read.
     pub(crate) fn read(&self, resolutions: Resolutions) {
         let mut read = self.resolutions.lock().unwrap_or_else(PoisonError::into_inner);
-        *read = read.and(resolutions);
+        *read = read.union(resolutions);
     }
 
-    /// Counts time.
-    pub(crate) fn took(&self, time: Duration) {
+    /// Adds to the time spent in the node.
+    pub(crate) fn add_time(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// The same stream; the time until each item is there is counted, that of
-    /// its taker is not.
+    /// Wraps a stream to record the time spent producing its items, excluding the consumer's time.
     pub(crate) fn watch<'a, T: Send + 'a>(
         &'a self,
         items: impl Stream<Item = T> + Send + Unpin + 'a,
     ) -> impl Stream<Item = T> + Send + 'a {
         futures::stream::unfold(items, |mut items| async {
-            let begun = Instant::now();
+            let started = Instant::now();
             let item = items.next().await;
-            self.took(begun.elapsed());
+            self.add_time(started.elapsed());
             item.map(|item| (item, items))
         })
     }
 
-    /// All that was counted; `memory` is the most that the part held.
+    /// Returns the measured cost. `memory` is the node's peak memory usage in bytes.
     pub(crate) fn cost(&self, memory: usize) -> Cost {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Cost {

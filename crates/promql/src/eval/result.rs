@@ -1,5 +1,7 @@
-//! From the top of the plan to the answer: names dropped that were to be
-//! dropped, equal series made one, a matrix sorted by labels.
+//! Converts the output of the root node into the query result.
+//!
+//! This performs delayed name removal, merges series with equal labels, and sorts a matrix by
+//! labels.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -10,14 +12,14 @@ use super::context::Context;
 use super::range::{self, RangeSeries};
 use super::row::{Cell, Row, is_absent, without_name};
 use super::scalar::scalar;
-use super::stream::{SAME_LABELS, merge_series};
+use super::stream::{DUPLICATE_LABELS, merge_series};
 use crate::ast::ValueType;
 use crate::engine::Query;
 use crate::order::sorted;
 use crate::plan::{Grid, Node, Op};
 use crate::value::{InstantSample, QueryValue, Value};
 
-/// Evaluates the whole plan.
+/// Evaluates the root node and returns the query result.
 pub(crate) async fn value(
     ctx: &Context<'_>,
     query: &Query,
@@ -46,8 +48,8 @@ pub(crate) async fn value(
             Ok(QueryValue::Matrix(if series.is_empty() { vec![] } else { vec![series] }))
         }
         ValueType::Vector => {
-            let batch = super::whole_vector(ctx, node).await?;
-            let rows = named(batch.rows)?;
+            let batch = super::collect_vector(ctx, node).await?;
+            let rows = drop_delayed_names(batch.rows)?;
             Ok(match instant {
                 true => {
                     QueryValue::Vector(rows.iter().filter_map(|r| sample(r, time_ms)).collect())
@@ -62,15 +64,19 @@ pub(crate) async fn value(
             let Op::Matrix(source) = &node.op else {
                 return Err(Error::invalid("expected a range vector"));
             };
-            let (all, _hold) = range::matrix(ctx, node, source).await?;
-            let all = all.into_iter().map(of_range).collect::<Result<_, _>>().and_then(unique)?;
+            let (all, _guard) = range::matrix(ctx, node, source).await?;
+            let all = all
+                .into_iter()
+                .map(of_range)
+                .collect::<Result<_, _>>()
+                .and_then(merge_duplicate_series)?;
             matrix(ctx, all).await
         }
     }
 }
 
-/// Drops the names that were kept up to now.
-fn named(mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+/// Drops the metric names that are marked for removal, and merges rows with equal labels.
+fn drop_delayed_names(mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     for row in rows.iter_mut().filter(|r| r.drop_name) {
         row.labels = without_name(&row.labels);
     }
@@ -113,9 +119,9 @@ fn of_range(s: RangeSeries) -> Result<Series, Error> {
     Ok(Series { labels, floats, histograms })
 }
 
-/// Makes one series of those of a matrix that have become the same.
-fn unique(mut all: Vec<Series>) -> Result<Vec<Series>, Error> {
-    // One with the same labels comes right behind, those that came first first.
+/// Merges the series of a matrix that have equal labels.
+fn merge_duplicate_series(mut all: Vec<Series>) -> Result<Vec<Series>, Error> {
+    // The stable sort makes series with equal labels adjacent and preserves their order.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut merged: Vec<Series> = Vec::with_capacity(all.len());
     for s in all {
@@ -127,7 +133,7 @@ fn unique(mut all: Vec<Series>) -> Result<Vec<Series>, Error> {
     Ok(merged)
 }
 
-/// Adds the samples of another series: no two may be of the same time.
+/// Merges the samples of `other` into `into`. Fails if two samples have the same timestamp.
 fn merge(into: &mut Series, other: &Series) -> Result<(), Error> {
     let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
     let mut all: Vec<(i64, f64)> = Vec::with_capacity(into.floats.len() + other.floats.len());
@@ -145,7 +151,7 @@ fn merge(into: &mut Series, other: &Series) -> Result<(), Error> {
     let mut times = [&floats.times[..], &histograms.times[..]].concat();
     times.sort_unstable();
     if times.windows(2).any(|w| w[0] == w[1]) {
-        return Err(Error::execution(SAME_LABELS));
+        return Err(Error::execution(DUPLICATE_LABELS));
     }
     (into.floats, into.histograms) = (floats, histograms);
     Ok(())

@@ -1,46 +1,44 @@
-//! Batches of rows, which operators pass on; a row is one series with one cell
-//! a step.
+//! Rows and batches, the data passed between operators. A row is one series with one cell per step.
 //!
-//! A cell without a sample holds the stale marker: selectors remove stale
-//! samples and arithmetic only makes quiet NaNs, so it can never be a value.
+//! An empty cell holds the stale marker. The marker can never be a real value, because selectors
+//! remove stale samples and arithmetic only produces quiet NaNs.
 
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 use varve_model::{Histogram, Labels, is_metadata_label, is_stale, stale_nan};
 
-use super::context::Hold;
+use super::context::MemoryGuard;
 
 /// The float cells of a row.
 pub(crate) type Floats = SmallVec<[f64; 4]>;
 
-/// The histogram cells of a row that has any.
+/// The histogram cells of a row.
 pub(crate) type Histograms = Box<[Option<Arc<Histogram>>]>;
 
-/// What a cell without a float holds.
+/// Returns the marker for a cell without a float.
 pub(crate) fn absent() -> f64 {
     stale_nan()
 }
 
-/// Whether a float cell is empty.
+/// Returns whether a float cell is empty.
 pub(crate) fn is_absent(v: f64) -> bool {
     is_stale(v)
 }
 
-/// One series, one cell a step.
+/// One series with one cell per step.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
-    /// Who.
     pub(crate) labels: Labels,
-    /// Whether the name is to be dropped at the end of the query.
+    /// Whether the metric name is to be dropped at the end of the query.
     pub(crate) drop_name: bool,
-    /// A cell a step; that of a histogram is absent here.
+    /// One float cell per step. The cell is empty if the step has a histogram.
     pub(crate) floats: Floats,
-    /// A cell a step, when there is any histogram.
+    /// One histogram cell per step. Only allocated once the row has a histogram.
     pub(crate) histograms: Option<Histograms>,
 }
 
-/// The sample of a cell.
+/// The content of a cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cell<'a> {
     Absent,
@@ -49,13 +47,13 @@ pub(crate) enum Cell<'a> {
 }
 
 impl Row {
-    /// A row without samples.
+    /// Creates a row without samples.
     pub(crate) fn empty(labels: Labels, steps: usize) -> Self {
         let floats = SmallVec::from_elem(absent(), steps);
         Self { labels, drop_name: false, floats, histograms: None }
     }
 
-    /// The sample at a step.
+    /// Returns the sample at a step.
     pub(crate) fn cell(&self, step: usize) -> Cell<'_> {
         let v = self.floats[step];
         if !is_absent(v) {
@@ -67,28 +65,28 @@ impl Row {
         }
     }
 
-    /// Whether there is a sample at a step.
+    /// Returns whether there is a sample at a step.
     pub(crate) fn has(&self, step: usize) -> bool {
         !is_absent(self.floats[step]) || self.has_histogram(step)
     }
 
-    /// Whether there is a histogram at a step.
+    /// Returns whether there is a histogram at a step.
     pub(crate) fn has_histogram(&self, step: usize) -> bool {
         self.histograms.as_ref().is_some_and(|h| h[step].is_some())
     }
 
-    /// Whether there is a histogram at any step.
+    /// Returns whether there is a histogram at any step.
     pub(crate) fn has_histograms(&self) -> bool {
         self.histograms.as_ref().is_some_and(|h| h.iter().any(Option::is_some))
     }
 
-    /// Sets a histogram; the float cell has to be absent.
+    /// Sets the histogram at a step. The float cell of that step must be empty.
     pub(crate) fn set_histogram(&mut self, step: usize, h: Arc<Histogram>) {
         let steps = self.floats.len();
         self.histograms.get_or_insert_with(|| vec![None; steps].into_boxed_slice())[step] = Some(h);
     }
 
-    /// Sets a cell.
+    /// Sets the sample at a step. Does nothing for [`Cell::Absent`].
     pub(crate) fn set(&mut self, step: usize, cell: Cell<'_>) {
         match cell {
             Cell::Absent => {}
@@ -105,13 +103,13 @@ impl Row {
         }
     }
 
-    /// Whether there are no samples.
+    /// Returns whether the row has no samples.
     pub(crate) fn is_empty(&self) -> bool {
         self.floats.iter().all(|v| is_absent(*v))
             && self.histograms.as_ref().is_none_or(|h| h.iter().all(Option::is_none))
     }
 
-    /// How many samples there are; a histogram counts by its size.
+    /// Returns the number of samples. A histogram counts as several, depending on its size.
     pub(crate) fn samples(&self) -> u64 {
         let floats = self.floats.iter().filter(|v| !is_absent(**v)).count();
         let histograms: usize =
@@ -119,8 +117,10 @@ impl Row {
         (floats + histograms) as u64
     }
 
-    /// Bytes of memory behind it. Labels are counted, though often shared; a
-    /// histogram that stays the same from step to step is counted once.
+    /// Returns the memory used by the row, in bytes.
+    ///
+    /// Labels are included even though they are often shared. A histogram shared by consecutive
+    /// steps is counted once.
     pub(crate) fn memory(&self) -> usize {
         let floats = if self.floats.spilled() { self.floats.capacity() * 8 } else { 0 };
         let mut histograms = 0;
@@ -136,7 +136,7 @@ impl Row {
     }
 }
 
-/// The labels without those that describe the metric.
+/// Returns the labels without `__name__` and the other metric metadata labels.
 pub(crate) fn without_name(labels: &Labels) -> Labels {
     match labels.iter().any(|(name, _)| is_metadata_label(name)) {
         true => labels.filter(|name| !is_metadata_label(name)),
@@ -144,9 +144,9 @@ pub(crate) fn without_name(labels: &Labels) -> Labels {
     }
 }
 
-/// Some rows, and what keeps their memory charged.
+/// A batch of rows and the guard that accounts for its memory.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) rows: Vec<Row>,
-    pub(crate) hold: Hold,
+    pub(crate) guard: MemoryGuard,
 }

@@ -1,30 +1,32 @@
-//! Samples as Prometheus counts them (util/stats): those that each step looks
-//! at, and those of them that no step before has looked at.
+//! Sample statistics, counted as in Prometheus (util/stats).
+//!
+//! Each step has two counts: all samples that it uses, and the samples that no earlier step has
+//! used.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use varve_model::{Counts as Buckets, Error, Histogram};
 
-use super::context::{Context, Hold};
+use super::context::{Context, MemoryGuard};
 use super::row::{Row, is_absent};
 use crate::plan::{Grid, Scope, ScopeId, ScopeKind};
 
-/// Counts of one grid, a number a step.
+/// The sample counts of one grid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Samples that a step looks at.
+    /// Number of samples that each step uses.
     pub(crate) touched: Vec<u64>,
-    /// Those that are new.
+    /// For each step, the number of samples that no earlier step has used.
     pub(crate) read: Vec<u64>,
-    /// Series that were read for all steps.
+    /// Number of series read, in total for all steps.
     pub(crate) series: u64,
 }
 
-/// The counts of all grids of a query.
+/// The sample counts of all grids of a query.
 #[derive(Debug, Default)]
-pub(crate) struct SampleStats(Vec<Mutex<(Counts, Option<Hold>)>>);
+pub(crate) struct SampleStats(Vec<Mutex<(Counts, Option<MemoryGuard>)>>);
 
-/// Samples that a histogram counts as, by the room that it takes in Prometheus.
+/// Returns how many samples a histogram counts as, based on its memory size in Prometheus.
 pub(crate) fn size(h: &Arc<Histogram>) -> u64 {
     let (positive, negative) = match &h.counts {
         Buckets::Int { positive, negative, .. } => (positive.len(), negative.len()),
@@ -43,15 +45,15 @@ impl Counts {
         Self { touched: vec![0; steps], read: vec![0; steps], series: 0 }
     }
 
-    /// Counts the samples of a selector's row; `whole` says whether histograms
-    /// count by their size.
-    pub(crate) fn row(&mut self, row: &Row, whole: bool) {
+    /// Counts the samples in a selector's row. If `by_size` is false, a histogram counts as one
+    /// sample.
+    pub(crate) fn row(&mut self, row: &Row, by_size: bool) {
         for counts in [&mut self.touched, &mut self.read] {
             for (count, v) in counts.iter_mut().zip(&row.floats) {
                 *count += u64::from(!is_absent(*v));
             }
             for (count, h) in counts.iter_mut().zip(row.histograms.iter().flatten()) {
-                *count += h.as_ref().map_or(0, |h| if whole { size(h) } else { 1 });
+                *count += h.as_ref().map_or(0, |h| if by_size { size(h) } else { 1 });
             }
         }
     }
@@ -65,29 +67,31 @@ impl Counts {
         self.series += other.series;
     }
 
-    /// Adds what windows over the steps of a subquery hold: each all that lies
-    /// in it, and as new what is in no window before it. Windows only move on.
+    /// Attributes the counts of a subquery's steps to the range windows that contain them.
+    ///
+    /// All samples of a window count as `touched`, and the samples that are in no earlier window
+    /// also count as `read`. The windows must only move forward.
     fn windows(
         &mut self,
         window: impl Fn(usize) -> (i64, i64),
         (child, inner): (&Self, &Grid),
         gaps: bool,
     ) {
-        let (mut first, mut next, mut held) = (0, 0, 0);
+        let (mut first, mut next, mut in_window) = (0, 0, 0);
         for step in 0..self.touched.len() {
             let (start, end) = window(step);
             while next < inner.steps && inner.time(next) <= end {
-                held += child.touched[next];
+                in_window += child.touched[next];
                 if gaps || inner.time(next) > start {
                     self.read[step] += child.read[next];
                 }
                 next += 1;
             }
             while first < next && inner.time(first) <= start {
-                held -= child.touched[first];
+                in_window -= child.touched[first];
                 first += 1;
             }
-            self.touched[step] += held;
+            self.touched[step] += in_window;
         }
     }
 }
@@ -109,19 +113,20 @@ impl SampleStats {
         let mut to = self.0[scope].lock().unwrap_or_else(PoisonError::into_inner);
         if to.1.is_none() {
             let steps = counts.touched.len();
-            to.1 = Some(ctx.hold(16 * steps, 0)?);
+            to.1 = Some(ctx.reserve(16 * steps, 0)?);
             to.0 = Counts::new(steps);
         }
         to.0.add(counts);
         Ok(())
     }
 
-    /// All counts, in those of the query's own grid. `gaps` says whether what is
-    /// read of subqueries counts where it lies between two windows.
+    /// Returns the counts of all grids, attributed to the steps of the query's own grid.
+    ///
+    /// If `gaps` is true, samples that a subquery reads between two range windows are counted too.
     pub(crate) fn total(&self, scopes: &[Scope], gaps: bool) -> Counts {
-        let take = |m: &Mutex<(Counts, Option<Hold>)>| {
-            let mut taken = m.lock().unwrap_or_else(PoisonError::into_inner);
-            std::mem::take(&mut taken.0)
+        let take = |m: &Mutex<(Counts, Option<MemoryGuard>)>| {
+            let mut locked = m.lock().unwrap_or_else(PoisonError::into_inner);
+            std::mem::take(&mut locked.0)
         };
         let mut all: Vec<Counts> = self.0.iter().map(take).collect();
         let series = all.iter().map(|counts| counts.series).sum();
@@ -163,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_of_subqueries_belong_to_the_windows_that_hold_them() {
+    fn subquery_samples_are_attributed_to_containing_windows() {
         let child = Counts { touched: vec![1, 2, 4, 8], read: vec![1, 2, 4, 8], series: 0 };
         let inner = Grid::range(10, 40, 10);
         let check = |windows: &[(i64, i64)], gaps, touched: &[u64], read: &[u64]| {

@@ -1,4 +1,4 @@
-//! Scalars: one number a step.
+//! Evaluation of scalar expressions.
 
 use std::time::Instant;
 use varve_model::Error;
@@ -6,65 +6,67 @@ use varve_model::Error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::context::{Context, Hold};
+use super::context::{Context, MemoryGuard};
 use super::number;
 use super::row::{Cell, is_absent};
-use super::stream::gather;
+use super::stream::collect_batch;
 use crate::ast::BinaryOp;
 use crate::number::NAN;
 use crate::plan::{Node, Op};
 
-/// The numbers of a scalar, one a step.
+/// The values of a scalar expression, one per step.
 #[derive(Debug)]
 pub(crate) struct Scalars {
     values: Vec<f64>,
-    _hold: Hold,
+    _guard: MemoryGuard,
 }
 
 impl Scalars {
-    /// The number at a step.
+    /// Returns the value at a step.
     pub(crate) fn at(&self, step: usize) -> f64 {
         self.values[step]
     }
 
-    /// All numbers.
+    /// Returns the values of all steps.
     pub(crate) fn values(&self) -> &[f64] {
         &self.values
     }
 
     fn make(ctx: &Context<'_>, node: &Node, f: impl FnMut(usize) -> f64) -> Result<Self, Error> {
         let steps = node.grid.steps;
-        let hold = ctx.hold(steps.saturating_mul(8), 0)?;
-        Ok(Self { values: (0..steps).map(f).collect(), _hold: hold })
+        let guard = ctx.reserve(steps.saturating_mul(8), 0)?;
+        Ok(Self { values: (0..steps).map(f).collect(), _guard: guard })
     }
 }
 
-/// Evaluates a scalar.
+/// Evaluates a scalar node.
 pub(crate) fn scalar<'a>(
     ctx: &'a Context<'_>,
     node: &'a Node,
 ) -> BoxFuture<'a, Result<Scalars, Error>> {
-    let Some(meter) = ctx.meter(node.part) else { return evaluate(ctx, node) };
+    let Some(profile) = ctx.profile(node.id) else { return evaluate(ctx, node) };
     async move {
-        let begun = Instant::now();
+        let started = Instant::now();
         let scalars = evaluate(ctx, node).await;
-        meter.took(begun.elapsed());
-        meter.count(1, node.grid.steps as u64);
+        profile.add_time(started.elapsed());
+        profile.count(1, node.grid.steps as u64);
         scalars
     }
     .boxed()
 }
 
-/// Scalars that stand behind a vector. They are evaluated before it, as every
-/// batch of it needs them; but of two errors that of the vector comes first.
-pub(crate) async fn behind<T>(
+/// Evaluates scalar arguments that follow a vector argument in the query.
+///
+/// The scalars are evaluated first, because every batch of the vector needs them. If both fail, the
+/// vector's error takes precedence.
+pub(crate) async fn scalars_after<T>(
     ctx: &Context<'_>,
     vector: &Node,
     scalars: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let scalars = scalars.await;
     if scalars.is_err() {
-        gather(ctx, super::vector(ctx, vector)).await?;
+        collect_batch(ctx, super::vector(ctx, vector)).await?;
     }
     scalars
 }
@@ -109,7 +111,7 @@ fn evaluate<'a>(ctx: &'a Context<'_>, node: &'a Node) -> BoxFuture<'a, Result<Sc
                 Scalars::make(ctx, node, |_| once.at(0))
             }
             Op::ScalarOf(vector) => {
-                let batch = gather(ctx, super::vector(ctx, vector)).await?;
+                let batch = collect_batch(ctx, super::vector(ctx, vector)).await?;
                 Scalars::make(ctx, node, |i| {
                     let mut floats = batch.rows.iter().filter_map(|r| match r.cell(i) {
                         Cell::Float(v) if !is_absent(v) => Some(v),

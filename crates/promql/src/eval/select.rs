@@ -1,5 +1,7 @@
-//! Instant selectors: the newest sample of each series within the lookback of
-//! every step, left-open; a stale marker ends a series.
+//! Evaluation of instant vector selectors.
+//!
+//! Each step uses the newest sample of each series within the left-open lookback window. A stale
+//! marker ends a series.
 
 use std::sync::Arc;
 
@@ -9,56 +11,58 @@ use varve_model::{Histogram, HistogramSamples, Series, TimeRange, is_stale};
 
 use super::context::Context;
 use super::cursor::Cursor;
-use super::histogram::{of_storage, stats};
+use super::histogram::{normalize_stored, stats};
 use super::row::Row;
 use super::sample_stats;
 use super::stream::BatchStream;
-use super::work::spread;
+use super::workers::map_parallel;
 use crate::annotations::Annotation;
 use crate::plan::{Grid, Node, Select};
-use crate::source::Decoded;
+use crate::source::DecodedBatch;
 
-/// What is taken of the sample that a step sees.
+/// The property of the selected sample that a selector returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Take {
-    /// Its value.
+pub(crate) enum SampleProperty {
+    /// The sample value.
     Value,
-    /// Its time, in seconds.
+    /// The timestamp, in seconds.
     Time,
-    /// Its start timestamp, in seconds.
+    /// The start timestamp, in seconds.
     Start,
-    /// The time of a float, in seconds, or a histogram as it is.
+    /// The timestamp in seconds for a float, and the value for a histogram.
     FloatTime,
 }
 
-/// The rows of a selector.
+/// Streams the rows of a selector.
 pub(crate) fn rows<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
     select: &'a Select,
-    take: Take,
+    take: SampleProperty,
 ) -> BatchStream<'a> {
     let grid = node.grid;
     if grid.steps == 0 {
         return futures::stream::empty().boxed();
     }
     let selection = select.selection(&grid);
-    let [on_hours, on_five_minutes] = [Resolution::Hour, Resolution::FiveMinutes]
-        .map(|resolution| selection.rollups.ranges.iter().all(|ranges| ranges.fit(resolution)));
-    let request = ctx.request(node.part, selection);
-    spread(ctx, ctx.source.select(request), move |batch| {
-        let Decoded { series: all, windows, reserved: _charge } = batch.decode()?;
-        let _room = ctx.room(all.len(), grid.steps)?;
+    let [on_hours, on_five_minutes] =
+        [Resolution::Hour, Resolution::FiveMinutes].map(|resolution| {
+            selection.rollups.ranges.iter().all(|ranges| ranges.is_aligned(resolution))
+        });
+    let request = ctx.request(node.id, selection);
+    map_parallel(ctx, ctx.source.select(request), move |batch| {
+        let DecodedBatch { series: all, windows, reserved: _charge } = batch.decode()?;
+        let _cells_guard = ctx.reserve_cells(all.len(), grid.steps)?;
         let mut rows = Vec::with_capacity(all.len());
         let mut counts = sample_stats::Counts {
             series: all.len() as u64,
             ..sample_stats::Counts::new(grid.steps)
         };
-        ctx.count_read(node.part, &all, &windows);
+        ctx.count_read(node.id, &all, &windows);
         for (i, mut series) in all.into_iter().enumerate() {
             ctx.check()?;
             let cuts = |w: &&Windows| {
-                let cut = |step| w.cut_at(select.lookup.of(grid.time(step))).is_some();
+                let cut = |step| w.split_by(select.lookup.of(grid.time(step))).is_some();
                 let on_grid = on_hours || on_five_minutes && w.resolution() != Resolution::Hour;
                 !on_grid && (0..grid.steps).any(cut)
             };
@@ -79,16 +83,16 @@ pub(crate) fn rows<'a>(
                 }
             } else {
                 let row = match cut {
-                    None if take == Take::Value
+                    None if take == SampleProperty::Value
                         && series.histograms.is_empty()
                         && select.lookback > 0 =>
                     {
                         float_row(grid, select, series)
                     }
                     None => row(grid, select, series, take, |_| None),
-                    Some(windows) => row(grid, select, series, take, |at| windows.cut_at(at)),
+                    Some(windows) => row(grid, select, series, take, |at| windows.split_by(at)),
                 };
-                counts.row(&row, take == Take::Value);
+                counts.row(&row, take == SampleProperty::Value);
                 rows.push(row);
             }
         }
@@ -97,16 +101,18 @@ pub(crate) fn rows<'a>(
     })
 }
 
-/// The newest sample up to `at`: its time and its place.
+/// Returns the timestamp and index of the newest sample at or before `at`.
 fn newest(cursor: &mut Cursor, times: &[i64], at: i64) -> Option<(i64, usize)> {
     let newest = cursor.up_to(times, at).checked_sub(1)?;
     Some((times[newest], newest))
 }
 
-/// Removes the stale markers at the ends of windows, as the window that a step
-/// lies within answers for the time before, too.
+/// Removes the stale markers in rollup windows.
+///
+/// A step inside a window uses the window's newest sample. A stale marker at the end of the window
+/// would hide that sample.
 fn remove_markers(series: &mut Series, windows: &Windows) {
-    let within = |t: i64| windows.holding(t).is_some();
+    let within = |t: i64| windows.containing(t).is_some();
     let (floats, histograms) = (std::mem::take(&mut series.floats), &series.histograms);
     for i in 0..floats.len() {
         if !is_stale(floats.values[i]) || !within(floats.times[i]) {
@@ -122,7 +128,8 @@ fn remove_markers(series: &mut Series, windows: &Windows) {
     series.histograms = kept;
 }
 
-/// The values of a series of floats on the grid. A stale marker is an empty cell as it is.
+/// Evaluates a float-only series on the grid. Stale markers are copied as they are, because they
+/// represent empty cells.
 fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     let (mut row, mut next) = (Row::empty(series.labels.clone(), grid.steps), Cursor::default());
     for (step, cell) in row.floats.iter_mut().enumerate() {
@@ -136,54 +143,53 @@ fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     row
 }
 
-/// Any series on the grid. Where `cut` tells a window that a step lies within,
-/// the newest sample of that answers.
+/// Evaluates any series on the grid. If `split_window` returns a rollup window for a step, the step
+/// uses the newest sample of that window.
 fn row(
     grid: Grid,
     select: &Select,
     series: &Series,
-    take: Take,
-    cut: impl Fn(i64) -> Option<TimeRange>,
+    take: SampleProperty,
+    split_window: impl Fn(i64) -> Option<TimeRange>,
 ) -> Row {
     let mut row = Row::empty(series.labels.clone(), grid.steps);
     let (floats, histograms) = (&series.floats, &series.histograms);
     let (mut next_float, mut next_histogram) = (Cursor::default(), Cursor::default());
-    // The histogram seen last, already with float counts.
+    // The index of the most recently used histogram, and its conversion to float counts.
     let mut seen: Option<(usize, Arc<Histogram>)> = None;
     for step in 0..grid.steps {
         let at = select.lookup.of(grid.time(step));
-        let (at, oldest) = match cut(at) {
+        let (at, oldest) = match split_window(at) {
             None => (at, at.saturating_sub(select.lookback)),
             Some(window) => (window.end, window.start),
         };
         let float = newest(&mut next_float, &floats.times, at);
         let histogram = newest(&mut next_histogram, &histograms.times, at);
-        // The newer of the two is seen, and hides the other even when it is
-        // too old or stale.
+        // Use the newer of the float and the histogram, even if it is too old or stale.
         let is_float = float.map(|f| f.0) > histogram.map(|h| h.0);
         let Some((t, i)) = (if is_float { float } else { histogram }) else { continue };
-        // Without any lookback Prometheus still sees what is of the step's own
-        // time, unless it is before all that was read.
-        if t <= oldest && (t < at || (step == 0 && select.reach == 0)) {
+        // With a lookback of 0, Prometheus still uses a sample at exactly the step's time, unless
+        // that is before the fetched range.
+        if t <= oldest && (t < at || (step == 0 && select.fetch_lookback == 0)) {
             continue;
         }
         if is_float {
             if !is_stale(floats.values[i]) {
                 row.floats[step] = match take {
-                    Take::Value => floats.values[i],
-                    Take::Time | Take::FloatTime => t as f64 / 1000.0,
-                    Take::Start => floats.start(i) as f64 / 1000.0,
+                    SampleProperty::Value => floats.values[i],
+                    SampleProperty::Time | SampleProperty::FloatTime => t as f64 / 1000.0,
+                    SampleProperty::Start => floats.start(i) as f64 / 1000.0,
                 };
             }
         } else if !histograms.values[i].is_stale() {
             match take {
-                Take::Time => row.floats[step] = t as f64 / 1000.0,
-                Take::Start => row.floats[step] = histograms.start(i) as f64 / 1000.0,
-                Take::Value | Take::FloatTime => {
+                SampleProperty::Time => row.floats[step] = t as f64 / 1000.0,
+                SampleProperty::Start => row.floats[step] = histograms.start(i) as f64 / 1000.0,
+                SampleProperty::Value | SampleProperty::FloatTime => {
                     let h = match seen.take() {
                         Some((before, h)) if before == i => h,
                         _ if select.stats_only => Arc::clone(&histograms.values[i]),
-                        _ => of_storage(&histograms.values[i]),
+                        _ => normalize_stored(&histograms.values[i]),
                     };
                     row.set_histogram(step, Arc::clone(&h));
                     seen = Some((i, h));

@@ -1,7 +1,7 @@
-//! `smoothed` instant selectors: the value at each step is interpolated
-//! between the samples around it.
+//! Instant selectors with the `smoothed` modifier, which interpolate between the samples around
+//! each step.
 //!
-//! Source: Prometheus, promql/engine.go `smoothSeries`.
+//! Follows `smoothSeries` in Prometheus' promql/engine.go.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use varve_model::{Histogram, ResetHint, Series, is_stale};
 
 use super::context::Context;
 use super::histogram::interpolate::interpolate as interpolate_histogram;
-use super::histogram::of_storage;
+use super::histogram::normalize_stored;
 use super::range::interpolate;
 use super::row::Row;
 use super::sample_stats::{self, Counts};
@@ -17,7 +17,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::plan::{Grid, Node, Select};
 
-/// One series on the grid.
+/// Evaluates one series on the grid.
 pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Series) -> Row {
     let (grid, span) = (node.grid, node.span);
     let mut row = Row::empty(series.labels.clone(), grid.steps);
@@ -29,8 +29,10 @@ pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Seri
         .filter(|(_, v)| !is_stale(**v))
         .map(|(t, v)| (*t, *v))
         .collect();
-    // Without buckets hints have been found out already.
-    let seen: fn(&Arc<Histogram>) -> _ = if select.stats_only { Arc::clone } else { of_storage };
+    // If only the count and sum are needed, the reset hints have already been resolved, so skip
+    // normalization.
+    let seen: fn(&Arc<Histogram>) -> _ =
+        if select.stats_only { Arc::clone } else { normalize_stored };
     let histograms: Vec<(i64, Arc<Histogram>)> = series
         .histograms
         .times
@@ -70,8 +72,8 @@ pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Seri
     row
 }
 
-/// Counts what lies around the steps as read, each sample once. Prometheus does
-/// so only where queries have limits on it.
+/// Adds the samples around each step to the number of samples read, counting each sample once.
+/// Prometheus only counts them if the `query-cost` feature is enabled.
 pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &Series) {
     let (floats, histograms) = (&series.floats, &series.histograms);
     let mut seen = i64::MIN;
@@ -89,7 +91,7 @@ pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &S
     }
 }
 
-/// The histogram at a time, `None` before the first sample.
+/// Returns the interpolated histogram at time `at`, or `None` if that is before the first sample.
 fn histogram(
     ctx: &Context<'_>,
     span: Span,

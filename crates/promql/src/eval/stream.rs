@@ -1,5 +1,5 @@
-//! Streams of batches: every vector operator is one, and operators that need a
-//! whole vector collect it.
+//! Streams of batches. Every vector operator returns a stream, and operators that need a whole
+//! vector collect it first.
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -8,14 +8,17 @@ use varve_model::{Error, LabelMap};
 use super::context::Context;
 use super::row::{Batch, Cell, Row};
 
-/// Batches of one vector.
+/// The stream of batches that make up one vector.
 pub(crate) type BatchStream<'a> = BoxStream<'a, Result<Batch, Error>>;
 
-/// What Prometheus says when two series of a vector have the same labels.
-pub(crate) const SAME_LABELS: &str = "vector cannot contain metrics with the same labelset";
+/// The Prometheus error message for two series with the same labels in one vector.
+pub(crate) const DUPLICATE_LABELS: &str = "vector cannot contain metrics with the same labelset";
 
-/// All batches as one.
-pub(crate) async fn gather(ctx: &Context<'_>, mut stream: BatchStream<'_>) -> Result<Batch, Error> {
+/// Collects all batches of a stream into one batch.
+pub(crate) async fn collect_batch(
+    ctx: &Context<'_>,
+    mut stream: BatchStream<'_>,
+) -> Result<Batch, Error> {
     let mut all: Option<Batch> = None;
     while let Some(batch) = stream.next().await {
         let batch = batch?;
@@ -24,7 +27,7 @@ pub(crate) async fn gather(ctx: &Context<'_>, mut stream: BatchStream<'_>) -> Re
             None => all = Some(batch),
             Some(all) => {
                 all.rows.extend(batch.rows);
-                all.hold.merge(batch.hold);
+                all.guard.merge(batch.guard);
             }
         }
     }
@@ -34,12 +37,12 @@ pub(crate) async fn gather(ctx: &Context<'_>, mut stream: BatchStream<'_>) -> Re
     }
 }
 
-/// Makes one row of rows with the same labels. Of rows merged the `drop_name` of
-/// the one whose samples begin first stays.
+/// Merges rows with equal labels. The merged row takes `drop_name` from the row whose samples start
+/// first.
 ///
 /// # Errors
-/// When two of them have a sample at the same step.
-pub(crate) fn merge_same(rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+/// Fails if two rows with equal labels have a sample at the same step.
+pub(crate) fn merge_duplicates(rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     merge(rows, |into, row| {
         let begins = |r: &Row| (0..r.floats.len()).position(|s| r.has(s)).unwrap_or(usize::MAX);
         if begins(row) < begins(into) {
@@ -49,11 +52,13 @@ pub(crate) fn merge_same(rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     })
 }
 
-/// The same where Prometheus merges whole series (functions of ranges,
-/// `label_replace`, `-x`, the end of a query): the first row's `drop_name` stays.
+/// Merges rows with equal labels. The merged row takes `drop_name` from the first row.
+///
+/// Use this where Prometheus merges whole series: in range functions, `label_replace`, negation,
+/// and at the end of a query.
 ///
 /// # Errors
-/// When two of them have a sample at the same step.
+/// Fails if two rows with equal labels have a sample at the same step.
 pub(crate) fn merge_series(rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     merge(rows, merge_into)
 }
@@ -85,7 +90,7 @@ fn merge_into(into: &mut Row, row: &Row) -> Result<(), Error> {
     for step in 0..row.floats.len() {
         match row.cell(step) {
             Cell::Absent => {}
-            _ if into.has(step) => return Err(Error::execution(SAME_LABELS)),
+            _ if into.has(step) => return Err(Error::execution(DUPLICATE_LABELS)),
             cell => into.set(step, cell),
         }
     }

@@ -1,7 +1,7 @@
-//! The types of a parsed expression, and what no grammar says: argument
-//! counts, matching, selectors that would take everything.
+//! Type checking of a parsed expression, and other checks that the grammar cannot express: argument
+//! counts, vector matching, and selectors that match every series.
 //!
-//! Errors come in the order in which Prometheus' checker finds them.
+//! Errors are detected in the same order as in Prometheus.
 
 use std::collections::HashSet;
 
@@ -14,20 +14,20 @@ use crate::ast::{
     VectorSelector,
 };
 
-/// Checks expressions of one query.
+/// The type checker for one query.
 pub(super) struct Checker<'a> {
     pub(super) input: &'a str,
 }
 
-type Checked<T> = Result<T, ParseError>;
+type CheckResult<T> = Result<T, ParseError>;
 
 impl Checker<'_> {
-    fn fail<T>(&self, span: Span, message: impl Into<String>) -> Checked<T> {
+    fn fail<T>(&self, span: Span, message: impl Into<String>) -> CheckResult<T> {
         Err(ParseError::new(self.input, span, message))
     }
 
-    /// Checks `expr` and everything below, and returns its type.
-    pub(super) fn check(&self, expr: &mut Expr) -> Checked<ValueType> {
+    /// Checks `expr` and all of its subexpressions, and returns its type.
+    pub(super) fn check(&self, expr: &mut Expr) -> CheckResult<ValueType> {
         let span = expr.span;
         match &mut expr.kind {
             ExprKind::Number { .. } => Ok(ValueType::Scalar),
@@ -69,7 +69,7 @@ impl Checker<'_> {
         }
     }
 
-    fn expect(&self, expr: &mut Expr, want: ValueType, context: &str) -> Checked<()> {
+    fn expect(&self, expr: &mut Expr, want: ValueType, context: &str) -> CheckResult<()> {
         let got = self.check(expr)?;
         if got == want {
             return Ok(());
@@ -78,7 +78,7 @@ impl Checker<'_> {
         self.fail(expr.span, format!("expected type {want} in {context}, got {got}"))
     }
 
-    fn selector(&self, span: Span, selector: &VectorSelector) -> Checked<()> {
+    fn selector(&self, span: Span, selector: &VectorSelector) -> CheckResult<()> {
         let matchers = &selector.matchers;
         if selector.name.is_empty() {
             let selects =
@@ -88,7 +88,7 @@ impl Checker<'_> {
             }
             return self.fail(span, "vector selector must contain at least one non-empty matcher");
         }
-        // The last matcher is that of the name before the braces.
+        // The last matcher represents the metric name before the braces.
         let inside = matchers.split_last().map_or(&[][..], |(_, rest)| rest);
         match inside.iter().find(|m| m.name() == METRIC_NAME) {
             None => Ok(()),
@@ -103,7 +103,7 @@ impl Checker<'_> {
         }
     }
 
-    fn aggregate(&self, aggregate: &mut Aggregate) -> Checked<ValueType> {
+    fn aggregate(&self, aggregate: &mut Aggregate) -> CheckResult<ValueType> {
         self.expect(&mut aggregate.expr, ValueType::Vector, "aggregation expression")?;
         if let Some(param) = &mut aggregate.param {
             let want = match aggregate.op {
@@ -115,15 +115,15 @@ impl Checker<'_> {
         Ok(ValueType::Vector)
     }
 
-    /// What stands between two operands: the operator and its modifiers, and a
-    /// comment before it.
+    /// Returns the span between two operands. It contains the operator, its modifiers and any
+    /// preceding comment.
     fn between(&self, lhs: &Expr, rhs: &Expr) -> Span {
         let (start, end) = (lhs.span.end, rhs.span.start);
         let text = self.input.get(start as usize..end as usize).unwrap_or_default();
         Span { start: end - text.trim_ascii_start().len() as u32, end }
     }
 
-    fn binary(&self, span: Span, binary: &mut Binary) -> Checked<ValueType> {
+    fn binary(&self, span: Span, binary: &mut Binary) -> CheckResult<ValueType> {
         let (left, right) = (self.check(&mut binary.lhs)?, self.check(&mut binary.rhs)?);
         let (op, at) = (binary.op, self.between(&binary.lhs, &binary.rhs));
         let scalars = left == ValueType::Scalar && right == ValueType::Scalar;
@@ -161,7 +161,7 @@ impl Checker<'_> {
         binary: &mut Binary,
         left: ValueType,
         right: ValueType,
-    ) -> Checked<()> {
+    ) -> CheckResult<()> {
         let op = binary.op;
         let vectors = left == ValueType::Vector && right == ValueType::Vector;
         if let Some(m) = &binary.matching {
@@ -200,7 +200,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    fn call(&self, span: Span, call: &mut Call) -> Checked<ValueType> {
+    fn call(&self, span: Span, call: &mut Call) -> CheckResult<ValueType> {
         let (func, got) = (call.func, call.args.len());
         let name = quote(func.name);
         let types = func.args.len();
@@ -241,8 +241,8 @@ impl Checker<'_> {
         Ok(func.returns)
     }
 
-    /// The second argument of `info` names labels, not series.
-    fn info_selector(&self, span: Span, data: &mut Expr) -> Checked<()> {
+    /// Checks the second argument of `info`, which must be a label selector without a metric name.
+    fn info_selector(&self, span: Span, data: &mut Expr) -> CheckResult<()> {
         let at = data.span;
         match &mut data.kind {
             ExprKind::Selector(s) if s.name.is_empty() => {

@@ -1,39 +1,40 @@
-//! Duration expressions: what may stand in brackets and behind `offset`.
+//! Parsing of duration expressions, which appear in brackets and after `offset`.
 //!
-//! Behind `offset` an expression ends after one literal, `step()`, `range()`,
-//! `min_of()` or `max_of()`, so that `foo offset 5m + bar` adds `bar`.
+//! After `offset`, the expression ends after one literal, `step()`, `range()`, `min_of()` or
+//! `max_of()`. As a result, `foo offset 5m + bar` adds `bar` to the selector.
 
-use super::parser::{Parsed, Parser, join};
+use super::parser::{ParseResult, Parser, join};
 use super::token::{Kind, Token};
 use crate::ast::{BinaryOp, DurationExpr, DurationKind, UnaryOp};
 
-/// Seconds beyond which Go's 64 bits of nanoseconds overflow.
+/// The longest duration that fits in Go's 64-bit nanoseconds, in seconds.
 const MAX_SECONDS: f64 = 9_223_372_036.854_776;
 
-/// How many operators one duration may have: it stands below the highest
-/// expression and is walked recursively like that.
+/// Maximum number of operators in one duration. Durations are traversed recursively, so they add to
+/// the stack depth of the enclosing expression.
 const MAX_OPERATORS: u32 = 128;
 
-/// Signs bind like `*`.
+/// Minimum precedence of the operators in the operand of a unary `+` or `-`. These unary operators
+/// have the same precedence as `*`.
 const SIGN_OPERAND: u8 = 3;
 
 impl Parser<'_> {
-    /// A duration that, if it is a literal, is greater than zero.
-    pub(super) fn positive_duration(&mut self) -> Parsed<DurationExpr> {
+    /// Parses a duration and rejects literals that are not greater than zero.
+    pub(super) fn positive_duration(&mut self) -> ParseResult<DurationExpr> {
         self.duration_operators = 0;
         let duration = self.duration(0)?;
         if matches!(duration.kind, DurationKind::Literal { seconds, .. } if seconds <= 0.0) {
-            return self.fail_behind(duration.span, "duration must be greater than 0");
+            return self.fail_after_lookahead(duration.span, "duration must be greater than 0");
         }
         Ok(duration)
     }
 
-    /// The duration behind `offset`. NaN alone is refused: what number Go makes
-    /// of it depends on the processor.
-    pub(super) fn offset_duration(&mut self) -> Parsed<DurationExpr> {
+    /// Parses the duration after `offset`. A NaN literal is rejected, because Go's conversion of
+    /// NaN to an integer depends on the CPU.
+    pub(super) fn offset_duration(&mut self) -> ParseResult<DurationExpr> {
         self.duration_operators = 0;
         let token = self.peek();
-        let duration = self.shifting_duration()?;
+        let duration = self.offset_operand()?;
         match duration.kind {
             DurationKind::Literal { seconds, .. } if seconds.is_nan() => {
                 self.fail(token.span, "duration out of range")
@@ -42,38 +43,38 @@ impl Parser<'_> {
         }
     }
 
-    fn shifting_duration(&mut self) -> Parsed<DurationExpr> {
+    fn offset_operand(&mut self) -> ParseResult<DurationExpr> {
         let token = self.peek();
         let Some(first) = sign(token.kind) else {
             return match token.kind {
-                // Without a sign, operators may follow a parenthesis.
+                // An unsigned parenthesized duration may be followed by operators.
                 Kind::LeftParen => self.duration(0),
                 _ => self.duration_atom(),
             };
         };
         self.next();
         if sign(self.peek().kind).is_some() {
-            // With two signs, operators may follow.
+            // A duration with two signs may be followed by operators.
             let operand = self.nested(token.span, |p| p.duration(SIGN_OPERAND))?;
             let signed = self.signed(token, first, operand)?;
-            return self.operated_duration(signed, 0);
+            return self.duration_operations(signed, 0);
         }
         let next = self.peek();
         if matches!(next.kind, Kind::Number | Kind::Duration) {
-            // The sign is where a literal out of range is reported.
+            // An out-of-range literal is reported at the position of its sign.
             self.next();
             let seconds = self.number_or_duration(next)?;
             let kind = DurationKind::Literal { seconds, unit: next.kind == Kind::Duration };
             return self.signed(token, first, DurationExpr { span: next.span, kind });
         }
         let operand = self.duration_atom()?;
-        // Here, unlike elsewhere, a plus is kept.
+        // Preserve a unary plus after `offset`, although it is dropped in other durations.
         let span = join(token.span, operand.span);
         Ok(DurationExpr { span, kind: DurationKind::Unary(first, Box::new(operand)) })
     }
 
-    /// A duration whose operators are all at least this strong.
-    fn duration(&mut self, weakest: u8) -> Parsed<DurationExpr> {
+    /// Parses a duration whose operators have at least the precedence `min_precedence`.
+    fn duration(&mut self, min_precedence: u8) -> ParseResult<DurationExpr> {
         let token = self.peek();
         let left = match sign(token.kind) {
             Some(sign) => {
@@ -83,36 +84,46 @@ impl Parser<'_> {
             }
             None => self.duration_atom()?,
         };
-        self.operated_duration(left, weakest)
+        self.duration_operations(left, min_precedence)
     }
 
-    /// `left` and the operators behind it that are at least this strong.
-    fn operated_duration(&mut self, mut left: DurationExpr, weakest: u8) -> Parsed<DurationExpr> {
+    /// Parses the operators after `left` that have at least the precedence `min_precedence`.
+    fn duration_operations(
+        &mut self,
+        mut left: DurationExpr,
+        min_precedence: u8,
+    ) -> ParseResult<DurationExpr> {
         loop {
             let token = self.peek();
             let Kind::Op(op) = token.kind else { return Ok(left) };
-            let strength = match op {
+            let op_precedence = match op {
                 BinaryOp::Add | BinaryOp::Sub => 1,
                 BinaryOp::Mul | BinaryOp::Div | BinaryOp::Mod => 2,
                 BinaryOp::Pow => 3,
                 _ => return Ok(left),
             };
-            if strength < weakest {
+            if op_precedence < min_precedence {
                 return Ok(left);
             }
             self.next();
             if self.duration_operators == MAX_OPERATORS {
-                let message = format!("a duration has more than {MAX_OPERATORS} operators");
+                let message =
+                    format!("duration expression exceeds the limit of {MAX_OPERATORS} operators");
                 return self.fail(token.span, message);
             }
             self.duration_operators += 1;
-            let right_weakest = if op == BinaryOp::Pow { strength } else { strength + 1 };
-            let right = self.nested(token.span, |p| p.duration(right_weakest))?;
+            let right_min_precedence =
+                if op == BinaryOp::Pow { op_precedence } else { op_precedence + 1 };
+            let right = self.nested(token.span, |p| p.duration(right_min_precedence))?;
             let zero =
                 matches!(right.kind, DurationKind::Literal { seconds, .. } if seconds == 0.0);
             match op {
-                BinaryOp::Div if zero => return self.fail_behind(token.span, "division by zero"),
-                BinaryOp::Mod if zero => return self.fail_behind(token.span, "modulo by zero"),
+                BinaryOp::Div if zero => {
+                    return self.fail_after_lookahead(token.span, "division by zero");
+                }
+                BinaryOp::Mod if zero => {
+                    return self.fail_after_lookahead(token.span, "modulo by zero");
+                }
                 _ => {}
             }
             let span = join(left.span, right.span);
@@ -121,8 +132,8 @@ impl Parser<'_> {
         }
     }
 
-    /// A literal, a call or a parenthesis.
-    fn duration_atom(&mut self) -> Parsed<DurationExpr> {
+    /// Parses a literal, a function call or a parenthesized duration.
+    fn duration_atom(&mut self) -> ParseResult<DurationExpr> {
         let token = self.next();
         match token.kind {
             Kind::Number | Kind::Duration => {
@@ -155,7 +166,7 @@ impl Parser<'_> {
             Kind::LeftParen => {
                 let inner = self.nested(token.span, |p| p.duration(0))?;
                 let close = self.expect(Kind::RightParen)?;
-                // Two pairs of parentheses are one.
+                // Collapse nested parentheses into one pair.
                 let kind = match inner.kind {
                     paren @ DurationKind::Paren(_) => paren,
                     _ => DurationKind::Paren(Box::new(inner)),
@@ -166,13 +177,14 @@ impl Parser<'_> {
         }
     }
 
-    /// Applies a sign: it becomes part of a literal, and `+` of anything else is nothing.
+    /// Applies a unary `+` or `-` to a duration. The sign is folded into a literal operand. A `+`
+    /// before any other operand is dropped.
     fn signed(
         &self,
         token: Token,
         sign: UnaryOp,
         mut operand: DurationExpr,
-    ) -> Parsed<DurationExpr> {
+    ) -> ParseResult<DurationExpr> {
         let span = join(token.span, operand.span);
         if let DurationKind::Literal { seconds, .. } = &mut operand.kind {
             if sign == UnaryOp::Minus {
@@ -189,7 +201,7 @@ impl Parser<'_> {
         })
     }
 
-    fn in_range(&self, at: Token, literal: DurationExpr) -> Parsed<DurationExpr> {
+    fn in_range(&self, at: Token, literal: DurationExpr) -> ParseResult<DurationExpr> {
         match literal.kind {
             DurationKind::Literal { seconds, .. } if seconds.abs() > MAX_SECONDS => {
                 self.fail(at.span, "duration out of range")

@@ -1,5 +1,5 @@
-//! The error of a query that is not PromQL: the first one only, with the text
-//! and the `line:col` that Prometheus gives.
+//! Parse errors. Only the first error of a query is reported, with the same text and `line:col` as
+//! in Prometheus.
 
 use std::fmt;
 
@@ -7,30 +7,30 @@ use varve_model::Error;
 
 use crate::ast::Span;
 
-/// A query that is not PromQL.
+/// The error returned for a query that is not valid PromQL.
 ///
-/// Displays as `line:col: parse error: message`, both counted from 1, the
-/// column in bytes.
+/// It is displayed as `line:col: parse error: message`. Line and column are 1-based, and columns
+/// count bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
-    /// The bytes of the query that are at fault.
+    /// Position of the invalid input in the query.
     pub span: Span,
-    /// What is wrong, without the position.
+    /// The error message, without the position.
     pub message: String,
     line: u32,
     column: u32,
 }
 
 impl ParseError {
-    /// An error at `span` of `input`.
+    /// Creates an error at `span` in the query text `input`.
     pub fn new(input: &str, span: Span, message: impl Into<String>) -> Self {
-        // Prometheus gives no position within an empty query: line 0 says so.
+        // Prometheus reports no position for an empty query. Line 0 represents that case.
         let (line, column) = if input.is_empty() { (0, 0) } else { position(input, span.start) };
         Self { span, message: message.into(), line, column }
     }
 }
 
-/// Line and byte column, both from 1, of a byte of `input`.
+/// Returns the 1-based line and byte column of a byte offset in `input`.
 pub fn position(input: &str, offset: u32) -> (u32, u32) {
     let end = (offset as usize).min(input.len());
     let before = &input.as_bytes()[..end];

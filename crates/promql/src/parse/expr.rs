@@ -1,11 +1,17 @@
-//! Expressions: operators by precedence, calls, aggregations, literals.
+//! Parsing of expressions: operators, function calls, aggregations and literals.
 //!
-//! From weakest to strongest: `or` — `and unless` — comparisons and trims —
-//! `+ -` — `* / % atan2` and signs — `^` (to the right) — modifiers behind an
-//! operand.
+//! Operator precedence, from lowest to highest:
+//!
+//! 1. `or`
+//! 2. `and`, `unless`
+//! 3. comparison and trim operators
+//! 4. `+`, `-`
+//! 5. `*`, `/`, `%`, `atan2` and signs
+//! 6. `^` (right-associative)
+//! 7. modifiers that follow an operand
 
 use super::number::{duration_ms, number};
-use super::parser::{Context, Node, Parsed, Parser, join};
+use super::parser::{Context, Node, ParseResult, Parser, join};
 use super::quote::{quote, quote_bytes, unquote};
 use super::token::{Kind, Token};
 use crate::ast::{
@@ -20,7 +26,8 @@ const GROUPING: Context = Context::new("grouping opts", "\"(\"");
 const GROUPING_LABEL: Context = Context::new("grouping opts", "label");
 const GROUPING_NEXT: Context = Context::new("grouping opts", "\",\" or \")\"");
 
-/// Signs bind like `*`: their operand holds only operators stronger than that.
+/// Minimum precedence of the operators in the operand of a unary `+` or `-`. These unary operators
+/// have the same precedence as `*`.
 const SIGN_OPERAND: u8 = 6;
 
 fn precedence(op: BinaryOp) -> u8 {
@@ -35,25 +42,26 @@ fn precedence(op: BinaryOp) -> u8 {
 }
 
 impl Parser<'_> {
-    pub(super) fn expression(&mut self) -> Parsed<Node> {
+    pub(super) fn expression(&mut self) -> ParseResult<Node> {
         self.operators(0)
     }
 
-    /// An expression whose operators are all at least this strong.
-    fn operators(&mut self, weakest: u8) -> Parsed<Node> {
+    /// Parses an expression whose operators have at least the precedence `min_precedence`.
+    fn operators(&mut self, min_precedence: u8) -> ParseResult<Node> {
         let mut left = self.operand()?;
         loop {
             let token = self.peek();
             let Kind::Op(op) = token.kind else { return Ok(left) };
-            let strength = precedence(op);
-            if strength < weakest {
+            let op_precedence = precedence(op);
+            if op_precedence < min_precedence {
                 return Ok(left);
             }
             self.next();
             let (return_bool, matching) = self.binary_modifiers()?;
-            // Only ^ groups to the right.
-            let right_weakest = if op == BinaryOp::Pow { strength } else { strength + 1 };
-            let right = self.nested(token.span, |p| p.operators(right_weakest))?;
+            // Only ^ is right-associative.
+            let right_min_precedence =
+                if op == BinaryOp::Pow { op_precedence } else { op_precedence + 1 };
+            let right = self.nested(token.span, |p| p.operators(right_min_precedence))?;
             let span = join(left.expr.span, right.expr.span);
             let fills = matching.fill_left.is_some() || matching.fill_right.is_some();
             if fills && !self.options.binop_fill {
@@ -71,8 +79,8 @@ impl Parser<'_> {
         }
     }
 
-    /// A sign and its operand, or a primary expression and its modifiers.
-    fn operand(&mut self) -> Parsed<Node> {
+    /// Parses a sign and its operand, or a primary expression and its modifiers.
+    fn operand(&mut self) -> ParseResult<Node> {
         let token = self.peek();
         let sign = match token.kind {
             Kind::Op(BinaryOp::Add) => UnaryOp::Plus,
@@ -86,7 +94,7 @@ impl Parser<'_> {
         let mut inner = self.nested(token.span, |p| p.operators(SIGN_OPERAND))?;
         let span = join(token.span, inner.expr.span);
         if let ExprKind::Number { value, .. } = &mut inner.expr.kind {
-            // A sign before a number is part of it.
+            // Fold the sign into a number literal.
             if sign == UnaryOp::Minus {
                 *value = -*value;
             }
@@ -98,7 +106,7 @@ impl Parser<'_> {
         self.node(Expr { span, kind }, height)
     }
 
-    fn primary(&mut self) -> Parsed<Node> {
+    fn primary(&mut self) -> ParseResult<Node> {
         let token = self.next();
         let leaf = |kind| Ok(Node { expr: Expr { span: token.span, kind }, height: 1 });
         match token.kind {
@@ -133,8 +141,8 @@ impl Parser<'_> {
         }
     }
 
-    /// The value of a number token, or the seconds of a duration token.
-    pub(super) fn number_or_duration(&self, token: Token) -> Parsed<f64> {
+    /// Returns the value of a number token, or of a duration token in seconds.
+    pub(super) fn number_or_duration(&self, token: Token) -> ParseResult<f64> {
         let text = self.text(token);
         let result = match token.kind {
             Kind::Duration => duration_ms(text).map(|ms| ms as f64 / 1000.0),
@@ -143,7 +151,7 @@ impl Parser<'_> {
         result.or_else(|message| self.fail(token.span, message))
     }
 
-    pub(super) fn unquoted(&self, token: Token) -> Parsed<Vec<u8>> {
+    pub(super) fn unquoted(&self, token: Token) -> ParseResult<Vec<u8>> {
         let text = self.text(token);
         unquote(text).map_or_else(
             || {
@@ -154,15 +162,15 @@ impl Parser<'_> {
         )
     }
 
-    /// The text of a string token that names or tells a label.
-    pub(super) fn unquoted_text(&self, token: Token) -> Parsed<String> {
+    /// Unquotes a string token that is a label name or value, and must therefore be valid UTF-8.
+    pub(super) fn unquoted_text(&self, token: Token) -> ParseResult<String> {
         String::from_utf8(self.unquoted(token)?).or_else(|e| {
             let shown = quote_bytes(e.as_bytes());
-            self.fail(token.span, format!("labels are valid UTF-8, {shown} is not"))
+            self.fail(token.span, format!("label name or value {shown} is not valid UTF-8"))
         })
     }
 
-    fn call(&mut self, name: Token) -> Parsed<Node> {
+    fn call(&mut self, name: Token) -> ParseResult<Node> {
         let (args, height, close) = self.arguments()?;
         let text = self.text(name);
         let Some(func) = functions::lookup(text) else {
@@ -176,8 +184,9 @@ impl Parser<'_> {
         self.node(Expr { span, kind }, height)
     }
 
-    /// `(a, b, …)`; returns the arguments, the greatest height, and the last parenthesis.
-    fn arguments(&mut self) -> Parsed<(Vec<Expr>, u32, Span)> {
+    /// Parses `(a, b, …)`. Returns the arguments, their maximum tree height and the span of the
+    /// closing parenthesis.
+    fn arguments(&mut self) -> ParseResult<(Vec<Expr>, u32, Span)> {
         let open = self.expect(Kind::LeftParen)?;
         let mut args = Vec::new();
         let mut height = 0;
@@ -203,7 +212,7 @@ impl Parser<'_> {
         }
     }
 
-    fn aggregation(&mut self, name: Token, op: AggregateOp) -> Parsed<Node> {
+    fn aggregation(&mut self, name: Token, op: AggregateOp) -> ParseResult<Node> {
         let mut modifier = self.grouping_modifier()?;
         let (mut args, height, close) = self.arguments()?;
         let mut span = join(name.span, close);
@@ -211,7 +220,8 @@ impl Parser<'_> {
             modifier = self.grouping_modifier()?;
             span.end = modifier.as_ref().map_or(span.end, |(.., end)| *end);
         }
-        // Only behind `f(…)` alone has the next token been read by now.
+        // If there is no grouping clause, Prometheus has already read the next token. A lexer error
+        // in that token takes precedence over the errors below.
         let bare = modifier.is_none();
         let (without, grouping, _) = modifier.unwrap_or_default();
         if bare && self.peek().kind == Kind::Error {
@@ -228,11 +238,11 @@ impl Parser<'_> {
             );
             return self.fail(span, message);
         }
-        let wanted = 1 + usize::from(op.has_param());
+        let expected = 1 + usize::from(op.has_param());
         let got = args.len();
-        let (Some(expr), true) = (args.pop(), got == wanted) else {
+        let (Some(expr), true) = (args.pop(), got == expected) else {
             let message = format!(
-                "wrong number of arguments for aggregate expression provided, expected {wanted}, got {got}"
+                "wrong number of arguments for aggregate expression provided, expected {expected}, got {got}"
             );
             return self.fail(span, message);
         };
@@ -241,8 +251,9 @@ impl Parser<'_> {
         self.node(Expr { span, kind: ExprKind::Aggregate(Box::new(aggregate)) }, height)
     }
 
-    /// `by (…)` or `without (…)`: whether it is `without`, the labels, the end.
-    fn grouping_modifier(&mut self) -> Parsed<Option<(bool, Vec<String>, u32)>> {
+    /// Parses an optional `by (…)` or `without (…)` clause. Returns whether it is `without`, the
+    /// labels and the end offset.
+    fn grouping_modifier(&mut self) -> ParseResult<Option<(bool, Vec<String>, u32)>> {
         let without = match self.peek().kind {
             Kind::By => false,
             Kind::Without => true,
@@ -253,8 +264,8 @@ impl Parser<'_> {
         Ok(Some((without, labels, end)))
     }
 
-    /// `(a, "b", …)`: the labels and where they end.
-    fn grouping_labels(&mut self) -> Parsed<(Vec<String>, u32)> {
+    /// Parses a label list such as `(a, "b", …)`. Returns the labels and the end offset.
+    fn grouping_labels(&mut self) -> ParseResult<(Vec<String>, u32)> {
         let open = self.next();
         if open.kind != Kind::LeftParen {
             return self.unexpected_in(open, GROUPING);
@@ -268,13 +279,16 @@ impl Parser<'_> {
                 kind if kind.is_grouping_label() => self.text(token).into(),
                 _ => return self.unexpected_in(token, GROUPING_LABEL),
             };
-            // Without quotes a colon is taken as ever where only ASCII is.
+            // For backward compatibility, only the ASCII naming scheme accepts colons in unquoted
+            // labels.
             let names = self.options.names;
-            let refused = |name| {
-                token.kind != Kind::String && names == Names::Unicode && !names.include(name)
+            let is_invalid = |name| {
+                token.kind != Kind::String
+                    && names == Names::Unicode
+                    && !names.is_valid_unquoted(name)
             };
             match str::from_utf8(&label) {
-                Ok(name) if !name.is_empty() && !refused(name) => labels.push(name.to_owned()),
+                Ok(name) if !name.is_empty() && !is_invalid(name) => labels.push(name.to_owned()),
                 _ => {
                     let shown = quote_bytes(&label);
                     let message = format!("invalid label name for grouping: {shown}");
@@ -290,8 +304,8 @@ impl Parser<'_> {
         }
     }
 
-    /// What may stand between an operator and its right operand.
-    fn binary_modifiers(&mut self) -> Parsed<(bool, VectorMatching)> {
+    /// Parses the modifiers between a binary operator and its right operand.
+    fn binary_modifiers(&mut self) -> ParseResult<(bool, VectorMatching)> {
         let mut matching = VectorMatching {
             card: Cardinality::OneToOne,
             on: false,
@@ -346,8 +360,8 @@ impl Parser<'_> {
         Ok((return_bool, matching))
     }
 
-    /// `fill(x)`, whichever of the three.
-    fn fill_value(&mut self) -> Parsed<f64> {
+    /// Parses `fill(x)`, `fill_left(x)` or `fill_right(x)` and returns `x`.
+    fn fill_value(&mut self) -> ParseResult<f64> {
         self.next();
         self.expect(Kind::LeftParen)?;
         let value = self.signed_number()?;
@@ -355,8 +369,8 @@ impl Parser<'_> {
         Ok(value)
     }
 
-    /// A number or duration with or without a sign.
-    pub(super) fn signed_number(&mut self) -> Parsed<f64> {
+    /// Parses a number or duration with an optional sign.
+    pub(super) fn signed_number(&mut self) -> ParseResult<f64> {
         let mut token = self.next();
         let negative = token.kind == Kind::Op(BinaryOp::Sub);
         if negative || token.kind == Kind::Op(BinaryOp::Add) {

@@ -1,41 +1,40 @@
-//! Query text to tokens, on demand.
+//! The lexer, which converts query text to tokens on demand and skips comments and whitespace.
 //!
-//! What a character means depends on the brackets around it: within `{}`
-//! there are no keywords, within `[]` only durations. The lexer keeps that
-//! state itself, so that it stops at the same byte as Prometheus' with the
-//! same message. Comments and space are skipped.
+//! Tokenization depends on the enclosing brackets: there are no keywords in `{}`, and only
+//! durations in `[]`. The lexer tracks this state itself, so that it fails at the same byte and
+//! with the same message as the Prometheus lexer.
 
 use super::quote::{quote, quote_rune, unicode_rune};
 use super::token::{Kind, Token};
 use crate::ast::{BinaryOp, Span};
 use crate::names::Names;
 
-/// Where the lexer is.
+/// The state of the lexer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Outside of braces; within brackets after the first number.
+    /// Outside braces, or inside brackets after the first number.
     Statements,
-    /// Within brackets, before the first number.
+    /// Inside brackets, before the first number.
     Duration,
-    /// Within `{}`.
+    /// Inside braces.
     Braces,
-    /// Nothing more will come.
+    /// After the end of the input or an error.
     Done,
 }
 
 pub(super) struct Lexer<'a> {
     input: &'a str,
     names: Names,
-    /// Next byte to read.
+    /// Offset of the next byte to read.
     pos: usize,
-    /// First byte of the token being read.
+    /// Offset of the first byte of the current token.
     start: usize,
     mode: Mode,
     paren_depth: i64,
     bracket_open: bool,
     got_colon: bool,
     got_duration: bool,
-    /// Set with the first [`Kind::Error`].
+    /// The message of the first [`Kind::Error`] token.
     pub(super) message: String,
 }
 
@@ -57,7 +56,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The next token. After an error or the end, ends.
+    /// Returns the next token. After an error or the end of the input, always returns
+    /// [`Kind::Eof`].
     pub(super) fn next_token(&mut self) -> Token {
         loop {
             let step = match self.mode {
@@ -66,7 +66,7 @@ impl<'a> Lexer<'a> {
                 Mode::Braces => self.braces(),
                 Mode::Done => Some(Kind::Eof),
             };
-            // `None`: only space or a comment was read.
+            // `None` means that only whitespace or a comment was consumed.
             let Some(kind) = step else {
                 self.start = self.pos;
                 continue;
@@ -74,7 +74,7 @@ impl<'a> Lexer<'a> {
             if matches!(kind, Kind::Error | Kind::Eof) {
                 self.mode = Mode::Done;
             }
-            // An error stands where its token began.
+            // An error is reported at the start of its token.
             let end = if kind == Kind::Error { self.input.len() } else { self.pos };
             let span = Span { start: self.start as u32, end: end as u32 };
             self.start = self.pos;
@@ -107,7 +107,7 @@ impl<'a> Lexer<'a> {
         Some(Kind::Error)
     }
 
-    /// An error found right after a token was read: it stands behind that.
+    /// Reports an error at the position just after the current token.
     fn fail_after(&mut self, message: impl Into<String>) -> Step {
         self.start = self.pos;
         self.fail(message)
@@ -194,7 +194,7 @@ impl<'a> Lexer<'a> {
                 self.bracket_open = false;
                 Some(Kind::RightBracket)
             }
-            c if self.names.begin_with(c) || c == ':' => {
+            c if self.names.is_valid_start(c) || c == ':' => {
                 if self.bracket_open {
                     self.word_in_brackets(c)
                 } else {
@@ -227,7 +227,7 @@ impl<'a> Lexer<'a> {
         self.fail(format!("unexpected character: {}, expected ':'", quote_rune(first)))
     }
 
-    /// `step`, `range`, `max_of`, `min_of`; the first letter has been read.
+    /// Scans `step`, `range`, `max_of` or `min_of`. The first letter has already been consumed.
     fn duration_keyword(&mut self, first: char) -> Step {
         if !matches!(first, 's' | 'S' | 'r' | 'R' | 'm' | 'M') {
             return None;
@@ -238,19 +238,20 @@ impl<'a> Lexer<'a> {
             .filter(|k| matches!(k, Kind::Step | Kind::Range | Kind::MaxOf | Kind::MinOf))
     }
 
-    /// Takes characters for as long as they belong.
-    fn take_while(&mut self, belongs: impl Fn(char) -> bool) {
+    /// Consumes characters while `predicate` is true.
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) {
         let rest = &self.input[self.pos..];
-        self.pos += rest.find(|c| !belongs(c)).unwrap_or(rest.len());
+        self.pos += rest.find(|c| !predicate(c)).unwrap_or(rest.len());
     }
 
-    /// A keyword or identifier whose first letter has been read.
+    /// Scans a keyword or identifier. The first letter has already been consumed.
     fn word(&mut self) -> Kind {
         let names = self.names;
-        self.take_while(|c| names.go_on_with(c) || c == ':');
+        self.take_while(|c| names.is_valid_continuation(c) || c == ':');
         let word = &self.input[self.start..self.pos];
         match Kind::keyword(word) {
-            // These are new: as names they must go on working.
+            // The `fill` keywords are newer than the rest of PromQL. For backward compatibility,
+            // they are ordinary identifiers unless a parenthesis follows.
             Some(Kind::Fill | Kind::FillLeft | Kind::FillRight) if !self.paren_follows() => {
                 Kind::Identifier
             }
@@ -287,9 +288,9 @@ impl<'a> Lexer<'a> {
                 self.mode = Mode::Statements;
                 Some(Kind::RightBrace)
             }
-            c if self.names.begin_with(c) => {
+            c if self.names.is_valid_start(c) => {
                 let names = self.names;
-                self.take_while(|c| names.go_on_with(c));
+                self.take_while(|c| names.is_valid_continuation(c));
                 Some(Kind::Identifier)
             }
             c => self.fail(format!("unexpected character inside braces: {}", quote_rune(c))),
@@ -354,7 +355,7 @@ impl<'a> Lexer<'a> {
         self.number_or_duration()
     }
 
-    /// A number or duration whose first character has been read.
+    /// Scans a number or duration. The first character has already been consumed.
     fn number_or_duration(&mut self) -> Step {
         self.pos = self.start;
         if self.scan_number() {
@@ -367,7 +368,7 @@ impl<'a> Lexer<'a> {
         self.fail(format!("bad number or duration syntax: {text}"))
     }
 
-    /// Units and further digits after the first digits of a duration.
+    /// Scans the rest of a duration after its first digits.
     fn scan_duration_rest(&mut self) -> bool {
         const DIGITS: &[u8] = b"0123456789";
         if !self.accept(b"smhdwy") {
@@ -388,8 +389,9 @@ impl<'a> Lexer<'a> {
         true
     }
 
-    /// Takes what looks like a number; whether it is one is found out later.
-    /// On failure the bad character has been read, because errors show it.
+    /// Scans text that looks like a number. The parser validates it later.
+    ///
+    /// On failure, the invalid character is consumed too, because the error message includes it.
     fn scan_number(&mut self) -> bool {
         let mut digits: &[u8] = b"0123456789";
         if self.accept(b"0") && self.accept(b"xX") {
@@ -433,7 +435,7 @@ impl<'a> Lexer<'a> {
         !self.peek_byte().is_some_and(is_word)
     }
 
-    /// A quoted string whose opening quote has been read.
+    /// Scans a quoted string. The opening quote has already been consumed.
     fn string(&mut self, open: char) -> Step {
         loop {
             match self.bump() {
@@ -461,7 +463,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// An escape sequence whose backslash has been read.
+    /// Scans an escape sequence. The backslash has already been consumed.
     fn escape(&mut self, open: char) -> Result<(), String> {
         let not_terminated = || "escape sequence not terminated".to_owned();
         let first = self.bump().ok_or_else(not_terminated)?;
@@ -504,7 +506,7 @@ fn is_word(b: u8) -> bool {
     b == b'_' || b.is_ascii_alphanumeric()
 }
 
-/// Go's `%q` of what may be the end of the input.
+/// Formats a character like Go's `%q`. `None` represents the end of the input.
 fn rune(c: Option<char>) -> String {
     c.map_or_else(|| "'\u{fffd}'".to_owned(), quote_rune)
 }

@@ -1,8 +1,8 @@
-//! From query text to the syntax tree of [`crate::ast`].
+//! The parser, which converts query text to the syntax tree in [`crate::ast`].
 //!
-//! A hand-written lexer and a precedence-climbing parser with a depth limit,
-//! so that no input overflows the stack. Types are checked after parsing.
-//! Texts and positions of errors are those of Prometheus 3.16.
+//! It consists of a hand-written lexer and a precedence-climbing parser. A depth limit ensures that
+//! no input can overflow the stack. Types are checked after parsing. Error messages and positions
+//! match Prometheus 3.16.
 
 mod check;
 mod duration;
@@ -31,19 +31,19 @@ use varve_model::Matcher;
 use crate::ast::Expr;
 use crate::names::Names;
 
-/// Which parts of the language are allowed.
+/// Options that enable optional language features.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Functions and aggregations that are experimental (off).
+    /// Whether experimental functions and aggregations are allowed. Disabled by default.
     pub experimental_functions: bool,
-    /// `fill`, `fill_left`, `fill_right` (off).
+    /// Whether the `fill`, `fill_left` and `fill_right` modifiers are allowed. Disabled by default.
     pub binop_fill: bool,
-    /// Names that stand without quotes (those of ASCII).
+    /// The naming scheme for unquoted metric and label names. Defaults to ASCII.
     pub names: Names,
 }
 
 impl Options {
-    /// Everything allowed.
+    /// Returns options that enable all features.
     pub fn all() -> Self {
         Self { experimental_functions: true, binop_fill: true, names: Names::Unicode }
     }
@@ -51,12 +51,11 @@ impl Options {
 
 /// Parses and type-checks an expression.
 ///
-/// Takes time linear in the length of `input`. Nesting deeper than 128 and
-/// chains of more than 1024 operators are refused, so that the tree can be
-/// walked recursively.
+/// The running time is linear in the length of `input`. Nesting deeper than 128 levels and chains
+/// of more than 1024 operators are rejected, so that the tree can be traversed recursively.
 ///
 /// # Errors
-/// The first error, as Prometheus words it.
+/// Returns the first error in the query, with the same message as Prometheus.
 pub fn parse_expr(input: &str, options: &Options) -> Result<Expr, ParseError> {
     let mut parser = parser::Parser::new(input, options)?;
     if parser.peek().kind == token::Kind::Eof {
@@ -68,21 +67,24 @@ pub fn parse_expr(input: &str, options: &Options) -> Result<Expr, ParseError> {
     Ok(expr)
 }
 
-/// Parses the selector of a `match[]` parameter. It may take everything;
-/// a caller that must not allow that has to check the matchers.
+/// Parses the series selector in a `match[]` parameter.
+///
+/// Selectors that match every series are accepted. Callers that must reject them have to check the
+/// matchers.
 ///
 /// # Errors
-/// When it is anything else than one vector selector without modifiers.
+/// Fails unless `input` is a single vector selector without modifiers.
 pub fn parse_metric_selector(input: &str, options: &Options) -> Result<Vec<Matcher>, ParseError> {
     parser::Parser::new(input, options)?.metric_selector()
 }
 
-/// Reads a Prometheus duration (`1h30m`, `0`) into milliseconds.
+/// Parses a Prometheus duration, such as `1h30m` or `0`, into milliseconds. Returns `None` if it is
+/// invalid.
 pub fn parse_duration(text: &str) -> Option<i64> {
     number::duration_ms(text).ok()
 }
 
-/// Prints milliseconds as Prometheus prints a duration: `90d`, `1h30m`, `0s`.
+/// Formats milliseconds as a Prometheus duration, such as `90d`, `1h30m` or `0s`.
 pub fn format_duration(ms: i64) -> String {
     number::format_duration_ms(ms)
 }

@@ -1,10 +1,10 @@
-//! Modifiers behind an operand: `[range]`, `[range:step]`, `offset`, `@`,
-//! `anchored`, `smoothed`.
+//! Parsing of the modifiers that follow an operand: `[range]`, `[range:step]`, `offset`, `@`,
+//! `anchored` and `smoothed`.
 
-use super::parser::{Context, Node, Parsed, Parser, join};
+use super::parser::{Context, Node, ParseResult, Parser, join};
 use super::token::{Kind, Token};
 use crate::ast::{
-    At, DurationKind, Expr, ExprKind, Extended, RangeSelector, Shift, Span, Subquery,
+    At, DurationKind, Expr, ExprKind, RangeModifier, RangeSelector, Shift, Span, Subquery,
 };
 
 const RANGE: Context =
@@ -17,22 +17,22 @@ const OFFSET: Context = Context::new("offset", "number, duration, step(), or ran
 const AT: Context = Context::new("@", "timestamp");
 
 impl Parser<'_> {
-    /// Takes all modifiers behind `node`.
-    pub(super) fn modifiers(&mut self, mut node: Node) -> Parsed<Node> {
+    /// Parses all modifiers that follow `node` and applies them to it.
+    pub(super) fn modifiers(&mut self, mut node: Node) -> ParseResult<Node> {
         loop {
             let token = self.peek();
             match token.kind {
                 Kind::LeftBracket => node = self.brackets(node)?,
                 Kind::Offset => self.offset(&mut node.expr)?,
                 Kind::At => self.at(&mut node.expr)?,
-                Kind::Anchored => self.extended(&mut node.expr, Extended::Anchored)?,
-                Kind::Smoothed => self.extended(&mut node.expr, Extended::Smoothed)?,
+                Kind::Anchored => self.extended(&mut node.expr, RangeModifier::Anchored)?,
+                Kind::Smoothed => self.extended(&mut node.expr, RangeModifier::Smoothed)?,
                 _ => return Ok(node),
             }
         }
     }
 
-    fn brackets(&mut self, node: Node) -> Parsed<Node> {
+    fn brackets(&mut self, node: Node) -> ParseResult<Node> {
         let open = self.next();
         let range = self.within(RANGE, Self::positive_duration)?;
         let token = self.next();
@@ -62,7 +62,7 @@ impl Parser<'_> {
         open: Token,
         range: crate::ast::DurationExpr,
         close: Token,
-    ) -> Parsed<Node> {
+    ) -> ParseResult<Node> {
         let brackets = join(open.span, close.span);
         let ExprKind::Selector(selector) = node.expr.kind else {
             return self.fail(brackets, "ranges only allowed for vector selectors");
@@ -79,7 +79,7 @@ impl Parser<'_> {
         self.node(Expr { span, kind: ExprKind::Range(Box::new(range)) }, node.height)
     }
 
-    fn offset(&mut self, expr: &mut Expr) -> Parsed<()> {
+    fn offset(&mut self, expr: &mut Expr) -> ParseResult<()> {
         self.next();
         let offset = self.within(OFFSET, Self::offset_duration)?;
         let span = expr.span;
@@ -93,7 +93,7 @@ impl Parser<'_> {
             return self.fail(span, "offset may not be set multiple times");
         }
         expr.span.end = offset.span.end;
-        // An offset of zero is none.
+        // A zero offset is equivalent to no offset.
         let zero = matches!(offset.kind, DurationKind::Literal { seconds, .. }
             if (seconds * 1e9).round() == 0.0);
         if !zero && let Some(shift) = shift_of(expr) {
@@ -102,7 +102,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn at(&mut self, expr: &mut Expr) -> Parsed<()> {
+    fn at(&mut self, expr: &mut Expr) -> ParseResult<()> {
         self.next();
         let span = expr.span;
         let (at, end) = self.within(AT, |p| p.at_time(span))?;
@@ -120,14 +120,14 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// What stands behind `@`; errors about its value stand at `operand`.
-    fn at_time(&mut self, operand: Span) -> Parsed<(At, u32)> {
+    /// Parses the time after `@`. Errors about its value are reported at the span `operand`.
+    fn at_time(&mut self, operand: Span) -> ParseResult<(At, u32)> {
         let at = match self.peek().kind {
             Kind::Start => At::Start,
             Kind::End => At::End,
             _ => {
                 let seconds = self.signed_number()?;
-                // Also false for NaN.
+                // This range check also rejects NaN.
                 let inside = seconds.abs() < i64::MAX as f64;
                 if !inside {
                     let shown = match seconds {
@@ -148,14 +148,14 @@ impl Parser<'_> {
         Ok((at, close.span.end))
     }
 
-    fn extended(&mut self, expr: &mut Expr, extended: Extended) -> Parsed<()> {
+    fn extended(&mut self, expr: &mut Expr, extended: RangeModifier) -> ParseResult<()> {
         self.next();
         let name = match extended {
-            Extended::Anchored => "anchored",
-            Extended::Smoothed => "smoothed",
+            RangeModifier::Anchored => "anchored",
+            RangeModifier::Smoothed => "smoothed",
         };
         let span = expr.span;
-        let place = match &mut expr.kind {
+        let slot = match &mut expr.kind {
             ExprKind::Selector(s) => &mut s.extended,
             ExprKind::Range(r) => &mut r.selector.extended,
             ExprKind::Subquery(_) => {
@@ -163,15 +163,15 @@ impl Parser<'_> {
             }
             _ => return self.fail(span, format!("{name} modifier not implemented")),
         };
-        if place.is_some_and(|other| other != extended) {
+        if slot.is_some_and(|other| other != extended) {
             return self.fail(span, "anchored and smoothed modifiers cannot be used together");
         }
-        *place = Some(extended);
+        *slot = Some(extended);
         Ok(())
     }
 }
 
-/// Where the `offset` and `@` of an expression stand, when it can have them.
+/// Returns the `offset` and `@` modifiers of an expression, or `None` if it cannot have any.
 fn shift_of(expr: &mut Expr) -> Option<&mut Shift> {
     match &mut expr.kind {
         ExprKind::Selector(s) => Some(&mut s.shift),

@@ -1,10 +1,12 @@
-//! Numbers and durations as Go reads them: `strconv.ParseInt` with base 0,
-//! then `strconv.ParseFloat`; and Prometheus' durations (`1h30m`).
+//! Parsing of number literals and Prometheus durations such as `1h30m`.
+//!
+//! As in Prometheus, a number is parsed like Go's `strconv.ParseInt` with base 0, and otherwise
+//! like `strconv.ParseFloat`.
 
 use super::quote::quote;
 use crate::number::NAN;
 
-/// Milliseconds of each unit, biggest first, as they must stand in a duration.
+/// The duration units and their lengths in milliseconds, in the order in which they must appear.
 const UNITS: [(&str, u64); 7] = [
     ("y", 365 * 24 * 3_600_000),
     ("w", 7 * 24 * 3_600_000),
@@ -15,13 +17,13 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
-/// The longest duration that Go's nanoseconds in 64 bits hold, in milliseconds.
+/// The longest duration that fits in Go's 64-bit nanoseconds, in milliseconds.
 const MAX_DURATION_MS: u64 = i64::MAX as u64 / 1_000_000;
 
-/// Reads a Prometheus duration (`1h30m`, `0`) into milliseconds.
+/// Parses a Prometheus duration, such as `1h30m` or `0`, into milliseconds.
 ///
 /// # Errors
-/// Prometheus' text of what is wrong.
+/// Returns the same error message as Prometheus.
 pub(crate) fn duration_ms(text: &str) -> Result<i64, String> {
     match text {
         "0" => return Ok(0),
@@ -56,7 +58,7 @@ pub(crate) fn duration_ms(text: &str) -> Result<i64, String> {
     Ok(total as i64)
 }
 
-/// Prints milliseconds as Prometheus prints a duration: `90d`, `1h30m`, `0s`.
+/// Formats milliseconds as a Prometheus duration, such as `90d`, `1h30m` or `0s`.
 pub(crate) fn format_duration_ms(ms: i64) -> String {
     if ms == 0 {
         return "0s".to_owned();
@@ -64,7 +66,7 @@ pub(crate) fn format_duration_ms(ms: i64) -> String {
     let mut out = String::from(if ms < 0 { "-" } else { "" });
     let mut rest = ms.unsigned_abs();
     for (unit, size) in UNITS {
-        // Years and weeks only where nothing remains: 90d is easier to read than 12w6d.
+        // Only use years and weeks if there is no remainder: 90d is easier to read than 12w6d.
         let exact_only = matches!(unit, "y" | "w");
         if (exact_only && !rest.is_multiple_of(size)) || rest < size {
             continue;
@@ -76,13 +78,13 @@ pub(crate) fn format_duration_ms(ms: i64) -> String {
     out
 }
 
-/// Reads a number literal. `Err` is the text of Go's error.
+/// Parses a number literal. On failure, returns the same error message as Go.
 pub(crate) fn number(text: &str) -> Result<f64, String> {
     if let Some(n) = go_int(text) {
         return Ok(n as f64);
     }
-    let fail = |why: &str| {
-        Err(format!("error parsing number: strconv.ParseFloat: parsing {}: {why}", quote(text)))
+    let fail = |reason: &str| {
+        Err(format!("error parsing number: strconv.ParseFloat: parsing {}: {reason}", quote(text)))
     };
     let lower = text.to_ascii_lowercase();
     match lower.as_str() {
@@ -101,7 +103,7 @@ pub(crate) fn number(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Go's `strconv.ParseInt(text, 0, 64)` of text without a sign.
+/// Parses an unsigned integer like Go's `strconv.ParseInt(text, 0, 64)`.
 fn go_int(text: &str) -> Option<i64> {
     let (digits, radix) = match text.as_bytes() {
         [b'0', b'x' | b'X', ..] => (&text[2..], 16),
@@ -118,7 +120,7 @@ fn go_int(text: &str) -> Option<i64> {
     i64::from_str_radix(&digits, radix).ok()
 }
 
-/// Underscores stand between digits, or between a base prefix and a digit.
+/// Returns whether every underscore is between two digits, or between a base prefix and a digit.
 fn underscores_separate_digits(text: &str) -> bool {
     let text = text.as_bytes();
     let (hex, body) = match text {
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_in_go() {
+    fn number_parsing_matches_go() {
         let ok = [
             ("1", 1.0),
             ("0755", 493.0),
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_and_printed() {
+    fn durations_parse_and_format() {
         for text in ["5m", "1h30m", "90d", "1y", "2w", "1d1h1m1s1ms", "0s"] {
             assert_eq!(duration_ms(text).map(format_duration_ms), Ok(text.to_owned()));
         }

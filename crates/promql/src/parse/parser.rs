@@ -1,38 +1,37 @@
-//! The parser's common part: one token of lookahead, the texts of syntax
-//! errors, and the limit on nesting.
+//! The parser's core: one token of lookahead, syntax error messages and nesting limits.
 //!
-//! The first error ends the parse, since only the first one is shown.
+//! Parsing stops at the first error, because only that error is reported.
 
 use super::lex::Lexer;
 use super::token::{Kind, Token, describe};
 use super::{Options, ParseError};
 use crate::ast::{Expr, Span};
 
-/// How deep expressions may nest. Every later pass recurses over the tree, so
-/// this is what keeps stacks bounded.
+/// Maximum nesting depth of expressions. All later passes recurse over the tree, so this bounds
+/// their stack usage.
 pub(super) const MAX_NESTING: u32 = 128;
 
-/// How high a tree may grow without nesting: a chain of `a + b + c …` is a
-/// tree that leans to the left.
+/// Maximum height of the syntax tree. A chain such as `a + b + c …` increases the height without
+/// nesting, because it forms a left-leaning tree.
 pub(super) const MAX_HEIGHT: u32 = 1024;
 
-/// The longest query, in bytes.
-pub(super) const MAX_QUERY: usize = 16 << 20;
+/// Maximum length of a query, in bytes.
+pub(super) const MAX_QUERY_BYTES: usize = 16 << 20;
 
-pub(super) type Parsed<T> = Result<T, ParseError>;
+pub(super) type ParseResult<T> = Result<T, ParseError>;
 
-/// What an unexpected token is reported to stand in, and what should stand there.
+/// The construct being parsed and the tokens it expects, for "unexpected token" errors.
 #[derive(Clone, Copy)]
 pub(super) struct Context {
-    place: &'static str,
+    construct: &'static str,
     expected: &'static str,
 }
 
 impl Context {
     pub(super) const NONE: Self = Self::new("", "");
 
-    pub(super) const fn new(place: &'static str, expected: &'static str) -> Self {
-        Self { place, expected }
+    pub(super) const fn new(construct: &'static str, expected: &'static str) -> Self {
+        Self { construct, expected }
     }
 }
 
@@ -46,27 +45,31 @@ pub(super) struct Parser<'a> {
     pub(super) input: &'a str,
     pub(super) options: &'a Options,
     lexer: Lexer<'a>,
-    ahead: Option<Token>,
-    /// The context of the innermost construct that has one.
+    lookahead: Option<Token>,
+    /// The context to report in parse errors. The innermost construct that defines a context sets
+    /// it.
     pub(super) context: Context,
-    /// Where the token taken last ends.
+    /// End offset of the most recently consumed token.
     pub(super) last_end: u32,
     nesting: u32,
-    /// The operators of the duration at hand.
+    /// Number of operators in the duration being parsed.
     pub(super) duration_operators: u32,
 }
 
 impl<'a> Parser<'a> {
-    pub(super) fn new(input: &'a str, options: &'a Options) -> Parsed<Self> {
-        if input.len() > MAX_QUERY {
-            let message = format!("the query has {} bytes, the limit is {MAX_QUERY}", input.len());
+    pub(super) fn new(input: &'a str, options: &'a Options) -> ParseResult<Self> {
+        if input.len() > MAX_QUERY_BYTES {
+            let message = format!(
+                "query of {} bytes exceeds the limit of {MAX_QUERY_BYTES} bytes",
+                input.len()
+            );
             return Err(ParseError::new(input, Span::default(), message));
         }
         Ok(Self {
             input,
             options,
             lexer: Lexer::new(input, options.names),
-            ahead: None,
+            lookahead: None,
             context: Context::NONE,
             last_end: 0,
             nesting: 0,
@@ -75,12 +78,12 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn peek(&mut self) -> Token {
-        *self.ahead.get_or_insert_with(|| self.lexer.next_token())
+        *self.lookahead.get_or_insert_with(|| self.lexer.next_token())
     }
 
     pub(super) fn next(&mut self) -> Token {
         let token = self.peek();
-        self.ahead = None;
+        self.lookahead = None;
         self.last_end = token.span.end;
         token
     }
@@ -93,30 +96,34 @@ impl<'a> Parser<'a> {
         &self.input[span.start as usize..span.end as usize]
     }
 
-    pub(super) fn fail<T>(&self, span: Span, message: impl Into<String>) -> Parsed<T> {
+    pub(super) fn fail<T>(&self, span: Span, message: impl Into<String>) -> ParseResult<T> {
         Err(ParseError::new(self.input, span, message))
     }
 
-    /// An error that Prometheus finds only after it has read the next token,
-    /// so that an error of the lexer there comes first.
-    pub(super) fn fail_behind<T>(&mut self, span: Span, message: impl Into<String>) -> Parsed<T> {
+    /// Returns an error that Prometheus only detects after reading the next token. A lexer error in
+    /// that token takes precedence.
+    pub(super) fn fail_after_lookahead<T>(
+        &mut self,
+        span: Span,
+        message: impl Into<String>,
+    ) -> ParseResult<T> {
         let next = self.peek();
         if next.kind == Kind::Error { self.unexpected(next) } else { self.fail(span, message) }
     }
 
-    /// The error of a token that may not stand where it stands.
-    pub(super) fn unexpected<T>(&self, token: Token) -> Parsed<T> {
+    /// Returns the error for a token that is not allowed at its position.
+    pub(super) fn unexpected<T>(&self, token: Token) -> ParseResult<T> {
         self.unexpected_in(token, self.context)
     }
 
-    pub(super) fn unexpected_in<T>(&self, token: Token, context: Context) -> Parsed<T> {
+    pub(super) fn unexpected_in<T>(&self, token: Token, context: Context) -> ParseResult<T> {
         if token.kind == Kind::Error {
             return self.fail(token.span, self.lexer.message.clone());
         }
         let mut message = format!("unexpected {}", describe(token.kind, self.text(token)));
-        if !context.place.is_empty() {
+        if !context.construct.is_empty() {
             message.push_str(" in ");
-            message.push_str(context.place);
+            message.push_str(context.construct);
         }
         if !context.expected.is_empty() {
             message.push_str(", expected ");
@@ -125,37 +132,37 @@ impl<'a> Parser<'a> {
         self.fail(token.span, message)
     }
 
-    /// Takes a token of this kind; anything else is unexpected.
-    pub(super) fn expect(&mut self, kind: Kind) -> Parsed<Token> {
+    /// Consumes the next token, and fails unless it has the given kind.
+    pub(super) fn expect(&mut self, kind: Kind) -> ParseResult<Token> {
         let token = self.next();
         if token.kind == kind { Ok(token) } else { self.unexpected(token) }
     }
 
-    /// Takes a token of this kind when it is the next.
+    /// Consumes the next token if it has the given kind.
     pub(super) fn eat(&mut self, kind: Kind) -> Option<Token> {
         (self.peek().kind == kind).then(|| self.next())
     }
 
-    /// Runs `parse` with this context, and sets the one before it back.
+    /// Runs `parse` with the given error context, and then restores the previous one.
     pub(super) fn within<T>(
         &mut self,
         context: Context,
-        parse: impl FnOnce(&mut Self) -> Parsed<T>,
-    ) -> Parsed<T> {
+        parse: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         let outer = std::mem::replace(&mut self.context, context);
         let result = parse(self);
         self.context = outer;
         result
     }
 
-    /// Runs `parse` one level deeper.
+    /// Runs `parse` one nesting level deeper, enforcing [`MAX_NESTING`].
     pub(super) fn nested<T>(
         &mut self,
         at: Span,
-        parse: impl FnOnce(&mut Self) -> Parsed<T>,
-    ) -> Parsed<T> {
+        parse: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         if self.nesting == MAX_NESTING {
-            let message = format!("expressions nest deeper than the limit of {MAX_NESTING}");
+            let message = format!("expression exceeds the limit of {MAX_NESTING} nesting levels");
             return self.fail(at, message);
         }
         self.nesting += 1;
@@ -164,24 +171,27 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// A node above subtrees of which the highest has this height.
-    pub(super) fn node(&self, expr: Expr, below: u32) -> Parsed<Node> {
+    /// Creates a node whose tallest subtree has the height `below`. Fails if the node would exceed
+    /// [`MAX_HEIGHT`].
+    pub(super) fn node(&self, expr: Expr, below: u32) -> ParseResult<Node> {
         if below >= MAX_HEIGHT {
-            let message =
-                format!("more than {MAX_HEIGHT} operators or modifiers follow each other");
+            let message = format!(
+                "expression exceeds the limit of {MAX_HEIGHT} consecutive operators or \
+                     modifiers"
+            );
             return self.fail(expr.span, message);
         }
         Ok(Node { expr, height: below + 1 })
     }
 
-    /// The end of the input must come next.
-    pub(super) fn finish(&mut self) -> Parsed<()> {
+    /// Fails unless the next token is the end of the input.
+    pub(super) fn finish(&mut self) -> ParseResult<()> {
         let token = self.next();
         if token.kind == Kind::Eof { Ok(()) } else { self.unexpected(token) }
     }
 }
 
-/// From the start of one to the end of another.
+/// Returns the span from the start of `a` to the end of `b`.
 pub(super) fn join(a: Span, b: Span) -> Span {
     Span { start: a.start, end: b.end }
 }

@@ -1,12 +1,13 @@
-//! Go's quoting: how error texts and printed queries show strings, and how a
-//! query's string literals are read. Go strings are bytes, so is an unquoted
-//! literal.
+//! Go-compatible quoting and unquoting of strings, for error messages, printed queries and string
+//! literals.
+//!
+//! As in Go, an unquoted literal may contain arbitrary bytes.
 
 use std::fmt::Write;
 
 use crate::names::CharClass;
 
-/// Go's `strconv.Quote` of text.
+/// Quotes a string like Go's `strconv.Quote`.
 pub fn quote(s: &str) -> String {
     let mut out = String::with_capacity(s.len() + 2);
     out.push('"');
@@ -17,7 +18,7 @@ pub fn quote(s: &str) -> String {
     out
 }
 
-/// Go's `strconv.Quote` of bytes that need not be UTF-8.
+/// Quotes bytes like Go's `strconv.Quote`. Invalid UTF-8 is written as `\x` escapes.
 pub fn quote_bytes(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
@@ -34,7 +35,7 @@ pub fn quote_bytes(bytes: &[u8]) -> String {
     out
 }
 
-/// Go's `%q` of one character.
+/// Quotes a character like Go's `%q`.
 pub(crate) fn quote_rune(c: char) -> String {
     let mut out = String::from("'");
     push_rune(&mut out, c, '\'');
@@ -42,7 +43,7 @@ pub(crate) fn quote_rune(c: char) -> String {
     out
 }
 
-/// Go's `%#U`: `U+0061 'a'`.
+/// Formats a character like Go's `%#U`, for example `U+0061 'a'`.
 pub(crate) fn unicode_rune(c: char) -> String {
     if is_print(c) {
         format!("U+{:04X} '{c}'", u32::from(c))
@@ -62,7 +63,7 @@ fn push_rune(out: &mut String, c: char, quote: char) {
         '\u{b}' => 'v',
         '\\' => '\\',
         c if c == quote => quote,
-        // Go shows a replacement character as it is, which no query may hold.
+        // Unlike Go, escape the replacement character, because the lexer rejects it in a query.
         c if is_print(c) && c != char::REPLACEMENT_CHARACTER => {
             out.push(c);
             return;
@@ -81,15 +82,15 @@ fn push_rune(out: &mut String, c: char, quote: char) {
     out.push(escaped);
 }
 
-/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the
-/// space of ASCII.
+/// Returns whether `c` is printable as defined by Go's `unicode.IsPrint`: a letter, mark, number,
+/// punctuation, symbol or the ASCII space.
 fn is_print(c: char) -> bool {
-    static PRINTED: CharClass = CharClass::new(r"^[\p{L}\p{M}\p{N}\p{P}\p{S}]$");
-    if c.is_ascii() { matches!(c, ' '..='~') } else { PRINTED.has(c) }
+    static PRINTABLE: CharClass = CharClass::new(r"^[\p{L}\p{M}\p{N}\p{P}\p{S}]$");
+    if c.is_ascii() { matches!(c, ' '..='~') } else { PRINTABLE.has(c) }
 }
 
-/// Reads a quoted literal: Go escapes within `"` and `'`, none within `` ` ``.
-/// `None` when it is not one.
+/// Unquotes a string literal, or returns `None` if it is invalid. Go escape sequences are decoded
+/// within `"` and `'`, but not within backticks.
 pub(crate) fn unquote(literal: &str) -> Option<Vec<u8>> {
     let bytes = literal.as_bytes();
     let quote = *bytes.first()?;
@@ -118,7 +119,7 @@ pub(crate) fn unquote(literal: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Reads what follows a backslash; returns what follows the escape.
+/// Decodes the escape sequence after a backslash into `out`, and returns the remaining input.
 fn unescape<'a>(rest: &'a [u8], quote: u8, out: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (&c, rest) = rest.split_first()?;
     let byte = match c {
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoting_is_gos() {
+    fn quoting_matches_go() {
         let cases = [
             ("a", r#""a""#),
             ("a\"b\\", r#""a\"b\\""#),
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_are_read_as_in_go() {
+    fn unquoting_matches_go() {
         let cases: [(&str, Option<&[u8]>); 12] = [
             (r#""a'b""#, Some(b"a'b")),
             (r#"'a"b'"#, Some(b"a\"b")),

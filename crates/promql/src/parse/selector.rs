@@ -1,8 +1,9 @@
-//! Vector selectors: `name{label="value", …}`, and the entry for `match[]`.
+//! Parsing of vector selectors such as `name{label="value", …}`, in expressions and in `match[]`
+//! parameters.
 
 use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
-use super::parser::{Context, Node, Parsed, Parser, join};
+use super::parser::{Context, Node, ParseResult, Parser, join};
 use super::token::{Kind, Token};
 use crate::ast::{BinaryOp, Expr, ExprKind, Shift, Span, VectorSelector};
 
@@ -27,25 +28,29 @@ impl Parser<'_> {
         Node { expr: Expr { span, kind: ExprKind::Selector(Box::new(selector)) }, height: 1 }
     }
 
-    /// `name` alone.
+    /// Creates a selector that consists only of a metric name.
     pub(super) fn selector_of_name(&self, name: Token) -> Node {
         self.selector(name.span, self.text(name), Vec::new())
     }
 
-    /// `{…}`, whose left brace has been read, after a name or none.
-    pub(super) fn selector_of_braces(&mut self, brace: Token, name: Option<Token>) -> Parsed<Node> {
+    /// Parses a selector with an optional metric name. The opening brace has already been consumed.
+    pub(super) fn selector_of_braces(
+        &mut self,
+        brace: Token,
+        name: Option<Token>,
+    ) -> ParseResult<Node> {
         let (matchers, end) = self.matchers()?;
         let start = name.unwrap_or(brace).span.start;
         let name = name.map_or("", |n| self.text(n));
         Ok(self.selector(Span { start, end }, name, matchers))
     }
 
-    fn matchers(&mut self) -> Parsed<(Vec<Matcher>, u32)> {
+    fn matchers(&mut self) -> ParseResult<(Vec<Matcher>, u32)> {
         let mut matchers = Vec::new();
         loop {
             let token = self.next();
             match token.kind {
-                // A comma may stand after the last matcher.
+                // A trailing comma is allowed.
                 Kind::RightBrace => return Ok((matchers, token.span.end)),
                 Kind::Identifier | Kind::String => matchers.push(self.matcher(token)?),
                 _ => return self.unexpected_in(token, MATCHER),
@@ -59,8 +64,8 @@ impl Parser<'_> {
         }
     }
 
-    /// `label="value"`, or a quoted metric name.
-    fn matcher(&mut self, label: Token) -> Parsed<Matcher> {
+    /// Parses `label="value"` or a quoted metric name.
+    fn matcher(&mut self, label: Token) -> ParseResult<Matcher> {
         let quoted = label.kind == Kind::String;
         let name = if quoted { self.unquoted_text(label)? } else { self.text(label).to_owned() };
         let op = match self.peek().kind {
@@ -68,7 +73,7 @@ impl Parser<'_> {
             Kind::Op(BinaryOp::Ne) => MatchOp::NotEqual,
             Kind::EqlRegex => MatchOp::Regex,
             Kind::NeqRegex => MatchOp::NotRegex,
-            // Whatever follows is for the list to judge.
+            // The caller validates the next token.
             _ if quoted => return Ok(Matcher::equal(METRIC_NAME, &name)),
             _ => {
                 let token = self.next();
@@ -85,8 +90,8 @@ impl Parser<'_> {
             .or_else(|e| self.fail(join(label.span, value.span), e.to_string()))
     }
 
-    /// One vector selector and nothing else.
-    pub(super) fn metric_selector(&mut self) -> Parsed<Vec<Matcher>> {
+    /// Parses input that consists of exactly one vector selector.
+    pub(super) fn metric_selector(&mut self) -> ParseResult<Vec<Matcher>> {
         let token = self.next();
         let node = match token.kind {
             Kind::LeftBrace => self.selector_of_braces(token, None)?,

@@ -1,9 +1,9 @@
-//! The tokens of PromQL, and how an error names one.
+//! PromQL tokens and their descriptions in error messages.
 
 use super::quote::quote;
 use crate::ast::{AggregateOp, BinaryOp, Span};
 
-/// One token and where it stands.
+/// A token and its position in the query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token {
     pub(super) kind: Kind,
@@ -14,17 +14,17 @@ pub(super) struct Token {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Eof,
-    /// The lexer gave up; it holds the message.
+    /// A lexer error. The message is stored in the lexer.
     Error,
     Identifier,
-    /// An identifier with a colon.
+    /// An identifier that contains a colon.
     MetricIdentifier,
     String,
     Number,
     Duration,
     Comma,
     Colon,
-    /// `=`
+    /// A single `=`.
     Eql,
     EqlRegex,
     NeqRegex,
@@ -59,7 +59,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The keyword that a word is, whatever its case.
+    /// Returns the token kind of a keyword, ignoring case.
     pub(super) fn keyword(word: &str) -> Option<Self> {
         // The longest keyword has 12 letters.
         if word.len() > 12 {
@@ -109,7 +109,7 @@ impl Kind {
         })
     }
 
-    /// Whether it may stand as a metric name.
+    /// Returns whether the token can be used as a metric name.
     pub(super) fn is_metric_name(self) -> bool {
         match self {
             Self::Op(op) => op.is_set(),
@@ -120,7 +120,7 @@ impl Kind {
         }
     }
 
-    /// Whether it may stand as a label name in a grouping.
+    /// Returns whether the token can be used as a label name in a grouping clause.
     pub(super) fn is_grouping_label(self) -> bool {
         match self {
             Self::Without => false,
@@ -130,7 +130,7 @@ impl Kind {
         }
     }
 
-    /// `start`, `end`, `step`, `range`, `max_of`, `min_of`.
+    /// Returns whether the token is `start`, `end`, `step`, `range`, `max_of` or `min_of`.
     pub(super) fn is_preprocessor(self) -> bool {
         matches!(
             self,
@@ -139,7 +139,7 @@ impl Kind {
     }
 }
 
-/// How an error names a token: `identifier "foo"`, `<op:+>`, `end of input`.
+/// Describes a token for an error message, such as `identifier "foo"`, `<op:+>` or `end of input`.
 pub(super) fn describe(kind: Kind, text: &str) -> String {
     match kind {
         Kind::Eof => "end of input".to_owned(),
@@ -168,7 +168,7 @@ pub(super) fn describe(kind: Kind, text: &str) -> String {
     }
 }
 
-/// Text of more than ten bytes shows its first ten characters.
+/// Quotes text, truncating it to ten characters if it is longer than ten bytes.
 fn shortened(text: &str) -> String {
     if text.len() > 10 {
         format!("{}...", quote(&text.chars().take(10).collect::<String>()))

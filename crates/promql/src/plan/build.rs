@@ -1,4 +1,4 @@
-//! From the syntax tree to the plan.
+//! The planner, which converts a syntax tree to a plan.
 
 use std::cell::{Cell, RefCell};
 
@@ -6,14 +6,14 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, Matcher};
 
 use super::calls;
-use super::invariant::{is_worth_once, unwrapped};
+use super::invariant::{should_evaluate_once, unwrapped};
 use super::time::QueryTimes;
 use super::{
-    Aggregation, Grid, Node, Op, Part, PartId, Plan, RangeFrom, RangeSource, Reading, Scope,
-    ScopeKind, Select, VectorBinary, VectorScalar,
+    Aggregation, Grid, Node, NodeId, NodeInfo, Op, Plan, RangeFrom, RangeSource, RollupAccess,
+    Scope, ScopeKind, Select, VectorBinary, VectorScalar,
 };
 use crate::ast::{
-    Aggregate, AggregateOp, Binary, BinaryOp, Expr, ExprKind, Extended, RangeSelector, Span,
+    Aggregate, AggregateOp, Binary, BinaryOp, Expr, ExprKind, RangeModifier, RangeSelector, Span,
     Subquery, UnaryOp, ValueType, VectorSelector,
 };
 use crate::engine::{EngineOptions, Query};
@@ -43,13 +43,13 @@ pub(crate) fn plan(options: &EngineOptions, query: &Query, expr: &Expr) -> Resul
         depth: Cell::new(0),
         scope: Cell::new(0),
         scopes: RefCell::new(vec![whole]),
-        parts: RefCell::default(),
+        nodes: RefCell::default(),
     };
-    let root = planner.node(expr, grid, Around::default())?;
-    Ok(Plan { root, parts: planner.parts.into_inner(), scopes: planner.scopes.into_inner() })
+    let root = planner.node(expr, grid, HistogramNeeds::default())?;
+    Ok(Plan { root, nodes: planner.nodes.into_inner(), scopes: planner.scopes.into_inner() })
 }
 
-/// What an expression evaluates to.
+/// Returns the type of value that an expression evaluates to.
 pub(super) fn value_type(expr: &Expr) -> ValueType {
     match &expr.kind {
         ExprKind::Number { .. } => ValueType::Scalar,
@@ -65,7 +65,7 @@ pub(super) fn value_type(expr: &Expr) -> ValueType {
     }
 }
 
-/// What an expression does, in PromQL's words where there are some.
+/// Returns the operator name of an expression. This is the PromQL name if there is one.
 fn operator(expr: &Expr) -> &'static str {
     match &expr.kind {
         ExprKind::Number { .. } => "number",
@@ -82,37 +82,36 @@ fn operator(expr: &Expr) -> &'static str {
     }
 }
 
-/// Makes nodes; knows what the query says of time.
+/// The state used to build the plan of one query.
 pub(super) struct Planner<'a> {
     pub(super) options: &'a EngineOptions,
-    /// The coarsest rollups that may be read.
+    /// The coarsest rollup resolution that may be read.
     pub(super) coarsest: Resolution,
     pub(super) lookback: i64,
     pub(super) times: QueryTimes,
-    /// How deep the expression being planned is nested.
+    /// Nesting depth of the expression being planned.
     depth: Cell<usize>,
-    /// The grid that is planned on.
+    /// The index of the current grid.
     scope: Cell<usize>,
     scopes: RefCell<Vec<Scope>>,
-    parts: RefCell<Vec<Part>>,
+    nodes: RefCell<Vec<NodeInfo>>,
 }
 
-/// How deep expressions may be nested: plans are walked recursively, and a
-/// query must not exhaust the stack. Chains of operators do not count, since
-/// they are walked in a loop.
+/// Maximum nesting depth of an expression. Plans are traversed recursively, so this prevents stack
+/// overflows. Chains of binary operators are traversed in a loop and do not count.
 const MAX_DEPTH: usize = 64;
 
-/// What stands around an expression.
+/// The histogram data that the enclosing expressions need.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Around {
-    /// Whether some function asks for no more of histograms than count and sum.
+pub(super) struct HistogramNeeds {
+    /// Whether an enclosing function only needs the count and sum of histograms.
     counts: bool,
-    /// Whether something further in needs their buckets.
+    /// Whether an enclosing expression needs the buckets of histograms.
     buckets: bool,
 }
 
-impl Around {
-    /// Within a call or aggregation.
+impl HistogramNeeds {
+    /// Returns the histogram data needed from the arguments of the function or aggregation `func`.
     pub(super) fn of(self, func: &'static str) -> Self {
         let counts = matches!(
             func,
@@ -136,33 +135,33 @@ impl Around {
         Self { counts: self.counts || counts, buckets: self.buckets || buckets }
     }
 
-    /// Within something that looks at buckets.
+    /// Returns the histogram data needed from the operands of an expression that uses buckets.
     fn with_buckets(self) -> Self {
         Self { buckets: true, ..self }
     }
 
-    /// Whether selectors need no buckets of histograms.
+    /// Returns whether selectors can omit the buckets of histograms.
     fn stats_only(self) -> bool {
         self.counts && !self.buckets
     }
 }
 
-/// What an expression was planned to: what it does, or all of it.
+/// The result of planning an expression: either only its operator or a complete node.
 enum Planned {
     Op(Op),
     Node(Node),
 }
 
 impl Planner<'_> {
-    /// The number of a further part.
-    fn part(&self, span: Span, operator: &'static str) -> PartId {
-        let mut parts = self.parts.borrow_mut();
-        parts.push(Part { span, operator });
-        parts.len() - 1
+    /// Registers a plan node and returns its ID.
+    fn add_node(&self, span: Span, operator: &'static str) -> NodeId {
+        let mut nodes = self.nodes.borrow_mut();
+        nodes.push(NodeInfo { span, operator });
+        nodes.len() - 1
     }
 
-    /// Plans something on a grid of its own.
-    fn within<T>(&self, grid: Grid, kind: ScopeKind, plan: impl FnOnce() -> T) -> T {
+    /// Runs `plan` with a new grid as the current scope.
+    fn in_scope<T>(&self, grid: Grid, kind: ScopeKind, plan: impl FnOnce() -> T) -> T {
         let parent = self.scope.get();
         let mut scopes = self.scopes.borrow_mut();
         scopes.push(Scope { parent, grid, kind });
@@ -173,7 +172,7 @@ impl Planner<'_> {
         planned
     }
 
-    /// Whether what is being planned is evaluated on the grid of a subquery.
+    /// Returns whether the current scope is inside a subquery.
     fn in_subquery(&self) -> bool {
         let (scopes, mut at) = (self.scopes.borrow(), self.scope.get());
         while at > 0 && !matches!(scopes[at].kind, ScopeKind::Subquery { .. }) {
@@ -182,76 +181,87 @@ impl Planner<'_> {
         at > 0
     }
 
-    /// Plans an expression on a grid. What is the same at every step of it is
-    /// planned on its first step only.
-    pub(super) fn node(&self, expr: &Expr, grid: Grid, around: Around) -> Result<Node, Error> {
+    /// Plans an expression on a grid. A step-invariant expression is planned for the first step
+    /// only.
+    pub(super) fn node(
+        &self,
+        expr: &Expr,
+        grid: Grid,
+        needs: HistogramNeeds,
+    ) -> Result<Node, Error> {
         if self.depth.get() >= MAX_DEPTH {
             let message = format!("expression is nested more than {MAX_DEPTH} levels deep");
             return Err(Error::invalid(message));
         }
         self.depth.set(self.depth.get() + 1);
-        let node = self.once_or_each(expr, grid, around);
+        let node = self.plan_invariant_or_stepwise(expr, grid, needs);
         self.depth.set(self.depth.get() - 1);
         node
     }
 
-    fn once_or_each(&self, expr: &Expr, grid: Grid, around: Around) -> Result<Node, Error> {
-        if !grid.is_instant() && is_worth_once(expr, &self.times) {
+    fn plan_invariant_or_stepwise(
+        &self,
+        expr: &Expr,
+        grid: Grid,
+        needs: HistogramNeeds,
+    ) -> Result<Node, Error> {
+        if !grid.is_instant() && should_evaluate_once(expr, &self.times) {
             let once = Grid { steps: 1, end: grid.start, ..grid };
-            let inner = self.within(once, ScopeKind::Once, || self.plain(expr, once, around))?;
+            let inner =
+                self.in_scope(once, ScopeKind::Once, || self.plan_stepwise(expr, once, needs))?;
             let (span, value_type) = (inner.span, inner.value_type);
             let op = match inner.op {
                 Op::Number(v) => Op::Number(v),
                 _ => Op::Invariant(Box::new(inner)),
             };
-            let (part, scope) = (self.part(span, "once"), self.scope.get());
-            return Ok(Node { part, scope, span, value_type, grid, op });
+            let (id, scope) = (self.add_node(span, "once"), self.scope.get());
+            return Ok(Node { id, scope, span, value_type, grid, op });
         }
-        self.plain(expr, grid, around)
+        self.plan_stepwise(expr, grid, needs)
     }
 
-    /// The same, boxed.
+    /// Plans an expression like [`Self::node`] and boxes the result.
     pub(super) fn boxed(
         &self,
         expr: &Expr,
         grid: Grid,
-        around: Around,
+        needs: HistogramNeeds,
     ) -> Result<Box<Node>, Error> {
-        self.node(expr, grid, around).map(Box::new)
+        self.node(expr, grid, needs).map(Box::new)
     }
 
-    fn plain(&self, expr: &Expr, grid: Grid, around: Around) -> Result<Node, Error> {
-        let op = match self.operation(expr, grid, around) {
+    fn plan_stepwise(&self, expr: &Expr, grid: Grid, needs: HistogramNeeds) -> Result<Node, Error> {
+        let op = match self.operation(expr, grid, needs) {
             Ok(Planned::Op(op)) => op,
             Ok(Planned::Node(node)) => return Ok(node),
             Err(e) if e.kind == ErrorKind::Execution => Op::Fail(e),
             Err(e) => return Err(e),
         };
-        let (part, scope) = (self.part(expr.span, operator(expr)), self.scope.get());
-        Ok(Node { part, scope, span: expr.span, value_type: value_type(expr), grid, op })
+        let (id, scope) = (self.add_node(expr.span, operator(expr)), self.scope.get());
+        Ok(Node { id, scope, span: expr.span, value_type: value_type(expr), grid, op })
     }
 
-    fn operation(&self, expr: &Expr, grid: Grid, around: Around) -> Result<Planned, Error> {
+    fn operation(&self, expr: &Expr, grid: Grid, needs: HistogramNeeds) -> Result<Planned, Error> {
         Ok(Planned::Op(match &expr.kind {
             ExprKind::Number { value, duration: _ } => Op::Number(*value),
             ExprKind::String(s) => Op::String(s.clone()),
-            ExprKind::Selector(s) => Op::Select(self.select(s, around)?),
+            ExprKind::Selector(s) => Op::Select(self.select(s, needs)?),
             ExprKind::Range(_) | ExprKind::Subquery(_) => {
-                Op::Matrix(self.range_source(expr, grid, around, Reading::RAW)?)
+                Op::Matrix(self.range_source(expr, grid, needs, RollupAccess::RAW)?)
             }
-            ExprKind::Call(c) => calls::call(self, c, grid, around)?,
-            ExprKind::Aggregate(a) => self.aggregate(a, grid, around)?,
-            ExprKind::Binary(_) => return self.chain(expr, grid, around).map(Planned::Node),
-            ExprKind::Paren(e) => return self.plain(e, grid, around).map(Planned::Node),
+            ExprKind::Call(c) => calls::call(self, c, grid, needs)?,
+            ExprKind::Aggregate(a) => self.aggregate(a, grid, needs)?,
+            ExprKind::Binary(_) => return self.chain(expr, grid, needs).map(Planned::Node),
+            ExprKind::Paren(e) => return self.plan_stepwise(e, grid, needs).map(Planned::Node),
             ExprKind::Unary(UnaryOp::Plus, e) => {
-                let inner = self.plain(e, grid, around)?;
+                let inner = self.plan_stepwise(e, grid, needs)?;
                 match inner.value_type {
                     ValueType::Vector => Op::Plus(Box::new(inner)),
                     _ => return Ok(Planned::Node(Node { span: expr.span, ..inner })),
                 }
             }
             ExprKind::Unary(UnaryOp::Minus, e) => {
-                let arg = self.boxed(e, grid, around)?;
+                let arg = self.boxed(e, grid, needs)?;
                 match (&arg.op, arg.value_type) {
                     (Op::Number(v), _) => Op::Number(-v),
                     (_, ValueType::Scalar) => Op::ScalarNegate(arg),
@@ -261,38 +271,44 @@ impl Planner<'_> {
         }))
     }
 
-    /// An instant selector.
-    pub(super) fn select(&self, s: &VectorSelector, around: Around) -> Result<Select, Error> {
+    /// Plans an instant vector selector.
+    pub(super) fn select(
+        &self,
+        s: &VectorSelector,
+        needs: HistogramNeeds,
+    ) -> Result<Select, Error> {
         let VectorSelector { matchers, shift, extended, .. } = s;
-        // `anchored` does nothing here, in Prometheus neither.
-        let smoothed = *extended == Some(Extended::Smoothed);
-        // The steps of a subquery are all later than what is read for it begins.
+        // As in Prometheus, `anchored` has no effect on an instant selector.
+        let smoothed = *extended == Some(RangeModifier::Smoothed);
+        // In a subquery, Prometheus fetches data from before the first step. Fetch at least 1 ms
+        // earlier, so that a sample at exactly that step is found even with a lookback of 0.
         let later = shift.at.is_none() && self.in_subquery();
         Ok(Select {
             matchers: matchers.as_slice().into(),
             lookup: self.times.lookup(shift)?,
             lookback: self.lookback,
-            reach: self.lookback.max(later.into()),
+            fetch_lookback: self.lookback.max(later.into()),
             smoothed,
-            stats_only: around.stats_only(),
+            stats_only: needs.stats_only(),
             coarsest: self.coarsest,
         })
     }
 
-    /// The range of a range selector or subquery, and what a function reads of it.
+    /// Plans a range selector or subquery. `access` describes the rollup data that the consuming
+    /// function reads.
     pub(super) fn range_source(
         &self,
         expr: &Expr,
         grid: Grid,
-        around: Around,
-        reading: Reading,
+        needs: HistogramNeeds,
+        access: RollupAccess,
     ) -> Result<RangeSource, Error> {
         match &unwrapped(expr).kind {
             ExprKind::Range(r) => {
                 let RangeSelector { selector, selector_span: _, range } = &**r;
                 let VectorSelector { matchers, shift, extended, .. } = selector;
                 Ok(RangeSource {
-                    part: self.part(expr.span, "range"),
+                    id: self.add_node(expr.span, "range"),
                     scope: self.scope.get(),
                     lookup: self.times.lookup(shift)?,
                     range: self.times.duration(range, false)?,
@@ -300,12 +316,12 @@ impl Planner<'_> {
                     lookback: self.lookback,
                     from: RangeFrom::Series {
                         matchers: matchers.as_slice().into(),
-                        stats_only: around.stats_only(),
-                        rollups: reading.up_to(self.coarsest),
+                        stats_only: needs.stats_only(),
+                        rollups: access.up_to(self.coarsest),
                     },
                 })
             }
-            ExprKind::Subquery(s) => self.subquery(s, expr.span, grid, around),
+            ExprKind::Subquery(s) => self.subquery(s, expr.span, grid, needs),
             ExprKind::Number { .. }
             | ExprKind::String(_)
             | ExprKind::Selector(_)
@@ -317,14 +333,14 @@ impl Planner<'_> {
         }
     }
 
-    /// The inner grid is aligned to multiples of the subquery's step, and ends
-    /// at the last step of the outer one.
+    /// Plans a subquery. Its grid is aligned to multiples of the subquery step and ends at the last
+    /// step of the outer grid.
     fn subquery(
         &self,
         s: &Subquery,
         span: Span,
         grid: Grid,
-        around: Around,
+        needs: HistogramNeeds,
     ) -> Result<RangeSource, Error> {
         let Subquery { expr: inner, range, step, shift } = s;
         let lookup = self.times.lookup(shift)?;
@@ -347,20 +363,20 @@ impl Planner<'_> {
             _ => Grid::range(start, last, step),
         };
         let kind = ScopeKind::Subquery { lookup, range };
-        let plan = || self.boxed(inner, inner_grid, around.with_buckets());
-        let from = RangeFrom::Subquery(self.within(inner_grid, kind, plan)?);
-        let (part, scope) = (self.part(span, "subquery"), self.scope.get());
+        let plan = || self.boxed(inner, inner_grid, needs.with_buckets());
+        let from = RangeFrom::Subquery(self.in_scope(inner_grid, kind, plan)?);
+        let (id, scope) = (self.add_node(span, "subquery"), self.scope.get());
         let lookback = self.lookback;
-        Ok(RangeSource { part, scope, lookup, range, extended: None, lookback, from })
+        Ok(RangeSource { id, scope, lookup, range, extended: None, lookback, from })
     }
 
-    fn aggregate(&self, a: &Aggregate, grid: Grid, around: Around) -> Result<Op, Error> {
+    fn aggregate(&self, a: &Aggregate, grid: Grid, needs: HistogramNeeds) -> Result<Op, Error> {
         let Aggregate { op, param, expr, without, grouping, names: _ } = a;
         let mut grouping = grouping.clone();
         grouping.sort();
-        let arg = self.node(unwrapped(expr), grid, around.of(op.as_str()))?;
+        let arg = self.node(unwrapped(expr), grid, needs.of(op.as_str()))?;
         let param = match param {
-            Some(p) => Some(self.node(unwrapped(p), grid, around)?),
+            Some(p) => Some(self.node(unwrapped(p), grid, needs)?),
             None => None,
         };
         if *op == AggregateOp::CountValues {
@@ -377,31 +393,31 @@ impl Planner<'_> {
         Ok(Op::Aggregate(Box::new(Aggregation { op, arg, param, without, grouping })))
     }
 
-    /// A chain of operators `a + b + c …`, from its left end on.
-    fn chain(&self, expr: &Expr, grid: Grid, around: Around) -> Result<Node, Error> {
+    /// Plans a chain of binary operators, such as `a + b + c`, starting from the leftmost operand.
+    fn chain(&self, expr: &Expr, grid: Grid, needs: HistogramNeeds) -> Result<Node, Error> {
         let mut links = Vec::new();
-        let (mut end, mut around) = (expr, around);
+        let (mut end, mut needs) = (expr, needs);
         while let ExprKind::Binary(b) = &end.kind {
-            // What is the same at every step is planned on its own.
-            if !links.is_empty() && grid.steps > 1 && is_worth_once(end, &self.times) {
+            // A step-invariant prefix of the chain is planned separately.
+            if !links.is_empty() && grid.steps > 1 && should_evaluate_once(end, &self.times) {
                 break;
             }
-            around = match b.op {
+            needs = match b.op {
                 BinaryOp::TrimUpper | BinaryOp::TrimLower | BinaryOp::Eq | BinaryOp::Ne => {
-                    around.with_buckets()
+                    needs.with_buckets()
                 }
-                _ => around,
+                _ => needs,
             };
-            links.push((end, b, around));
+            links.push((end, b, needs));
             end = &b.lhs;
         }
-        let mut left = self.node(end, grid, around)?;
-        while let Some((expr, b, around)) = links.pop() {
-            let right = self.node(&b.rhs, grid, around)?;
+        let mut left = self.node(end, grid, needs)?;
+        while let Some((expr, b, needs)) = links.pop() {
+            let right = self.node(&b.rhs, grid, needs)?;
             let op = Self::binary(b, left, right)?;
-            let (part, scope) = (self.part(expr.span, operator(expr)), self.scope.get());
+            let (id, scope) = (self.add_node(expr.span, operator(expr)), self.scope.get());
             let span = expr.span;
-            left = Node { part, scope, span, value_type: value_type(expr), grid, op };
+            left = Node { id, scope, span, value_type: value_type(expr), grid, op };
         }
         Ok(left)
     }
@@ -437,7 +453,9 @@ impl Planner<'_> {
             })),
             _ => {
                 let Some(matching) = matching.clone() else {
-                    return Err(Error::invalid("vectors are combined without matching"));
+                    return Err(Error::invalid(
+                        "invalid syntax tree: a vector operation lacks its matching options",
+                    ));
                 };
                 let (lhs, rhs) = (left, right);
                 let binary = VectorBinary { op, lhs, rhs, return_bool, matching };
@@ -447,17 +465,19 @@ impl Planner<'_> {
     }
 }
 
-/// The labels that `absent` gives its one series: those of `=` matchers that
-/// are named once, or first. Prometheus' storage has moved matchers to the end
-/// that only take series away: those that a series without the label meets.
+/// Returns the labels of the series that `absent` produces.
+///
+/// A label is included if its first matcher is `=` and no later matcher names it. The order of
+/// matchers is therefore significant. Like Prometheus' storage, this function first moves
+/// subtractive matchers, which match series without the label, to the end.
 pub(super) fn absent_labels(matchers: &[Matcher]) -> varve_model::Labels {
     use varve_model::MatchOp::{NotEqual, NotRegex};
-    let takes_away = |m: &&Matcher| {
+    let is_subtractive = |m: &&Matcher| {
         let mut same = matchers.iter().filter(|other| other.name() == m.name());
         let negative = matches!(m.op(), NotEqual | NotRegex) && m.matches_empty();
         negative || same.all(Matcher::matches_empty)
     };
-    let (last, first): (Vec<&Matcher>, Vec<&Matcher>) = matchers.iter().partition(takes_away);
+    let (last, first): (Vec<&Matcher>, Vec<&Matcher>) = matchers.iter().partition(is_subtractive);
     let matchers = first.into_iter().chain(last);
     let mut builder = varve_model::Labels::empty().builder();
     let mut seen: Vec<&str> = Vec::new();
@@ -472,7 +492,7 @@ pub(super) fn absent_labels(matchers: &[Matcher]) -> varve_model::Labels {
     builder.build()
 }
 
-/// Whether an operator makes another quantity of its operands.
+/// Returns whether an operator changes the meaning of a metric, so that its name must be dropped.
 pub(crate) fn changes_schema(op: BinaryOp) -> bool {
     match op {
         BinaryOp::Add

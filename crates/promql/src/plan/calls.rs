@@ -1,30 +1,30 @@
-//! Calls: which operator evaluates each function of the language.
+//! Plans function calls by mapping each PromQL function to an operator.
 
-use super::build::{Around, Planner, absent_labels};
+use super::build::{HistogramNeeds, Planner, absent_labels};
 use super::invariant::unwrapped;
 use super::{
     DatePart, Grid, HistogramMap, Info, LabelJoin, LabelReplace, Node, Op, RangeCall, RangeFn,
-    RangeFrom, Reading,
+    RangeFrom, RollupAccess,
 };
-use crate::ast::{Call, Expr, ExprKind, Extended, Span, VectorSelector};
+use crate::ast::{Call, Expr, ExprKind, RangeModifier, Span, VectorSelector};
 use crate::eval::functions::math;
 use varve_model::Error;
 use varve_model::rollup::Resolution;
 
-/// Plans a call.
+/// Plans a function call.
 pub(super) fn call(
     planner: &Planner<'_>,
     call: &Call,
     grid: Grid,
-    around: Around,
+    needs: HistogramNeeds,
 ) -> Result<Op, Error> {
     let Call { func, func_span: _, args } = call;
     let name = func.name;
-    let around = around.of(name);
-    let arg = |i: usize| planner.boxed(unwrapped(&args[i]), grid, around);
+    let needs = needs.of(name);
+    let arg = |i: usize| planner.boxed(unwrapped(&args[i]), grid, needs);
     let optional = |i: usize| if args.len() > i { arg(i).map(Some) } else { Ok(None) };
     if let Some(range_fn) = range_fn(name) {
-        return range_call(planner, name, range_fn, args, grid, around);
+        return range_call(planner, name, range_fn, args, grid, needs);
     }
     if let Some(f) = math::simple(name) {
         return Ok(Op::Map(f, arg(0)?));
@@ -43,9 +43,11 @@ pub(super) fn call(
         "vector" => Op::VectorOf(arg(0)?),
         "timestamp" | "start_timestamp" => match &unwrapped(&args[0]).kind {
             ExprKind::Selector(s) if name == "timestamp" => {
-                Op::Timestamp(planner.select(&plain(s), around)?)
+                Op::Timestamp(planner.select(&without_extended(s), needs)?)
             }
-            ExprKind::Selector(s) => Op::StartTimestamp(planner.select(&plain(s), around)?),
+            ExprKind::Selector(s) => {
+                Op::StartTimestamp(planner.select(&without_extended(s), needs)?)
+            }
             _ if name == "timestamp" => Op::TimestampOf(arg(0)?),
             _ => Op::Unused(arg(0)?),
         },
@@ -62,8 +64,8 @@ pub(super) fn call(
                 ExprKind::Range(r) => absent_labels(&r.selector.matchers),
                 _ => varve_model::Labels::empty(),
             };
-            let source = planner.range_source(inner, grid, around, Reading::COUNTS)?;
-            refuse_extended(name, source.extended)?;
+            let source = planner.range_source(inner, grid, needs, RollupAccess::COUNTS)?;
+            reject_extended(name, source.extended)?;
             Op::AbsentOverTime(Box::new(source), labels)
         }
         "clamp" => Op::Clamp(arg(0)?, Some(arg(1)?), Some(arg(2)?)),
@@ -98,13 +100,14 @@ pub(super) fn call(
             labels: args[1..].iter().map(string).collect(),
             descending: name == "sort_by_label_desc",
         },
-        "info" => Op::Info(Box::new(info(planner, args, grid, around)?)),
+        "info" => Op::Info(Box::new(info(planner, args, grid, needs)?)),
         name => return Err(Error::execution(format!("function {name}() is not supported yet"))),
     })
 }
 
-/// `timestamp` reads samples as they are, whatever the selector's modifier.
-fn plain(s: &VectorSelector) -> VectorSelector {
+/// Removes the `anchored` or `smoothed` modifier, because `timestamp` always reads the stored
+/// samples.
+fn without_extended(s: &VectorSelector) -> VectorSelector {
     VectorSelector { extended: None, ..s.clone() }
 }
 
@@ -147,28 +150,30 @@ fn range_call(
     func: RangeFn,
     args: &[Expr],
     grid: Grid,
-    around: Around,
+    needs: HistogramNeeds,
 ) -> Result<Op, Error> {
     let matrix = usize::from(func == RangeFn::Quantile);
-    let reading = Reading::of(func);
-    let mut source = planner.range_source(unwrapped(&args[matrix]), grid, around, reading)?;
+    let access = RollupAccess::of(func);
+    let mut source = planner.range_source(unwrapped(&args[matrix]), grid, needs, access)?;
     match (source.extended, func) {
         (None, _)
         | (Some(_), RangeFn::Rate | RangeFn::Increase | RangeFn::Delta)
-        | (Some(Extended::Anchored), RangeFn::Resets | RangeFn::Changes) => {}
-        (extended, _) => refuse_extended(name, extended)?,
+        | (Some(RangeModifier::Anchored), RangeFn::Resets | RangeFn::Changes) => {}
+        (extended, _) => reject_extended(name, extended)?,
     }
     if let RangeFrom::Series { rollups, .. } = &mut source.from
         && func == RangeFn::PredictLinear
         && (source.lookup.at.is_some() || source.lookup.offset < 0)
     {
-        // What comes of infinities then depends on which of them lie ahead.
+        // Read raw samples if the range can extend past the evaluation time. If any values are
+        // infinite, the result depends on which samples are after that time.
         rollups.coarsest = Resolution::Raw;
     }
     let scalars = args.iter().enumerate().filter(|(i, _)| *i != matrix);
-    let params = scalars.map(|(_, a)| planner.node(unwrapped(a), grid, around));
+    let params = scalars.map(|(_, a)| planner.node(unwrapped(a), grid, needs));
     let params = params.collect::<Result<_, _>>()?;
-    // Prometheus has forgotten where a subquery stood when it says something.
+    // Use an empty span for a subquery, because Prometheus has lost the subquery's position by the
+    // time it emits an annotation.
     let first_arg = match &unwrapped(&args[0]).kind {
         ExprKind::Subquery(_) => Span::default(),
         _ => unwrapped(&args[0]).span,
@@ -176,17 +181,17 @@ fn range_call(
     Ok(Op::Range(Box::new(RangeCall { func, source, params, first_arg })))
 }
 
-fn refuse_extended(name: &str, extended: Option<Extended>) -> Result<(), Error> {
+fn reject_extended(name: &str, extended: Option<RangeModifier>) -> Result<(), Error> {
     let (modifier, allowed) = match extended {
         None => return Ok(()),
-        Some(Extended::Anchored) => ("anchored", "changes, delta, increase, rate, resets"),
-        Some(Extended::Smoothed) => ("smoothed", "delta, increase, rate"),
+        Some(RangeModifier::Anchored) => ("anchored", "changes, delta, increase, rate, resets"),
+        Some(RangeModifier::Smoothed) => ("smoothed", "delta, increase, rate"),
     };
     let message = format!("{modifier} modifier can only be used with: {allowed} - not with {name}");
     Err(Error::execution(message))
 }
 
-/// The bytes of a string argument.
+/// Returns the bytes of a string argument.
 fn bytes(expr: &Expr) -> &[u8] {
     match &unwrapped(expr).kind {
         ExprKind::String(s) => s,
@@ -194,21 +199,21 @@ fn bytes(expr: &Expr) -> &[u8] {
     }
 }
 
-/// The text of a string argument.
+/// Returns a string argument as text, replacing invalid UTF-8.
 fn string(expr: &Expr) -> String {
     String::from_utf8_lossy(bytes(expr)).into_owned()
 }
 
-/// The bytes as the name of a label: UTF-8, and not empty.
+/// Returns the bytes as a label name if they are non-empty and valid UTF-8.
 pub(super) fn label_name(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|name| !name.is_empty())
 }
 
-/// A string argument that names a label.
-fn label_argument(expr: &Expr, what: &str, func: &str) -> Result<String, Error> {
+/// Validates and returns a string argument that is a label name.
+fn label_argument(expr: &Expr, role: &str, func: &str) -> Result<String, Error> {
     label_name(bytes(expr)).map(str::to_owned).ok_or_else(|| {
         let name = string(expr);
-        Error::execution(format!("invalid {what} label name in {func}(): {name}"))
+        Error::execution(format!("invalid {role} label name in {func}(): {name}"))
     })
 }
 
@@ -232,14 +237,19 @@ fn label_join(arg: Node, strings: &[Expr]) -> Result<Op, Error> {
     Ok(Op::LabelJoin(Box::new(LabelJoin { arg, dst, separator, src })))
 }
 
-fn info(planner: &Planner<'_>, args: &[Expr], grid: Grid, around: Around) -> Result<Info, Error> {
+fn info(
+    planner: &Planner<'_>,
+    args: &[Expr],
+    grid: Grid,
+    needs: HistogramNeeds,
+) -> Result<Info, Error> {
     let first = unwrapped(&args[0]);
     let lookup = super::info::reference(first, &planner.times).unwrap_or_default();
     let matchers = match args.get(1).map(|a| &unwrapped(a).kind) {
         Some(ExprKind::Selector(s)) => s.matchers.clone(),
         _ => Vec::new(),
     };
-    let arg = planner.node(first, grid, around)?;
+    let arg = planner.node(first, grid, needs)?;
     let (lookback, coarsest) = (planner.lookback, planner.coarsest);
     Ok(Info { arg, matchers, lookup, lookback, coarsest })
 }

@@ -1,47 +1,46 @@
-//! Common subexpressions: parts of a query that say the same, like `a` in
-//! `a / (a + b)`.
+//! Detection of common subexpressions, such as `a` in `a / (a + b)`.
 //!
-//! What a vector is follows from its text, the grid that it is evaluated on,
-//! and what its selectors read: the text of one is without `smoothed`, and what
-//! is around it may leave buckets of histograms out.
+//! Two vector expressions are identical if they have the same text and grid, and their selectors
+//! read the same data. The text alone is not enough: a selector's text excludes `smoothed`, and an
+//! enclosing function may allow it to omit histogram buckets.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::Discriminant;
 
-use super::{Input, Lookup, Node, Op, PartId, Plan, RangeFrom, ScopeId};
-use crate::ast::{Extended, Span, ValueType};
+use super::{Input, Lookup, Node, NodeId, Op, Plan, RangeFrom, ScopeId};
+use crate::ast::{RangeModifier, Span, ValueType};
 
-/// The number of a common subexpression.
+/// The index of a common subexpression.
 pub(crate) type CommonId = usize;
 
 /// One occurrence of a common subexpression.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct CommonPart {
-    pub(crate) part: PartId,
+pub(crate) struct Occurrence {
+    pub(crate) node_id: NodeId,
     pub(crate) id: CommonId,
-    /// Occurrences of other common subexpressions within it. Only the first
-    /// occurrence has any: what is within the others is not evaluated.
-    pub(crate) within: Vec<CommonPart>,
+    /// The occurrences of other common subexpressions nested in this occurrence. The list is empty
+    /// except for the first occurrence, because later occurrences are not evaluated.
+    pub(crate) nested: Vec<Occurrence>,
 }
 
 /// The common subexpressions of a plan.
 #[derive(Debug, Default)]
-pub(crate) struct CommonParts {
-    /// In the order of the query.
-    pub(crate) all: Vec<CommonPart>,
-    /// How many occurrences each has.
+pub(crate) struct CommonSubexprs {
+    /// The outermost occurrences, in query order.
+    pub(crate) all: Vec<Occurrence>,
+    /// The number of occurrences of each subexpression.
     pub(crate) sizes: Vec<usize>,
 }
 
-impl CommonParts {
-    /// The occurrences that are not the first of theirs.
-    pub(crate) fn repeated(&self) -> HashSet<PartId> {
+impl CommonSubexprs {
+    /// Returns the plan nodes of all occurrences except the first of each subexpression.
+    pub(crate) fn repeated(&self) -> HashSet<NodeId> {
         let (mut repeated, mut seen) = (HashSet::new(), vec![false; self.sizes.len()]);
-        let mut next: Vec<&CommonPart> = self.all.iter().rev().collect();
+        let mut next: Vec<&Occurrence> = self.all.iter().rev().collect();
         while let Some(common) = next.pop() {
-            next.extend(common.within.iter().rev());
+            next.extend(common.nested.iter().rev());
             if std::mem::replace(&mut seen[common.id], true) {
-                repeated.insert(common.part);
+                repeated.insert(common.node_id);
             }
         }
         repeated
@@ -49,9 +48,9 @@ impl CommonParts {
 }
 
 impl Plan {
-    /// The common subexpressions of the plan of a query.
-    pub(crate) fn common_parts(&self, query: &str) -> CommonParts {
-        let mut finder = Finder { query, seen: HashMap::new(), sizes: Vec::new() };
+    /// Finds the common subexpressions of the plan. `query` is the query text.
+    pub(crate) fn common_subexprs(&self, query: &str) -> CommonSubexprs {
+        let mut finder = SubexprFinder { query, seen: HashMap::new(), sizes: Vec::new() };
         let mut all = finder.node(&self.root);
         let mut kinds = vec![None; finder.sizes.len()];
         let mut sizes = Vec::new();
@@ -61,52 +60,52 @@ impl Plan {
                 sizes.push(*size);
             }
         }
-        keep(&mut all, &kinds);
-        CommonParts { all, sizes }
+        retain_repeated(&mut all, &kinds);
+        CommonSubexprs { all, sizes }
     }
 }
 
-/// Drops those that occur once, but not the ones within them.
-fn keep(common_parts: &mut Vec<CommonPart>, kinds: &[Option<CommonId>]) {
-    for mut common in std::mem::take(common_parts) {
-        keep(&mut common.within, kinds);
+/// Removes the subexpressions that occur only once, but keeps the repeated ones nested in them.
+fn retain_repeated(common_subexprs: &mut Vec<Occurrence>, kinds: &[Option<CommonId>]) {
+    for mut common in std::mem::take(common_subexprs) {
+        retain_repeated(&mut common.nested, kinds);
         match kinds[common.id] {
-            Some(id) => common_parts.push(CommonPart { id, ..common }),
-            None => common_parts.append(&mut common.within),
+            Some(id) => common_subexprs.push(Occurrence { id, ..common }),
+            None => common_subexprs.append(&mut common.nested),
         }
     }
 }
 
-/// What makes a part what it is.
+/// The identity of a subexpression.
 #[derive(PartialEq, Eq, Hash)]
 struct Key<'a> {
     text: &'a str,
     scope: ScopeId,
-    /// Parts that are made of another one may stand at its place.
+    /// The kind of operator, which distinguishes a node from a wrapper node that has the same text.
     op: Discriminant<Op>,
-    /// What its selectors read.
+    /// The data that the subexpression's selectors read.
     reads: Vec<Read>,
 }
 
-/// What a selector reads of the series that its text names.
+/// The properties that determine which data a selector reads from its matching series.
 #[derive(PartialEq, Eq, Hash)]
 struct Read {
     lookup: Lookup,
     range: i64,
-    extended: Option<Extended>,
+    extended: Option<RangeModifier>,
     stats_only: bool,
 }
 
-/// Looks for them in the order of the query.
-struct Finder<'a> {
+/// A traversal that finds common subexpressions in query order.
+struct SubexprFinder<'a> {
     query: &'a str,
     seen: HashMap<Key<'a>, CommonId>,
-    /// How many parts of each kind were found.
+    /// The number of occurrences found for each distinct subexpression.
     sizes: Vec<usize>,
 }
 
-impl<'a> Finder<'a> {
-    fn input(&mut self, input: Input<'_>) -> Vec<CommonPart> {
+impl<'a> SubexprFinder<'a> {
+    fn input(&mut self, input: Input<'_>) -> Vec<Occurrence> {
         match input {
             Input::Node(node) => self.node(node),
             Input::Range(source) => {
@@ -115,8 +114,9 @@ impl<'a> Finder<'a> {
         }
     }
 
-    /// A part as if it occurred again, or what is within one that cannot.
-    fn node(&mut self, node: &Node) -> Vec<CommonPart> {
+    /// Returns the node as a candidate occurrence. If the node cannot be shared, returns the
+    /// candidates nested in it.
+    fn node(&mut self, node: &Node) -> Vec<Occurrence> {
         let (Span { start, end }, query) = (node.span, self.query);
         let text = query.get(start as usize..end as usize);
         let text = text.filter(|_| node.value_type == ValueType::Vector);
@@ -128,25 +128,25 @@ impl<'a> Finder<'a> {
         });
         if let Some(id) = key.as_ref().and_then(|key| self.seen.get(key)) {
             self.sizes[*id] += 1;
-            return vec![CommonPart { part: node.part, id: *id, within: Vec::new() }];
+            return vec![Occurrence { node_id: node.id, id: *id, nested: Vec::new() }];
         }
-        let within = node.inputs().into_iter().flat_map(|input| self.input(input)).collect();
-        let Some(key) = key else { return within };
+        let nested = node.inputs().into_iter().flat_map(|input| self.input(input)).collect();
+        let Some(key) = key else { return nested };
         let id = self.sizes.len();
         self.seen.insert(key, id);
         self.sizes.push(1);
-        vec![CommonPart { part: node.part, id, within }]
+        vec![Occurrence { node_id: node.id, id, nested }]
     }
 }
 
-/// What all selectors of a part read.
+/// Collects the reads of all selectors in a subexpression.
 fn reads(input: Input<'_>, all: &mut Vec<Read>) {
     match input {
         Input::Node(node) => {
             all.extend(node.selector().map(|s| Read {
                 lookup: s.lookup,
                 range: 0,
-                extended: s.smoothed.then_some(Extended::Smoothed),
+                extended: s.smoothed.then_some(RangeModifier::Smoothed),
                 stats_only: s.stats_only,
             }));
             node.inputs().into_iter().for_each(|input| reads(input, all));

@@ -1,27 +1,28 @@
-//! At which time `info` looks info series up: that of its first argument,
-//! when all its selectors agree on one.
+//! Determines the time at which `info` selects its info series.
 //!
-//! Source: Prometheus, promql/info.go `infoSelectTimestampAndOffset`.
+//! `info` uses the `offset` and `@` modifiers of its first argument, if all selectors in that
+//! argument have the same modifiers. Follows `infoSelectTimestampAndOffset` in Prometheus'
+//! promql/info.go.
 
 use super::Lookup;
 use super::time::QueryTimes;
 use crate::ast::{Expr, ExprKind, Shift, ValueType};
 
-/// The reference that all selectors share, `None` when they do not share one.
+/// Returns the modifiers shared by all selectors in `expr`, or `None` if they differ.
 pub(super) fn reference(expr: &Expr, times: &QueryTimes) -> Option<Lookup> {
-    let mut found = InfoSelector { first: None, uniform: true, free: false };
-    inspect(expr, times, &mut Vec::new(), &mut found);
-    found.first.filter(|_| found.uniform && !found.free)
+    let mut state = SelectorTimes { first: None, uniform: true, has_other_vector: false };
+    inspect(expr, times, &mut Vec::new(), &mut state);
+    state.first.filter(|_| state.uniform && !state.has_other_vector)
 }
 
-struct InfoSelector {
+struct SelectorTimes {
     first: Option<Lookup>,
     uniform: bool,
-    /// Whether some vector comes from no selector.
-    free: bool,
+    /// Whether the expression contains a vector that does not come from a selector.
+    has_other_vector: bool,
 }
 
-impl InfoSelector {
+impl SelectorTimes {
     fn add(&mut self, lookup: Lookup) {
         match &self.first {
             None => self.first = Some(lookup),
@@ -38,17 +39,17 @@ fn same(a: &Lookup, b: &Lookup) -> bool {
     }
 }
 
-/// Returns whether there is a selector within.
+/// Records the modifiers of all selectors in `expr`, and returns whether there are any selectors.
 fn inspect<'e>(
     expr: &'e Expr,
     times: &QueryTimes,
     outer: &mut Vec<&'e Shift>,
-    found: &mut InfoSelector,
+    state: &mut SelectorTimes,
 ) -> bool {
     if !matches!(super::build::value_type(expr), ValueType::Vector | ValueType::Matrix) {
         return false;
     }
-    let selector = |shift: &Shift, outer: &[&Shift], found: &mut InfoSelector| {
+    let selector = |shift: &Shift, outer: &[&Shift], state: &mut SelectorTimes| {
         let mut lookup = times.lookup(shift).unwrap_or_default();
         for shift in outer.iter().rev() {
             if lookup.at.is_some() {
@@ -58,39 +59,39 @@ fn inspect<'e>(
             lookup.offset = lookup.offset.saturating_add(around.offset);
             lookup.at = around.at;
         }
-        found.add(lookup);
+        state.add(lookup);
         true
     };
     let any = match &expr.kind {
-        ExprKind::Selector(s) => return selector(&s.shift, outer, found),
-        ExprKind::Range(r) => return selector(&r.selector.shift, outer, found),
+        ExprKind::Selector(s) => return selector(&s.shift, outer, state),
+        ExprKind::Range(r) => return selector(&r.selector.shift, outer, state),
         ExprKind::Subquery(s) => {
             outer.push(&s.shift);
-            let any = inspect(&s.expr, times, outer, found);
+            let any = inspect(&s.expr, times, outer, state);
             outer.pop();
             any
         }
         ExprKind::Call(c) if c.func.name == "info" => {
-            return inspect(&c.args[0], times, outer, found);
+            return inspect(&c.args[0], times, outer, state);
         }
         ExprKind::Call(c) => {
             let mut any = false;
             for arg in &c.args {
-                any |= inspect(arg, times, outer, found);
+                any |= inspect(arg, times, outer, state);
             }
             any
         }
         ExprKind::Aggregate(a) => {
-            let param = a.param.as_ref().is_some_and(|p| inspect(p, times, outer, found));
-            inspect(&a.expr, times, outer, found) || param
+            let param = a.param.as_ref().is_some_and(|p| inspect(p, times, outer, state));
+            inspect(&a.expr, times, outer, state) || param
         }
         ExprKind::Binary(b) => {
-            let lhs = inspect(&b.lhs, times, outer, found);
-            inspect(&b.rhs, times, outer, found) || lhs
+            let lhs = inspect(&b.lhs, times, outer, state);
+            inspect(&b.rhs, times, outer, state) || lhs
         }
-        ExprKind::Unary(_, e) | ExprKind::Paren(e) => inspect(e, times, outer, found),
+        ExprKind::Unary(_, e) | ExprKind::Paren(e) => inspect(e, times, outer, state),
         ExprKind::Number { .. } | ExprKind::String(_) => false,
     };
-    found.free |= !any;
+    state.has_other_vector |= !any;
     any
 }

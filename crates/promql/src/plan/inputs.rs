@@ -1,8 +1,8 @@
-//! The inputs of each part of a plan.
+//! Traversal of the inputs of plan nodes.
 
 use super::{Node, Op, RangeFrom, RangeSource, Select};
 
-/// Something that a part is evaluated from.
+/// An input of a plan node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Input<'a> {
     Node(&'a Node),
@@ -10,8 +10,8 @@ pub(crate) enum Input<'a> {
 }
 
 impl Node {
-    /// What it is evaluated from, in the order of the query. A chain of
-    /// operators is evaluated from all its operands at once.
+    /// Returns the node's inputs in query order. For a chain of binary operators, these are all
+    /// operands of the chain.
     pub(crate) fn inputs(&self) -> Vec<Input<'_>> {
         use Input::{Node as N, Range as R};
         match &self.op {
@@ -22,7 +22,7 @@ impl Node {
             | Op::Timestamp(_)
             | Op::StartTimestamp(_)
             | Op::Date(_, None)
-            | Op::Nothing
+            | Op::Empty
             | Op::Fail(_) => Vec::new(),
             Op::ScalarOf(arg)
             | Op::ScalarNegate(arg)
@@ -64,7 +64,8 @@ impl Node {
         }
     }
 
-    /// The operands of a chain of operators. A query may have thousands.
+    /// Returns the operands of a chain of binary operators. The chain is traversed without
+    /// recursion, because it can be very long.
     fn operands(&self) -> Vec<Input<'_>> {
         let (mut before, mut after, mut end) = (Vec::new(), Vec::new(), self);
         loop {
@@ -87,7 +88,7 @@ impl Node {
         before.into_iter().chain([end]).chain(after.into_iter().rev()).map(Input::Node).collect()
     }
 
-    /// The selector that it reads.
+    /// Returns the instant selector that the node reads, if any.
     pub(crate) fn selector(&self) -> Option<&Select> {
         match &self.op {
             Op::Select(s) | Op::Timestamp(s) | Op::StartTimestamp(s) => Some(s),
@@ -97,7 +98,7 @@ impl Node {
 }
 
 impl RangeSource {
-    /// The expression of a subquery.
+    /// Returns the inner expression if this is a subquery.
     pub(crate) fn subquery(&self) -> Option<&Node> {
         match &self.from {
             RangeFrom::Series { .. } => None,

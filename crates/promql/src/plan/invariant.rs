@@ -1,15 +1,14 @@
-//! Parts of a query that have the same value at every step.
+//! Detection of step-invariant subexpressions, which have the same value at every step.
 //!
-//! Source of the rules: Prometheus, promql/engine.go `preprocessExprHelper`.
-//! An aggregation counts as invariant when what it aggregates is, whatever
-//! its parameter; that is Prometheus' rule, too.
+//! Follows `preprocessExprHelper` in Prometheus' promql/engine.go. As in Prometheus, an aggregation
+//! is step-invariant if its input is, regardless of its parameter.
 
 use super::info::reference;
 use super::time::QueryTimes;
 use crate::ast::{Call, Expr, ExprKind, VectorSelector};
 
 /// Functions whose result depends on the evaluation time.
-const TIMED: &[&str] = &[
+const TIME_DEPENDENT_FUNCTIONS: &[&str] = &[
     "day_of_month",
     "day_of_week",
     "day_of_year",
@@ -23,7 +22,7 @@ const TIMED: &[&str] = &[
     "year",
 ];
 
-/// Whether an expression has one value for all steps.
+/// Returns whether an expression has the same value at every step.
 pub(super) fn is_invariant(expr: &Expr, times: &QueryTimes) -> bool {
     match &expr.kind {
         ExprKind::Number { .. } | ExprKind::String(_) => true,
@@ -37,14 +36,15 @@ pub(super) fn is_invariant(expr: &Expr, times: &QueryTimes) -> bool {
     }
 }
 
-/// Whether it is worth evaluating once: literals and matrices are not.
-pub(super) fn is_worth_once(expr: &Expr, times: &QueryTimes) -> bool {
+/// Returns whether an expression is step-invariant and benefits from being evaluated once. Returns
+/// false for literals and range vectors.
+pub(super) fn should_evaluate_once(expr: &Expr, times: &QueryTimes) -> bool {
     match &expr.kind {
         ExprKind::Number { .. }
         | ExprKind::String(_)
         | ExprKind::Range(_)
         | ExprKind::Subquery(_) => false,
-        ExprKind::Paren(e) | ExprKind::Unary(_, e) => is_worth_once(e, times),
+        ExprKind::Paren(e) | ExprKind::Unary(_, e) => should_evaluate_once(e, times),
         ExprKind::Selector(_)
         | ExprKind::Call(_)
         | ExprKind::Aggregate(_)
@@ -58,18 +58,21 @@ fn pinned(s: &VectorSelector) -> bool {
 
 fn call(c: &Call, times: &QueryTimes) -> bool {
     match c.func.name {
-        // Folded into numbers.
+        // The planner folds these functions into constants.
         "start" | "end" | "range" | "step" => true,
         "timestamp" => matches!(&unwrapped(&c.args[0]).kind, ExprKind::Selector(s) if pinned(s)),
         "info" => {
             let arg = c.args.first();
             arg.is_some_and(|a| is_invariant(a, times) && reference(a, times).is_some())
         }
-        name => !TIMED.contains(&name) && c.args.iter().all(|a| is_invariant(a, times)),
+        name => {
+            !TIME_DEPENDENT_FUNCTIONS.contains(&name)
+                && c.args.iter().all(|a| is_invariant(a, times))
+        }
     }
 }
 
-/// The expression without parentheses around it.
+/// Returns the expression without its enclosing parentheses.
 pub(super) fn unwrapped(mut expr: &Expr) -> &Expr {
     while let ExprKind::Paren(inner) = &expr.kind {
         expr = inner;

@@ -1,29 +1,30 @@
-//! The selectors of a plan: what it reads from storage.
+//! The leaves of a plan: the selectors that read from storage.
 
 use varve_model::TimeRange;
 
-use super::{Grid, Input, PartId, Plan, RangeSource};
+use super::{Grid, Input, NodeId, Plan, RangeSource};
 use crate::source::Selection;
 
-/// One selector.
+/// A selector in a plan.
 #[derive(Debug)]
 pub(crate) struct Leaf {
-    pub(crate) part: PartId,
+    pub(crate) node_id: NodeId,
     pub(crate) selection: Selection,
-    pub(crate) taken: Taken,
+    pub(crate) usage: SampleUsage,
 }
 
-/// What is taken of the samples of each series.
+/// A description of which samples a selector uses from each series.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Taken {
-    /// One at each of so many steps.
-    Each(usize),
-    /// All that lie in windows, which cover this share of the range.
+pub(crate) enum SampleUsage {
+    /// One sample at each of the given number of steps.
+    PerStep(usize),
+    /// All samples in the range windows, which cover the given fraction of the fetched time range.
     Windows(f64),
 }
 
 impl Plan {
-    /// All selectors, but those that `info` makes of what it finds.
+    /// Returns all selectors of the plan, except the selectors that `info` creates during
+    /// evaluation.
     pub(crate) fn leaves(&self) -> Vec<Leaf> {
         let mut leaves = Vec::new();
         find(Input::Node(&self.root), self.root.grid, &mut leaves);
@@ -35,8 +36,12 @@ fn find(input: Input<'_>, grid: Grid, leaves: &mut Vec<Leaf>) {
     match input {
         Input::Node(node) => {
             if let Some(s) = node.selector().filter(|_| node.grid.steps > 0) {
-                let (part, selection) = (node.part, s.selection(&node.grid));
-                leaves.push(Leaf { part, selection, taken: Taken::Each(node.grid.steps) });
+                let (node_id, selection) = (node.id, s.selection(&node.grid));
+                leaves.push(Leaf {
+                    node_id,
+                    selection,
+                    usage: SampleUsage::PerStep(node.grid.steps),
+                });
             }
             node.inputs().into_iter().for_each(|input| find(input, node.grid, leaves));
         }
@@ -44,14 +49,14 @@ fn find(input: Input<'_>, grid: Grid, leaves: &mut Vec<Leaf>) {
             if let Some(node) = source.subquery() {
                 find(Input::Node(node), node.grid, leaves);
             } else if let Some(selection) = source.selection(&grid).filter(|_| grid.steps > 0) {
-                let taken = Taken::Windows(covered(source, &grid, selection.range));
-                leaves.push(Leaf { part: source.part, selection, taken });
+                let usage = SampleUsage::Windows(covered(source, &grid, selection.range));
+                leaves.push(Leaf { node_id: source.id, selection, usage });
             }
         }
     }
 }
 
-/// The share of a range that lies in windows: the others are gaps between them.
+/// Returns the fraction of `range` that the range windows cover, excluding the gaps between them.
 fn covered(source: &RangeSource, grid: &Grid, range: TimeRange) -> f64 {
     let (before, after) = source.margins();
     let window = source.range.saturating_add(before).saturating_add(after) as f64;

@@ -1,14 +1,13 @@
-//! The plan: what is computed on which steps, with nothing left to resolve.
+//! The query plan: a tree of operators with all times and durations resolved.
 //!
-//! Every node knows its grid of evaluation times. Durations, `@` and offsets
-//! are numbers, parts that are the same at every step stand under
-//! [`Op::Invariant`] on a grid of one step, and what Varve does not evaluate
-//! has been refused. [`build`] makes it from the syntax tree.
+//! Every node has a grid of evaluation times. Durations, `@` modifiers and offsets are plain
+//! numbers. Step-invariant subexpressions are wrapped in [`Op::Invariant`] and use a grid with a
+//! single step. Unsupported expressions are rejected during planning. The [`build`] module creates
+//! the plan from the syntax tree.
 
 mod build;
 mod calls;
 mod common;
-mod counted;
 mod info;
 mod inputs;
 mod invariant;
@@ -16,12 +15,13 @@ mod leaves;
 mod rollups;
 mod scope;
 mod time;
+mod unordered;
 
 pub(crate) use build::{changes_schema, plan};
-pub(crate) use common::{CommonId, CommonPart};
+pub(crate) use common::{CommonId, Occurrence};
 pub(crate) use inputs::Input;
-pub(crate) use leaves::{Leaf, Taken};
-pub(crate) use rollups::Reading;
+pub(crate) use leaves::{Leaf, SampleUsage};
+pub(crate) use rollups::RollupAccess;
 pub(crate) use scope::{Kind as ScopeKind, Scope};
 
 use std::sync::Arc;
@@ -29,29 +29,29 @@ use std::sync::Arc;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, Labels, Matcher, TimeRange};
 
-use crate::ast::{AggregateOp, BinaryOp, Extended, Span, ValueType, VectorMatching};
+use crate::ast::{AggregateOp, BinaryOp, RangeModifier, Span, ValueType, VectorMatching};
 use crate::source::{Ranges, Rollups, Selection};
 
-/// Evaluation times: `start`, `start + step`, … (`steps` of them).
+/// A sequence of `steps` evaluation times: `start`, `start + step`, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grid {
-    /// Milliseconds since the epoch.
+    /// First evaluation time, in milliseconds since the epoch.
     pub(crate) start: i64,
-    /// Milliseconds; meaningless with less than two steps.
+    /// Interval between steps, in milliseconds. Meaningless if there are fewer than two steps.
     pub(crate) step: i64,
-    /// May be 0 under a subquery that no step falls into.
+    /// Number of steps. Can be 0 for a subquery whose range contains no step.
     pub(crate) steps: usize,
-    /// What was asked for as the end; the last step may lie before it.
+    /// The requested end time. The last step may be earlier.
     pub(crate) end: i64,
 }
 
 impl Grid {
-    /// One time.
+    /// Creates a grid with a single evaluation time.
     pub(crate) fn instant(time: i64) -> Self {
         Self { start: time, step: 1, steps: 1, end: time }
     }
 
-    /// The times from `start` to `end`.
+    /// Creates a grid with a step every `step` milliseconds from `start` to `end`, inclusive.
     pub(crate) fn range(start: i64, end: i64, step: i64) -> Self {
         let steps = match end.checked_sub(start) {
             Some(d) if d >= 0 && step > 0 => usize::try_from(d / step).map_or(0, |n| n + 1),
@@ -60,24 +60,27 @@ impl Grid {
         Self { start, step: step.max(1), steps, end }
     }
 
-    /// The time of a step.
+    /// Returns the evaluation time of the step with the given index.
     pub(crate) fn time(&self, step: usize) -> i64 {
         self.start.saturating_add(self.step.saturating_mul(step as i64))
     }
 
-    /// The last time, the first when there is none.
+    /// Returns the last evaluation time, or `start` if there are no steps.
     pub(crate) fn last(&self) -> i64 {
         self.time(self.steps.saturating_sub(1))
     }
 
-    /// Whether nothing but one time was asked for. Not so in a range of which
-    /// only one step is left, which Prometheus treats as a range.
+    /// Returns whether the requested start and end are equal.
+    ///
+    /// This is false for a longer range that contains only one step, because Prometheus still
+    /// treats that as a range.
     pub(crate) fn is_instant(&self) -> bool {
         self.start == self.end
     }
 }
 
-/// `offset` and `@`, resolved: a step at `t` reads `at.unwrap_or(t) - offset`.
+/// Resolved `offset` and `@` modifiers. The step at time `t` reads data at `at.unwrap_or(t) -
+/// offset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Lookup {
     pub(crate) at: Option<i64>,
@@ -85,19 +88,19 @@ pub(crate) struct Lookup {
 }
 
 impl Lookup {
-    /// The time that a step at `t` reads.
+    /// Returns the time at which data is read for the step at time `t`.
     pub(crate) fn of(&self, t: i64) -> i64 {
         self.at.unwrap_or(t).saturating_sub(self.offset)
     }
 
-    /// The ranges of a length that end at what the steps of a grid read.
+    /// Returns the time ranges of the given length that the steps of `grid` read.
     fn ranges(&self, grid: &Grid, length: i64) -> Ranges {
         let count = if self.at.is_some() { grid.steps.min(1) } else { grid.steps };
         let step = if count > 1 { grid.step } else { 0 };
         Ranges { end: self.of(grid.start), step, count, length }
     }
 
-    /// The first and last time read on a grid.
+    /// Returns the times at which data is read for the first and last step of `grid`.
     pub(crate) fn span(&self, grid: &Grid) -> (i64, i64) {
         (self.of(grid.start), self.of(grid.last()))
     }
@@ -106,51 +109,48 @@ impl Lookup {
 /// A planned query.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// What it evaluates to.
+    /// The root node, which produces the query result.
     pub(crate) root: Node,
-    /// Its parts, by their numbers.
-    pub(crate) parts: Vec<Part>,
-    /// The grids that it is evaluated on, the query's own first, each behind
-    /// the one that it is evaluated for.
+    /// Descriptions of all plan nodes, indexed by [`NodeId`].
+    pub(crate) nodes: Vec<NodeInfo>,
+    /// All grids of the plan, indexed by [`ScopeId`]. The query's own grid comes first, and every
+    /// other grid comes after its parent.
     pub(crate) scopes: Vec<Scope>,
 }
 
-/// What every part of a plan is known by.
+/// The description of a plan node, used in explain output and memory limit errors.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part {
-    /// Where it stands in the query.
+pub(crate) struct NodeInfo {
+    /// Position of the node's expression in the query.
     pub(crate) span: Span,
-    /// What it does, in PromQL's words where there are some.
+    /// Name of the operator. This is the PromQL name if there is one.
     pub(crate) operator: &'static str,
 }
 
-/// A part of a plan, by its number.
-pub(crate) type PartId = usize;
+/// The index of a plan node in [`Plan::nodes`].
+pub(crate) type NodeId = usize;
 
-/// A grid of a plan, by its number.
+/// The index of a grid in [`Plan::scopes`].
 pub(crate) type ScopeId = usize;
 
-/// An operator and what it stands for.
+/// A plan node: an operator with its inputs and evaluation times.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Its number.
-    pub(crate) part: PartId,
-    /// The grid that it is evaluated on, among those of the plan.
+    pub(crate) id: NodeId,
+    /// The index of `grid` among the grids of the plan.
     pub(crate) scope: ScopeId,
-    /// The bytes of the query that it came from.
+    /// Position of the node's expression in the query.
     pub(crate) span: Span,
-    /// What it evaluates to.
     pub(crate) value_type: ValueType,
-    /// The times it is evaluated at.
+    /// The times at which the node is evaluated.
     pub(crate) grid: Grid,
-    /// What it does.
     pub(crate) op: Op,
 }
 
-/// The operators.
+/// The operator of a plan node.
 #[derive(Debug)]
 pub(crate) enum Op {
-    // Scalars.
+    // Operators that produce scalars.
     Number(f64),
     String(Vec<u8>),
     Time,
@@ -159,14 +159,14 @@ pub(crate) enum Op {
     ScalarNegate(Box<Node>),
     MinOf(Box<Node>, Box<Node>),
     MaxOf(Box<Node>, Box<Node>),
-    /// Evaluated once, the same at every step (scalar or vector).
+    /// A step-invariant scalar or vector, which is evaluated once and repeated at every step.
     Invariant(Box<Node>),
-    // Vectors.
+    // Operators that produce instant vectors.
     VectorOf(Box<Node>),
     Select(Select),
     Timestamp(Select),
     StartTimestamp(Select),
-    /// `timestamp` of anything but a selector: the time of the step.
+    /// `timestamp` applied to an expression other than a selector. Returns the time of the step.
     TimestampOf(Box<Node>),
     Range(Box<RangeCall>),
     Absent(Box<Node>, Labels),
@@ -192,78 +192,80 @@ pub(crate) enum Op {
     },
     Info(Box<Info>),
     Negate(Box<Node>),
-    /// `+x`: the same, but annotations of what is around it point at the sign.
+    /// Unary plus. It returns its input unchanged, but annotations of enclosing expressions point
+    /// at the sign.
     Plus(Box<Node>),
-    /// Evaluated for its errors and annotations; it has no result.
+    /// Evaluates its input only for errors and annotations, and returns an empty vector.
     Unused(Box<Node>),
     VectorScalar(Box<VectorScalar>),
     VectorBinary(Box<VectorBinary>),
     Aggregate(Box<Aggregation>),
-    // Matrices, at the top of an instant query only.
+    // Operators that produce range vectors. They only occur at the root of an instant query.
     Matrix(RangeSource),
-    /// An empty vector, which a refused argument value makes.
-    Nothing,
-    /// What cannot be evaluated, and why: said when its turn comes, as what is
-    /// evaluated before may fail for another reason.
+    /// An empty vector, which results from an invalid argument value.
+    Empty,
+    /// An expression that cannot be evaluated. The error is deferred until evaluation reaches this
+    /// node, because an earlier node may fail with a different error.
     Fail(Error),
 }
 
-/// An instant selector.
+/// An instant vector selector.
 #[derive(Debug)]
 pub(crate) struct Select {
     pub(crate) matchers: Arc<[Matcher]>,
     pub(crate) lookup: Lookup,
-    /// How far back samples count, in milliseconds.
+    /// Lookback delta, in milliseconds.
     pub(crate) lookback: i64,
-    /// How far back from the first step samples are read. Without any lookback
-    /// those of a step's own time count all the same, if they are read.
-    pub(crate) reach: i64,
-    /// `smoothed`
+    /// Length of time before the first step for which samples are fetched, in milliseconds. Even
+    /// with a lookback of 0, a step uses a sample at exactly its own time if that sample was
+    /// fetched.
+    pub(crate) fetch_lookback: i64,
+    /// Whether the selector has the `smoothed` modifier.
     pub(crate) smoothed: bool,
-    /// Whether only count and sum of histograms are needed.
+    /// Whether only the count and sum of histograms are needed.
     pub(crate) stats_only: bool,
-    /// The coarsest rollups that may be read.
+    /// The coarsest rollup resolution that may be read.
     pub(crate) coarsest: Resolution,
 }
 
-/// Where the windows of a range function come from.
+/// The input of a range function: a range selector or a subquery.
 #[derive(Debug)]
 pub(crate) struct RangeSource {
-    /// Its number.
-    pub(crate) part: PartId,
-    /// The grid of the windows, among those of the plan.
+    pub(crate) id: NodeId,
+    /// The index of the grid on which the range windows are evaluated.
     pub(crate) scope: ScopeId,
     pub(crate) lookup: Lookup,
-    /// The length of the window in milliseconds.
+    /// Length of each range window, in milliseconds.
     pub(crate) range: i64,
-    /// `anchored` or `smoothed`
-    pub(crate) extended: Option<Extended>,
-    /// How far back samples count beyond an extended window, in milliseconds.
+    /// The `anchored` or `smoothed` modifier, if present.
+    pub(crate) extended: Option<RangeModifier>,
+    /// Maximum distance from an `anchored` or `smoothed` window at which samples are used, in
+    /// milliseconds.
     pub(crate) lookback: i64,
     pub(crate) from: RangeFrom,
 }
 
-/// The samples of a range.
+/// The origin of the samples in a range.
 #[derive(Debug)]
 pub(crate) enum RangeFrom {
-    /// Stored ones.
+    /// Samples read from storage.
     Series { matchers: Arc<[Matcher]>, stats_only: bool, rollups: Rollups },
-    /// Those of an expression on its own grid.
+    /// Samples produced by evaluating an expression on its own grid.
     Subquery(Box<Node>),
 }
 
-/// A function of a range and perhaps scalars.
+/// A call to a range function, with any scalar arguments.
 #[derive(Debug)]
 pub(crate) struct RangeCall {
     pub(crate) func: RangeFn,
     pub(crate) source: RangeSource,
     /// The scalar arguments, in order.
     pub(crate) params: Vec<Node>,
-    /// Where the first argument stands.
+    /// Position of the first argument in the query.
     pub(crate) first_arg: Span,
 }
 
-/// The functions of ranges.
+/// A function that takes a range vector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RangeFn {
     Rate,
@@ -296,13 +298,13 @@ pub(crate) enum RangeFn {
 }
 
 impl RangeFn {
-    /// Whether the result is still the metric that went in.
+    /// Returns whether the function preserves the metric name.
     pub(crate) fn keeps_name(self) -> bool {
         matches!(self, Self::First | Self::Last)
     }
 }
 
-/// The parts of a date.
+/// A date or time component returned by a date function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DatePart {
     DaysInMonth,
@@ -315,7 +317,7 @@ pub(crate) enum DatePart {
     Year,
 }
 
-/// The functions of one histogram.
+/// A function that maps a native histogram to a float.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HistogramMap {
     Count,
@@ -325,7 +327,7 @@ pub(crate) enum HistogramMap {
     Stdvar,
 }
 
-/// `label_replace(arg, dst, replacement, src, regex)`
+/// A call to `label_replace(arg, dst, replacement, src, regex)`.
 #[derive(Debug)]
 pub(crate) struct LabelReplace {
     pub(crate) arg: Node,
@@ -335,7 +337,7 @@ pub(crate) struct LabelReplace {
     pub(crate) regex: regex::bytes::Regex,
 }
 
-/// `label_join(arg, dst, separator, src...)`
+/// A call to `label_join(arg, dst, separator, src...)`.
 #[derive(Debug)]
 pub(crate) struct LabelJoin {
     pub(crate) arg: Node,
@@ -344,31 +346,31 @@ pub(crate) struct LabelJoin {
     pub(crate) src: Vec<String>,
 }
 
-/// `info(arg, selector)`
+/// A call to `info(arg, selector)`.
 #[derive(Debug)]
 pub(crate) struct Info {
     pub(crate) arg: Node,
     /// The matchers of the second argument.
     pub(crate) matchers: Vec<Matcher>,
-    /// When info series are looked up.
+    /// The `offset` and `@` modifiers used to select the info series.
     pub(crate) lookup: Lookup,
     pub(crate) lookback: i64,
-    /// The coarsest rollups of them that may be read.
+    /// The coarsest rollup resolution that may be read for the info series.
     pub(crate) coarsest: Resolution,
 }
 
-/// A vector and a scalar.
+/// A binary operation between a vector and a scalar.
 #[derive(Debug)]
 pub(crate) struct VectorScalar {
     pub(crate) op: BinaryOp,
     pub(crate) vector: Node,
     pub(crate) scalar: Node,
-    /// Whether the scalar stands on the left.
+    /// Whether the scalar is the left operand.
     pub(crate) swapped: bool,
     pub(crate) return_bool: bool,
 }
 
-/// Two vectors.
+/// A binary operation between two vectors.
 #[derive(Debug)]
 pub(crate) struct VectorBinary {
     pub(crate) op: BinaryOp,
@@ -383,39 +385,39 @@ pub(crate) struct VectorBinary {
 pub(crate) struct Aggregation {
     pub(crate) op: AggregateOp,
     pub(crate) arg: Node,
-    /// A scalar, or a string for `count_values`.
+    /// The parameter, if any. It is a string for `count_values` and a scalar otherwise.
     pub(crate) param: Option<Node>,
     pub(crate) without: bool,
-    /// Sorted.
+    /// The label names in the `by` or `without` clause, sorted.
     pub(crate) grouping: Vec<String>,
 }
 
 impl Select {
-    /// The samples that the selector can need on a grid.
+    /// Returns the time range of the samples needed to evaluate the selector on `grid`.
     pub(crate) fn fetch(&self, grid: &Grid) -> TimeRange {
         let (first, last) = self.lookup.span(grid);
         let end = if self.smoothed { last.saturating_add(self.lookback) } else { last };
-        TimeRange::new(first.saturating_sub(self.reach), end)
+        TimeRange::new(first.saturating_sub(self.fetch_lookback), end)
     }
 
-    /// What the selector asks storage for.
+    /// Returns the selection to request from storage.
     pub(crate) fn selection(&self, grid: &Grid) -> Selection {
         let ranges = vec![self.lookup.ranges(grid, 0)];
-        let rollups = Rollups { ranges, ..Reading::SAMPLES.up_to(self.coarsest) };
+        let rollups = Rollups { ranges, ..RollupAccess::SAMPLES.up_to(self.coarsest) };
         let newest_only = grid.steps == 1 && !self.smoothed;
         Selection { matchers: self.matchers.clone(), range: self.fetch(grid), rollups, newest_only }
     }
 }
 
 impl RangeSource {
-    /// What a selector asks storage for; nothing for a subquery.
+    /// Returns the selection to request from storage, or `None` for a subquery.
     pub(crate) fn selection(&self, grid: &Grid) -> Option<Selection> {
         let RangeFrom::Series { matchers, rollups, .. } = &self.from else { return None };
         let rollups = Rollups { ranges: vec![self.ranges(grid)], ..rollups.clone() };
         Some(Selection::new(matchers.clone(), self.fetch(grid), rollups))
     }
 
-    /// The samples that the windows can need on a grid.
+    /// Returns the time range of the samples needed for all range windows on `grid`.
     pub(crate) fn fetch(&self, grid: &Grid) -> TimeRange {
         let (first, last) = self.lookup.span(grid);
         let (before, after) = self.margins();
@@ -423,17 +425,17 @@ impl RangeSource {
         TimeRange::new(start, last.saturating_add(after))
     }
 
-    /// The windows on a grid.
+    /// Returns the range windows for all steps of `grid`.
     pub(crate) fn ranges(&self, grid: &Grid) -> Ranges {
         self.lookup.ranges(grid, self.range)
     }
 
-    /// How far beyond the window samples are looked at, left and right.
+    /// Returns how far before and after a range window samples are needed, in milliseconds.
     pub(crate) fn margins(&self) -> (i64, i64) {
         match self.extended {
             None => (0, 0),
-            Some(Extended::Anchored) => (self.lookback, 0),
-            Some(Extended::Smoothed) => (self.lookback, self.lookback),
+            Some(RangeModifier::Anchored) => (self.lookback, 0),
+            Some(RangeModifier::Smoothed) => (self.lookback, self.lookback),
         }
     }
 }

@@ -1,23 +1,25 @@
-//! What functions read of rollups, and whether their answers are then those of
-//! raw samples. docs/rollups.md shows this as a table.
+//! The rollup data that each function reads, and whether its result matches the result from raw
+//! samples.
+//!
+//! docs/concepts/rollups.md contains the same information as a table.
 
-use varve_model::rollup::{Needs, Resolution};
+use varve_model::rollup::{Resolution, RollupNeeds};
 
 use super::RangeFn;
 use crate::source::Rollups;
 
-/// What is read of rollups.
+/// The rollup data that a function reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
-    pub(crate) needs: Needs,
-    /// Whether whole windows give the answer of raw samples.
+pub(crate) struct RollupAccess {
+    pub(crate) needs: RollupNeeds,
+    /// Whether complete rollup windows give the same result as raw samples.
     pub(crate) exact: bool,
 }
 
-const NOTHING: Needs = Needs {
+const NO_COLUMNS: RollupNeeds = RollupNeeds {
     samples: false,
     changes: false,
-    falls: false,
+    decreases: false,
     min: false,
     max: false,
     sum: false,
@@ -25,23 +27,24 @@ const NOTHING: Needs = Needs {
     products: false,
 };
 
-const fn exact(needs: Needs) -> Reading {
-    Reading { needs, exact: true }
+const fn exact(needs: RollupNeeds) -> RollupAccess {
+    RollupAccess { needs, exact: true }
 }
 
-impl Reading {
-    /// The counts that every window has.
-    pub(crate) const COUNTS: Self = exact(NOTHING);
-    /// The kept samples.
-    pub(crate) const SAMPLES: Self = exact(Needs { samples: true, ..NOTHING });
-    /// All raw samples; the kept ones once there are no others.
+impl RollupAccess {
+    /// Reads only the sample counts, which every rollup window has.
+    pub(crate) const COUNTS: Self = exact(NO_COLUMNS);
+    /// Reads the raw samples that a rollup retains.
+    pub(crate) const SAMPLES: Self = exact(RollupNeeds { samples: true, ..NO_COLUMNS });
+    /// Reads all raw samples. Where the raw samples have expired, falls back to the samples kept in
+    /// rollups.
     pub(crate) const RAW: Self = Self { exact: false, ..Self::SAMPLES };
 
-    /// What a function of ranges reads.
+    /// Returns the rollup data that a range function reads.
     pub(crate) fn of(func: RangeFn) -> Self {
         match func {
             RangeFn::Rate | RangeFn::Increase | RangeFn::Resets => {
-                exact(Needs { samples: true, falls: true, ..NOTHING })
+                exact(RollupNeeds { samples: true, decreases: true, ..NO_COLUMNS })
             }
             RangeFn::Delta
             | RangeFn::Irate
@@ -50,16 +53,16 @@ impl Reading {
             | RangeFn::Last
             | RangeFn::TsOfFirst
             | RangeFn::TsOfLast => Self::SAMPLES,
-            RangeFn::Changes => exact(Needs { samples: true, changes: true, ..NOTHING }),
+            RangeFn::Changes => exact(RollupNeeds { samples: true, changes: true, ..NO_COLUMNS }),
             RangeFn::Count | RangeFn::Present => Self::COUNTS,
-            RangeFn::Min => exact(Needs { min: true, ..NOTHING }),
-            RangeFn::Max => exact(Needs { max: true, ..NOTHING }),
-            RangeFn::Sum | RangeFn::Avg => exact(Needs { sum: true, ..NOTHING }),
+            RangeFn::Min => exact(RollupNeeds { min: true, ..NO_COLUMNS }),
+            RangeFn::Max => exact(RollupNeeds { max: true, ..NO_COLUMNS }),
+            RangeFn::Sum | RangeFn::Avg => exact(RollupNeeds { sum: true, ..NO_COLUMNS }),
             RangeFn::Stddev | RangeFn::Stdvar => {
-                exact(Needs { sum: true, squares: true, ..NOTHING })
+                exact(RollupNeeds { sum: true, squares: true, ..NO_COLUMNS })
             }
             RangeFn::Deriv | RangeFn::PredictLinear => {
-                exact(Needs { sum: true, products: true, ..NOTHING })
+                exact(RollupNeeds { sum: true, products: true, ..NO_COLUMNS })
             }
             RangeFn::Quantile
             | RangeFn::Mad
@@ -70,8 +73,9 @@ impl Reading {
         }
     }
 
-    /// The rollups that may be read, none coarser than `limit`. For which ranges
-    /// the grid says.
+    /// Returns the rollups that may be read, with a resolution no coarser than `limit`.
+    ///
+    /// The time ranges are left empty, because they depend on the grid.
     pub(crate) fn up_to(self, limit: Resolution) -> Rollups {
         let coarsest = if self.exact { limit } else { Resolution::Raw };
         Rollups { coarsest, needs: self.needs, ranges: Vec::new() }
@@ -83,44 +87,44 @@ mod tests {
     use super::*;
     use crate::functions;
 
-    /// The rows of the table, functions that read the same in one.
+    /// Generates a Markdown table of the rollup data that each function reads. Functions that read the same data share a row.
     fn table() -> String {
-        let mut rows: Vec<(Reading, Vec<&str>)> = vec![
-            (Reading::SAMPLES, vec!["instant selectors"]),
-            (Reading::COUNTS, vec!["absent_over_time"]),
-            (Reading::RAW, vec!["range selectors as an answer"]),
+        let mut rows: Vec<(RollupAccess, Vec<&str>)> = vec![
+            (RollupAccess::SAMPLES, vec!["instant selectors"]),
+            (RollupAccess::COUNTS, vec!["absent_over_time"]),
+            (RollupAccess::RAW, vec!["range selectors as the query result"]),
         ];
         for func in functions::all() {
-            let Some(reading) = crate::plan::calls::range_fn(func.name).map(Reading::of) else {
+            let Some(access) = crate::plan::calls::range_fn(func.name).map(RollupAccess::of) else {
                 continue;
             };
-            match rows.iter_mut().find(|(known, _)| *known == reading) {
+            match rows.iter_mut().find(|(existing, _)| *existing == access) {
                 Some((_, names)) => names.push(func.name),
-                None => rows.push((reading, vec![func.name])),
+                None => rows.push((access, vec![func.name])),
             }
         }
         let mut text =
-            "| function | reads of each window | resolutions |\n|---|---|---|\n".to_owned();
-        for (Reading { needs, exact }, names) in rows {
-            let parts = [
+            "| Function | Data read per window | Resolutions |\n|---|---|---|\n".to_owned();
+        for (RollupAccess { needs, exact }, names) in rows {
+            let columns = [
                 (needs.samples, "kept samples"),
                 (needs.changes, "number of changes"),
-                (needs.falls, "falls"),
-                (needs.min, "smallest value"),
-                (needs.max, "largest value"),
+                (needs.decreases, "decreases"),
+                (needs.min, "minimum"),
+                (needs.max, "maximum"),
                 (needs.sum, "sum"),
-                (needs.squares, "squares"),
-                (needs.products, "products with time"),
+                (needs.squares, "sum of squares"),
+                (needs.products, "time-value products"),
             ];
-            let parts: Vec<&str> = parts.iter().filter(|p| p.0).map(|p| p.1).collect();
-            let reads = match (exact, parts.is_empty()) {
+            let columns: Vec<&str> = columns.iter().filter(|p| p.0).map(|p| p.1).collect();
+            let reads = match (exact, columns.is_empty()) {
                 (false, _) => "–".to_owned(),
                 (true, true) => "number of samples".to_owned(),
-                (true, false) => parts.join(", "),
+                (true, false) => columns.join(", "),
             };
-            let fits = |r: &&Resolution| **r == Resolution::Raw || exact && r.has(needs);
+            let is_usable = |r: &&Resolution| **r == Resolution::Raw || exact && r.has(needs);
             let resolutions: Vec<String> =
-                Resolution::ALL.iter().filter(fits).map(ToString::to_string).collect();
+                Resolution::ALL.iter().filter(is_usable).map(ToString::to_string).collect();
             let names: Vec<String> = names
                 .iter()
                 .map(|n| if n.contains(' ') { (*n).to_owned() } else { format!("`{n}`") })
@@ -132,9 +136,9 @@ mod tests {
     }
 
     #[test]
-    fn the_docs_have_the_table() {
-        let docs = include_str!("../../../../docs/rollups.md");
+    fn rollup_docs_contain_the_generated_table() {
+        let docs = include_str!("../../../../docs/concepts/rollups.md");
         let table = table();
-        assert!(docs.contains(&table), "docs/rollups.md should have:\n\n{table}");
+        assert!(docs.contains(&table), "docs/concepts/rollups.md must contain:\n\n{table}");
     }
 }

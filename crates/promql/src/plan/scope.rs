@@ -1,30 +1,31 @@
-//! The grids of a plan: that of the query, of the parts that are evaluated
-//! once, and of subqueries. Samples are counted on each, and then told in
-//! those of the query's steps.
+//! The grids of a plan. A grid is a sequence of evaluation times.
+//!
+//! The query has one grid, and so does each step-invariant subexpression and subquery. Samples are
+//! counted per grid and then attributed to the steps of the query.
 
 use super::{Grid, Lookup, ScopeId};
 
-/// A grid, and what it is evaluated for.
+/// A grid and its relation to the enclosing grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// The grid on which its results are used; its own for the query's.
+    /// The grid that consumes this grid's results. The query's own grid is its own parent.
     pub(crate) parent: ScopeId,
     pub(crate) grid: Grid,
     pub(crate) kind: Kind,
 }
 
-/// Why there is a grid.
+/// The kind of expression that a grid belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It is that of the query.
+    /// The query itself.
     Query,
-    /// Its part is the same at every step.
+    /// A step-invariant subexpression, which is evaluated once.
     Once,
-    /// It is that of a subquery.
+    /// A subquery.
     Subquery {
-        /// Where the windows of the steps end.
+        /// The modifiers that determine where each range window ends.
         lookup: Lookup,
-        /// The length of the windows, in milliseconds.
+        /// Length of each range window, in milliseconds.
         range: i64,
     },
 }

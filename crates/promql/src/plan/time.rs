@@ -1,13 +1,13 @@
-//! Durations and times of the query, made into milliseconds.
+//! Resolves the durations and `@` times in a query to milliseconds.
 //!
-//! Source of the arithmetic and its errors: Prometheus, promql/durations.go.
+//! The arithmetic and the errors follow promql/durations.go in Prometheus.
 
 use super::Lookup;
 use crate::ast::{At, BinaryOp, DurationExpr, DurationKind, Shift, Span, UnaryOp};
 use crate::engine::Query;
 use varve_model::Error;
 
-/// What the query says of time.
+/// The start, end and step of a query, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueryTimes {
     pub(super) start: i64,
@@ -20,17 +20,17 @@ impl QueryTimes {
         Self { start: query.start_ms, end: query.end_ms, step: query.step_ms }
     }
 
-    /// `step()`; 0 in an instant query.
+    /// Returns the value of `step()`, which is 0 in an instant query.
     pub(super) fn step_seconds(&self) -> f64 {
         self.step as f64 / 1000.0
     }
 
-    /// `range()`
+    /// Returns the value of `range()`.
     pub(super) fn range_seconds(&self) -> f64 {
         (self.end.saturating_sub(self.start)) as f64 / 1000.0
     }
 
-    /// `offset` and `@` in milliseconds.
+    /// Resolves the `offset` and `@` modifiers to milliseconds.
     pub(super) fn lookup(&self, shift: &Shift) -> Result<Lookup, Error> {
         let Shift { offset, at } = shift;
         let at = at.map(|at| match at {
@@ -45,11 +45,11 @@ impl QueryTimes {
         Ok(Lookup { at, offset })
     }
 
-    /// A duration in milliseconds; only an offset may be zero or negative.
+    /// Evaluates a duration to milliseconds. Only offsets may be zero or negative.
     pub(super) fn duration(&self, expr: &DurationExpr, allow_negative: bool) -> Result<i64, Error> {
-        let fail = |what: &str| {
-            let place = place(expr);
-            let message = format!("{}:{}: {what}", place.start, place.end);
+        let fail = |reason: &str| {
+            let position = position(expr);
+            let message = format!("{}:{}: {reason}", position.start, position.end);
             Err(Error::invalid(message))
         };
         if let Some(ms) = expr.literal_ms() {
@@ -70,9 +70,9 @@ impl QueryTimes {
     }
 
     fn seconds(&self, expr: &DurationExpr) -> Result<f64, Error> {
-        let fail = |what: &str| {
-            let place = place(expr);
-            let message = format!("{}:{}: {what}", place.start, place.end);
+        let fail = |reason: &str| {
+            let position = position(expr);
+            let message = format!("{}:{}: {reason}", position.start, position.end);
             Err(Error::invalid(message))
         };
         Ok(match &expr.kind {
@@ -116,10 +116,11 @@ impl QueryTimes {
     }
 }
 
-/// Where Prometheus says that a duration stands: without parentheses, but for
-/// the opening one of a literal, and of two operands from the first to the
-/// second.
-fn place(expr: &DurationExpr) -> Span {
+/// Returns the position that Prometheus reports for a duration.
+///
+/// Parentheses are excluded, except for the opening parenthesis of a literal. A binary operation
+/// extends from its first operand to its second.
+fn position(expr: &DurationExpr) -> Span {
     match &expr.kind {
         DurationKind::Literal { .. }
         | DurationKind::Step
@@ -128,13 +129,13 @@ fn place(expr: &DurationExpr) -> Span {
         | DurationKind::Max(..) => expr.span,
         DurationKind::Paren(inner) => match inner.kind {
             DurationKind::Literal { .. } => Span { end: inner.span.end, ..expr.span },
-            _ => place(inner),
+            _ => position(inner),
         },
         DurationKind::Unary(op, operand) => match (op, &operand.kind) {
-            (UnaryOp::Plus, DurationKind::Paren(inner)) => place(inner),
-            _ => Span { end: place(operand).end, ..expr.span },
+            (UnaryOp::Plus, DurationKind::Paren(inner)) => position(inner),
+            _ => Span { end: position(operand).end, ..expr.span },
         },
-        DurationKind::Binary(_, a, b) => Span { start: place(a).start, end: place(b).end },
+        DurationKind::Binary(_, a, b) => Span { start: position(a).start, end: position(b).end },
     }
 }
 
@@ -145,9 +146,9 @@ mod tests {
     use crate::parse::{Options, parse_expr};
 
     #[test]
-    fn errors_stand_where_prometheus_says() {
+    fn duration_error_positions_match_prometheus() {
         let times = QueryTimes { start: 0, end: 60_000, step: 15_000 };
-        for (text, place) in [
+        for (text, position) in [
             ("foo offset (NaN)", "11:15"),
             ("foo offset -(NaN)", "11:16"),
             ("foo offset +(NaN)", "13:16"),
@@ -160,7 +161,7 @@ mod tests {
             let expr = parse_expr(text, &Options::all()).expect(text);
             let ExprKind::Selector(selector) = expr.kind else { panic!("{text}") };
             let error = times.lookup(&selector.shift).expect_err(text);
-            assert_eq!(error.message, format!("{place}: duration is NaN or infinite"), "{text}");
+            assert_eq!(error.message, format!("{position}: duration is NaN or infinite"), "{text}");
         }
     }
 }

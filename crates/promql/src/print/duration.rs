@@ -1,8 +1,10 @@
-//! Durations as text. A literal alone is shown with units, whatever it was
-//! written as; within an expression it is shown as it was written.
+//! Formats durations as text.
 //!
-//! Prometheus drops signs that change nothing. Here they stay where without them
-//! an operator would change hands: `offset +(5m) + 1`, `offset ++5m + 3m`.
+//! A standalone literal is always printed with units. A literal inside a duration expression is
+//! printed as it was written.
+//!
+//! Prometheus drops redundant signs. This printer keeps them if dropping them would move an
+//! operator out of the duration, as in `offset +(5m) + 1` and `offset ++5m + 3m`.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -13,19 +15,21 @@ use crate::parse::format_duration_ms;
 impl Display for DurationExpr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.literal_ms() {
-            // Less than a millisecond: `0s` would be refused.
+            // A literal below one millisecond would print as `0s`, which the parser rejects.
             None | Some(0) => write_part(f, self),
             Some(ms) => f.write_str(&format_duration_ms(ms)),
         }
     }
 }
 
-/// A duration behind `offset`. Operators belong to it when it begins with a
-/// parenthesis or two signs, else it ends before them.
+/// The duration of an `offset` modifier.
+///
+/// If the duration starts with a parenthesis or two signs, subsequent operators are parsed as part
+/// of it. Otherwise it ends before the first operator.
 pub(super) struct Offset<'a>(pub(super) &'a DurationExpr);
 
 impl Offset<'_> {
-    /// Whether operators behind it would belong to it.
+    /// Returns whether subsequent operators would be parsed as part of the duration.
     pub(super) fn is_open(&self) -> bool {
         use DurationKind::{Binary, Literal, Max, Min, Paren, Range, Step, Unary};
         match &self.0.kind {

@@ -1,16 +1,16 @@
-//! Syntax trees as JSON, in the shape that Prometheus' page draws
-//! (`/parse_query`). Positions are not part of it.
+//! Converts syntax trees to the JSON format of Prometheus' `/parse_query` endpoint, which does not
+//! include positions.
 
 use serde_json::{Value, json};
 use varve_model::Matcher;
 
 use super::sign;
 use crate::ast::{
-    At, Binary, Cardinality, DurationExpr, DurationKind, Expr, ExprKind, Extended, Shift, UnaryOp,
-    ValueType, VectorSelector,
+    At, Binary, Cardinality, DurationExpr, DurationKind, Expr, ExprKind, RangeModifier, Shift,
+    UnaryOp, ValueType, VectorSelector,
 };
 
-/// The tree of an expression.
+/// Returns the syntax tree of an expression as JSON.
 pub fn json(expr: &Expr) -> Value {
     match &expr.kind {
         ExprKind::Number { value, .. } => json!({"type": "numberLiteral", "val": number(*value)}),
@@ -62,9 +62,10 @@ pub fn json(expr: &Expr) -> Value {
     }
 }
 
-/// Whether two expressions say the same, wherever they stand and in whatever
-/// order their matchers: what is printed of an expression parses to the same.
-pub fn same(a: &Expr, b: &Expr) -> bool {
+/// Returns whether two expressions are equal, ignoring positions and the order of matchers.
+///
+/// Printing an expression and parsing the text again gives an equivalent expression.
+pub fn equivalent(a: &Expr, b: &Expr) -> bool {
     let (mut a, mut b) = (json(a), json(b));
     sort_matchers(&mut a);
     sort_matchers(&mut b);
@@ -84,8 +85,7 @@ fn sort_matchers(tree: &mut Value) {
     }
 }
 
-/// Adds parts to an object without copying them: `json!` would copy each part
-/// once for every level above it.
+/// Moves fields into an object. `json!` would instead copy each subtree once per nesting level.
 fn with<const N: usize>(mut object: Value, parts: [(&str, Value); N]) -> Value {
     for (name, part) in parts {
         object[name] = part;
@@ -125,8 +125,8 @@ fn selector(kind: &str, s: &VectorSelector) -> Value {
         "type": kind,
         "name": s.name,
         "matchers": s.matchers.iter().map(matcher).collect::<Vec<_>>(),
-        "anchored": s.extended == Some(Extended::Anchored),
-        "smoothed": s.extended == Some(Extended::Smoothed),
+        "anchored": s.extended == Some(RangeModifier::Anchored),
+        "smoothed": s.extended == Some(RangeModifier::Smoothed),
     });
     set_shift(&mut value, &s.shift);
     value
@@ -144,8 +144,8 @@ fn set_shift(value: &mut Value, shift: &Shift) {
     value["startOrEnd"] = json!(special);
 }
 
-/// A literal stands as milliseconds under `name`, anything else as a tree
-/// under `tree`.
+/// Stores a literal duration as milliseconds under the key `name`, and any other duration as a tree
+/// under the key `tree`.
 fn set_duration(value: &mut Value, name: &str, tree: &str, d: Option<&DurationExpr>) {
     let (ms, expr) = match d.map(|d| (d, d.literal_ms())) {
         None => (0, Value::Null),
@@ -165,14 +165,15 @@ fn duration(d: &DurationExpr, wrapped: bool) -> Value {
         DurationKind::Literal { seconds, unit } => {
             let literal =
                 json!({"type": "numberLiteral", "val": number(*seconds), "duration": unit});
-            // A literal has no mark for parentheses: it stands under a plus.
+            // The JSON format cannot mark a literal as parenthesized, so wrap such a literal in a
+            // unary plus.
             if wrapped { tree("+", Value::Null, literal) } else { literal }
         }
         DurationKind::Step => tree("step", Value::Null, Value::Null),
         DurationKind::Range => tree("range", Value::Null, Value::Null),
         DurationKind::Min(a, b) => tree("min_of", duration(a, false), duration(b, false)),
         DurationKind::Max(a, b) => tree("max_of", duration(a, false), duration(b, false)),
-        // The parenthesis is its own node, a plus before it says nothing.
+        // A parenthesized duration is already its own node, so a preceding plus is dropped.
         DurationKind::Unary(UnaryOp::Plus, a) if matches!(a.kind, DurationKind::Paren(_)) => {
             duration(a, false)
         }
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn trees_have_prometheus_shape() {
+    fn json_matches_prometheus_format() {
         let up = json!({
             "type": "vectorSelector", "name": "up", "offset": 0, "offsetExpr": null,
             "matchers": [{"name": "__name__", "value": "up", "type": "="}],

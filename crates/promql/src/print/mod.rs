@@ -1,5 +1,7 @@
-//! Expressions as text, the way Prometheus prints them: parsing the text
-//! gives the same tree. `Display` is one line, [`pretty`] breaks long ones.
+//! Formats expressions as text, the same way as Prometheus.
+//!
+//! Parsing the text produces the same tree. `Display` writes a single line, and [`pretty`] breaks
+//! long expressions into several lines.
 
 mod duration;
 mod json;
@@ -11,14 +13,14 @@ use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
 use self::duration::Offset;
 use crate::ast::{
-    Aggregate, At, Binary, BinaryOp, Cardinality, Expr, ExprKind, Extended, RangeSelector, Shift,
-    Subquery, UnaryOp, VectorMatching, VectorSelector,
+    Aggregate, At, Binary, BinaryOp, Cardinality, Expr, ExprKind, RangeModifier, RangeSelector,
+    Shift, Subquery, UnaryOp, VectorMatching, VectorSelector,
 };
 use crate::names::Names;
 use crate::number;
 use crate::parse::{format_duration_ms, quote, quote_bytes};
 
-pub use json::{json, same};
+pub use json::{equivalent, json};
 pub use pretty::pretty;
 
 impl Display for Expr {
@@ -67,7 +69,7 @@ fn sign(op: UnaryOp) -> &'static str {
 
 fn write_number(f: &mut Formatter<'_>, value: f64, duration: bool) -> fmt::Result {
     if duration {
-        // Prometheus leaves out the sign of `-0s`, by which one may divide.
+        // Prometheus omits the sign of `-0s`, but it matters in a division.
         let minus = if value == 0.0 && value.is_sign_negative() { "-" } else { "" };
         let shown = format_duration_ms((value * 1000.0).round() as i64);
         return write!(f, "{minus}{shown}");
@@ -80,13 +82,14 @@ fn write_number(f: &mut Formatter<'_>, value: f64, duration: bool) -> fmt::Resul
     }
 }
 
-/// Whether the left operand must be written without its plus: `+Inf ^ 2` would
-/// be read as `+(Inf ^ 2)`.
+/// Returns whether the left operand must be printed without its plus sign, because `+Inf ^ 2` would
+/// parse as `+(Inf ^ 2)`.
 fn is_infinite_base(b: &Binary) -> bool {
     b.op == BinaryOp::Pow && matches!(b.lhs.kind, ExprKind::Number { value: f64::INFINITY, .. })
 }
 
-/// `sum by (a, b) `: the operator and its grouping, with a space behind that.
+/// Writes an aggregation operator and any grouping clause followed by a space, such as `sum by (a,
+/// b) `.
 fn write_aggregate_head(f: &mut Formatter<'_>, a: &Aggregate) -> fmt::Result {
     f.write_str(a.op.as_str())?;
     if a.without {
@@ -98,7 +101,7 @@ fn write_aggregate_head(f: &mut Formatter<'_>, a: &Aggregate) -> fmt::Result {
     }
 }
 
-/// `+ on (a) group_left (b)`
+/// Writes a binary operator with its modifiers, such as `+ on (a) group_left (b)`.
 fn write_operator(f: &mut Formatter<'_>, b: &Binary) -> fmt::Result {
     f.write_str(b.op.as_str())?;
     if b.return_bool {
@@ -134,7 +137,7 @@ fn write_matching(f: &mut Formatter<'_>, m: &VectorMatching) -> fmt::Result {
     }
 }
 
-/// A fill value, as Go's `%v` shows floats: with an exponent below 1e-4 and from 1e6.
+/// A fill value, formatted like Go's `%v`: with an exponent if it is below 1e-4 or at least 1e6.
 struct Fill(f64);
 
 impl Display for Fill {
@@ -143,7 +146,7 @@ impl Display for Fill {
     }
 }
 
-/// `(a, "b.c")`
+/// A list of label names, formatted as `(a, "b.c")`.
 struct LabelList<'a>(&'a [String], Names);
 
 impl Display for LabelList<'_> {
@@ -159,14 +162,14 @@ impl Display for LabelList<'_> {
     }
 }
 
-/// A label name, quoted unless it is one of `names`.
+/// Writes a label name, quoting it unless it is valid under the naming scheme `names`.
 fn write_label_name(f: &mut Formatter<'_>, name: &str, names: Names) -> fmt::Result {
-    if names.include(name) { f.write_str(name) } else { f.write_str(&quote(name)) }
+    if names.is_valid_unquoted(name) { f.write_str(name) } else { f.write_str(&quote(name)) }
 }
 
-struct ShownMatcher<'a>(&'a Matcher, Names);
+struct MatcherDisplay<'a>(&'a Matcher, Names);
 
-impl Display for ShownMatcher<'_> {
+impl Display for MatcherDisplay<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write_label_name(f, self.0.name(), self.1)?;
         write!(f, "{}{}", self.0.op().as_str(), quote(self.0.value()))
@@ -182,7 +185,7 @@ fn write_matchers(f: &mut Formatter<'_>, s: &VectorSelector) -> fmt::Result {
             && !m.value().is_empty()
     };
     let shown = s.matchers.iter().filter(|m| !is_name(m));
-    let mut shown: Vec<String> = shown.map(|m| ShownMatcher(m, s.names).to_string()).collect();
+    let mut shown: Vec<String> = shown.map(|m| MatcherDisplay(m, s.names).to_string()).collect();
     if shown.is_empty() {
         return Ok(());
     }
@@ -199,8 +202,10 @@ fn write_at(f: &mut Formatter<'_>, shift: &Shift) -> fmt::Result {
     }
 }
 
-/// `offset`, which Prometheus puts last, around the other modifiers. One that
-/// would take the operators behind it goes first: none can follow it there.
+/// Writes the `offset` modifier and calls `others` to write the remaining modifiers.
+///
+/// Prometheus writes `offset` last. It is written first here if its duration would otherwise absorb
+/// a subsequent binary operator.
 fn write_offset(
     f: &mut Formatter<'_>,
     shift: &Shift,
@@ -219,11 +224,11 @@ fn write_offset(
     }
 }
 
-fn write_extended(f: &mut Formatter<'_>, extended: Option<Extended>) -> fmt::Result {
+fn write_extended(f: &mut Formatter<'_>, extended: Option<RangeModifier>) -> fmt::Result {
     match extended {
         None => Ok(()),
-        Some(Extended::Anchored) => f.write_str(" anchored"),
-        Some(Extended::Smoothed) => f.write_str(" smoothed"),
+        Some(RangeModifier::Anchored) => f.write_str(" anchored"),
+        Some(RangeModifier::Smoothed) => f.write_str(" smoothed"),
     }
 }
 
@@ -248,7 +253,7 @@ impl Display for RangeSelector {
     }
 }
 
-/// `[range:step] @ t offset d`
+/// The suffix of a subquery: `[range:step] @ t offset d`.
 struct Suffix<'a>(&'a Subquery);
 
 impl Display for Suffix<'_> {

@@ -1,16 +1,16 @@
-//! Long expressions over several indented lines, as `/format_query` answers.
+//! Formats long expressions over several indented lines, for the `/format_query` endpoint.
 //!
-//! What fits 100 bytes stays on one line.
+//! An expression of up to 100 bytes stays on one line.
 
 use std::fmt::{self, Display, Formatter};
 
 use super::{Suffix, is_infinite_base, sign, write_aggregate_head, write_operator};
 use crate::ast::{Aggregate, Binary, Expr, ExprKind};
 
-/// The longest text that is not broken up, in bytes.
+/// Maximum length of an expression that is printed on one line, in bytes.
 const MAX_LINE: usize = 100;
 
-/// Prints an expression with line breaks.
+/// Formats an expression, breaking it into several lines if it is long.
 pub fn pretty(expr: &Expr) -> String {
     at_level(expr, 0)
 }
@@ -39,7 +39,7 @@ fn at_level(expr: &Expr, level: usize) -> String {
         ExprKind::Unary(op, inner) => {
             format!("{indent}{}{}", sign(*op), at_level(inner, level).trim())
         }
-        // A short subquery is not indented: so does Prometheus.
+        // As in Prometheus, a short subquery is not indented.
         ExprKind::Subquery(_) if !long => line,
         ExprKind::Subquery(s) => format!("{}{}", at_level(&s.expr, level), Suffix(s)),
         ExprKind::Aggregate(a) if long => {

@@ -1,4 +1,5 @@
-//! Parts of a query that others evaluate, over series that they have.
+//! The interface to delegates: other clusters that evaluate subexpressions of a query over their
+//! own series.
 
 use std::sync::Arc;
 
@@ -8,19 +9,20 @@ use varve_model::{Error, Series};
 use super::SeriesSource;
 use crate::ast::{AggregateOp, Expr, ExprKind, Span};
 
-/// A part of a query that somebody else evaluates.
+/// A subexpression of a query that a delegate evaluates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
-    /// The bytes of the query that it is.
+pub struct Subexpr {
+    /// Position of the subexpression in the query.
     pub span: Span,
-    /// What its aggregation does instead of what is written: of an average the sum and
-    /// the number are needed, each by itself.
+    /// The aggregation operator to use instead of the subexpression's own, if any. For example,
+    /// `avg` is delegated as a separate `sum` and `count`.
     pub aggregation: Option<AggregateOp>,
 }
 
-impl Part {
-    /// Its expression; `None` when none stands there.
-    pub(crate) fn of(self, query: &Expr) -> Option<Expr> {
+impl Subexpr {
+    /// Extracts the subexpression from `query`. Returns `None` if there is no expression at its
+    /// position.
+    pub(crate) fn extract(self, query: &Expr) -> Option<Expr> {
         let mut expr = query.at(self.span)?.clone();
         if let (ExprKind::Aggregate(a), Some(op)) = (&mut expr.kind, self.aggregation) {
             a.op = op;
@@ -29,28 +31,31 @@ impl Part {
     }
 }
 
-/// What somebody else has made of a part.
+/// The result of a subexpression evaluated by a delegate.
 #[derive(Clone, Debug, Default)]
-pub struct Evaluated {
-    /// The result: of each series a sample at each step that has one.
+pub struct DelegateResult {
+    /// The result series, with at most one sample per step.
     pub series: Vec<Series>,
-    /// What was said of it, rendered.
+    /// The rendered warning annotations.
     pub warnings: Vec<String>,
-    /// The same of less weight.
+    /// The rendered info annotations.
     pub infos: Vec<String>,
 }
 
-/// Somebody who evaluates parts of the query over series of their own.
+/// Another cluster that can evaluate subexpressions over its own series.
 pub trait Delegate: Send + Sync {
-    /// Evaluates a part. `None` when they cannot, as they read the language otherwise: their
-    /// series are to be selected then.
-    fn evaluate(&self, part: Part) -> BoxFuture<'static, Result<Option<Evaluated>, Error>>;
+    /// Evaluates a subexpression.
+    ///
+    /// Returns `None` if the delegate's PromQL version or options differ. The caller must then
+    /// select the delegate's series and evaluate the subexpression locally.
+    fn evaluate(&self, part: Subexpr) -> BoxFuture<'static, Result<Option<DelegateResult>, Error>>;
 }
 
-/// Who has the series of some selectors.
+/// The delegates and the remaining source that together hold all series matching a set of
+/// selectors.
 pub struct Delegates {
-    /// Each has series that nobody else has.
+    /// The delegates. Each series belongs to exactly one delegate or to `rest`.
     pub all: Vec<Arc<dyn Delegate>>,
-    /// The other series; `None` when there are none.
+    /// The source of all remaining series, or `None` if there are none.
     pub rest: Option<Arc<dyn SeriesSource>>,
 }

@@ -1,5 +1,6 @@
-//! The traits through which the engine reads series, runs work and reserves
-//! memory. Callers implement them; the engine knows no storage and no network.
+//! The traits through which the engine reads series and reserves memory.
+//!
+//! Callers implement these traits, so the engine does not depend on storage or the network.
 
 mod delegates;
 mod rollups;
@@ -13,26 +14,27 @@ use futures::stream::BoxStream;
 use varve_model::rollup::{Resolutions, Windows};
 use varve_model::{Error, ErrorKind, Matcher, Series, TimeRange};
 
-pub use self::delegates::{Delegate, Delegates, Evaluated, Part};
+pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
 pub use self::rollups::{Ranges, Rollups};
 
-/// The samples that a selector needs. Everything by which storage may decide
-/// what it sends stands here, because selectors with equal selections share one
-/// read.
+/// The samples that a selector needs.
+///
+/// Selectors with equal selections share one read. This type must therefore contain everything that
+/// can affect the data returned by storage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
-    /// All of these must hold.
+    /// The label matchers. A series must match all of them.
     pub matchers: Arc<[Matcher]>,
-    /// Samples outside `(start, end]` are of no use, but may be returned.
+    /// The time range `(start, end]`. Samples outside it may be returned, but are ignored.
     pub range: TimeRange,
-    /// What may be returned instead of raw samples.
+    /// The rollups that may be returned instead of raw samples.
     pub rollups: Rollups,
-    /// Whether only the newest sample of each series in the range is of use.
+    /// Whether only the newest sample of each series in the range is needed.
     pub newest_only: bool,
 }
 
 impl Selection {
-    /// All samples of a range.
+    /// Creates a selection of all samples in a time range.
     pub fn new(matchers: Arc<[Matcher]>, range: TimeRange, rollups: Rollups) -> Self {
         Self { matchers, range, rollups, newest_only: false }
     }
@@ -41,188 +43,195 @@ impl Selection {
 /// A selector's request to storage.
 #[derive(Clone)]
 pub struct SelectRequest {
-    /// What to read.
+    /// The series and samples to read.
     pub selection: Selection,
-    /// What the memory of the series is charged to.
+    /// The budget to charge for the memory of the returned series.
     pub budget: Arc<dyn MemoryBudget>,
-    /// Where it is counted what was read.
-    pub reads: Arc<Reads>,
-    /// How many selects of the query ask for the same series and range, this
-    /// one included: what is read for one can serve all.
+    /// Counters for the storage requests and bytes of this read.
+    pub reads: Arc<ReadStats>,
+    /// Number of selects in the query, including this one, for the same series and time range. A
+    /// single read can serve all of them.
     pub uses: usize,
-    /// Whether the answer to the query is the same in whatever order the series come.
+    /// Whether the query result is independent of the order in which the series are returned.
     pub in_any_order: bool,
 }
 
-/// What selects have read from storage, so far.
+/// Counters for the storage requests and bytes of one or more selects.
 #[derive(Debug, Default)]
-pub struct Reads {
+pub struct ReadStats {
     requests: AtomicU64,
     bytes: AtomicU64,
 }
 
-impl Reads {
-    /// Counts a request to a server.
-    pub fn request(&self) {
+impl ReadStats {
+    /// Records one request to a server.
+    pub fn record_request(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts coded bytes that came.
-    pub fn came(&self, bytes: usize) {
+    /// Records the number of encoded bytes received.
+    pub fn record_bytes(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Requests so far.
+    /// Returns the number of requests recorded.
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Coded bytes so far.
+    /// Returns the number of encoded bytes recorded.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 }
 
-/// What a select would have to read, as its indexes tell.
+/// The cost of a select, estimated from indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Estimate {
-    /// Series that match, once for each place that has them.
+    /// Number of matching series. A series is counted once for each head or block that contains it.
     pub series: u64,
-    /// About how many samples of theirs lie in the range.
+    /// Approximate number of samples of these series in the time range.
     pub samples: u64,
-    /// About how many coded bytes these take.
+    /// Approximate encoded size of these samples, in bytes.
     pub bytes: u64,
-    /// Requests that it takes.
+    /// Number of requests needed.
     pub requests: u64,
-    /// The resolutions that it would read.
+    /// The resolutions that would be read.
     pub resolutions: Resolutions,
 }
 
 impl Estimate {
-    /// What two reads take together.
+    /// Returns the combined estimate of two reads.
     pub fn and(self, other: Self) -> Self {
         Self {
             series: self.series + other.series,
             samples: self.samples + other.samples,
             bytes: self.bytes + other.bytes,
             requests: self.requests + other.requests,
-            resolutions: self.resolutions.and(other.resolutions),
+            resolutions: self.resolutions.union(other.resolutions),
         }
     }
 }
 
-/// Series read by the engine.
+/// A source of series for the engine.
 ///
-/// The contract of a stream: every series comes once and whole (all its
-/// samples in the range, merged and deduplicated, in order of time). Ties and the
-/// last digits of sums depend on the order of series, so a source keeps to one unless the
-/// request is [`SelectRequest::in_any_order`]. An error ends the stream.
+/// A stream must return each series exactly once, with all of its samples in the range merged,
+/// deduplicated and ordered by time. Tie-breaking and the last digits of sums depend on the order
+/// of the series. A source must therefore use a consistent order unless the request sets
+/// [`SelectRequest::in_any_order`]. An error ends the stream.
 ///
-/// For some of the time a series may have windows of rollups instead of raw
-/// samples, each window whole: where [`Rollups::cut`] has nothing against it, and
-/// where there are no raw samples any more.
+/// For parts of the time range, a series may contain complete rollup windows instead of raw
+/// samples. This is allowed outside [`Rollups::unusable_ranges`], and wherever the raw samples have
+/// expired.
 pub trait SeriesSource: Send + Sync {
-    /// Streams the series that match, in batches. Memory of a batch is charged
-    /// to the request's budget by the source before it is taken, and released
-    /// by the engine when it drops the batch's [`Reservation`].
+    /// Streams the matching series in batches.
+    ///
+    /// The source charges the memory of a batch to the request's budget before allocating it. The
+    /// engine releases the memory by dropping the batch's [`Reservation`].
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>>;
 
-    /// Says that a select of the same will come, when others have been
-    /// evaluated. A source may begin to read for it.
-    fn ahead(&self, request: SelectRequest) {
+    /// Notifies the source that this request will be passed to [`Self::select`] after other
+    /// selectors have been evaluated. The source may start reading in advance.
+    fn prefetch(&self, request: SelectRequest) {
         drop(request);
     }
 
-    /// Whether others may evaluate parts of the query, over series that they have.
+    /// Returns whether other clusters can evaluate subexpressions over their own series.
     fn has_delegates(&self) -> bool {
         false
     }
 
-    /// Who can evaluate a part with these selectors, over which series; `None` when nobody
-    /// can.
+    /// Returns the delegates that can evaluate a subexpression with the given selectors, or `None`
+    /// if there are none.
     fn delegates(&self, selectors: &[&[Matcher]]) -> Option<Delegates> {
         let _ = selectors;
         None
     }
 
-    /// Whoever has all series of this source, if they evaluate parts of the query.
+    /// Returns the delegate that owns all series of this source, if it can evaluate subexpressions.
     fn delegate(&self) -> Option<Arc<dyn Delegate>> {
         None
     }
 
-    /// Counts the series that match and have samples in the range, each once.
+    /// Counts the distinct matching series that have samples in the time range.
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>>;
 
-    /// Estimates the cost of a select without reading a sample.
+    /// Estimates the cost of a select without reading any samples.
     fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>>;
 }
 
-/// Some series, perhaps still coded: the engine decodes batches on as many
-/// threads as it may use, each where its rows are made.
-pub struct SeriesBatch(Box<dyn FnOnce() -> Result<Decoded, Error> + Send>);
+/// A batch of series that may still be encoded.
+///
+/// The engine decodes batches in parallel, each on the thread that evaluates it.
+pub struct SeriesBatch(Box<dyn FnOnce() -> Result<DecodedBatch, Error> + Send>);
 
-/// Some series, and the memory that they are charged with.
-pub struct Decoded {
-    /// The series. Where they have windows their samples are the kept ones.
+/// A decoded batch of series and its memory reservation.
+pub struct DecodedBatch {
+    /// The series. Within rollup windows, they only contain the samples that the rollup retains.
     pub series: Vec<Series>,
-    /// The windows of each series; none at all when all samples are raw.
+    /// The rollup windows of each series. Empty if all samples are raw.
     pub windows: Vec<Windows>,
-    /// Keeps their memory charged until dropped.
+    /// The memory reservation, which is released on drop.
     pub reserved: Reservation,
 }
 
 impl SeriesBatch {
-    /// Series that are there already.
+    /// Creates a batch from series that are already decoded.
     pub fn new(series: Vec<Series>, reserved: Reservation) -> Self {
-        Self::later(move || Ok(Decoded { series, windows: Vec::new(), reserved }))
+        Self::lazy(move || Ok(DecodedBatch { series, windows: Vec::new(), reserved }))
     }
 
-    /// Series that `decode` makes, on some thread; it may not wait for others.
-    pub fn later(decode: impl FnOnce() -> Result<Decoded, Error> + Send + 'static) -> Self {
+    /// Creates a batch that is decoded on demand by `decode`.
+    ///
+    /// The function may run on any thread and must not block waiting for other work.
+    pub fn lazy(decode: impl FnOnce() -> Result<DecodedBatch, Error> + Send + 'static) -> Self {
         Self(Box::new(decode))
     }
 
-    /// The series.
+    /// Decodes the batch.
     ///
     /// # Errors
-    /// What is wrong with their bytes, or that there is no memory for them.
-    pub fn decode(self) -> Result<Decoded, Error> {
+    /// Returns an error if the data is corrupt or the memory budget is exceeded.
+    pub fn decode(self) -> Result<DecodedBatch, Error> {
         (self.0)()
     }
 }
 
-/// A limit on the memory of one query, itself part of a tenant's and the process'.
+/// The memory budget of one query. Reservations also count toward the tenant and process budgets.
 pub trait MemoryBudget: Send + Sync {
-    /// Takes `bytes`, or says which limit that would break.
+    /// Reserves `bytes`, or returns an error that names the limit that would be exceeded.
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget>;
-    /// Gives `bytes` back.
+    /// Releases `bytes` that were previously reserved.
     fn release(&self, bytes: usize);
 }
 
-/// A query needs more memory than a limit allows.
+/// The error returned when a query needs more memory than a limit allows.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "the {scope} memory limit of {limit} bytes would be exceeded: {used} bytes are in use and {asked} more were asked for (setting {setting}){}",
-    LargestPart::text(.largest.as_ref())
+    "the {scope} memory limit of {limit} bytes would be exceeded: {used} bytes are in use and \
+     {requested} more were requested (setting {setting}){}",
+    LargestNode::error_suffix(.largest.as_ref())
 )]
 pub struct OverBudget {
-    /// "query", "tenant" or "process".
+    /// The scope of the limit: "query", "tenant" or "process".
     pub scope: &'static str,
     /// The limit in bytes.
     pub limit: usize,
-    /// Bytes in use.
+    /// Number of bytes already in use.
     pub used: usize,
-    /// Bytes asked for.
-    pub asked: usize,
-    /// The name of the setting that says so.
+    /// Number of additional bytes requested.
+    pub requested: usize,
+    /// The configuration key that sets the limit.
     pub setting: &'static str,
-    /// What of the query holds most, once the engine has found out.
-    pub largest: Option<LargestPart>,
+    /// The plan node that uses the most memory. Filled in by the engine.
+    pub largest: Option<LargestNode>,
 }
 
 impl OverBudget {
-    /// A query that is too large by itself fails; one that finds no room beside
-    /// others may be asked again.
+    /// Returns the error kind.
+    ///
+    /// A query that exceeds its own limit fails with `Execution`. A query that exceeds a limit
+    /// shared with other queries fails with `Unavailable` and can be retried.
     pub fn kind(&self) -> ErrorKind {
         if self.scope == "query" { ErrorKind::Execution } else { ErrorKind::Unavailable }
     }
@@ -234,44 +243,47 @@ impl From<OverBudget> for Error {
     }
 }
 
-/// The part of a query that holds most of its memory.
+/// The plan node that uses the most memory in a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LargestPart {
-    /// Its text, perhaps cut short.
-    pub part: String,
-    /// What it would hold, in bytes.
+pub struct LargestNode {
+    /// The node's expression, truncated if it is long.
+    pub text: String,
+    /// The memory that the node would use if the reservation succeeded, in bytes.
     pub bytes: usize,
 }
 
-impl LargestPart {
-    fn text(largest: Option<&Self>) -> String {
+impl LargestNode {
+    fn error_suffix(largest: Option<&Self>) -> String {
         largest.map_or_else(String::new, |b| {
-            format!("; of this query {} bytes would be held by {}", b.bytes, b.part)
+            format!(
+                "; the largest share of this query's memory, {} bytes, would be held by {}",
+                b.bytes, b.text
+            )
         })
     }
 }
 
-/// Memory taken from a budget, given back on drop.
+/// Memory reserved from a budget, which is released on drop.
 pub struct Reservation {
     budget: Arc<dyn MemoryBudget>,
     bytes: usize,
 }
 
 impl Reservation {
-    /// Takes `bytes` from the budget.
+    /// Reserves `bytes` from the budget.
     pub fn new(budget: &Arc<dyn MemoryBudget>, bytes: usize) -> Result<Self, OverBudget> {
         budget.reserve(bytes)?;
         Ok(Self { budget: Arc::clone(budget), bytes })
     }
 
-    /// Takes more for the same work.
+    /// Increases the reservation by `bytes`.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverBudget> {
         self.budget.reserve(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// The bytes held.
+    /// Returns the number of reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,44 +1,47 @@
-//! What may stand for the raw samples of a selection: which rollups, and where.
+//! The rules for when rollups may replace the raw samples of a selection.
 
-use varve_model::rollup::{Needs, Resolution};
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{TimeRange, TimeRanges};
 
-/// How rollups may stand for the raw samples of a selection.
+/// The rollups that may replace the raw samples of a selection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rollups {
-    /// The coarsest resolution of which whole windows give the same answer as
-    /// raw samples: `Raw` when none does, or none is wanted.
+    /// The coarsest resolution whose complete windows give the same result as raw samples. `Raw` if
+    /// no resolution does, or if the query does not allow rollups.
     pub coarsest: Resolution,
-    /// What is read of them.
-    pub needs: Needs,
-    /// What they are read for, by each selector that the selection serves.
+    /// The rollup columns to read.
+    pub needs: RollupNeeds,
+    /// The evaluation ranges of each selector that shares the selection.
     pub ranges: Vec<Ranges>,
 }
 
-/// The ranges (end − length, end] that a selector is evaluated over: one a step,
-/// or a single one when all steps look at the same time. Times are milliseconds.
+/// The time ranges `(end - length, end]` over which a selector is evaluated.
+///
+/// There is one range per step, or a single range if all steps read the same time. All times are in
+/// milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ranges {
     /// The end of the first range.
     pub end: i64,
-    /// From one end to the next.
+    /// The interval between the ends of consecutive ranges.
     pub step: i64,
-    /// How many there are.
+    /// The number of ranges.
     pub count: usize,
-    /// The length of each. That of an instant selector is 0: it sees the newest
-    /// sample up to the end.
+    /// The length of each range. It is 0 for an instant selector, which reads the newest sample up
+    /// to the end of the range.
     pub length: i64,
 }
 
 impl Rollups {
-    /// The windows that overlap `time` and for which no rollup of a resolution can
-    /// stand, in order and joined where they touch: those within which a range
-    /// begins or ends. They take raw samples, or finer windows.
+    /// Returns the time ranges in which rollups of `resolution` cannot replace raw samples.
     ///
-    /// Where there are no raw samples any more, any rollup that has
-    /// [`needs`](Self::needs) may answer, else any; the engine then says that the
-    /// answer is approximate.
-    pub fn cut(&self, resolution: Resolution, time: TimeRange) -> Vec<TimeRange> {
+    /// These are the rollup windows that overlap `time` and contain the start or end of an
+    /// evaluation range. They are sorted, and adjacent windows are merged. Raw samples or a finer
+    /// resolution must be read for them.
+    ///
+    /// If the raw samples have expired, the source may return any rollup, preferably one that
+    /// provides [`needs`](Self::needs). The engine then annotates the result as approximate.
+    pub fn unusable_ranges(&self, resolution: Resolution, time: TimeRange) -> Vec<TimeRange> {
         if time.is_empty() || resolution == Resolution::Raw {
             return Vec::new();
         }
@@ -46,17 +49,17 @@ impl Rollups {
             return vec![time];
         }
         let mut all = Vec::new();
-        for ranges in self.ranges.iter().filter(|ranges| !ranges.fit(resolution)) {
-            all.extend(ranges.bounds(0, resolution, time));
-            all.extend(ranges.bounds(ranges.length, resolution, time));
+        for ranges in self.ranges.iter().filter(|ranges| !ranges.is_aligned(resolution)) {
+            all.extend(ranges.split_windows(0, resolution, time));
+            all.extend(ranges.split_windows(ranges.length, resolution, time));
         }
         all.into_iter().collect::<TimeRanges>().as_slice().to_vec()
     }
 
-    /// Serves what another selection is read for, too.
-    pub(crate) fn serve(&mut self, other: &Self) {
+    /// Extends these requirements so that the same read also satisfies `other`.
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.coarsest = self.coarsest.min(other.coarsest);
-        self.needs = self.needs.and(other.needs);
+        self.needs = self.needs.union(other.needs);
         for ranges in &other.ranges {
             if !self.ranges.contains(ranges) {
                 self.ranges.push(*ranges);
@@ -66,15 +69,15 @@ impl Rollups {
 }
 
 impl Ranges {
-    /// Whether all begin and end where windows do.
-    pub(crate) fn fit(&self, resolution: Resolution) -> bool {
+    /// Returns whether all ranges start and end on the window boundaries of `resolution`.
+    pub(crate) fn is_aligned(&self, resolution: Resolution) -> bool {
         let length = resolution.ms().max(1);
         [self.end, self.step, self.length].iter().all(|ms| ms % length == 0)
     }
 
-    /// The windows that have a bound within them, of those bounds that lie `back`
-    /// before the ends of the ranges.
-    fn bounds(
+    /// Returns the rollup windows that are split by a range boundary. The boundaries are `back`
+    /// milliseconds before the end of each range.
+    fn split_windows(
         &self,
         back: i64,
         resolution: Resolution,
@@ -110,34 +113,35 @@ mod tests {
 
     const MINUTE: i64 = 60_000;
 
-    /// In minutes: the windows of five that are cut within two hours.
-    fn cut(end: i64, step: i64, count: usize, length: i64) -> Vec<(i64, i64)> {
+    /// Returns the unusable 5m windows in the first two hours. All times are in minutes.
+    fn unusable_ranges(end: i64, step: i64, count: usize, length: i64) -> Vec<(i64, i64)> {
         let ranges =
             Ranges { end: end * MINUTE, step: step * MINUTE, count, length: length * MINUTE };
         let ranges = vec![ranges];
         let rollups = Rollups { coarsest: Resolution::Hour, ranges, ..Rollups::default() };
-        let cut = rollups.cut(Resolution::FiveMinutes, TimeRange::new(0, 120 * MINUTE));
-        cut.iter().map(|t| (t.start / MINUTE, t.end / MINUTE)).collect()
+        let unusable_ranges =
+            rollups.unusable_ranges(Resolution::FiveMinutes, TimeRange::new(0, 120 * MINUTE));
+        unusable_ranges.iter().map(|t| (t.start / MINUTE, t.end / MINUTE)).collect()
     }
 
     #[test]
-    fn windows_are_cut_where_ranges_begin_and_end() {
-        assert_eq!(cut(60, 10, 7, 30), []);
-        assert_eq!(cut(61, 10, 1, 30), [(30, 35), (60, 65)]);
-        assert_eq!(cut(61, 30, 3, 30), [(30, 35), (60, 65), (90, 95)]);
-        assert_eq!(cut(61, 4, 3, 2), [(55, 70)]);
-        assert_eq!(cut(12, 3, 400, 0), [(10, 120)]);
-        assert_eq!(cut(-30, 10, 3, 7), []);
-        assert_eq!(cut(118, 10, 1, 200), [(115, 120)]);
+    fn windows_split_by_range_boundaries_are_unusable() {
+        assert_eq!(unusable_ranges(60, 10, 7, 30), []);
+        assert_eq!(unusable_ranges(61, 10, 1, 30), [(30, 35), (60, 65)]);
+        assert_eq!(unusable_ranges(61, 30, 3, 30), [(30, 35), (60, 65), (90, 95)]);
+        assert_eq!(unusable_ranges(61, 4, 3, 2), [(55, 70)]);
+        assert_eq!(unusable_ranges(12, 3, 400, 0), [(10, 120)]);
+        assert_eq!(unusable_ranges(-30, 10, 3, 7), []);
+        assert_eq!(unusable_ranges(118, 10, 1, 200), [(115, 120)]);
     }
 
     #[test]
-    fn what_a_resolution_lacks_it_cannot_stand_for() {
+    fn resolution_without_needed_columns_is_unusable() {
         let time = TimeRange::new(0, 120 * MINUTE);
-        let needs = Needs { products: true, ..Needs::default() };
+        let needs = RollupNeeds { products: true, ..RollupNeeds::default() };
         let of = |coarsest| Rollups { coarsest, needs, ..Rollups::default() };
-        assert_eq!(of(Resolution::Hour).cut(Resolution::FiveMinutes, time), [time]);
-        assert_eq!(of(Resolution::Hour).cut(Resolution::Hour, time), []);
-        assert_eq!(of(Resolution::FiveMinutes).cut(Resolution::Hour, time), [time]);
+        assert_eq!(of(Resolution::Hour).unusable_ranges(Resolution::FiveMinutes, time), [time]);
+        assert_eq!(of(Resolution::Hour).unusable_ranges(Resolution::Hour, time), []);
+        assert_eq!(of(Resolution::FiveMinutes).unusable_ranges(Resolution::Hour, time), [time]);
     }
 }

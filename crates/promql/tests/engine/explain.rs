@@ -1,5 +1,5 @@
-//! Plans that are shown: every part of a query once, no estimate below what
-//! was measured, and the same answer whether it is measured or not.
+//! Tests for `explain` and `analyze`: every plan node appears once, estimates are upper bounds, and
+//! profiling does not change the result.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use varve_model::{Error, Series};
 use varve_promql::engine::{Cancel, Query};
 use varve_promql::explain::PlanNode;
 
-use crate::agree::QUERIES;
-use crate::store::{Budget, Memory, ask, engine, series};
+use crate::consistency::QUERIES;
+use crate::store::{Budget, MemorySource, engine, run_query, series};
 
 fn data() -> Vec<Series> {
     let of = |a, b| format!("m{{a=\"{a}\", b=\"{b}\"}} {a}+{b}x40");
@@ -17,64 +17,65 @@ fn data() -> Vec<Series> {
     series(&all.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-fn memory(error: Option<Error>) -> Memory {
-    Memory { series: data(), batch: 2, budget: Budget::new(usize::MAX), error }
+fn memory(error: Option<Error>) -> MemorySource {
+    MemorySource { series: data(), batch: 2, budget: Budget::new(usize::MAX), error }
 }
 
 fn explain(query: &Query) -> Result<PlanNode, Error> {
     block_on(engine(false).explain(query, Arc::new(memory(None))))
 }
 
-fn all<'a>(node: &'a PlanNode, out: &mut Vec<&'a PlanNode>) {
+fn flatten<'a>(node: &'a PlanNode, out: &mut Vec<&'a PlanNode>) {
     out.push(node);
-    node.parts.iter().for_each(|part| all(part, out));
+    node.children.iter().for_each(|child| flatten(child, out));
 }
 
 #[test]
-fn no_part_costs_more_than_was_estimated_at_most() {
+fn measured_series_do_not_exceed_estimates() {
     for text in QUERIES {
         for query in
             [Query::instant(*text, 900_000), Query::range(*text, 600_000, 1_800_000, 45_000)]
         {
-            let mut plain = ask(&engine(false), memory(None), &query, Cancel::default()).unwrap();
+            let mut plain =
+                run_query(&engine(false), memory(None), &query, Cancel::default()).unwrap();
             let analyzed = Query { analyze: true, ..query.clone() };
             let mut measured =
-                ask(&engine(false), memory(None), &analyzed, Cancel::default()).unwrap();
-            let plan = measured.plan.take().expect("was asked for");
-            // How much is held at once depends on how far each thread is.
+                run_query(&engine(false), memory(None), &analyzed, Cancel::default()).unwrap();
+            let plan = measured.plan.take().expect("analyze returns a plan");
+            // The peak sample count depends on thread scheduling.
             plain.stats.peak_samples = measured.stats.peak_samples;
             assert_eq!(plain, measured, "{text}");
-            let (mut shown, mut expected) = (Vec::new(), Vec::new());
-            all(&plan, &mut shown);
+            let (mut analyzed_nodes, mut expected) = (Vec::new(), Vec::new());
+            flatten(&plan, &mut analyzed_nodes);
             let explained = explain(&query).unwrap();
-            all(&explained, &mut expected);
-            assert_eq!(shown.len(), expected.len());
+            flatten(&explained, &mut expected);
+            assert_eq!(analyzed_nodes.len(), expected.len());
             let mut read = 0;
-            for (node, alone) in shown.iter().zip(expected) {
-                assert_eq!(node.estimated, alone.estimated, "{text}: {}", node.text);
-                assert_eq!(alone.measured, None);
-                let cost = node.measured.expect("was measured");
+            for (node, unmeasured) in analyzed_nodes.iter().zip(expected) {
+                assert_eq!(node.estimated, unmeasured.estimated, "{text}: {}", node.text);
+                assert_eq!(unmeasured.measured, None);
+                let cost = node.measured.expect("analyze measures every node");
                 assert!(cost.series <= node.estimated.series, "{text}: {node:?}");
                 let leaf = node.estimated.requests > 0;
                 assert!(!leaf || cost.samples > 0 && cost.seconds > 0.0, "{text}: {node:?}");
                 read += if leaf { cost.series } else { 0 };
             }
-            // What a part hands on that came of another one counts again.
-            let again = shown.iter().any(|node| node.operator == "again");
-            assert!(again || read == measured.stats.series, "{text}");
+            // Series of a reused subexpression are counted again in the statistics.
+            let reused = analyzed_nodes.iter().any(|node| node.operator == "reuse");
+            assert!(reused || read == measured.stats.series, "{text}");
             assert_eq!(plan.text, *text);
         }
     }
 }
 
 #[test]
-fn parts_say_what_they_do() {
+fn plan_nodes_show_operator_and_expression() {
     let check = |text: &str, expected: &[&str]| {
         let plan = explain(&Query::range(text, 0, 600_000, 60_000)).unwrap();
-        let (mut nodes, mut found) = (Vec::new(), Vec::new());
-        all(&plan, &mut nodes);
-        nodes.iter().for_each(|n| found.push(format!("{} {}", n.operator, n.text)));
-        assert_eq!(found, expected, "{text}");
+        let (mut nodes, mut actual) = (Vec::new(), Vec::new());
+        flatten(&plan, &mut nodes);
+        nodes.iter().for_each(|n| actual.push(format!("{} {}", n.operator, n.text)));
+        assert_eq!(actual, expected, "{text}");
     };
     check(
         "sum by (a) (rate(m[5m])) / 2",
@@ -103,16 +104,17 @@ fn parts_say_what_they_do() {
 }
 
 #[test]
-fn a_long_chain_is_one_part() {
+fn operator_chain_is_a_single_plan_node() {
     let text = vec!["m"; 1000].join(" + on (a, b) ");
     let plan = explain(&Query::instant(text, 600_000)).unwrap();
-    assert_eq!(plan.parts.len(), 1000);
+    assert_eq!(plan.children.len(), 1000);
 }
 
 #[test]
-fn what_storage_cannot_tell_fails() {
-    let error = Error { kind: varve_model::ErrorKind::Unavailable, message: "away".to_owned() };
+fn explain_returns_storage_errors() {
+    let error =
+        Error { kind: varve_model::ErrorKind::Unavailable, message: "storage is down".to_owned() };
     let source = Arc::new(memory(Some(error)));
-    let refused = block_on(engine(false).explain(&Query::instant("m", 0), source)).unwrap_err();
-    assert_eq!(refused.message, "away");
+    let failure = block_on(engine(false).explain(&Query::instant("m", 0), source)).unwrap_err();
+    assert_eq!(failure.message, "storage is down");
 }

@@ -1,12 +1,11 @@
-//! The engine as its callers see it: errors, limits, memory that is given
-//! back, and answers that do not depend on how they are asked for.
+//! Tests for the engine through its public API: results, errors, limits and memory accounting.
 
-mod agree;
-mod common_parts;
+mod common_subexprs;
+mod compatibility;
+mod consistency;
 mod explain;
-mod judged;
-mod layout;
+mod histograms;
 mod limits;
-mod names;
+mod name_removal;
 mod rollups;
 mod store;

@@ -1,4 +1,4 @@
-//! Series for the tests, a budget with a limit, and a source that fails.
+//! Test helpers: an in-memory series source, a limited memory budget and functions to run queries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use varve_promql::source::{
 };
 use varve_promql::value::QueryOutput;
 
-/// A budget with a limit.
+/// A memory budget with a fixed limit.
 pub(crate) struct Budget {
     used: AtomicUsize,
     pub(crate) limit: usize,
@@ -33,19 +33,19 @@ impl Budget {
 }
 
 impl MemoryBudget for Budget {
-    fn reserve(&self, asked: usize) -> Result<(), OverBudget> {
+    fn reserve(&self, requested: usize) -> Result<(), OverBudget> {
         let (used, limit) = (self.used(), self.limit);
-        if used.saturating_add(asked) > limit {
+        if used.saturating_add(requested) > limit {
             return Err(OverBudget {
                 scope: "query",
                 limit,
                 used,
-                asked,
+                requested,
                 setting: "test",
                 largest: None,
             });
         }
-        self.used.fetch_add(asked, Ordering::SeqCst);
+        self.used.fetch_add(requested, Ordering::SeqCst);
         Ok(())
     }
 
@@ -54,16 +54,16 @@ impl MemoryBudget for Budget {
     }
 }
 
-/// Series in batches of some size.
-pub(crate) struct Memory {
+/// An in-memory source that returns its series in batches of size `batch`.
+pub(crate) struct MemorySource {
     pub(crate) series: Vec<Series>,
     pub(crate) batch: usize,
     pub(crate) budget: Arc<Budget>,
-    /// What the source says instead of series.
+    /// If set, the error to return instead of series.
     pub(crate) error: Option<Error>,
 }
 
-impl SeriesSource for Memory {
+impl SeriesSource for MemorySource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
         let budget = Arc::clone(&request.budget);
         if let Some(error) = &self.error {
@@ -72,8 +72,8 @@ impl SeriesSource for Memory {
         let matching = |s: &&Series| {
             request.selection.matchers.iter().all(|m| m.matches(s.labels.get(m.name())))
         };
-        let taken: Vec<Series> = self.series.iter().filter(matching).cloned().collect();
-        let batches: Vec<_> = taken.chunks(self.batch.max(1)).map(<[Series]>::to_vec).collect();
+        let selected: Vec<Series> = self.series.iter().filter(matching).cloned().collect();
+        let batches: Vec<_> = selected.chunks(self.batch.max(1)).map(<[Series]>::to_vec).collect();
         let charged = move |series: Vec<Series>| {
             let bytes = series.iter().map(Series::memory).sum();
             let over = |e: OverBudget| Error { kind: ErrorKind::Execution, message: e.to_string() };
@@ -94,8 +94,8 @@ impl SeriesSource for Memory {
         }
         let mut estimate = Estimate { requests: 1, ..Estimate::default() };
         let Selection { matchers, range, .. } = selection;
-        let fits = |s: &&Series| matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
-        for s in self.series.iter().filter(fits) {
+        let is_match = |s: &&Series| matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
+        for s in self.series.iter().filter(is_match) {
             let times = s.floats.times.iter().chain(&s.histograms.times);
             let samples = times.filter(|t| range.contains(**t)).count() as u64;
             estimate.series += u64::from(samples > 0);
@@ -106,10 +106,10 @@ impl SeriesSource for Memory {
     }
 }
 
-/// Series from descriptions, a sample a minute from time zero.
+/// Builds series from descriptions, with one sample per minute starting at time zero.
 pub(crate) fn series(descriptions: &[&str]) -> Vec<Series> {
     let one = |text: &&str| {
-        let (labels, values) = parse_series_desc(text).expect("a description");
+        let (labels, values) = parse_series_desc(text).expect("valid series description");
         let mut s = Series { labels, ..Series::default() };
         for (i, v) in values.into_iter().enumerate() {
             let time = i as i64 * 60_000;
@@ -126,7 +126,7 @@ pub(crate) fn series(descriptions: &[&str]) -> Vec<Series> {
     descriptions.iter().map(one).collect()
 }
 
-/// The engine with everything allowed, names dropped at once or later.
+/// Returns an engine with all language features enabled.
 pub(crate) fn engine(delayed_name_removal: bool) -> Engine {
     Engine::new(EngineOptions {
         threads: 3,
@@ -136,27 +136,27 @@ pub(crate) fn engine(delayed_name_removal: bool) -> Engine {
     })
 }
 
-/// Asks, and checks that all memory is given back.
-pub(crate) fn ask(
+/// Runs a query and asserts that all of its memory is released.
+pub(crate) fn run_query(
     engine: &Engine,
-    memory: Memory,
+    memory: MemorySource,
     query: &Query,
     cancel: Cancel,
 ) -> Result<QueryOutput, Error> {
     let budget = Arc::clone(&memory.budget);
     let shared: Arc<dyn MemoryBudget> = Arc::clone(&budget) as _;
-    let answer = block_on(engine.run(query, Arc::new(memory), shared, cancel));
-    assert_eq!(budget.used(), 0, "memory is still charged after {}", query.text);
-    answer
+    let result = block_on(engine.run(query, Arc::new(memory), shared, cancel));
+    assert_eq!(budget.used(), 0, "memory is still reserved after {}", query.text);
+    result
 }
 
-/// Asks without limits.
-pub(crate) fn answer(
+/// Runs a query without a memory limit.
+pub(crate) fn run_unlimited(
     engine: &Engine,
     series: Vec<Series>,
     query: &Query,
 ) -> Result<QueryOutput, Error> {
     let budget = Budget::new(usize::MAX);
-    let memory = Memory { series, batch: 2, budget, error: None };
-    ask(engine, memory, query, Cancel::default())
+    let memory = MemorySource { series, batch: 2, budget, error: None };
+    run_query(engine, memory, query, Cancel::default())
 }

@@ -1,4 +1,4 @@
-//! What the rollups of one resolution cover.
+//! Computes the time ranges that the rollups of one resolution cover.
 
 use varve_block::BlockEntry;
 use varve_model::rollup::Resolution;
@@ -6,21 +6,25 @@ use varve_model::{Deletion, TimeRange, TimeRanges};
 
 use super::whole_rows;
 
-/// The times that the rollups of one resolution cover.
+/// The time ranges that the rollups of one resolution cover.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
-    /// For all series, and for all samples but late ones.
+    /// The time ranges in which the rollups include all series and all samples, except late
+    /// samples.
     pub(super) complete: TimeRanges,
-    /// For any series.
+    /// The time ranges in which the rollups include at least some series.
     pub(super) partial: TimeRanges,
-    /// Which version's raw samples they know all of, in order of time.
-    pub(super) seen: Vec<(TimeRange, u64)>,
+    /// The rollup time ranges in time order, each with its source version. The rollups of a range
+    /// include all raw samples up to that catalog version.
+    pub(super) source_versions: Vec<(TimeRange, u64)>,
 }
 
 impl Coverage {
-    /// That of the rollups among some blocks, beside which there are no raw samples
-    /// any more at `expired` times. Where samples were deleted since rollups were made,
-    /// raw ones answer as long as there are any.
+    /// Computes the coverage of the rollups among `blocks`. `expired` holds the time ranges in
+    /// which raw samples no longer exist.
+    ///
+    /// If samples in a range were deleted after its rollup was built, the range does not count as
+    /// complete. It is then read from raw samples for as long as they exist.
     pub(super) fn new(
         blocks: &[BlockEntry],
         deletions: &[Deletion],
@@ -32,35 +36,41 @@ impl Coverage {
         let mut bounds: Vec<i64> = of.iter().flat_map(|b| [b.range.start, b.range.end]).collect();
         bounds.sort_unstable();
         bounds.dedup();
-        let (mut complete, mut seen) = (Vec::new(), Vec::new());
+        let (mut complete, mut source_versions) = (Vec::new(), Vec::new());
         for pair in bounds.windows(2) {
             let time = TimeRange::new(pair[0], pair[1]);
-            let there = of.iter().filter(|b| b.range.overlaps(&time));
-            let Some(known) = there.clone().map(|b| b.seen).min() else { continue };
-            seen.push((time, known));
-            if all_hashes(there.map(|b| (b.min_hash, b.max_hash)).collect()) {
+            let overlapping = of.iter().filter(|b| b.range.overlaps(&time));
+            let Some(known) = overlapping.clone().map(|b| b.source_version).min() else { continue };
+            source_versions.push((time, known));
+            if all_hashes(overlapping.map(|b| (b.min_hash, b.max_hash)).collect()) {
                 complete.push(time);
             }
         }
         let complete: TimeRanges = complete.into_iter().collect();
-        // A day that was compacted with its late samples has all series. Where they are in
-        // a block of their own, they are read beside the rollups.
+        // If late samples were compacted into a day's main raw block, that block contains all
+        // series and is read instead of the rollups. Late samples in a separate block are read in
+        // addition to the rollups.
         let raw = || blocks.iter().filter(|b| b.resolution == 0);
-        let first = |block: &BlockEntry| seen.partition_point(|(t, _)| t.end <= block.range.start);
-        let unknown = |block: &&BlockEntry| {
-            let there = seen[first(block)..].iter().take_while(|(t, _)| t.start < block.range.end);
-            there.into_iter().any(|(_, seen)| block.born > *seen)
+        let first = |block: &BlockEntry| {
+            source_versions.partition_point(|(t, _)| t.end <= block.range.start)
         };
-        let late = raw().filter(unknown).filter(|b| b.has_most(raw())).map(|b| b.range);
-        let applies = |d: &&Deletion| of.iter().any(|b| b.may_lose(d));
+        let unknown = |block: &&BlockEntry| {
+            let overlapping = source_versions[first(block)..]
+                .iter()
+                .take_while(|(t, _)| t.start < block.range.end);
+            overlapping.into_iter().any(|(_, version)| block.data_version > *version)
+        };
+        let late =
+            raw().filter(unknown).filter(|b| b.has_significant_share(raw())).map(|b| b.range);
+        let applies = |d: &&Deletion| of.iter().any(|b| b.may_be_affected_by(d));
         let deleted = deletions.iter().filter(applies).map(|d| whole_rows(d.range));
         let late: TimeRanges = late.chain(deleted).collect();
         let complete = complete.without(&late.without(expired));
-        Self { complete, partial: of.iter().map(|b| b.range).collect(), seen }
+        Self { complete, partial: of.iter().map(|b| b.range).collect(), source_versions }
     }
 }
 
-/// Whether intervals, both ends inside, hold all hashes.
+/// Returns whether the inclusive intervals cover the whole hash space.
 fn all_hashes(mut intervals: Vec<(u64, u64)>) -> bool {
     intervals.sort_unstable();
     let mut next = 0;

@@ -1,51 +1,52 @@
-//! The choice of resolutions: when raw samples answer a select, and when windows
-//! of rollups do.
+//! Chooses the resolution for each part of a select's time range: raw samples or rollups.
 //!
-//! Raw samples lie in rows of two hours, so time is divided along these. Each two
-//! hours are answered by the coarsest rollup of which the select cuts no window
-//! there, else by raw samples. Where raw samples have expired the finest rollup
-//! answers that has what is needed, and cut windows are answered as a whole.
+//! Raw samples are stored in two-hour rows, so the resolution is chosen for each two-hour period. A
+//! rollup is usable if no range of the query starts or ends inside one of its windows. Each period
+//! uses the coarsest usable rollup, or raw samples if no rollup is usable. Where raw samples have
+//! expired, the finest rollup with the needed columns is used, and partially selected windows are
+//! read whole.
 //!
-//! A rollup stands for the raw blocks that were [`born`](BlockEntry::born) when it
-//! was made. Series with samples in later ones are read raw
-//! ([`late`](crate::late)); where a later one was compacted with others, so that
-//! all series are in it, raw samples answer until there is a new rollup.
+//! A rollup includes the raw blocks whose [`BlockEntry::data_version`] is at most the rollup's
+//! source version. Series with samples in later blocks are read from raw blocks
+//! ([`late`](crate::late)). If a later block was compacted with other blocks and therefore contains
+//! all series, raw samples are used until the rollup is rebuilt.
 
 mod coverage;
 
 use varve_block::BlockEntry;
-use varve_model::rollup::{Needs, Resolution};
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Deletion, TimeRange, TimeRanges, WINDOW_MS, window_end};
 use varve_promql::source::Rollups;
 
 use self::coverage::Coverage;
 
-/// Resolutions of rollups, the coarsest first.
+/// The rollup resolutions, coarsest first.
 const ROLLUPS: [Resolution; 2] = [Resolution::Hour, Resolution::FiveMinutes];
 
-/// When which resolution answers. The default is raw samples at any time.
+/// The time ranges to read at each resolution. The default plan reads only raw samples.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ResolutionPlan {
     hour: TimeRanges,
     five_minutes: TimeRanges,
-    /// When rollups answer though raw samples are there.
+    /// The ranges in which rollups are used although raw samples still exist.
     pub(crate) replaced: TimeRanges,
-    /// Which version's raw samples the rollups know that answer, and when.
-    seen: Vec<(TimeRange, u64)>,
-    /// What is read of windows.
-    pub(crate) needs: Needs,
+    /// The time ranges of the chosen rollups, each with its source version. The rollups of a range
+    /// include all raw samples up to that catalog version.
+    source_versions: Vec<(TimeRange, u64)>,
+    /// The rollup columns to read.
+    pub(crate) needs: RollupNeeds,
 }
 
-/// Two hours that hold `range`, or several.
+/// Expands `range` to the boundaries of the two-hour rows in which raw samples are stored.
 pub(crate) fn whole_rows(range: TimeRange) -> TimeRange {
     let first = TimeRange::aligned(range.start.saturating_add(1), WINDOW_MS);
     TimeRange::new(first.start, window_end(range.end))
 }
 
 impl ResolutionPlan {
-    /// Chooses among the blocks of a catalog version, of which raw samples are
-    /// complete after `raw_horizon`, for a select of `range`. Of the deletions those are
-    /// given that may concern the series.
+    /// Plans a select of `range` over the `blocks` of one catalog version. Raw samples up to
+    /// `raw_horizon` have expired. `deletions` are the deletions that may affect the selected
+    /// series.
     pub(crate) fn new(
         blocks: &[BlockEntry],
         deletions: &[Deletion],
@@ -60,7 +61,7 @@ impl ResolutionPlan {
         else {
             return plan;
         };
-        // There are no others, and times of selects may be at the ends of time.
+        // Clamp to the range that has rollups, because a select's range may be unbounded.
         let range = TimeRange::new(range.start.max(start), range.end.min(end));
         if range.is_empty() {
             return plan;
@@ -73,12 +74,13 @@ impl ResolutionPlan {
         };
         let mut left = TimeRanges::from(whole_rows(range));
         for resolution in ROLLUPS {
-            let there = left.and(&coverage(resolution).complete);
-            let cut = there.as_slice().iter().flat_map(|t| allowed.cut(resolution, *t));
-            let fits = there.without(&cut.map(whole_rows).collect());
-            plan.answer(resolution, &fits, &mut left);
+            let available = left.intersection(&coverage(resolution).complete);
+            let cut =
+                available.as_slice().iter().flat_map(|t| allowed.unusable_ranges(resolution, *t));
+            let fits = available.without(&cut.map(whole_rows).collect());
+            plan.assign(resolution, &fits, &mut left);
         }
-        // Nothing finer is left there: any answer is better than none.
+        // Where raw samples have expired, any rollup is better than no result.
         let mut choices: Vec<(bool, bool, Resolution)> = Vec::new();
         for resolution in ROLLUPS {
             let lacks = !resolution.has(allowed.needs);
@@ -88,32 +90,35 @@ impl ResolutionPlan {
         for (in_part, lacks, resolution) in choices {
             let coverage = coverage(resolution);
             let all = if in_part { &coverage.partial } else { &coverage.complete };
-            let there = left.and(&expired).and(all);
-            plan.needs.samples |= lacks && !there.is_empty();
-            plan.answer(resolution, &there, &mut left);
+            let available = left.intersection(&expired).intersection(all);
+            plan.needs.samples |= lacks && !available.is_empty();
+            plan.assign(resolution, &available, &mut left);
         }
         for resolution in ROLLUPS {
-            let answers = plan.of(resolution);
-            let used = coverage(resolution).seen.iter().filter(|(time, _)| answers.overlaps(*time));
+            let times = plan.of(resolution);
+            let used = coverage(resolution)
+                .source_versions
+                .iter()
+                .filter(|(time, _)| times.overlaps(*time));
             let used: Vec<_> = used.copied().collect();
-            plan.seen.extend(used);
+            plan.source_versions.extend(used);
         }
-        plan.replaced = plan.hour.or(&plan.five_minutes).without(&expired);
+        plan.replaced = plan.hour.union(&plan.five_minutes).without(&expired);
         plan
     }
 
-    fn answer(&mut self, resolution: Resolution, times: &TimeRanges, left: &mut TimeRanges) {
+    fn assign(&mut self, resolution: Resolution, times: &TimeRanges, left: &mut TimeRanges) {
         let of = match resolution {
             Resolution::Hour => &mut self.hour,
             _ => &mut self.five_minutes,
         };
-        *of = of.or(times);
+        *of = of.union(times);
         *left = left.without(times);
     }
 
-    /// When rollups of a resolution answer; never for raw samples.
+    /// Returns the ranges in which rollups of `resolution` are used. Always empty for raw samples.
     pub(crate) fn of(&self, resolution: Resolution) -> &TimeRanges {
-        const NEVER: &TimeRanges = &TimeRanges::NEVER;
+        const NEVER: &TimeRanges = &TimeRanges::EMPTY;
         match resolution {
             Resolution::Raw => NEVER,
             Resolution::FiveMinutes => &self.five_minutes,
@@ -121,34 +126,35 @@ impl ResolutionPlan {
         }
     }
 
-    /// Whether raw samples answer at any time.
+    /// Returns whether the plan reads only raw samples.
     pub(crate) fn is_raw(&self) -> bool {
         self.hour.is_empty() && self.five_minutes.is_empty()
     }
 
-    /// When a block is read for a select of `range`.
+    /// Returns the ranges to read from `block` for a select of `range`.
     pub(crate) fn times(&self, block: &BlockEntry, range: TimeRange) -> TimeRanges {
         let span = TimeRanges::from(block.span());
         match Resolution::from_ms(block.resolution) {
-            // One of the future.
-            None => TimeRanges::NEVER,
-            Some(Resolution::Raw) if self.is_late(block) => span.and(&range.into()),
-            Some(Resolution::Raw) => span.and(&range.into()).without(&self.replaced),
-            // Windows at the ends of the range come whole.
-            Some(resolution) => span.and(self.of(resolution)),
+            // Skip a block with an unknown resolution, which a newer build must have written.
+            None => TimeRanges::EMPTY,
+            Some(Resolution::Raw) if self.is_late(block) => span.intersection(&range.into()),
+            Some(Resolution::Raw) => span.intersection(&range.into()).without(&self.replaced),
+            // Windows at the ends of the range are read whole.
+            Some(resolution) => span.intersection(self.of(resolution)),
         }
     }
 
-    /// Whether a raw block has samples that a rollup does not know which answers at
-    /// their time.
+    /// Returns whether a raw block has late samples, which are missing from the rollup chosen for
+    /// their time range.
     fn is_late(&self, block: &BlockEntry) -> bool {
-        let unknown =
-            |(time, seen): &(TimeRange, u64)| block.born > *seen && time.overlaps(&block.range);
-        self.seen.iter().any(unknown)
+        let unknown = |(time, version): &(TimeRange, u64)| {
+            block.data_version > *version && time.overlaps(&block.range)
+        };
+        self.source_versions.iter().any(unknown)
     }
 
-    /// Whether rollups stand for all of a raw block's samples at some time.
-    pub(crate) fn stands_for(&self, block: &BlockEntry) -> bool {
+    /// Returns whether rollups replace a raw block's samples in at least part of its range.
+    pub(crate) fn is_replaced(&self, block: &BlockEntry) -> bool {
         let is_raw = block.resolution == Resolution::Raw.ms();
         is_raw && !self.is_late(block) && self.replaced.overlaps(block.span())
     }

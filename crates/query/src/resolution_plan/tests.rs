@@ -1,4 +1,4 @@
-//! Every moment is answered once, and by the right blocks.
+//! Tests that every point in time is read exactly once, and from the right blocks.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use super::*;
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 
-/// A block of some hours and of a share of the hashes: all, the lower or the upper
-/// half.
+/// A test block. It covers a range of hours, and either the whole series hash space or one half of
+/// it.
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+struct TestBlock {
     hours: (i64, i64),
     half: Option<bool>,
     resolution: Resolution,
     level: u32,
-    /// What it was born in or, as a rollup, made from.
+    /// The `data_version` of a raw block, or the `source_version` of a rollup.
     version: u64,
 }
 
-impl Shape {
+impl TestBlock {
     fn entry(self) -> BlockEntry {
         let (start, end) = (self.hours.0 * HOUR, self.hours.1 * HOUR);
         let half = u64::MAX / 2;
@@ -54,60 +54,61 @@ impl Shape {
             min_name: String::new(),
             max_name: String::new(),
             digests: None,
-            born: self.version,
-            seen: self.version,
-            clean: 0,
-            set_aside: None,
+            data_version: self.version,
+            source_version: self.version,
+            clean_version: 0,
+            quarantine_reason: None,
             files: BTreeMap::new(),
         }
     }
 }
 
-fn raw(hours: (i64, i64), version: u64) -> Shape {
-    Shape { hours, half: None, resolution: Resolution::Raw, level: 0, version }
+fn raw(hours: (i64, i64), version: u64) -> TestBlock {
+    TestBlock { hours, half: None, resolution: Resolution::Raw, level: 0, version }
 }
 
-fn rollup(resolution: Resolution, hours: (i64, i64), version: u64) -> Shape {
-    Shape { resolution, level: 1, ..raw(hours, version) }
+fn rollup(resolution: Resolution, hours: (i64, i64), version: u64) -> TestBlock {
+    TestBlock { resolution, level: 1, ..raw(hours, version) }
 }
 
-/// A select over ranges; all times are minutes.
+/// Builds the range and rollup options of a range-vector select. All arguments are in minutes.
 fn ranges(end: i64, step: i64, count: usize, length: i64) -> (TimeRange, Rollups) {
     let count = if step == 0 { 1 } else { count };
     let last = end + step * (count as i64 - 1);
     let range = TimeRange::new((end - length.max(5)) * MINUTE - 1, last * MINUTE);
     let (end, step, length) = (end * MINUTE, step * MINUTE, length * MINUTE);
     let ranges = vec![Ranges { end, step, count, length }];
-    (range, Rollups { coarsest: Resolution::Hour, ranges, needs: Needs::default() })
+    (range, Rollups { coarsest: Resolution::Hour, ranges, needs: RollupNeeds::default() })
 }
 
-/// Hours as ranges of hours.
+/// Converts time ranges to pairs of hours.
 fn hours(times: &TimeRanges) -> Vec<(i64, i64)> {
     times.as_slice().iter().map(|t| (t.start / HOUR, t.end / HOUR)).collect()
 }
 
 #[test]
-fn edges_are_read_raw() {
-    let blocks = [raw((0, 240), 5), rollup(Resolution::Hour, (0, 240), 5)].map(Shape::entry);
+fn unaligned_range_edges_are_read_raw() {
+    let blocks = [raw((0, 240), 5), rollup(Resolution::Hour, (0, 240), 5)].map(TestBlock::entry);
     let check = |(range, allowed): (TimeRange, Rollups), raw_horizon: i64, hour: &[(i64, i64)]| {
         let plan = ResolutionPlan::new(&blocks, &[], raw_horizon * HOUR, range, &allowed);
         assert_eq!(hours(&plan.hour), hour, "{allowed:?}");
     };
-    // Whole hours, with the hour before that ends where the range begins.
+    // A range of whole hours uses the rollup, including for the two-hour row that ends where the
+    // range starts.
     check(ranges(6000, 0, 1, 1200), 0, &[(78, 100)]);
-    // A range that begins and ends within an hour.
+    // A range that starts and ends in the middle of an hour.
     check(ranges(6010, 0, 1, 1200), 0, &[(80 + 2, 100)]);
-    // One range a day, off the grid; the same when raw samples have expired.
+    // One unaligned range per day, with and without expired raw samples.
     check(ranges(1450, 1440, 3, 1440), 0, &[(2, 24), (26, 48), (50, 72)]);
     check(ranges(1450, 1440, 3, 1440), 48, &[(0, 48), (50, 72)]);
-    // Every two hours are cut.
+    // The query splits a rollup window in every two-hour row, so no rollup is used.
     check(ranges(1450, 60, 100, 60), 0, &[]);
 }
 
 #[test]
-fn what_a_rollup_does_not_know_is_read_raw() {
+fn samples_newer_than_the_rollup_are_read_raw() {
     let (range, allowed) = ranges(48 * 60, 0, 1, 46 * 60);
-    let plan = |shapes: &[Shape]| {
+    let plan = |shapes: &[TestBlock]| {
         let blocks: Vec<BlockEntry> = shapes.iter().map(|shape| shape.entry()).collect();
         let plan = ResolutionPlan::new(&blocks, &[], 0, range, &allowed);
         let times = blocks.iter().map(|b| hours(&plan.times(b, range))).collect::<Vec<_>>();
@@ -116,21 +117,23 @@ fn what_a_rollup_does_not_know_is_read_raw() {
     let (all, never) = (vec![(0, 48)], Vec::new());
     let old = [raw((0, 48), 5), rollup(Resolution::Hour, (0, 48), 5)];
     assert_eq!(plan(&old), (all.clone(), vec![never.clone(), all.clone()]));
-    // Late samples are read beside the windows, a block compacted with them instead.
+    // A block of late samples is read in addition to the rollup. A block compacted with late
+    // samples is read instead of it.
     let late = raw((10, 12), 6);
     let got = plan(&[old[0], old[1], late]);
     assert_eq!(got, (all.clone(), vec![never, all, vec![(10, 12)]]));
-    let got = plan(&[old[0], old[1], Shape { level: 1, ..late }]);
+    let got = plan(&[old[0], old[1], TestBlock { level: 1, ..late }]);
     let rest = vec![(0, 10), (12, 48)];
     assert_eq!(got, (rest.clone(), vec![vec![(10, 12)], rest, vec![(10, 12)]]));
-    // Late samples that were compacted with others of their kind only.
-    let sized = |shape: Shape, size| {
+    // A block compacted only from late samples replaces the rollup only if it is large relative to
+    // the other raw blocks.
+    let sized = |shape: TestBlock, size| {
         let file = FileEntry { size, footer_len: 0, footer_crc32c: 0 };
         let files = BTreeMap::from([("samples.parquet".to_owned(), file)]);
         BlockEntry { files, ..shape.entry() }
     };
     for (size, hour) in [(24, vec![(0, 48)]), (40, vec![(0, 10), (12, 48)])] {
-        let late = sized(Shape { level: 1, ..late }, size);
+        let late = sized(TestBlock { level: 1, ..late }, size);
         let blocks = [sized(old[0], 100), old[1].entry(), late];
         let plan = ResolutionPlan::new(&blocks, &[], 0, range, &allowed);
         assert_eq!(hours(&plan.hour), hour, "{size} of 100 bytes are late");
@@ -138,9 +141,9 @@ fn what_a_rollup_does_not_know_is_read_raw() {
     }
 }
 
-fn shapes() -> impl Strategy<Value = Vec<Shape>> {
-    // A run of rollups of one resolution, each whole or in two halves, perhaps with
-    // gaps between.
+fn shapes() -> impl Strategy<Value = Vec<TestBlock>> {
+    // Generates consecutive rollups of one resolution, each whole or split into hash halves, with
+    // optional gaps.
     let run = |resolution| {
         let one = (0i64..2, 1i64..14, proptest::option::weighted(0.4, 0u8..3), 4u64..7);
         proptest::collection::vec(one, 0..5).prop_map(move |all| {
@@ -149,7 +152,7 @@ fn shapes() -> impl Strategy<Value = Vec<Shape>> {
                 let hours = (at + 2 * gap, at + 2 * (gap + length));
                 at = hours.1;
                 let whole = rollup(resolution, hours, version);
-                let half = |upper| Shape { half: Some(upper), ..whole };
+                let half = |upper| TestBlock { half: Some(upper), ..whole };
                 match halves {
                     None => shapes.push(whole),
                     Some(0) => shapes.push(half(false)),
@@ -160,7 +163,7 @@ fn shapes() -> impl Strategy<Value = Vec<Shape>> {
         })
     };
     let raw = (0i64..30, 1i64..8, 1u64..8, 0u32..2).prop_map(|(at, length, version, level)| {
-        Shape { level, ..raw((2 * at, 2 * (at + length)), version) }
+        TestBlock { level, ..raw((2 * at, 2 * (at + length)), version) }
     });
     (run(Resolution::FiveMinutes), run(Resolution::Hour), proptest::collection::vec(raw, 0..8))
         .prop_map(|(a, b, c)| a.into_iter().chain(b).chain(c).collect())
@@ -168,13 +171,13 @@ fn shapes() -> impl Strategy<Value = Vec<Shape>> {
 
 proptest! {
     #[test]
-    fn every_moment_is_answered_once(
+    fn every_timestamp_is_read_at_exactly_one_resolution(
         shapes in shapes(),
         (end, step, count, length) in (100i64..3000, 0i64..400, 1usize..12, 0i64..900),
         align in proptest::sample::select(vec![1i64, 5, 60]),
         expired in 0i64..20,
         coarsest in proptest::sample::select(Resolution::ALL.to_vec()),
-        needs in proptest::sample::select(vec![Needs::default(), Needs { squares: true, ..Needs::default() }]),
+        needs in proptest::sample::select(vec![RollupNeeds::default(), RollupNeeds { squares: true, ..RollupNeeds::default() }]),
         deleted in proptest::option::weighted(0.3, (0i64..60, 1i64..20, 4u64..8)),
     ) {
         let on = |minutes: i64| minutes / align * align;
@@ -196,32 +199,32 @@ proptest! {
                         && b.matches_hashes(hash, hash)
                 });
                 let read = |b: &&BlockEntry| plan.times(b, range).contains(t);
-                let answers: Vec<Resolution> =
+                let used: Vec<Resolution> =
                     ROLLUPS.into_iter().filter(|r| plan.of(*r).contains(t)).collect();
-                prop_assert!(answers.len() <= 1, "two resolutions answer at {t}");
-                let answer = answers.first().copied().unwrap_or_default();
+                prop_assert!(used.len() <= 1, "two resolutions are used at {t}");
+                let chosen = used.first().copied().unwrap_or_default();
                 for resolution in ROLLUPS {
-                    let expected = if answer == resolution { of(resolution).count() } else { 0 };
+                    let expected = if chosen == resolution { of(resolution).count() } else { 0 };
                     prop_assert_eq!(of(resolution).filter(read).count(), expected);
                 }
                 let is_expired = t <= raw_horizon;
-                if answer == Resolution::Raw {
+                if chosen == Resolution::Raw {
                     prop_assert_eq!(of(Resolution::Raw).filter(read).count(), of(Resolution::Raw).count());
                     let other = ROLLUPS.into_iter().any(|r| of(r).count() > 0);
-                    prop_assert!(!is_expired || !other, "nothing answers at {t}");
+                    prop_assert!(!is_expired || !other, "no resolution is used at {t}");
                     continue;
                 }
-                // All that the rollup does not know is read beside it.
-                let known = of(answer).map(|b| b.seen).min();
-                let late = of(Resolution::Raw).filter(|b| known.is_none_or(|seen| b.born > seen));
+                // All samples that the rollup does not include are read in addition to it.
+                let known = of(chosen).map(|b| b.source_version).min();
+                let late = of(Resolution::Raw).filter(|b| known.is_none_or(|source_version| b.data_version > source_version));
                 prop_assert!(late.clone().all(|b| read(&b)), "late samples are missed at {t}");
                 if !is_expired {
-                    prop_assert_eq!(of(answer).count(), 1);
+                    prop_assert_eq!(of(chosen).count(), 1);
                     prop_assert!(late.clone().all(|b| b.level == 0));
-                    let window = answer.window(t);
-                    prop_assert!(allowed.cut(answer, window).is_empty(), "{window:?} is cut");
-                    let older = |d: &Deletion| d.range.contains(t) && known.is_none_or(|seen| seen < d.version);
-                    prop_assert!(!deletions.iter().any(older), "what is deleted at {t} is told");
+                    let window = chosen.window(t);
+                    prop_assert!(allowed.unusable_ranges(chosen, window).is_empty(), "{window:?} is split by the query");
+                    let older = |d: &Deletion| d.range.contains(t) && known.is_none_or(|source_version| source_version < d.version);
+                    prop_assert!(!deletions.iter().any(older), "a rollup with deleted samples is used at {t}");
                 }
             }
         }

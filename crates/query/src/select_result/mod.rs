@@ -1,9 +1,9 @@
-//! The result of a select: coded series as they came, and which of them are one
-//! series. Chunks stay where they are until they are decoded.
+//! The result of a select: the encoded series from all sources, grouped by label set. Chunks are
+//! not copied or moved until they are decoded.
 
-mod answers;
 mod numbers;
-mod rolled;
+mod responses;
+mod rollups;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,58 +12,60 @@ use futures::future::FutureExt;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use varve_block::{ChunkKind, EncodedChunk, EncodedSeries, merge::Merger};
-use varve_model::{Error, Labels, Renaming, Series, TimeRange};
+use varve_model::{Error, LabelRewriter, Labels, Series, TimeRange};
 use varve_promql::order::sorted;
-use varve_promql::source::{Decoded, MemoryBudget, Reservation, SeriesBatch};
+use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, SeriesBatch};
 
-pub(crate) use self::answers::{Answers, Parts};
-use self::numbers::{Grouped, Numbers};
-pub(crate) use self::rolled::Extent;
-use self::rolled::RolledSeries;
+use self::numbers::{GroupedSeries, SeriesNumbering};
+pub(crate) use self::responses::{Parts, SelectResponses};
+pub(crate) use self::rollups::Extent;
+use self::rollups::RollupSeries;
 
-/// Series that are sorted in before it is looked whether anybody waits: a read
-/// that nobody waits for ends wherever it waits itself.
-const SERIES_IN_ONE_GO: usize = 1 << 12;
-/// Places of which the memory is freed at once, and not by another thread.
-const PLACES_AT_ONCE: usize = 1 << 10;
-/// What it takes to find out which series a coded one is of, in bytes.
-const PLACE_BYTES: usize = 64;
-/// How many floats a histogram is work for, about.
+/// Number of series that are grouped before yielding to the runtime. A canceled read can stop only
+/// when it yields.
+const SERIES_PER_YIELD: usize = 1 << 12;
+/// Minimum number of encoded series in a result for it to be freed on a background thread.
+const BACKGROUND_DROP_THRESHOLD: usize = 1 << 10;
+/// Memory needed to assign one encoded series to its group, in bytes.
+const GROUPING_BYTES: usize = 64;
+/// Approximate cost of decoding a histogram, relative to a float.
 const HISTOGRAM_WORK: usize = 16;
-/// Batches that are made of what would fit into fewer.
-const BATCHES: usize = 8;
-/// A batch of fewer samples is not worth another thread.
-const LEAST_WORK: usize = 1 << 13;
+/// Number of batches that a small result is split into, so that several threads can decode it.
+const TARGET_BATCHES: usize = 8;
+/// Minimum number of samples in a batch. A smaller batch is not worth another thread.
+const MIN_BATCH_SAMPLES: usize = 1 << 13;
 
-/// The order of the series of a select.
+/// The order of the series in a select result.
 pub(crate) enum Order {
-    /// That of labels: one for all selects, so that what depends on order (`limitk`, ties,
-    /// the last digit of a sum) is the same whenever it is asked, and within one query.
+    /// Sorted by labels. This makes order-dependent results (`limitk`, ties, the rounding of sums)
+    /// consistent between queries and within one query.
     Labels,
-    /// That of the labels which they are given here, and have from then on.
-    Renamed(Renaming),
-    /// As they came.
+    /// Sorted by labels after rewriting them. The result has the rewritten labels.
+    Renamed(LabelRewriter),
+    /// Arrival order.
     Any,
 }
 
-/// Coded series, each with all that came of it, and the memory that they are charged with.
+/// The encoded series of a select, grouped by label set, together with their memory reservations.
 pub(crate) struct SelectResult {
-    raw: Grouped<EncodedSeries>,
-    /// Of the same series, where rollups answer some of the time.
-    rolled: Option<RolledSeries>,
+    raw: GroupedSeries<EncodedSeries>,
+    /// The rollups of the same series, if any were read.
+    rollups: Option<RollupSeries>,
     labels: Vec<Labels>,
     charges: Vec<Reservation>,
-    /// Those that are not at work: they know the times that batches share.
+    /// A pool of idle chunk mergers. Each merger caches decoded timestamps, which later batches can
+    /// reuse.
     mergers: Mutex<Vec<Merger>>,
     runtime: Handle,
 }
 
 impl Drop for SelectResult {
-    /// Frees many small pieces of memory where no query waits for it.
+    /// Frees a large result on a background thread, so that the query does not wait for its many
+    /// small allocations.
     fn drop(&mut self) {
-        let many = self.raw.len() >= PLACES_AT_ONCE || self.rolled.is_some();
-        let coded = (std::mem::take(&mut self.raw), self.rolled.take());
-        let all = (coded, std::mem::take(&mut self.labels), std::mem::take(&mut self.charges));
+        let many = self.raw.len() >= BACKGROUND_DROP_THRESHOLD || self.rollups.is_some();
+        let encoded = (std::mem::take(&mut self.raw), self.rollups.take());
+        let all = (encoded, std::mem::take(&mut self.labels), std::mem::take(&mut self.charges));
         if many {
             self.runtime.spawn_blocking(move || drop(all));
         }
@@ -71,68 +73,68 @@ impl Drop for SelectResult {
 }
 
 impl SelectResult {
-    /// Finds out which are one series, and puts them in order. Of windows at the ends of
-    /// `range` comes what `extent` says.
+    /// Groups the responses by label set and sorts them by `order`. `extent` determines how rollup
+    /// windows at the ends of `range` are handled.
     pub(crate) async fn new(
-        answers: Answers,
+        responses: SelectResponses,
         range: TimeRange,
         extent: Extent,
         order: Order,
         budget: &Arc<dyn MemoryBudget>,
     ) -> Result<Self, Error> {
-        let Answers { mut raw, rolled, resolutions, late, mut charges } = answers;
-        // Blocks answer in any order; in that of time most series need not be sorted.
+        let SelectResponses { mut raw, rollups, resolutions, late, mut charges } = responses;
+        // Blocks respond in any order. Sorting the parts by time avoids sorting most series later.
         raw.sort_by_key(|part| Some(part.first()?.chunks.first()?.min_time));
         let count =
-            raw.iter().map(Vec::len).sum::<usize>() + rolled.iter().map(Vec::len).sum::<usize>();
-        charges.push(Reservation::new(budget, count * PLACE_BYTES)?);
-        let mut numbers = Numbers::default();
+            raw.iter().map(Vec::len).sum::<usize>() + rollups.iter().map(Vec::len).sum::<usize>();
+        charges.push(Reservation::new(budget, count * GROUPING_BYTES)?);
+        let mut numbers = SeriesNumbering::default();
         let raw_numbers = numbers.of(&raw).await?;
-        let rolled_numbers = numbers.of(&rolled).await?;
+        let rollup_numbers = numbers.of(&rollups).await?;
         let mut labels: Vec<(Labels, u32)> = numbers.labels.into_iter().zip(0..).collect();
         let count = labels.len();
         if let Order::Renamed(name) = &order {
             labels.iter_mut().for_each(|(labels, _)| *labels = name(labels));
         }
         if !matches!(order, Order::Any) {
-            labels = sorted(labels, |a, b| a.0.cmp(&b.0), pause).await?;
+            labels = sorted(labels, |a, b| a.0.cmp(&b.0), yield_point).await?;
         }
         let (labels, order): (Vec<Labels>, Vec<u32>) = labels.into_iter().unzip();
-        let raw = Grouped::new(raw, &raw_numbers, count).arranged(&order);
-        let rolled = (!rolled.is_empty()).then(|| {
-            let series = Grouped::new(rolled, &rolled_numbers, count).arranged(&order);
-            RolledSeries::new(series, &resolutions, late, (range, extent))
+        let raw = GroupedSeries::new(raw, &raw_numbers, count).reordered(&order);
+        let rollups = (!rollups.is_empty()).then(|| {
+            let series = GroupedSeries::new(rollups, &rollup_numbers, count).reordered(&order);
+            RollupSeries::new(series, &resolutions, late, (range, extent))
         });
         let (mergers, runtime) = (Mutex::default(), Handle::current());
-        Ok(Self { raw, rolled, labels, charges, mergers, runtime })
+        Ok(Self { raw, rollups, labels, charges, mergers, runtime })
     }
 
-    /// Whether no rollups answer.
+    /// Returns whether the result has no rollups.
     pub(crate) fn is_raw(&self) -> bool {
-        self.rolled.is_none()
+        self.rollups.is_none()
     }
 
-    /// Batches of a bounded number of samples, each decoded by the thread that takes
-    /// it. Of few samples they are smaller, so that there is one for each of
-    /// several threads.
+    /// Splits the result into batches of up to about `limit` samples. Each batch is decoded by the
+    /// thread that consumes it. A small result is split into smaller batches, so that several
+    /// threads can work on it.
     pub(crate) fn batches(
         self: Arc<Self>,
         range: TimeRange,
         limit: usize,
         budget: Arc<dyn MemoryBudget>,
     ) -> impl Iterator<Item = SeriesBatch> + Send + use<> {
-        let all: usize = (0..self.labels.len()).map(|series| self.work(series)).sum();
-        let limit = (all / BATCHES).max(LEAST_WORK).min(limit);
+        let all: usize = (0..self.labels.len()).map(|series| self.decode_cost(series)).sum();
+        let limit = (all / TARGET_BATCHES).max(MIN_BATCH_SAMPLES).min(limit);
         let mut next = 0;
         std::iter::from_fn(move || {
             let (first, mut samples) = (next, 0);
             while samples < limit && next < self.labels.len() {
-                samples += self.work(next);
+                samples += self.decode_cost(next);
                 next += 1;
             }
             let (gathered, budget, some) = (Arc::clone(&self), Arc::clone(&budget), first..next);
             (!some.is_empty())
-                .then(|| SeriesBatch::later(move || gathered.decode(some, range, &budget)))
+                .then(|| SeriesBatch::lazy(move || gathered.decode(some, range, &budget)))
         })
     }
 
@@ -140,20 +142,20 @@ impl SelectResult {
         self.raw.of(series).flat_map(|one| &one.chunks)
     }
 
-    /// What it takes to decode a series, in floats.
-    fn work(&self, series: usize) -> usize {
-        let rolled = self.rolled.as_ref().map_or(0, |rolled| rolled.work(series));
-        self.chunks(series).map(work).sum::<usize>() + rolled
+    /// Returns the cost of decoding a series, as an equivalent number of float samples.
+    fn decode_cost(&self, series: usize) -> usize {
+        let rollups = self.rollups.as_ref().map_or(0, |rollups| rollups.decode_cost(series));
+        self.chunks(series).map(decode_cost).sum::<usize>() + rollups
     }
 
-    /// Series with their samples in `range`; those without any are left out.
+    /// Decodes the samples in `range` of the given series. Series without such samples are omitted.
     fn decode(
         &self,
         some: Range<usize>,
         range: TimeRange,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Decoded, Error> {
-        // Charged before it is allocated: 16 bytes a sample, 24 with start timestamps.
+    ) -> Result<DecodedBatch, Error> {
+        // Reserve before allocating: 16 bytes per sample, or 24 with start timestamps.
         let count: usize =
             some.clone().flat_map(|s| self.chunks(s)).map(|c| c.count as usize).sum();
         let labels: usize = self.labels[some.clone()].iter().map(Labels::memory).sum();
@@ -168,29 +170,30 @@ impl SelectResult {
             if histograms > 0 {
                 reserved.grow(histograms)?;
             }
-            let join = |all: &RolledSeries| {
+            let join = |all: &RollupSeries| {
                 all.join(series, labels, &mut samples, &mut merger, &mut reserved)
             };
-            let its = self.rolled.as_ref().map(join).transpose()?;
+            let series_rollup = self.rollups.as_ref().map(join).transpose()?;
             let (floats, histograms) = samples;
-            let has_windows = its.as_ref().is_some_and(|its| !its.is_empty());
+            let has_windows =
+                series_rollup.as_ref().is_some_and(|series_rollup| !series_rollup.is_empty());
             if !floats.is_empty() || !histograms.is_empty() || has_windows {
                 out.push(Series { labels: labels.clone(), floats, histograms });
-                windows.extend(its);
+                windows.extend(series_rollup);
             }
         }
         self.mergers.lock().push(merger);
-        Ok(Decoded { series: out, windows, reserved })
+        Ok(DecodedBatch { series: out, windows, reserved })
     }
 }
 
-/// Looks whether anybody waits.
-fn pause() -> impl Future<Output = Result<(), Error>> {
+/// Yields to the runtime, so that a canceled read can stop.
+fn yield_point() -> impl Future<Output = Result<(), Error>> {
     tokio::task::yield_now().map(Ok)
 }
 
-/// What it takes to decode a chunk, in floats.
-fn work(chunk: &EncodedChunk) -> usize {
+/// Returns the cost of decoding a chunk, as an equivalent number of float samples.
+fn decode_cost(chunk: &EncodedChunk) -> usize {
     let count = chunk.count as usize;
     match chunk.kind {
         ChunkKind::Float | ChunkKind::Stream => count,

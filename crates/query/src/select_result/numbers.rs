@@ -1,4 +1,4 @@
-//! Finding out which coded series are one series.
+//! Groups encoded series from different sources by label set.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -7,52 +7,55 @@ use foldhash::fast::RandomState;
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_model::{Error, LabelMap, Labels};
 
-use super::{Parts, SERIES_IN_ONE_GO, pause};
+use super::{Parts, SERIES_PER_YIELD, yield_point};
 
-/// Something of a series.
-pub(super) trait Labelled {
-    /// Which series it is of.
+/// A value that belongs to a series.
+pub(super) trait Labeled {
+    /// Returns the label set of the series.
     fn labels(&self) -> &Labels;
 }
 
-impl Labelled for EncodedSeries {
+impl Labeled for EncodedSeries {
     fn labels(&self) -> &Labels {
         &self.labels
     }
 }
 
-impl Labelled for EncodedRollup {
+impl Labeled for EncodedRollup {
     fn labels(&self) -> &Labels {
         &self.labels
     }
 }
 
-/// Numbers series in the order in which they first came.
+/// Assigns each distinct label set a number, in order of first appearance.
 #[derive(Default)]
-pub(super) struct Numbers {
+pub(super) struct SeriesNumbering {
     known: LabelMap<u32>,
-    /// Blocks of one store share label sets, which are not looked at again.
+    /// Series numbers by the memory address of the label set. Blocks read by the same store-gateway
+    /// share label set allocations, so a lookup by address avoids hashing the labels again.
     shared: HashMap<usize, u32, RandomState>,
-    /// By number.
+    /// The label sets, indexed by number.
     pub(super) labels: Vec<Labels>,
 }
 
-impl Numbers {
-    /// The number of each coded series.
-    pub(super) async fn of<T: Labelled + Sync>(
+impl SeriesNumbering {
+    /// Returns the series number assigned to each encoded series in `parts`.
+    pub(super) async fn of<T: Labeled + Sync>(
         &mut self,
         parts: &Parts<T>,
     ) -> Result<Vec<u32>, Error> {
         let Self { known, shared, labels } = self;
         let mut numbers = Vec::with_capacity(parts.iter().map(Vec::len).sum());
-        // A map that grows hashes all its label sets again, so it begins with room for the
-        // largest part, or for all that share no labels: most of these are different series.
+        // Growing the map rehashes all label sets, so reserve capacity up front. The number of
+        // distinct series is estimated as the size of the largest part, or as the total size of the
+        // parts without shared label sets if that is larger. Those parts hold mostly distinct
+        // series.
         let is_own = |part: &&Vec<T>| part.first().is_some_and(|one| !one.labels().is_shared());
         let largest = parts.iter().map(Vec::len).max().unwrap_or(0);
         known.reserve(largest.max(parts.iter().filter(is_own).map(Vec::len).sum()));
-        for some in parts.iter().flat_map(|part| part.chunks(SERIES_IN_ONE_GO)) {
-            pause().await?;
-            for one in some.iter().map(Labelled::labels) {
+        for some in parts.iter().flat_map(|part| part.chunks(SERIES_PER_YIELD)) {
+            yield_point().await?;
+            for one in some.iter().map(Labeled::labels) {
                 let mut look_up = || {
                     *known.entry(one.clone()).or_insert_with(|| {
                         labels.push(one.clone());
@@ -69,26 +72,26 @@ impl Numbers {
     }
 }
 
-/// Where a coded series is: its part, and its place in it.
+/// The position of an encoded series: the part index and the index within that part.
 type Location = (u32, u32);
 
-/// Coded series, grouped by series.
-pub(super) struct Grouped<T> {
+/// Encoded series, grouped by label set.
+pub(super) struct GroupedSeries<T> {
     parts: Parts<T>,
-    places: Vec<Location>,
-    /// Of each series, those of its places.
+    locations: Vec<Location>,
+    /// For each series, its range in `locations`.
     series: Vec<Range<usize>>,
 }
 
-impl<T> Default for Grouped<T> {
+impl<T> Default for GroupedSeries<T> {
     fn default() -> Self {
-        Self { parts: Vec::new(), places: Vec::new(), series: Vec::new() }
+        Self { parts: Vec::new(), locations: Vec::new(), series: Vec::new() }
     }
 }
 
-impl<T> Grouped<T> {
-    /// Groups by number, of which there are `count`. Within a group they stay in
-    /// order.
+impl<T> GroupedSeries<T> {
+    /// Groups the encoded series by series number. `numbers` holds one number per encoded series,
+    /// each less than `count`. The order within each group is preserved.
     pub(super) fn new(parts: Parts<T>, numbers: &[u32], count: usize) -> Self {
         let mut sizes = vec![0; count];
         numbers.iter().for_each(|n| sizes[*n as usize] += 1);
@@ -99,29 +102,29 @@ impl<T> Grouped<T> {
             start += size;
         }
         let within = |(part, all): (u32, &Vec<_>)| (0..all.len() as u32).map(move |at| (part, at));
-        let mut places = vec![(0, 0); numbers.len()];
-        for (place, number) in (0..).zip(&parts).flat_map(within).zip(numbers) {
+        let mut locations = vec![(0, 0); numbers.len()];
+        for (location, number) in (0..).zip(&parts).flat_map(within).zip(numbers) {
             let group = &mut series[*number as usize];
-            places[group.end] = place;
+            locations[group.end] = location;
             group.end += 1;
         }
-        Self { parts, places, series }
+        Self { parts, locations, series }
     }
 
-    /// The same with the series in this order of their numbers.
-    pub(super) fn arranged(self, order: &[u32]) -> Self {
+    /// Reorders the groups to the sequence of series numbers in `order`.
+    pub(super) fn reordered(self, order: &[u32]) -> Self {
         let series = order.iter().map(|number| self.series[*number as usize].clone());
         Self { series: series.collect(), ..self }
     }
 
-    /// What came of a series.
+    /// Returns the encoded series in the group at index `series`.
     pub(super) fn of(&self, series: usize) -> impl Iterator<Item = &T> + Clone {
-        let places = &self.places[self.series[series].clone()];
-        places.iter().map(|(part, at)| &self.parts[*part as usize][*at as usize])
+        let locations = &self.locations[self.series[series].clone()];
+        locations.iter().map(|(part, at)| &self.parts[*part as usize][*at as usize])
     }
 
-    /// How many coded series there are.
+    /// Returns the total number of encoded series in all groups.
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.locations.len()
     }
 }

@@ -1,5 +1,5 @@
-//! Sessions answer from rollups as from raw samples, late ones included, and go on
-//! to do so when raw samples have expired.
+//! Tests that sessions return the same results from rollups as from raw samples. The tests cover
+//! late samples and expired raw samples.
 
 mod world;
 
@@ -16,12 +16,11 @@ use self::world::{World, named};
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
-/// The first day.
+/// Start of the first day.
 const T0: i64 = 20_000 * DAY;
 
-/// Questions, and the resolutions that answer each two hours before the end of the
-/// second day.
-const QUESTIONS: [(&str, &str); 11] = [
+/// Queries, each with the resolutions that it reads when evaluated at the end of the second day.
+const QUERIES: [(&str, &str); 11] = [
     ("sum by (i) (rate(m_total[6h]))", "1h"),
     ("increase(m_total[1d])", "1h"),
     ("sum_over_time(m_total[6h])", "1h"),
@@ -35,7 +34,8 @@ const QUESTIONS: [(&str, &str); 11] = [
     ("quantile_over_time(0.5, m_total[6h])", "raw"),
 ];
 
-/// Counters over three days, a sample a minute, each of its own pace and reset.
+/// Returns three counters with one sample per minute for three days, each with its own rate and
+/// reset period.
 fn counters() -> Vec<Series> {
     let counter = |i: i64| {
         let mut floats = FloatSamples::default();
@@ -54,34 +54,35 @@ fn day(n: i64) -> TimeRange {
 }
 
 impl World {
-    async fn ask(&self, query: &Query) -> (QueryOutput, Vec<Resolution>) {
+    async fn run(&self, query: &Query) -> (QueryOutput, Vec<Resolution>) {
         let (engine, session) = (Engine::new(EngineOptions::default()), self.session());
         let output = engine.run(query, session.source(), session.budget(), Cancel::default());
         let output = output.await.unwrap_or_else(|e| panic!("{}: {e}", query.text));
         (output, session.coverage().resolutions.iter().collect())
     }
 
-    /// Asks from rollups, and from raw samples alone.
+    /// Runs a query with rollups and with raw samples only, and asserts that the results match.
+    /// Returns the resolutions that the first run read.
     async fn compare(&self, text: &str, time: i64) -> Vec<Resolution> {
         let query = Query::instant(text, time);
         let raw = Query { max_source_resolution: Some(Resolution::Raw), ..query.clone() };
-        let ((ours, read), (expected, _)) = (self.ask(&query).await, self.ask(&raw).await);
-        same(text, &numbers(&ours), &numbers(&expected));
+        let ((ours, read), (expected, _)) = (self.run(&query).await, self.run(&raw).await);
+        assert_close(text, &numbers(&ours), &numbers(&expected));
         assert_eq!((ours.infos, ours.warnings), (expected.infos, expected.warnings), "{text}");
         read
     }
 }
 
 fn numbers(output: &QueryOutput) -> BTreeMap<String, f64> {
-    let QueryValue::Vector(samples) = &output.value else { panic!("no vector") };
+    let QueryValue::Vector(samples) = &output.value else { panic!("expected a vector") };
     let number = |value: &Value| match value {
         Value::Float(v) => *v,
-        Value::Histogram(_) => panic!("a histogram"),
+        Value::Histogram(_) => panic!("unexpected histogram"),
     };
     samples.iter().map(|s| (s.labels.to_string(), number(&s.value))).collect()
 }
 
-fn same(text: &str, ours: &BTreeMap<String, f64>, expected: &BTreeMap<String, f64>) {
+fn assert_close(text: &str, ours: &BTreeMap<String, f64>, expected: &BTreeMap<String, f64>) {
     assert!(!expected.is_empty() && ours.keys().eq(expected.keys()), "{text}: {ours:?}");
     for (series, expected) in expected {
         let ours = ours[series];
@@ -95,8 +96,8 @@ fn names(resolutions: &[Resolution]) -> String {
 }
 
 #[tokio::test]
-async fn rollups_answer_as_raw_samples_do() {
-    let (world, all) = (World::new("rollups-answer"), counters());
+async fn rollups_return_the_same_results_as_raw_samples() {
+    let (world, all) = (World::new("rollups-match-raw"), counters());
     let mut days = Vec::new();
     for n in 0..3 {
         days.push(world.add(Resolution::Raw, day(n), &all).await);
@@ -105,32 +106,32 @@ async fn rollups_answer_as_raw_samples_do() {
     world.add(Resolution::FiveMinutes, both, &all).await;
     world.add(Resolution::Hour, both, &all).await;
     let end = both.end;
-    for (text, resolutions) in QUESTIONS {
+    for (text, resolutions) in QUERIES {
         assert_eq!(names(&world.compare(text, end).await), resolutions, "{text}");
-        // Off the grid, and where there are no rollups yet.
+        // Also compare at an unaligned time, and at a time without rollups.
         world.compare(text, end - 17 * MINUTE - 1234).await;
         world.compare(text, end + 3 * HOUR).await;
     }
 
-    // When raw samples have expired, whole windows answer as before, and others
-    // as well as they can.
+    // After raw samples have expired, queries over whole windows return the same results. Other
+    // queries return approximations.
     let mut before = Vec::new();
-    for (text, _) in QUESTIONS {
-        before.push(numbers(&world.ask(&Query::instant(text, end)).await.0));
+    for (text, _) in QUERIES {
+        before.push(numbers(&world.run(&Query::instant(text, end)).await.0));
     }
     world.expire(end, &days[..2]).await;
-    for ((text, resolutions), before) in QUESTIONS.into_iter().zip(before) {
-        let (after, read) = world.ask(&Query::instant(text, end)).await;
+    for ((text, resolutions), before) in QUERIES.into_iter().zip(before) {
+        let (after, read) = world.run(&Query::instant(text, end)).await;
         assert!(!read.contains(&Resolution::Raw), "{text}");
         let is_exact = !resolutions.contains("raw");
         assert_eq!(after.infos.is_empty(), is_exact, "{text}: {:?}", after.infos);
         let after = numbers(&after);
         assert_eq!(after.len(), 3, "{text}");
         if is_exact {
-            same(text, &after, &before);
+            assert_close(text, &after, &before);
         }
     }
-    // Who asks for raw samples gets those that are kept, within the range.
+    // A request for raw samples returns the kept samples within the range.
     let range = TimeRange::new(end - 10 * MINUTE - 1, end + 2 * MINUTE);
     let sorted = world.session().sorted(&[vec![named("m_total")]], range, None).await;
     let batches: Vec<_> = sorted.expect("series").collect().await;
@@ -144,7 +145,7 @@ async fn rollups_answer_as_raw_samples_do() {
 }
 
 #[tokio::test]
-async fn late_samples_make_only_their_series_raw() {
+async fn only_series_with_late_samples_are_read_raw() {
     let (world, all) = (World::new("late-samples"), counters());
     world.add(Resolution::Raw, day(0), &all).await;
     world.add(Resolution::Hour, day(0), &all).await;
@@ -153,36 +154,36 @@ async fn late_samples_make_only_their_series_raw() {
         floats.push(time, 1e6, 0);
         vec![Series { labels: all[i].labels.clone(), floats, ..Series::default() }]
     };
-    // One in a block, and one that has not shipped.
+    // Add one late sample in a block, and one that has not shipped.
     let hour = |n: i64| T0 + n * HOUR;
     world.add(Resolution::Raw, TimeRange::new(hour(10), hour(12)), &late(1, hour(11) + 1)).await;
     *world.data.head.lock() = late(2, hour(20) + 7);
-    for (text, _) in QUESTIONS {
+    for (text, _) in QUERIES {
         world.compare(text, hour(24)).await;
         world.compare(text, hour(12)).await;
     }
     let mut expected = [1, 2].map(|i: usize| all[i].labels.hash64()).to_vec();
     expected.sort_unstable();
-    let asked = world.data.hashes.lock();
-    assert!(asked.contains(&expected), "{asked:?}");
-    assert!(asked.iter().flatten().all(|hash| expected.contains(hash)));
+    let requested = world.data.hashes.lock();
+    assert!(requested.contains(&expected), "{requested:?}");
+    assert!(requested.iter().flatten().all(|hash| expected.contains(hash)));
 }
 
 #[tokio::test]
-async fn a_lost_block_is_named() {
+async fn missing_block_error_names_the_block() {
     let (world, all) = (World::new("lost-block"), counters());
     let block = world.add(Resolution::Raw, day(0), &all).await;
     world.lose(&block, "samples.parquet").await;
     let (engine, session) = (Engine::new(EngineOptions::default()), world.session());
     let query = Query::instant("m_total", T0 + DAY);
     let output = engine.run(&query, session.source(), session.budget(), Cancel::default()).await;
-    let error = output.expect_err("is not complete");
+    let error = output.expect_err("a file of the block is missing");
     assert_eq!(error.kind, ErrorKind::Corrupt, "{error}");
     assert!(error.message.contains(&block.id.to_string()), "{error}");
 }
 
 #[tokio::test]
-async fn groups_of_counted_series_stand_in_one_order_however_the_series_come() {
+async fn count_group_order_is_independent_of_arrival_order() {
     let world = World::new("counted");
     let one = |(i, job): (&str, &str)| {
         let mut floats = FloatSamples::default();
@@ -197,11 +198,11 @@ async fn groups_of_counted_series_stand_in_one_order_however_the_series_come() {
         for (text, label, expected) in [
             ("count by (job) (m)", "job", "bca"),
             ("group without (i) (m)", "job", "bca"),
-            // Another part takes the same rows.
+            // Another plan node uses the same series.
             ("count(m) < 0 or m", "i", "12345"),
         ] {
-            let value = world.ask(&Query::instant(text, T0)).await.0.value;
-            let QueryValue::Vector(samples) = value else { panic!("no vector") };
+            let value = world.run(&Query::instant(text, T0)).await.0.value;
+            let QueryValue::Vector(samples) = value else { panic!("expected a vector") };
             let found: String = samples.iter().map(|sample| sample.labels.get(label)).collect();
             assert_eq!(found, expected, "{text}");
         }

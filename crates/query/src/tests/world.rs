@@ -1,4 +1,4 @@
-//! Sessions over a bucket in memory, and over a head that is a list of series.
+//! A test environment for sessions: an in-memory bucket, and a fake head that is a list of series.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, paths};
 use varve_cluster::{LocalNetwork, Pool, RpcConfig, Topology};
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{FloatSamples, METRIC_NAME, Matcher, Series, TenantId, TimeRange};
+use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ManualClock};
 use varve_store_rpc::in_process::{
     InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart,
@@ -21,37 +22,40 @@ use varve_wire::{convert, v1};
 
 use crate::{Metrics, QueryConfig, Reader, Session};
 
-/// A head and a store-gateway.
-pub(super) struct Data {
-    /// Samples that have not shipped, none of a series in several rows.
+/// A fake source that acts as both the head and the store-gateway.
+pub(super) struct FakeSource {
+    /// The unshipped samples. No series may span several two-hour rows.
     pub(super) head: Mutex<Vec<Series>>,
     bucket: Bucket,
-    /// The hashes of every request that named some.
+    /// The series hashes of each request that filtered by hash.
     pub(super) hashes: Mutex<Vec<Vec<u64>>>,
 }
 
-/// A tenant with blocks.
+/// A single tenant with its catalog and a reader.
 pub(super) struct World {
-    pub(super) data: Arc<Data>,
+    pub(super) data: Arc<FakeSource>,
     catalog: Arc<Catalog>,
     reader: Reader,
     clock: Arc<ManualClock>,
 }
 
 impl World {
-    /// One that has nothing yet.
+    /// Creates an empty environment.
     pub(super) fn new(name: &str) -> Self {
         let clock = Arc::new(ManualClock::new(2_000_000_000_000));
         let url = format!("memory://{name}");
         let bucket = Bucket::open(&url, &BucketConfig::default(), &Default::default());
-        let config = CatalogConfig { fresh_ms: 0, ..CatalogConfig::default() };
-        let catalog = Catalog::open(bucket.expect("a bucket"), clock.clone(), config);
-        let catalog = Arc::new(catalog.expect("a catalog"));
+        let config = CatalogConfig {
+            max_staleness: HumanDuration::from_millis(0),
+            ..CatalogConfig::default()
+        };
+        let catalog = Catalog::open(bucket.expect("the bucket opens"), clock.clone(), config);
+        let catalog = Arc::new(catalog.expect("the catalog opens"));
         let (_, topology) = watch::channel(Arc::new(Topology::local(1)));
         let pool = Pool::new(RpcConfig::default(), Arc::new(LocalNetwork::new()));
         let metrics = Metrics::new(&Default::default()).expect("metrics");
         let (head, hashes, bucket) = (Mutex::default(), Mutex::default(), catalog.bucket().clone());
-        let data = Arc::new(Data { head, bucket, hashes });
+        let data = Arc::new(FakeSource { head, bucket, hashes });
         let config = QueryConfig::default();
         let reader = Reader::new(config, topology, Arc::new(pool), Arc::clone(&catalog), metrics);
         let reader = reader.with_in_process(Arc::clone(&data) as Arc<dyn InProcessSource>);
@@ -62,8 +66,8 @@ impl World {
         self.reader.session(TenantId::anonymous())
     }
 
-    /// Lists a block with the samples that series have in a range: as they are, or
-    /// as rollups of all that is listed.
+    /// Commits a block with the samples of `series` in `range`: either raw, or as a rollup that is
+    /// built from the current catalog version.
     pub(super) async fn add(
         &self,
         resolution: Resolution,
@@ -71,17 +75,18 @@ impl World {
         series: &[Series],
     ) -> BlockEntry {
         let tenant = TenantId::anonymous();
-        let version = self.catalog.refresh(&tenant).await.expect("a version").version();
+        let version =
+            self.catalog.refresh(&tenant).await.expect("the catalog is readable").version();
         let now_ms = self.clock.now_ms();
         let id = Ulid::from_parts(now_ms as u64, version.into());
         let spec = BlockSpec {
             resolution,
-            seen: version,
+            source_version: version,
             created_ms: now_ms,
             ..BlockSpec::new(id, tenant.clone(), range)
         };
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut writer = BlockWriter::create(folder.path(), spec).expect("begin a block");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let mut writer = BlockWriter::create(dir.path(), spec).expect("create a block writer");
         for series in series {
             let floats = within(series, range);
             let written = match resolution {
@@ -104,20 +109,20 @@ impl World {
         block.entry
     }
 
-    /// Deletes a file of a block that is listed.
+    /// Deletes a file of a listed block.
     pub(super) async fn lose(&self, block: &BlockEntry, name: &str) {
         let path = paths::block_file(&TenantId::anonymous(), block.id, name);
         self.catalog.bucket().delete(&path).await.expect("delete");
     }
 
-    /// Lets raw blocks expire up to a time.
+    /// Removes raw blocks and raises the raw horizon.
     pub(super) async fn expire(&self, horizon: i64, blocks: &[BlockEntry]) {
         let change = Change::expire_raw(horizon, blocks);
         self.catalog.commit(&TenantId::anonymous(), change).await.expect("commit");
     }
 }
 
-/// The samples of a series in a range.
+/// Returns the samples of a series in a range.
 fn within(series: &Series, range: TimeRange) -> FloatSamples {
     let (mut some, all) = (FloatSamples::default(), &series.floats);
     for i in (0..all.len()).filter(|i| range.contains(all.times[*i])) {
@@ -127,20 +132,20 @@ fn within(series: &Series, range: TimeRange) -> FloatSamples {
 }
 
 #[async_trait]
-impl InProcessLabels for Data {
+impl InProcessLabels for FakeSource {
     async fn labels(
         &self,
         _: LabelsRequest,
     ) -> Result<tonic::Response<v1::LabelsResponse>, Status> {
-        Err(Status::unimplemented("these tests select only"))
+        Err(Status::unimplemented("these tests only use select"))
     }
 }
 
 #[async_trait]
-impl InProcessSource for Data {
+impl InProcessSource for FakeSource {
     async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
         let v1::SelectRequest { scope, matchers, hashes, .. } = request;
-        let scope = scope.expect("a scope");
+        let scope = scope.expect("the request has a scope");
         let (tenant, range) = convert::read_scope(Some(&scope)).expect("a valid scope");
         let matchers = convert::read_matchers(&matchers).expect("valid matchers");
         if !hashes.is_empty() {
@@ -149,21 +154,21 @@ impl InProcessSource for Data {
         let mut part = SelectPart::default();
         if scope.blocks.is_empty() {
             let matches = |s: &&Series| matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
-            let coded = |s: &Series| {
+            let encode = |s: &Series| {
                 let floats = within(s, range);
                 EncodedSeries::encode(s.labels.clone(), &floats, &Default::default())
             };
-            part.series.extend(self.head.lock().iter().filter(matches).map(coded));
+            part.series.extend(self.head.lock().iter().filter(matches).map(encode));
         }
         let failed = |e: BlockError| varve_wire::status::status(e.kind(), e.to_string());
         for (i, entry) in scope.blocks.iter().enumerate() {
-            let entry: BlockEntry = serde_json::from_slice(entry).expect("an entry");
+            let entry: BlockEntry = serde_json::from_slice(entry).expect("a valid block entry");
             let times = scope.times.get(i).map_or(range.into(), convert::read_times);
             let is_raw = entry.resolution == 0;
             let files = Arc::new(self.bucket.files(&tenant, &entry));
             let (reader, matchers) = (BlockReader::new(entry, files), matchers.clone());
             if is_raw {
-                let found = reader.select_some(matchers, times, hashes.clone().into());
+                let found = reader.select_by_hashes(matchers, times, hashes.clone().into());
                 let found: Vec<_> = found.try_collect().await.map_err(failed)?;
                 part.series.extend(found.into_iter().flatten());
             } else {
@@ -177,7 +182,7 @@ impl InProcessSource for Data {
     }
 }
 
-/// The matcher of a metric's name.
+/// Returns a matcher for a metric name.
 pub(super) fn named(name: &str) -> Matcher {
     Matcher::new(varve_model::MatchOp::Equal, METRIC_NAME, name).expect("a valid name")
 }

@@ -179,7 +179,7 @@ async fn live(mut world: World, strikes: usize) -> (usize, u64) {
 #[test]
 fn groups_lose_nothing_whatever_happens() {
     let (mut entries, mut reads) = (0, 0);
-    for seed in 0..varve_testkit::cases(1000) {
+    for seed in 0..varve_testkit::cases(250, 1000) {
         simulate(seed, [3, 3, 5, 2][seed as usize % 4], |world| async {
             let (written, read) = live(world, 30).await;
             (entries, reads) = (entries + written, reads + read);

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use varve_disk::{Crash, SimDisk};
-use varve_runtime::Steps;
+use varve_runtime::SimScheduler;
 use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::v1::RaftMessage;
 
@@ -89,7 +89,7 @@ pub(super) fn simulate<F: Future<Output = ()>>(
 ) {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
-    Steps::new(seed).enter();
+    SimScheduler::new(seed).enter();
     runtime.block_on(async { life(World::new(seed, members)).await });
 }
 

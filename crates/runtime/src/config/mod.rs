@@ -1,10 +1,16 @@
-//! Configuration files: YAML in which every key must be known, with values
-//! that people write (`10m`, `64MiB`).
+//! Strict YAML configuration with human-readable values, such as `10m`, `64MiB` and `:9009`.
 
+mod deprecation;
 mod environment;
+mod listen_address;
+mod suggestion;
+mod tracking;
 mod units;
 mod yaml;
 
+pub use deprecation::{Conversion, DeprecatedKey};
 pub use environment::environment;
+pub use listen_address::ListenAddress;
+pub use suggestion::nearest;
 pub use units::{ByteSize, HumanDuration};
-pub use yaml::{ConfigError, nearest, parse, to_yaml};
+pub use yaml::{ConfigError, Settings, parse, parse_settings, to_yaml};

@@ -1,20 +1,23 @@
-//! Durations and sizes as people write them.
+//! Human-readable durations and byte sizes.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde_json::Value;
 
-/// A length of time written like Prometheus does: `90s`, `1h30m`, `15d`; 0 is `0`.
+/// A duration in Prometheus syntax, such as `90s`, `1h30m` or `15d`. Zero is written as `0`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HumanDuration(pub Duration);
 
-/// A number of bytes: a plain number, or with `B`, `KB`, `MB`, `GB`, `TB`
-/// (powers of 1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024).
+/// A size in bytes, written as a plain number or with a unit.
+///
+/// `KB`, `MB`, `GB` and `TB` are powers of 1000. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024.
+/// As in Kubernetes quantities, the `B` may be omitted: `2Gi`, `500M`, `64k`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Units of time, longest first, in milliseconds.
+/// Duration units and their lengths in milliseconds, longest first.
 const TIME_UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -25,8 +28,8 @@ const TIME_UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
-/// Units of size, longest first.
-const SIZE_UNITS: [(&str, u64); 9] = [
+/// Size suffixes and their multipliers. `B` comes last because other suffixes end with it.
+const SIZE_UNITS: [(&str, u64); 17] = [
     ("TiB", 1 << 40),
     ("TB", 1_000_000_000_000),
     ("GiB", 1 << 30),
@@ -35,16 +38,29 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("MB", 1_000_000),
     ("KiB", 1 << 10),
     ("KB", 1_000),
+    ("Ti", 1 << 40),
+    ("T", 1_000_000_000_000),
+    ("Gi", 1 << 30),
+    ("G", 1_000_000_000),
+    ("Mi", 1 << 20),
+    ("M", 1_000_000),
+    ("Ki", 1 << 10),
+    ("k", 1_000),
     ("B", 1),
 ];
 
 impl HumanDuration {
-    /// A duration of whole seconds.
+    /// Creates a duration from whole seconds.
     pub const fn from_secs(secs: u64) -> Self {
         Self(Duration::from_secs(secs))
     }
 
-    /// In milliseconds.
+    /// Creates a duration from whole milliseconds.
+    pub const fn from_millis(millis: u64) -> Self {
+        Self(Duration::from_millis(millis))
+    }
+
+    /// Returns the duration in milliseconds, saturating at `i64::MAX`.
     pub fn as_ms(self) -> i64 {
         i64::try_from(self.0.as_millis()).unwrap_or(i64::MAX)
     }
@@ -54,25 +70,26 @@ impl std::str::FromStr for HumanDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fail = || format!("{text:?} is not a duration such as 90s, 1h30m or 15d");
+        let fail =
+            || format!("invalid duration {text:?}: expected a value such as 90s, 1h30m or 15d");
         if text == "0" {
             return Ok(Self::default());
         }
-        let (mut rest, mut total, mut longest) = (text, 0u64, TIME_UNITS.len());
+        let (mut rest, mut total, mut previous_unit) = (text, 0u64, TIME_UNITS.len());
         while !rest.is_empty() {
             let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
             let (number, tail) = rest.split_at(digits);
             let letters = tail.bytes().take_while(u8::is_ascii_alphabetic).count();
             let (unit, tail) = tail.split_at(letters);
             let at = TIME_UNITS.iter().position(|(u, _)| *u == unit).ok_or_else(fail)?;
-            // Units come once each, longest first.
-            if longest != TIME_UNITS.len() && at <= longest {
+            // Each unit may appear once, and longer units must come first.
+            if previous_unit != TIME_UNITS.len() && at <= previous_unit {
                 return Err(fail());
             }
             let number: u64 = number.parse().map_err(|_| fail())?;
             let part = number.checked_mul(TIME_UNITS[at].1).ok_or_else(fail)?;
             total = total.checked_add(part).ok_or_else(fail)?;
-            (rest, longest) = (tail, at);
+            (rest, previous_unit) = (tail, at);
         }
         if text.is_empty() { Err(fail()) } else { Ok(Self(Duration::from_millis(total))) }
     }
@@ -85,7 +102,9 @@ impl fmt::Display for HumanDuration {
             return f.write_str("0");
         }
         for (unit, ms) in TIME_UNITS {
-            if rest >= ms {
+            // Like Prometheus, use years and weeks only without a remainder: 90d, not 12w6d.
+            let is_allowed = !matches!(unit, "y" | "w") || rest.is_multiple_of(ms);
+            if rest >= ms && is_allowed {
                 write!(f, "{}{unit}", rest / ms)?;
                 rest %= ms;
             }
@@ -94,11 +113,22 @@ impl fmt::Display for HumanDuration {
     }
 }
 
+impl ByteSize {
+    /// Returns the number of bytes, saturating at `usize::MAX`.
+    pub fn as_usize(self) -> usize {
+        usize::try_from(self.0).unwrap_or(usize::MAX)
+    }
+}
+
 impl std::str::FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fail = || format!("{text:?} is not a size such as 1048576, 64MiB or 2GB");
+        let fail = || {
+            format!(
+                "invalid size {text:?}: expected a whole number such as 1048576, 64MiB, 2Gi or 2GB"
+            )
+        };
         let (number, scale) = SIZE_UNITS
             .iter()
             .find_map(|(unit, scale)| text.strip_suffix(unit).map(|n| (n, *scale)))
@@ -110,28 +140,22 @@ impl std::str::FromStr for ByteSize {
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fits = |(_, scale): &&(&str, u64)| self.0 >= *scale && self.0.is_multiple_of(*scale);
-        match SIZE_UNITS.iter().filter(|(u, _)| u.ends_with("iB")).find(fits) {
+        let divides = |(_, scale): &&(&str, u64)| self.0 >= *scale && self.0.is_multiple_of(*scale);
+        match SIZE_UNITS.iter().filter(|(u, _)| u.ends_with("iB")).find(divides) {
             Some((unit, scale)) => write!(f, "{}{unit}", self.0 / scale),
             None => write!(f, "{}", self.0),
         }
     }
 }
 
-/// A YAML scalar: people write `10m` and `64MiB`, but also `0` and `1048576`.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Scalar {
-    Number(u64),
-    Text(String),
-}
-
+/// Deserializes a scalar of any type by parsing its text. `10m` is a YAML string, but `0` and
+/// `1048576` are numbers.
 fn parse<'de, D: Deserializer<'de>, T: std::str::FromStr<Err = String>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    let text = match Scalar::deserialize(deserializer)? {
-        Scalar::Number(n) => n.to_string(),
-        Scalar::Text(t) => t,
+    let text = match Value::deserialize(deserializer)? {
+        Value::String(text) => text,
+        other => other.to_string(),
     };
     text.parse().map_err(de::Error::custom)
 }
@@ -165,25 +189,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn durations_parse_and_format() {
         for (text, ms) in [("0", 0), ("90s", 90_000), ("1h30m", 5_400_000), ("15d", 1_296_000_000)]
         {
             assert_eq!(text.parse::<HumanDuration>().map(HumanDuration::as_ms), Ok(ms), "{text}");
         }
         assert_eq!("90s".parse::<HumanDuration>().map(|d| d.to_string()), Ok("1m30s".into()));
+        for text in ["90d", "2w", "1y", "400d", "7d1h"] {
+            assert_eq!(text.parse::<HumanDuration>().map(|d| d.to_string()), Ok(text.into()));
+        }
         for text in ["", "5", "m", "5x", "1m1h", "1m1m", "-1s", "99999999999999y"] {
-            assert!(text.parse::<HumanDuration>().is_err(), "{text:?} was taken");
+            assert!(text.parse::<HumanDuration>().is_err(), "{text:?} was accepted");
         }
     }
 
     #[test]
-    fn sizes() {
+    fn sizes_accept_kubernetes_quantities() {
+        for (text, bytes) in [("2Gi", 2 << 30), ("64Ki", 64 << 10), ("500M", 500_000_000)] {
+            assert_eq!(text.parse::<ByteSize>(), Ok(ByteSize(bytes)), "{text}");
+        }
+        assert!("500m".parse::<ByteSize>().is_err(), "Kubernetes reads 500m as half a byte");
+    }
+
+    #[test]
+    fn invalid_yaml_values_report_the_expected_format() {
+        for yaml in ["-1", "1.5", "true", "[1]"] {
+            let error = crate::config::parse::<ByteSize>(yaml).expect_err(yaml).to_string();
+            assert!(error.contains("expected a whole number such as"), "{error}");
+        }
+    }
+
+    #[test]
+    fn sizes_parse_and_format() {
         for (text, bytes) in [("0", 0), ("100", 100), ("64MiB", 64 << 20), ("2GB", 2_000_000_000)] {
             assert_eq!(text.parse::<ByteSize>().map(|s| s.0), Ok(bytes), "{text}");
         }
         assert_eq!(ByteSize(64 << 20).to_string(), "64MiB");
         for text in ["", "x", "1.5GB", "-1", "99999999999TiB"] {
-            assert!(text.parse::<ByteSize>().is_err(), "{text:?} was taken");
+            assert!(text.parse::<ByteSize>().is_err(), "{text:?} was accepted");
         }
     }
 }

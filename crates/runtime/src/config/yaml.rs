@@ -1,103 +1,295 @@
-//! YAML in which every key must be known. A key that is not is refused with
-//! the nearest known one, so that a typing error never becomes a default.
+//! Strict YAML parsing. Unknown keys are rejected with a suggestion, so that a typo never silently
+//! leaves a setting at its default.
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};
+use serde_json::Value;
 
-/// Why a configuration was refused.
+use super::DeprecatedKey;
+use super::suggestion::{all_keys, join, nearest, parse_unknown_field, suggest};
+use super::tracking::{KeyPath, Tracker};
+
+/// Maximum number of keys suggested for an unknown key.
+const MAX_SUGGESTIONS: usize = 4;
+
+/// An error in a configuration document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
 
-/// Reads a configuration. Types must carry `#[serde(deny_unknown_fields)]`.
+/// A parsed settings file.
+#[derive(Debug, Default)]
+pub struct Settings<T> {
+    /// The settings.
+    pub value: T,
+    /// One message for each deprecated key in the file, naming the key and its replacement.
+    pub warnings: Vec<String>,
+}
+
+/// A callback that deserializes a document.
+///
+/// The deserializer is type-erased so that the YAML library is compiled once instead of once per
+/// configuration type.
+type Consumer<'a> =
+    &'a mut dyn FnMut(&mut dyn erased_serde::Deserializer<'_>) -> erased_serde::Result<()>;
+
+/// Parses a YAML document. An empty document yields the default value.
+///
+/// Structs must have `#[serde(deny_unknown_fields)]`. Use [`parse_settings`] for Varve's own
+/// settings files.
 ///
 /// # Errors
-/// Names the place, what is wrong, and for an unknown key the nearest known one.
+/// Fails if the document is invalid. The message includes the line and, for an unknown key, the
+/// most similar key in the same section.
 pub fn parse<T: DeserializeOwned + Default>(yaml: &str) -> Result<T, ConfigError> {
-    if yaml.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
-        return Ok(T::default());
-    }
     let mut config = None;
-    read(yaml, &mut |value| {
-        config = Some(erased_serde::deserialize(value)?);
+    let result = read(yaml, &mut |deserializer| {
+        config = Some(erased_serde::deserialize(deserializer)?);
         Ok(())
+    });
+    result.map_err(|ParseFailure { cause, location }| {
+        let unknown = parse_unknown_field(&cause);
+        let similar = unknown.and_then(|(key, expected)| nearest(key, expected.into_iter()));
+        let hint = similar.map(|key| format!(" (did you mean `{key}`?)")).unwrap_or_default();
+        ConfigError(format!("{cause}{location}{hint}"))
     })?;
     Ok(config.unwrap_or_default())
 }
 
-/// Hands over the value of a document. Erased, so that the YAML library is
-/// compiled once and not for each type of a setting.
-fn read(
-    yaml: &str,
-    take: &mut dyn FnMut(&mut dyn erased_serde::Deserializer<'_>) -> erased_serde::Result<()>,
-) -> Result<(), ConfigError> {
-    serde_saphyr::with_deserializer_from_str(yaml, |value| {
-        take(&mut <dyn erased_serde::Deserializer<'_>>::erase(value)).map_err(Error::custom)
-    })
-    .map_err(|e| ConfigError(explain(&e.to_string())))
-}
-
-/// Writes a configuration.
+/// Parses a settings file like [`parse`], and also accepts the keys in `deprecated_keys`.
 ///
 /// # Errors
-/// When a value has no YAML form, which is a defect of its type.
+/// Fails if the document is invalid, or if it sets both a deprecated key and its replacement. The
+/// message includes the full path of the offending key. For a misspelled or misplaced key, it
+/// also includes the full path of the key that was probably meant.
+pub fn parse_settings<T: DeserializeOwned + Default>(
+    yaml: &str,
+    deprecated_keys: &[DeprecatedKey],
+) -> Result<Settings<T>, ConfigError> {
+    let error_for = |document: Value| {
+        let mut deserializer = <dyn erased_serde::Deserializer<'_>>::erase(document);
+        erased_serde::deserialize::<T>(&mut deserializer).err().map(|e| e.to_string())
+    };
+    let mut config = None;
+    let warnings = read_settings(yaml, deprecated_keys, &error_for, &mut |deserializer| {
+        config = Some(erased_serde::deserialize(deserializer)?);
+        Ok(())
+    })?;
+    Ok(Settings { value: config.unwrap_or_default(), warnings })
+}
+
+/// Serializes a configuration as YAML.
+///
+/// # Errors
+/// Fails if a value cannot be represented in YAML, which indicates a bug in its type.
 pub fn to_yaml<T: Serialize>(config: &T) -> Result<String, ConfigError> {
     let config: &dyn erased_serde::Serialize = config;
     serde_saphyr::to_string(&config).map_err(|e| ConfigError(e.to_string()))
 }
 
-/// The known word that an unknown one was probably meant to be.
-pub fn nearest<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let score = |k: &str| strsim::jaro_winkler(unknown, k);
-    known.filter(|k| score(k) > 0.7).max_by(|a, b| score(a).total_cmp(&score(b)))
+/// An error message of the YAML library, split into its parts.
+struct ParseFailure {
+    cause: String,
+    /// Text such as ` at line 3, column 5`, or an empty string.
+    location: String,
 }
 
-/// The first line of a complaint with its place once, which each level of the
-/// document adds, and with the nearest known key to an unknown one.
-fn explain(message: &str) -> String {
-    let mut parts = message.lines().next().unwrap_or_default().split(" at line ");
-    let what = parts.next().unwrap_or_default().trim_end();
-    let place = parts.next().map(|place| format!(" at line {place}")).unwrap_or_default();
-    let near = what.split_once("unknown field `").and_then(|(_, rest)| {
-        let (unknown, rest) = rest.split_once('`')?;
-        let (_, known) = rest.split_once("expected ")?;
-        let known =
-            known.trim_start_matches("one of ").split([',', ' ']).map(|k| k.trim_matches('`'));
-        nearest(unknown, known)
+/// Passes the document to `consume`, unless it contains only comments and blank lines.
+fn read(yaml: &str, consume: Consumer<'_>) -> Result<(), ParseFailure> {
+    if yaml.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
+        return Ok(());
+    }
+    serde_saphyr::with_deserializer_from_str(yaml, |value| {
+        consume(&mut <dyn erased_serde::Deserializer<'_>>::erase(value)).map_err(Error::custom)
+    })
+    .map_err(|error| {
+        // Each nesting level appends its own location. The first one is the most precise.
+        let message = error.to_string();
+        let mut parts = message.lines().next().unwrap_or_default().split(" at line ");
+        let cause = reword(parts.next().unwrap_or_default().trim_end()).to_owned();
+        let location = parts.next().map(|line| format!(" at line {line}")).unwrap_or_default();
+        ParseFailure { cause, location }
+    })
+}
+
+/// Replaces the YAML library's messages that name Rust types or parser events.
+fn reword(cause: &str) -> &str {
+    match cause {
+        "invalid u8" | "invalid u16" | "invalid u32" | "invalid u64" => {
+            "expected a non-negative whole number within the range of this setting"
+        }
+        "invalid i32" | "invalid i64" => "expected a whole number",
+        "invalid f64" => "expected a number",
+        _ if cause.ends_with("expected sequence start") => "expected a list",
+        _ if cause.ends_with("expected mapping start") => "expected a mapping",
+        _ => cause,
+    }
+}
+
+/// Implements [`parse_settings`] without being generic. Returns the deprecation warnings.
+fn read_settings(
+    yaml: &str,
+    deprecated_keys: &[DeprecatedKey],
+    error_for: &dyn Fn(Value) -> Option<String>,
+    consume: Consumer<'_>,
+) -> Result<Vec<String>, ConfigError> {
+    let tracker = Tracker::new(deprecated_keys);
+    let result = read(yaml, &mut |deserializer| {
+        let tracked = tracker.track(deserializer, KeyPath::default());
+        consume(&mut <dyn erased_serde::Deserializer<'_>>::erase(tracked))
     });
-    let near = near.map(|near| format!(" (did you mean `{near}`?)")).unwrap_or_default();
-    format!("{what}{place}{near}")
+    let Err(ParseFailure { cause, location }) = result else {
+        return Ok(tracker.warnings.take());
+    };
+    let path = tracker.failed_at.take().unwrap_or_default();
+    let message = match parse_unknown_field(&cause) {
+        Some((key, expected)) => {
+            let hint = unknown_key_hint(&path, key, &expected, &all_keys(error_for));
+            format!("unknown key `{}`{location} ({hint})", join(&path.concrete, key))
+        }
+        None if path.concrete.is_empty() => format!("{cause}{location}"),
+        None => format!("{}: {cause}{location}", path.concrete),
+    };
+    Err(ConfigError(message))
+}
+
+/// Suggests replacements for the unknown `key` in `section`. If no key of the schema is similar,
+/// lists the keys that the section accepts.
+fn unknown_key_hint(section: &KeyPath, key: &str, expected: &[&str], schema: &[String]) -> String {
+    let suggestions = suggest(&section.pattern, key, schema);
+    if suggestions.is_empty() {
+        return format!("expected one of: {}", expected.join(", "));
+    }
+    let quoted = suggestions.iter().take(MAX_SUGGESTIONS).map(|path| {
+        // Show the user's own list indexes and map keys instead of `[]` and `*`.
+        match path.strip_prefix(&section.pattern).filter(|rest| rest.starts_with('.')) {
+            Some(rest) => format!("`{}{rest}`", section.concrete),
+            None => format!("`{path}`"),
+        }
+    });
+    let nesting = if key.contains('.') { " Write a dotted path as nested keys." } else { "" };
+    format!("did you mean {}?{nesting}", quoted.collect::<Vec<_>>().join(" or "))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Deserialize;
+
     use super::*;
-    use crate::config::{ByteSize, HumanDuration};
+    use crate::config::{ByteSize, Conversion, HumanDuration};
 
-    #[derive(Debug, Default, PartialEq, serde::Deserialize, serde::Serialize)]
+    #[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
     #[serde(deny_unknown_fields, default)]
-    struct Example {
+    struct Store {
         seal_interval: HumanDuration,
-        cache_bytes: ByteSize,
+        cache_size: ByteSize,
+        zone: String,
+    }
+
+    #[derive(Debug, Default, Deserialize)]
+    #[serde(deny_unknown_fields, default)]
+    struct Tenant {
+        retention: Option<HumanDuration>,
+        status: Option<u16>,
+    }
+
+    #[derive(Debug, Default, Deserialize)]
+    #[serde(deny_unknown_fields, default)]
+    struct Peer {
+        url: String,
+    }
+
+    #[derive(Debug, Default, Deserialize)]
+    #[serde(deny_unknown_fields, default)]
+    struct Root {
+        store: Store,
+        tenants: BTreeMap<String, Tenant>,
+        federation: Vec<Peer>,
+    }
+
+    fn settings(yaml: &str) -> Result<Settings<Root>, ConfigError> {
+        let key = |section, old, new, conversion| DeprecatedKey { section, old, new, conversion };
+        let status = Conversion::BoolToNumber { if_true: 429, if_false: 503 };
+        let deprecated = [
+            key("store", "seal_ms", "seal_interval", Conversion::AppendUnit("ms")),
+            key("tenants.*", "drops", "status", status),
+            key("federation[]", "address", "url", Conversion::Unchanged),
+        ];
+        parse_settings(yaml, &deprecated)
     }
 
     #[test]
-    fn known_keys_are_taken_and_written_back() {
-        let example: Example = parse("seal_interval: 10m\ncache_bytes: 64MiB\n").expect("valid");
-        assert_eq!(example.cache_bytes, ByteSize(64 << 20));
-        let yaml = to_yaml(&example).expect("has a form");
-        assert_eq!(parse::<Example>(&yaml).expect("valid"), example);
-        assert_eq!(parse::<Example>("# nothing\n").expect("valid"), Example::default());
+    fn known_keys_round_trip() {
+        let store: Store = parse("seal_interval: 10m\ncache_size: 64MiB\n").expect("valid");
+        assert_eq!(store.cache_size, ByteSize(64 << 20));
+        let yaml = to_yaml(&store).expect("serializable");
+        assert_eq!(parse::<Store>(&yaml).expect("valid"), store);
+        assert_eq!(parse::<Store>("# nothing\n").expect("valid"), Store::default());
     }
 
     #[test]
-    fn unknown_keys_are_refused_with_the_nearest_known() {
-        let error = parse::<Example>("seal_intervall: 10m\n").expect_err("unknown key").to_string();
+    fn unknown_key_error_suggests_the_most_similar_key() {
+        let error = parse::<Store>("seal_intervall: 10m\n").expect_err("unknown key").to_string();
         assert!(error.contains("did you mean `seal_interval`?"), "{error}");
         assert_eq!(error.matches("at line").count(), 1, "{error}");
-        let error = parse::<Example>("at: 10m\n").expect_err("unknown key").to_string();
+        let error = parse::<Store>("at: 10m\n").expect_err("unknown key").to_string();
         assert!(!error.contains("did you mean"), "{error}");
-        let error = parse::<Example>("cache_bytes: lots\n").expect_err("not a size").to_string();
+        let error = parse::<Store>("cache_size: lots\n").expect_err("not a size").to_string();
         assert!(error.contains("lots"), "{error}");
+    }
+
+    #[test]
+    fn settings_errors_contain_full_paths() {
+        for (yaml, offending, expected) in [
+            ("store: {zones: a}", "`store.zones`", "did you mean `store.zone`?"),
+            ("zone: a", "`zone`", "did you mean `store.zone`?"),
+            ("store.zone: a", "`store.zone`", "did you mean `store.zone`?"),
+            ("retention: 1d", "`retention`", "did you mean `tenants.*.retention`?"),
+            ("retenton: 1d", "`retenton`", "did you mean `tenants.*.retention`?"),
+            ("store: {url: a}", "`store.url`", "did you mean `federation[].url`?"),
+            ("tenants: {a: {statu: 1}}", "`tenants.a.statu`", "did you mean `tenants.a.status`?"),
+            ("federation: [{}, {urls: a}]", "`federation[1].urls`", "mean `federation[1].url`?"),
+            ("store: {x: 1}", "`store.x`", "expected one of: seal_interval, cache_size, zone"),
+            ("store: {seal_interval: 5}", "store.seal_interval: ", "invalid duration"),
+        ] {
+            let error = settings(yaml).expect_err(yaml).to_string();
+            assert!(error.contains(offending) && error.contains(expected), "{yaml}: {error}");
+        }
+    }
+
+    #[test]
+    fn deprecated_keys_are_converted_and_reported() {
+        let yaml = "store: {seal_ms: 1500}\ntenants: {a: {drops: true}, b: {drops: false}}\n\
+                    federation: [{address: x}]\n";
+        let Settings { value, warnings } = settings(yaml).expect("valid");
+        assert_eq!(value.store.seal_interval, HumanDuration::from_millis(1500));
+        assert_eq!([value.tenants["a"].status, value.tenants["b"].status], [Some(429), Some(503)]);
+        assert_eq!(value.tenants["a"].retention, None);
+        assert_eq!(value.federation[0].url, "x");
+        let expected = [
+            "`store.seal_ms` is deprecated; use `store.seal_interval: 1500ms` instead",
+            "`tenants.a.drops` is deprecated; use `tenants.a.status: 429` instead",
+            "`tenants.b.drops` is deprecated; use `tenants.b.status: 503` instead",
+            "`federation[0].address` is deprecated; use `federation[0].url` instead",
+        ];
+        assert_eq!(warnings, expected);
+    }
+
+    #[test]
+    fn deprecated_key_conflicts_with_its_replacement() {
+        for keys in ["seal_ms: 1, seal_interval: 1s", "seal_interval: 1s, seal_ms: 1"] {
+            let error = settings(&format!("store: {{{keys}}}")).expect_err(keys).to_string();
+            let expected = "`store.seal_ms` and its replacement `store.seal_interval` are both set";
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn scalars_keep_their_text_when_the_setting_is_a_string() {
+        let Settings { value, warnings } = settings("store: {zone: 010}").expect("valid");
+        assert_eq!(value.store.zone, "010");
+        assert!(warnings.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Numbers, durations and times for people.
+//! Template functions that format numbers, durations and times in human-readable form.
 
 use varve_promql::number::{general, general_digits};
 
@@ -7,12 +7,12 @@ use crate::Data;
 use crate::time::{Span, Time};
 use crate::value::Value;
 
-type Made = Result<Value, String>;
+type FunctionResult = Result<Value, String>;
 
-const LARGE: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
-const SMALL: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
+const LARGE_PREFIXES: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
+const SMALL_PREFIXES: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
 
-/// The number that an argument is.
+/// Converts an argument to a float.
 fn number(value: &Value) -> Result<f64, String> {
     match value {
         Value::Float(number) => Ok(*number),
@@ -27,17 +27,17 @@ fn number(value: &Value) -> Result<f64, String> {
     }
 }
 
-/// With four digits.
+/// Formats a number with four significant digits.
 fn short(number: f64) -> String {
     general_digits(number, 4)
 }
 
-/// Divides until the number is small enough, and says by what.
+/// Divides `number` by `by` until it is below `by`. Returns the result and its unit prefix.
 fn scaled(mut number: f64, by: f64, prefixes: &[&'static str]) -> (f64, &'static str) {
     let mut prefix = "";
     for next in prefixes {
-        let fits = if by > 1.0 { number.abs() < by } else { number.abs() >= 1.0 };
-        if fits {
+        let is_in_range = if by > 1.0 { number.abs() < by } else { number.abs() >= 1.0 };
+        if is_in_range {
             break;
         }
         (prefix, number) = (next, number / by);
@@ -45,20 +45,20 @@ fn scaled(mut number: f64, by: f64, prefixes: &[&'static str]) -> (f64, &'static
     (number, prefix)
 }
 
-pub(super) fn decimal(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn decimal(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     let (v, prefix) = match v.abs() {
         _ if v == 0.0 || !v.is_finite() => (v, ""),
-        1.0.. => scaled(v, 1_000.0, &LARGE),
+        1.0.. => scaled(v, 1_000.0, &LARGE_PREFIXES),
         _ => scaled_up(v),
     };
     Ok(Value::Text(short(v) + prefix))
 }
 
-/// Multiplies a small number until it is not below one.
+/// Multiplies `number` by 1,000 until it is at least 1. Returns the result and its unit prefix.
 fn scaled_up(mut number: f64) -> (f64, &'static str) {
     let mut prefix = "";
-    for next in SMALL {
+    for next in SMALL_PREFIXES {
         if number.abs() >= 1.0 {
             break;
         }
@@ -67,16 +67,16 @@ fn scaled_up(mut number: f64) -> (f64, &'static str) {
     (number, prefix)
 }
 
-pub(super) fn binary(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn binary(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     if v.abs() <= 1.0 || !v.is_finite() {
         return Ok(Value::Text(short(v)));
     }
-    let (v, prefix) = scaled(v, 1_024.0, &LARGE);
+    let (v, prefix) = scaled(v, 1_024.0, &LARGE_PREFIXES);
     Ok(Value::Text(short(v) + prefix + if prefix.is_empty() { "" } else { "i" }))
 }
 
-pub(super) fn duration(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn duration(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     if !v.is_finite() {
         return Ok(Value::Text(short(v)));
@@ -97,33 +97,33 @@ pub(super) fn duration(_: &Data<'_>, values: &[Value]) -> Made {
     }))
 }
 
-pub(super) fn percentage(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn percentage(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(short(number(&values[0])? * 100.0) + "%"))
 }
 
-/// The moment so many seconds after the epoch, in whole milliseconds.
+/// Converts seconds since the epoch to a time, truncated to milliseconds.
 fn time(seconds: f64) -> Result<Time, String> {
     let ns = seconds * 1e9;
     if ns.abs() >= i64::MAX as f64 {
-        let shown = general(seconds);
+        let formatted = general(seconds);
         return Err(format!(
-            "{shown} cannot be represented as a nanoseconds timestamp since it overflows int64"
+            "{formatted} cannot be represented as a nanoseconds timestamp since it overflows int64"
         ));
     }
     Ok(Time(ns as i64 / 1_000_000 * 1_000_000))
 }
 
-pub(super) fn timestamp(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn timestamp(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     Ok(Value::Text(if v.is_finite() { time(v)?.to_string() } else { short(v) }))
 }
 
-pub(super) fn to_time(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn to_time(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     if v.is_finite() { time(v).map(Value::Time) } else { Err("value is NaN or Inf".to_owned()) }
 }
 
-pub(super) fn to_duration(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn to_duration(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let v = number(&values[0])?;
     if !v.is_finite() {
         return Err("value is NaN or Inf".to_owned());
@@ -131,8 +131,8 @@ pub(super) fn to_duration(_: &Data<'_>, values: &[Value]) -> Made {
     Ok(Value::Span(Span((v * 1e9) as i64)))
 }
 
-/// Seconds of `1h30m`, also of a negative duration.
-pub(super) fn parse_duration(_: &Data<'_>, values: &[Value]) -> Made {
+/// Parses a duration such as `1h30m` or `-5m` into seconds.
+pub(super) fn parse_duration(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let text = string(&values[0])?;
     let (sign, length) = text.strip_prefix('-').map_or((1.0, text), |rest| (-1.0, rest));
     let ms = varve_promql::parse::parse_duration(length);
@@ -140,6 +140,6 @@ pub(super) fn parse_duration(_: &Data<'_>, values: &[Value]) -> Made {
     Ok(Value::Float(sign * ms as f64 / 1_000.0))
 }
 
-pub(super) fn now(data: &Data<'_>, _: &[Value]) -> Made {
+pub(super) fn now(data: &Data<'_>, _: &[Value]) -> FunctionResult {
     Ok(Value::Float(data.now_ms as f64 / 1_000.0))
 }

@@ -1,4 +1,4 @@
-//! The functions of templates: Go's own and those that Prometheus adds.
+//! Template functions: Go's built-ins and Prometheus' additions.
 
 mod humanize;
 mod language;
@@ -13,14 +13,14 @@ use std::ops::RangeInclusive;
 use crate::Data;
 use crate::value::Value;
 
-/// What a function makes of its arguments.
+/// The implementation of a template function.
 type Call = fn(&Data<'_>, &[Value]) -> Result<Value, String>;
 
-/// A function.
+/// A template function.
 #[derive(Debug)]
 pub(crate) struct Function {
     pub(crate) name: &'static str,
-    /// How many arguments it takes.
+    /// The allowed number of arguments.
     pub(crate) arguments: RangeInclusive<usize>,
     pub(crate) call: Call,
 }
@@ -37,7 +37,7 @@ const fn f(name: &'static str, arguments: RangeInclusive<usize>, call: Call) -> 
 
 const ANY: usize = usize::MAX;
 
-/// All functions.
+/// All template functions.
 pub(crate) static FUNCTIONS: [Function; 48] = [
     f("and", 1..=ANY, language::last),
     f("or", 1..=ANY, language::last),
@@ -89,8 +89,8 @@ pub(crate) static FUNCTIONS: [Function; 48] = [
     f("sortByLabel", 2..=2, samples::sort_by_label),
 ];
 
-/// Of `and` and `or`: the truth of the argument that ends them.
-pub(crate) fn and_or(name: &str) -> Option<bool> {
+/// Returns the truth value at which `and` or `or` short-circuits, or `None` for other functions.
+pub(crate) fn short_circuits_on(name: &str) -> Option<bool> {
     match name {
         "and" => Some(false),
         "or" => Some(true),
@@ -98,7 +98,7 @@ pub(crate) fn and_or(name: &str) -> Option<bool> {
     }
 }
 
-/// An argument that has to be text.
+/// Returns an argument that must be a string.
 fn string(value: &Value) -> Result<&str, String> {
     match value {
         Value::Text(text) => Ok(text),

@@ -1,4 +1,4 @@
-//! Functions that make texts of texts.
+//! Template functions for formatting and transforming strings.
 
 use varve_model::{compile_search, expand};
 
@@ -6,27 +6,27 @@ use super::string;
 use crate::value::Value;
 use crate::{Data, format};
 
-type Made = Result<Value, String>;
+type FunctionResult = Result<Value, String>;
 
-pub(super) fn print(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn print(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(format::print(values)))
 }
 
-pub(super) fn println(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn println(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let texts: Vec<String> = values.iter().map(ToString::to_string).collect();
     Ok(Value::Text(texts.join(" ") + "\n"))
 }
 
-pub(super) fn printf(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn printf(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(format::printf(string(&values[0])?, &values[1..])))
 }
 
-pub(super) fn same(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn same(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     string(&values[0]).map(Value::text)
 }
 
-/// The arguments as one text, with characters replaced.
-fn escaped(values: &[Value], escape: impl Fn(char) -> Option<&'static str>) -> Made {
+/// Concatenates the arguments and replaces each character for which `escape` returns a value.
+fn escaped(values: &[Value], escape: impl Fn(char) -> Option<&'static str>) -> FunctionResult {
     let mut out = String::new();
     for c in format::print(values).chars() {
         match escape(c) {
@@ -37,7 +37,7 @@ fn escaped(values: &[Value], escape: impl Fn(char) -> Option<&'static str>) -> M
     Ok(Value::Text(out))
 }
 
-pub(super) fn html(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn html(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     escaped(values, |c| {
         Some(match c {
             '<' => "&lt;",
@@ -51,7 +51,7 @@ pub(super) fn html(_: &Data<'_>, values: &[Value]) -> Made {
     })
 }
 
-pub(super) fn js(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn js(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     escaped(values, |c| {
         Some(match c {
             '\\' => "\\\\",
@@ -69,27 +69,28 @@ pub(super) fn js(_: &Data<'_>, values: &[Value]) -> Made {
     })
 }
 
-pub(super) fn urlquery(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn urlquery(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(super::links::escape(&format::print(values))))
 }
 
-/// Each word with a capital, the rest as it is. An apostrophe does not end a word.
-pub(super) fn title(_: &Data<'_>, values: &[Value]) -> Made {
-    let mut within = false;
+/// Capitalizes the first letter of each word. An apostrophe does not end a word.
+pub(super) fn title(_: &Data<'_>, values: &[Value]) -> FunctionResult {
+    let mut in_word = false;
     let mut out = String::new();
     for c in string(&values[0])?.chars() {
-        if within || !c.is_alphabetic() {
+        if in_word || !c.is_alphabetic() {
             out.push(c);
         } else {
             out.extend(c.to_uppercase());
         }
-        within = c.is_alphanumeric() || within && matches!(c, '\'' | '’' | '_' | '.' | ':');
+        in_word = c.is_alphanumeric() || in_word && matches!(c, '\'' | '’' | '_' | '.' | ':');
     }
     Ok(Value::Text(out))
 }
 
-/// Letters whose other form is one letter, too, as Go has it.
-fn each(text: &str, other: impl Fn(char) -> Vec<char>) -> String {
+/// Converts the case of each character. As in Go, a character whose conversion would produce
+/// several characters is left unchanged.
+fn map_case(text: &str, other: impl Fn(char) -> Vec<char>) -> String {
     let one = |c| match other(c)[..] {
         [single] => single,
         _ => c,
@@ -97,28 +98,28 @@ fn each(text: &str, other: impl Fn(char) -> Vec<char>) -> String {
     text.chars().map(one).collect()
 }
 
-pub(super) fn to_upper(_: &Data<'_>, values: &[Value]) -> Made {
-    Ok(Value::Text(each(string(&values[0])?, |c| c.to_uppercase().collect())))
+pub(super) fn to_upper(_: &Data<'_>, values: &[Value]) -> FunctionResult {
+    Ok(Value::Text(map_case(string(&values[0])?, |c| c.to_uppercase().collect())))
 }
 
-pub(super) fn to_lower(_: &Data<'_>, values: &[Value]) -> Made {
-    Ok(Value::Text(each(string(&values[0])?, |c| c.to_lowercase().collect())))
+pub(super) fn to_lower(_: &Data<'_>, values: &[Value]) -> FunctionResult {
+    Ok(Value::Text(map_case(string(&values[0])?, |c| c.to_lowercase().collect())))
 }
 
-pub(super) fn is_match(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn is_match(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let regex = compile_search(string(&values[0])?).map_err(|e| e.to_string())?;
     Ok(Value::Bool(regex.is_match(string(&values[1])?.as_bytes())))
 }
 
-pub(super) fn replace_all(_: &Data<'_>, values: &[Value]) -> Made {
+pub(super) fn replace_all(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let regex = compile_search(string(&values[0])?).map_err(|e| e.to_string())?;
     let (replacement, text) = (string(&values[1])?, string(&values[2])?);
     let mut out = String::new();
     let mut end = 0;
-    for found in regex.captures_iter(text.as_bytes()) {
-        let Some(whole) = found.get(0) else { continue };
+    for captures in regex.captures_iter(text.as_bytes()) {
+        let Some(whole) = captures.get(0) else { continue };
         out.push_str(text.get(end..whole.start()).unwrap_or_default());
-        out.push_str(&expand(replacement, &regex, &found));
+        out.push_str(&expand(replacement, &regex, &captures));
         end = whole.end();
     }
     out.push_str(text.get(end..).unwrap_or_default());

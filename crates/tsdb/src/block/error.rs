@@ -1,47 +1,47 @@
-//! Errors of reading and writing blocks.
+//! Errors returned when reading or writing blocks.
 
 use std::io;
 
 use crate::ChunkError;
 
-/// What is wrong with a block.
+/// An error in reading or writing a TSDB block.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockError {
-    /// A file could not be read or written. What is missing is
+    /// A file could not be read or written. A missing file has the kind
     /// [`io::ErrorKind::NotFound`].
     #[error("{file}: {source}")]
     Io {
         /// The file's name within the block.
         file: String,
-        /// What its store or disk said.
+        /// The underlying object storage or disk error.
         source: io::Error,
     },
-    /// Bytes that no writer of blocks produces.
+    /// A file's contents are invalid.
     #[error("{file} is corrupt at byte {at}: {detail}")]
     Corrupt {
         /// The file's name within the block.
         file: String,
-        /// Where.
+        /// The byte offset of the invalid data.
         at: u64,
-        /// What is wrong.
+        /// A description of the problem.
         detail: String,
     },
-    /// A format that this program does not know.
-    #[error("{file} has format version {found}, known are {known}")]
+    /// A file has an unsupported format version.
+    #[error("{file} has unsupported format version {found} (supported: {known})")]
     Version {
         /// The file's name within the block.
         file: String,
-        /// The version that it says.
+        /// The version in the file.
         found: u64,
-        /// Those that are read.
+        /// The supported versions.
         known: &'static str,
     },
-    /// A chunk that does not decode.
-    #[error("a chunk of series {labels} does not decode: {source}")]
+    /// A chunk could not be decoded or encoded.
+    #[error("invalid chunk in series {labels}: {source}")]
     Chunk {
-        /// Whose chunk it is.
+        /// The labels of the chunk's series.
         labels: varve_model::Labels,
-        /// What is wrong with it.
+        /// The underlying error.
         source: ChunkError,
     },
 }
@@ -56,7 +56,7 @@ impl BlockError {
         Self::Corrupt { file: file.to_owned(), at, detail: detail.to_string() }
     }
 
-    /// Whether a file is not there.
+    /// Returns whether the error is caused by a missing file.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

@@ -1,29 +1,28 @@
-//! The files of a block, wherever they are.
+//! Access to the files of a block, independent of where they are stored.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// Reads files of one block by their names within it, such as
-/// `chunks/000001`. Calls block the thread.
+/// Reads the files of one block by relative name, such as `chunks/000001`. All methods block the
+/// calling thread.
 pub trait BlockFiles: Send + Sync {
-    /// Its size in bytes; [`io::ErrorKind::NotFound`] when there is no such
-    /// file.
+    /// Returns the file's size in bytes, or [`io::ErrorKind::NotFound`] if it does not exist.
     fn size(&self, file: &str) -> io::Result<u64>;
 
-    /// Exactly these bytes; an error when the file ends before.
+    /// Reads exactly the bytes in `range`. Fails if the file is shorter.
     fn read(&self, file: &str, range: Range<u64>) -> io::Result<Vec<u8>>;
 }
 
-/// The files of a block in a local folder.
+/// The files of a block in a local directory.
 #[derive(Clone, Debug)]
 pub struct LocalFiles(PathBuf);
 
 impl LocalFiles {
-    /// The block whose files lie in `folder`.
-    pub fn new(folder: impl Into<PathBuf>) -> Self {
-        Self(folder.into())
+    /// Refers to the block in `dir`, without opening any file.
+    pub fn new(dir: impl Into<PathBuf>) -> Self {
+        Self(dir.into())
     }
 }
 

@@ -1,4 +1,4 @@
-//! `meta.json`: what a block is.
+//! A block's `meta.json`.
 
 use std::collections::BTreeMap;
 
@@ -6,50 +6,50 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{BlockError, Result};
 
-/// Name of the file that says what a block is; it is written last.
+/// Name of a block's metadata file, which is written last.
 pub const META_JSON: &str = "meta.json";
 
-/// The content of `meta.json`. What others have added is passed over.
+/// The contents of `meta.json`. Unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BlockMeta {
-    /// The block's id, a ULID and the name of its folder.
+    /// The block's ULID, which is also the name of its directory.
     pub ulid: String,
-    /// Samples lie in [`min_time`, `max_time`), in milliseconds since the epoch.
+    /// Start of the block's time range (inclusive), in milliseconds since the epoch.
     pub min_time: i64,
-    /// See `min_time`.
+    /// End of the block's time range (exclusive), in milliseconds since the epoch.
     pub max_time: i64,
-    /// How much there is.
+    /// Counts of samples, series and chunks.
     pub stats: BlockStats,
-    /// What it was made from.
+    /// The block's compaction history.
     pub compaction: Compaction,
-    /// Format version, 1.
+    /// The format version, which is always 1.
     pub version: u64,
-    /// What Thanos, Mimir and Cortex say of it.
+    /// The extension that Thanos, Mimir and Cortex use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub thanos: Option<ThanosMeta>,
 }
 
-/// Counts of a block; those that are zero are not written.
+/// The counts in `meta.json`. Zero counts are omitted when serialized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BlockStats {
-    /// Floats and histograms together, deleted ones included.
+    /// Number of float and histogram samples, including deleted ones.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_samples: u64,
-    /// Floats.
+    /// Number of float samples.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_float_samples: u64,
-    /// Histograms.
+    /// Number of histogram samples.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_histogram_samples: u64,
-    /// Series.
+    /// Number of series.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_series: u64,
-    /// Chunks.
+    /// Number of chunks.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_chunks: u64,
-    /// Deleted intervals.
+    /// Number of deleted intervals.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_tombstones: u64,
 }
@@ -58,65 +58,66 @@ fn is_zero(n: &u64) -> bool {
     *n == 0
 }
 
-/// What a block was made from.
+/// The compaction history of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Compaction {
-    /// 1 for a block that was cut from a head.
+    /// The compaction level, which is 1 for a block that was cut from a head.
     pub level: u32,
-    /// The blocks of level 1 that are in it; itself at level 1.
+    /// The ULIDs of the level-1 blocks whose data this block contains. A level-1 block lists
+    /// itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<Vec<String>>,
-    /// The blocks that it was made from.
+    /// The blocks that were compacted directly into this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parents: Option<Vec<ParentBlock>>,
 }
 
-/// A block that another one was made from.
+/// A block that was compacted into another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ParentBlock {
-    /// Its id.
+    /// The parent's ULID.
     pub ulid: String,
-    /// Its time range, as in [`BlockMeta`].
+    /// Start of the parent's time range (inclusive).
     pub min_time: i64,
-    /// See `min_time`.
+    /// End of the parent's time range (exclusive).
     pub max_time: i64,
 }
 
-/// The part of `meta.json` that Thanos has added, and Mimir and Cortex use.
+/// The `thanos` section of `meta.json`, which Mimir and Cortex also use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThanosMeta {
-    /// Version of this part; absent means 1.
+    /// The version of this section. If absent, it is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// External labels, which all series of the block have beside their own.
+    /// External labels, which apply to all series of the block.
     pub labels: Option<BTreeMap<String, String>>,
-    /// How far it was thinned.
+    /// The downsampling resolution.
     pub downsample: Downsample,
-    /// The program that wrote the block.
+    /// The component that wrote the block.
     pub source: String,
     /// The block's files; `meta.json` is listed without a size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<Vec<ThanosFile>>,
 }
 
-/// How far a block was thinned.
+/// The downsampling metadata of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Downsample {
-    /// Milliseconds of a window; 0 = raw samples.
+    /// The window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
 }
 
-/// A file of a block.
+/// An entry in the file list of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThanosFile {
-    /// Its name within the block.
+    /// The path relative to the block's directory.
     pub rel_path: String,
-    /// Its size in bytes.
+    /// The file size in bytes.
     #[serde(skip_serializing_if = "is_zero")]
     pub size_bytes: u64,
 }
@@ -125,7 +126,7 @@ impl BlockMeta {
     /// Parses `meta.json`.
     ///
     /// # Errors
-    /// When it is no such file, or of a version that is not known.
+    /// Fails if the JSON or its time range is invalid, or the version is unsupported.
     pub fn from_json(bytes: &[u8]) -> Result<Self> {
         let meta: Self = serde_json::from_slice(bytes)
             .map_err(|error| BlockError::corrupt(META_JSON, 0, error))?;
@@ -134,18 +135,18 @@ impl BlockMeta {
             return Err(BlockError::Version { file, found, known: "1" });
         }
         if meta.min_time > meta.max_time {
-            let detail = format!("it ends at {}, before {}", meta.max_time, meta.min_time);
+            let detail = format!("maxTime {} is before minTime {}", meta.max_time, meta.min_time);
             return Err(BlockError::corrupt(META_JSON, 0, detail));
         }
         Ok(meta)
     }
 
-    /// Milliseconds of a window of a downsampled block; 0 = raw samples.
+    /// Returns the downsampling window in milliseconds, or 0 for raw samples.
     pub fn resolution(&self) -> i64 {
         self.thanos.as_ref().map_or(0, |thanos| thanos.downsample.resolution)
     }
 
-    /// Labels that all series have beside their own, in order of name.
+    /// Returns the external labels, sorted by name.
     pub fn external_labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let labels = self.thanos.iter().filter_map(|thanos| thanos.labels.as_ref()).flatten();
         labels.map(|(name, value)| (name.as_str(), value.as_str()))

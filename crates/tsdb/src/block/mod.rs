@@ -1,24 +1,25 @@
-//! Prometheus' blocks: what Prometheus, Thanos, Mimir and Cortex keep.
+//! TSDB blocks, as stored by Prometheus, Thanos, Mimir and Cortex.
 //!
 //! ```text
-//! ULID/meta.json       what it is                    meta.rs
+//! ULID/meta.json       metadata                      meta.rs
 //! ULID/index           symbols, series, postings     index.rs
-//! ULID/chunks/000001   chunks, in order of series    segments.rs
-//! ULID/tombstones      what was deleted since        tombstones.rs
+//! ULID/chunks/000001   chunks, in series order       segments.rs
+//! ULID/tombstones      deleted intervals             tombstones.rs
 //! ```
 //!
-//! [`BlockReader`] gives the series of a block one after the other. It reads
-//! files by ranges, through [`BlockFiles`], and blocks its thread while it
-//! does. [`BlockWriter`] makes a block in a local folder. The layouts are drawn in docs/formats/tsdb-block.md.
+//! [`BlockReader`] reads the series of a block sequentially, with blocking range reads through
+//! [`BlockFiles`]. [`BlockWriter`] writes a block to a local directory. The layouts are specified
+//! in docs/formats/tsdb-block.md.
 
 mod error;
 mod files;
 mod index;
 mod meta;
+mod read_ahead;
 mod reader;
 mod segments;
 mod tombstones;
-mod window;
+
 mod write;
 
 pub use error::BlockError;
@@ -29,12 +30,12 @@ pub use meta::{
 pub use reader::{BlockReader, BlockSeries, SeriesReader};
 pub use write::BlockWriter;
 
-/// The file of symbols, series and postings.
+/// Name of the index file.
 const INDEX: &str = "index";
-/// The file of deletions; blocks in Thanos' buckets have none.
+/// Name of the tombstones file. Blocks in Thanos buckets do not have one.
 const TOMBSTONES: &str = "tombstones";
 
-/// The file of chunk segment `number`, counted from 0.
+/// Returns the file name of chunk segment `number`, counted from 0.
 fn segment(number: u64) -> String {
     format!("chunks/{:06}", number + 1)
 }

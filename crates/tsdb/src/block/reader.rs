@@ -7,48 +7,47 @@ use super::files::BlockFiles;
 use super::index::{Index, SeriesEntries};
 use super::segments::Segments;
 use super::tombstones::{self, Tombstones};
-use crate::{Chunk, ChunkError, Decoded};
+use crate::{Chunk, ChunkError, DecodedChunk};
 
-/// An opened block. Its memory is that of the index' strings and of the
-/// tombstones; series are read as they are asked for.
+/// An open block. It holds the symbol table and the tombstones in memory, and reads series on
+/// demand.
 pub struct BlockReader<'a> {
     files: &'a dyn BlockFiles,
     index: Index,
     tombstones: Tombstones,
 }
 
-/// The series of a block, one after the other.
+/// An iterator over the series of a block.
 pub struct SeriesReader<'a> {
     entries: SeriesEntries<'a>,
     segments: Segments<'a>,
     tombstones: &'a Tombstones,
 }
 
-/// One series with its chunks, still coded.
+/// One series with its encoded chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockSeries {
-    /// Its own labels: external ones are in `meta.json` only.
+    /// The series' labels, without the external labels in `meta.json`.
     pub labels: Labels,
-    /// Its chunks, in order of time.
+    /// The chunks, in time order.
     pub chunks: Vec<Chunk>,
-    /// Intervals of which the samples were deleted, in milliseconds since the
-    /// epoch; both ends belong to them.
+    /// The deleted intervals, as inclusive ranges in milliseconds since the epoch.
     pub deleted: Vec<(i64, i64)>,
 }
 
 impl<'a> BlockReader<'a> {
-    /// Reads what is needed before the first series. Blocks.
+    /// Opens a block by reading its symbol table and tombstones. Blocks the calling thread.
     ///
     /// # Errors
-    /// When a file is missing, damaged, or in a format that is not known.
+    /// Fails if a file is missing, corrupt, or has an unsupported version.
     pub fn open(files: &'a dyn BlockFiles) -> Result<Self> {
         Ok(Self { files, index: Index::open(files)?, tombstones: tombstones::read(files)? })
     }
 
-    /// All series, in order of their labels as Prometheus compares them.
+    /// Returns an iterator over all series, in Prometheus' label order.
     ///
     /// # Errors
-    /// When the index cannot be read any more.
+    /// Fails if the index cannot be opened.
     pub fn series(&self) -> Result<SeriesReader<'_>> {
         Ok(SeriesReader {
             entries: self.index.series(self.files)?,
@@ -77,10 +76,10 @@ impl SeriesReader<'_> {
 }
 
 impl BlockSeries {
-    /// The samples in `range` that were not deleted.
+    /// Decodes the samples in `range`, omitting deleted ones.
     ///
     /// # Errors
-    /// When a chunk does not decode, or begins before the one before has ended.
+    /// Fails if a chunk is invalid or overlaps the previous chunk.
     pub fn decode(&self, range: TimeRange) -> Result<(FloatSamples, HistogramSamples)> {
         let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
         let failed = |source| BlockError::Chunk { labels: self.labels.clone(), source };
@@ -91,20 +90,20 @@ impl BlockSeries {
         for chunk in &self.chunks {
             let decoded = chunk.decode().map_err(failed)?;
             let times = match &decoded {
-                Decoded::Floats(samples) => &samples.times,
-                Decoded::Histograms(samples) => &samples.times,
+                DecodedChunk::Floats(samples) => &samples.times,
+                DecodedChunk::Histograms(samples) => &samples.times,
             };
             if last.is_some_and(|last| times.first().is_some_and(|first| *first <= last)) {
                 return Err(failed(ChunkError::Times));
             }
             last = times.last().copied().or(last);
             match decoded {
-                Decoded::Floats(samples) => {
+                DecodedChunk::Floats(samples) => {
                     for i in (0..samples.len()).filter(|i| is_kept(samples.times[*i])) {
                         floats.push(samples.times[i], samples.values[i], samples.start(i));
                     }
                 }
-                Decoded::Histograms(samples) => {
+                DecodedChunk::Histograms(samples) => {
                     for i in (0..samples.len()).filter(|i| is_kept(samples.times[*i])) {
                         let value = samples.values[i].clone();
                         histograms.push(samples.times[i], value, samples.start(i));

@@ -1,25 +1,27 @@
-//! Float counts: every count is a column of floats coded like values.
+//! Histograms with float counts. Each count is XOR-compressed like a float value.
 
 use varve_model::{Counts, Histogram, HistogramSamples};
 
-use super::layout::{Layout, names};
-use super::{Gather, Sample, Times, put_start};
+use super::layout::{Layout, spans_match};
+use super::{Decoder, Sample, Times, put_start};
 use crate::ChunkError;
 use crate::bits::BitWriter;
 use crate::starts::Starts;
 use crate::xor::Xor;
 
-/// All numbers of a histogram in the order in which they are written: count,
-/// zero, sum, and the buckets of both sides.
+/// Returns the numbers of a histogram in encoding order: count, zero count, sum, positive buckets,
+/// negative buckets.
 fn numbers(time: i64, h: &Histogram) -> Result<Vec<f64>, ChunkError> {
     let Counts::Float { count, zero, positive, negative } = &h.counts else {
-        return Err(ChunkError::Irregular(time));
+        return Err(ChunkError::SpanMismatch(time));
     };
     if h.is_stale() {
         return Ok(vec![0.0, 0.0, h.sum]);
     }
-    if !names(&h.positive_spans, positive.len()) || !names(&h.negative_spans, negative.len()) {
-        return Err(ChunkError::Irregular(time));
+    if !spans_match(&h.positive_spans, positive.len())
+        || !spans_match(&h.negative_spans, negative.len())
+    {
+        return Err(ChunkError::SpanMismatch(time));
     }
     let mut all = vec![*count, *zero, h.sum];
     all.extend(positive);
@@ -43,23 +45,23 @@ pub(super) fn encode(
     put_start(starts, out, 0, time, start);
     let mut columns: Vec<Xor> = first.into_iter().map(Xor::first).collect();
     for &(time, start, h) in samples {
-        let before = times.last;
+        let previous = times.last;
         times.put(out, time);
         columns.iter_mut().zip(numbers(time, h)?).for_each(|(column, v)| column.put(out, v));
-        put_start(starts, out, before, time, start);
+        put_start(starts, out, previous, time, start);
     }
     Ok(())
 }
 
-/// Reads histograms with float counts back.
+/// Decodes a chunk of histograms with float counts.
 pub(crate) fn decode(data: &[u8], with_starts: bool) -> Result<HistogramSamples, ChunkError> {
-    let (mut gather, samples, mut bits) = Gather::open(data, with_starts)?;
+    let (mut decoder, samples, mut bits) = Decoder::open(data, with_starts)?;
     if samples == 0 {
-        return Ok(gather.samples);
+        return Ok(decoder.samples);
     }
     let mut times = Times::default();
     let mut time = times.read_first(&mut bits)?;
-    let (positive, negative) = gather.layout.buckets(&bits)?;
+    let (positive, negative) = decoder.layout.buckets(&bits)?;
     let mut columns = Vec::new();
     for _ in 0..3 + positive + negative {
         columns.push(Xor::first(f64::from_bits(bits.bits(64)?)));
@@ -82,7 +84,7 @@ pub(crate) fn decode(data: &[u8], with_starts: bool) -> Result<HistogramSamples,
             positive: values(p),
             negative: values(n),
         };
-        gather.push(&mut bits, time, scalars[2].value(), counts)?;
+        decoder.push(&mut bits, time, scalars[2].value(), counts)?;
     }
-    Ok(gather.samples)
+    Ok(decoder.samples)
 }

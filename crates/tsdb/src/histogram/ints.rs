@@ -1,17 +1,19 @@
-//! Integer counts: the count of each bucket is its difference to the bucket
-//! before it, and of that, as of all others, the difference of differences.
+//! Histograms with integer counts.
+//!
+//! Each bucket is stored as the delta to the previous bucket. These deltas and the other counts are
+//! then delta-of-delta encoded over time.
 
 use varve_model::{Counts, Histogram, HistogramSamples};
 
-use super::layout::{Layout, names};
-use super::{Gather, Sample, Times, put_start};
+use super::layout::{Layout, spans_match};
+use super::{Decoder, Sample, Times, put_start};
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 use crate::starts::Starts;
 use crate::varbit;
 use crate::xor::Xor;
 
-/// A column of integers, as its last one left it.
+/// The delta-of-delta state of one integer column.
 #[derive(Clone, Copy, Default)]
 struct Column {
     last: i64,
@@ -36,8 +38,7 @@ impl Column {
     }
 }
 
-/// The integer counts of a histogram: count, zero, and the buckets of both
-/// sides as differences.
+/// The counts of an integer histogram, with the positive and negative buckets as deltas.
 struct Ints {
     count: u64,
     zero: u64,
@@ -47,18 +48,20 @@ struct Ints {
 impl Ints {
     fn of(time: i64, h: &Histogram) -> Result<Self, ChunkError> {
         let Counts::Int { count, zero, positive, negative } = &h.counts else {
-            return Err(ChunkError::Irregular(time));
+            return Err(ChunkError::SpanMismatch(time));
         };
         if h.is_stale() {
             return Ok(Self { count: 0, zero: 0, buckets: Vec::new() });
         }
-        if !names(&h.positive_spans, positive.len()) || !names(&h.negative_spans, negative.len()) {
-            return Err(ChunkError::Irregular(time));
+        if !spans_match(&h.positive_spans, positive.len())
+            || !spans_match(&h.negative_spans, negative.len())
+        {
+            return Err(ChunkError::SpanMismatch(time));
         }
         let mut buckets = Vec::with_capacity(positive.len() + negative.len());
         for side in [positive, negative] {
-            let before = std::iter::once(&0).chain(side);
-            buckets.extend(side.iter().zip(before).map(|(c, b)| c.wrapping_sub(*b) as i64));
+            let previous = std::iter::once(&0).chain(side);
+            buckets.extend(side.iter().zip(previous).map(|(c, b)| c.wrapping_sub(*b) as i64));
         }
         Ok(Self { count: *count, zero: *zero, buckets })
     }
@@ -86,10 +89,11 @@ pub(super) fn encode(
     let mut sum = Xor::first(h.sum);
     let mut buckets: Vec<Column> = first.buckets.into_iter().map(Column::first).collect();
     for &(time, start, h) in samples {
-        let before = times.last;
+        let previous = times.last;
         times.put(out, time);
         if h.is_stale() {
-            // Nothing but markers follows, so what the counts were is no matter.
+            // Only staleness markers can follow in this chunk, so write zero deltas for the count
+            // and the zero count.
             out.bits(0, 2);
             sum.put(out, h.sum);
         } else {
@@ -99,23 +103,23 @@ pub(super) fn encode(
             sum.put(out, h.sum);
             buckets.iter_mut().zip(ints.buckets).for_each(|(column, b)| column.put(out, b));
         }
-        put_start(starts, out, before, time, start);
+        put_start(starts, out, previous, time, start);
     }
     Ok(())
 }
 
-/// Reads histograms with integer counts back.
+/// Decodes a chunk of histograms with integer counts.
 pub(crate) fn decode(data: &[u8], with_starts: bool) -> Result<HistogramSamples, ChunkError> {
-    let (mut gather, samples, mut bits) = Gather::open(data, with_starts)?;
+    let (mut decoder, samples, mut bits) = Decoder::open(data, with_starts)?;
     if samples == 0 {
-        return Ok(gather.samples);
+        return Ok(decoder.samples);
     }
     let mut times = Times::default();
     let mut time = times.read_first(&mut bits)?;
     let mut count = Column::first(varbit::uint(&mut bits)? as i64);
     let mut zero = Column::first(varbit::uint(&mut bits)? as i64);
     let mut sum = Xor::first(f64::from_bits(bits.bits(64)?));
-    let (positive, negative) = gather.layout.buckets(&bits)?;
+    let (positive, negative) = decoder.layout.buckets(&bits)?;
     let mut buckets = Vec::with_capacity(positive + negative);
     for _ in 0..positive + negative {
         buckets.push(Column::first(varbit::int(&mut bits)?));
@@ -137,12 +141,12 @@ pub(crate) fn decode(data: &[u8], with_starts: bool) -> Result<HistogramSamples,
             positive: absolute(p),
             negative: absolute(n),
         };
-        gather.push(&mut bits, time, sum.value(), counts)?;
+        decoder.push(&mut bits, time, sum.value(), counts)?;
     }
-    Ok(gather.samples)
+    Ok(decoder.samples)
 }
 
-/// Counts from differences.
+/// Converts bucket deltas to absolute counts.
 fn absolute(buckets: &[Column]) -> Vec<u64> {
     let mut count = 0_i64;
     let next = |b: &Column| {

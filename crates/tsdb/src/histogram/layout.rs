@@ -1,5 +1,5 @@
-//! The layout that all histograms of a chunk share: zero threshold, schema,
-//! spans and custom bounds, in this order.
+//! The layout that all histograms of a chunk share, encoded in this order: zero threshold, schema,
+//! spans and custom bounds.
 
 use varve_model::{
     CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, MAX_EXPONENTIAL_SCHEMA, MIN_EXPONENTIAL_SCHEMA,
@@ -11,7 +11,7 @@ use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 use crate::varbit;
 
-/// The layout of a chunk.
+/// The bucket layout of a histogram chunk.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     schema: i32,
@@ -21,16 +21,17 @@ pub(super) struct Layout {
     bounds: Vec<f64>,
 }
 
-/// Thresholds that are a power of two from 2^−243 to 2^10 take one byte: its
-/// exponent and this.
+/// The bias added to the exponent of a zero threshold. A threshold that is a power of two from
+/// 2^−243 to 2^10 is stored in one byte, as its biased exponent.
 const EXPONENT_BIAS: i64 = 244;
-/// The byte before a threshold that is written in full.
+/// The byte that precedes a threshold stored as a full float.
 const THRESHOLD_IN_FULL: u64 = 255;
-/// Bounds that are whole thousandths take their number, up to this.
+/// The largest custom bound that can be stored as an integer, in thousandths. Only whole numbers of
+/// thousandths are stored that way.
 const MAX_THOUSANDTHS: f64 = 33_554_430.0;
 
 impl Layout {
-    /// Writes the layout of a histogram; that of a stale marker is empty.
+    /// Writes the layout of a histogram. The layout of a staleness marker is empty.
     pub(super) fn put(h: &Histogram, out: &mut BitWriter) {
         put_threshold(out, h.zero_threshold);
         varbit::put_int(out, h.schema.into());
@@ -65,11 +66,11 @@ impl Layout {
         Ok(Self { schema: schema as i32, zero_threshold, positive, negative, bounds })
     }
 
-    /// How many positive and negative buckets there are: no more than bits
-    /// are left, as each takes one at least.
+    /// Returns the numbers of positive and negative buckets. Fails if there are more buckets than
+    /// remaining bits, since each needs at least one.
     pub(super) fn buckets(&self, bits: &BitReader<'_>) -> Result<(usize, usize), ChunkError> {
-        let named = |spans: &[Span]| spans.iter().map(|s| u64::from(s.length)).sum::<u64>();
-        let (positive, negative) = (named(&self.positive), named(&self.negative));
+        let total_length = |spans: &[Span]| spans.iter().map(|s| u64::from(s.length)).sum::<u64>();
+        let (positive, negative) = (total_length(&self.positive), total_length(&self.negative));
         let all = positive.saturating_add(negative);
         if all > bits.left() as u64 {
             return Err(ChunkError::Truncated);
@@ -94,8 +95,8 @@ impl Layout {
     }
 }
 
-/// Whether spans name as many buckets as there are counts.
-pub(super) fn names(spans: &[Span], counts: usize) -> bool {
+/// Returns whether `spans` cover exactly `counts` buckets.
+pub(super) fn spans_match(spans: &[Span], counts: usize) -> bool {
     spans.iter().map(|s| u64::from(s.length)).sum::<u64>() == counts as u64
 }
 
@@ -114,7 +115,7 @@ fn put_threshold(out: &mut BitWriter, threshold: f64) {
     if threshold.to_bits() == 0 {
         return out.bits(0, 8);
     }
-    // Of a power of two all bits but the exponent's are zero.
+    // A power of two has a zero mantissa.
     let bits = threshold.to_bits();
     let exponent = (bits >> 52) as i64 - 1023;
     if bits & ((1 << 52) - 1) == 0 && (-243..=10).contains(&exponent) {

@@ -1,11 +1,11 @@
-//! Chunks of native histograms.
+//! The chunk encodings for native histograms.
 //!
 //! ```text
-//! samples (u16) │ reset (u8) │ layout │ first sample in full │ the others, each against the one before
+//! sample count (u16) │ reset hint (u8) │ layout │ first sample │ later samples as deltas
 //! ```
 //!
-//! [`layout`] holds what all samples of a chunk share, [`ints`] and [`floats`]
-//! the two kinds of counts. A stale marker has its sum and no buckets.
+//! [`layout`] encodes the bucket layout that all samples share. [`ints`] and [`floats`] encode the
+//! two kinds of counts. A staleness marker has a sum but no buckets.
 
 mod floats;
 mod ints;
@@ -23,18 +23,17 @@ pub(crate) use floats::decode as decode_float;
 pub(crate) use ints::decode as decode_int;
 use layout::Layout;
 
-/// A sample: its time, its start timestamp (0 = none) and its value.
+/// A sample's timestamp, start timestamp (0 if none) and value.
 pub(crate) type Sample<'a> = (i64, i64, &'a Histogram);
 
-/// Memory that the histograms of one chunk may take: every one has spans and
-/// bounds of its own, which the chunk holds once.
+/// Maximum memory for the decoded histograms of one chunk. The chunk stores spans and bounds once,
+/// but each decoded histogram has its own copy.
 const MAX_DECODED: usize = 64 << 20;
 
-/// The bits of the first two bytes that are the count, where start timestamps
-/// are.
-pub(crate) const STARTS_COUNT: u16 = 0x3fff;
+/// Mask of the sample count in the first two bytes of a chunk with start timestamps.
+pub(crate) const COUNT_MASK_WITH_STARTS: u16 = 0x3fff;
 
-/// What a chunk says of a reset before it, in the upper two bits of a byte.
+/// Encodes the reset hint of a chunk's first sample in the upper two bits of a byte.
 fn reset_byte(hint: ResetHint) -> u8 {
     match hint {
         ResetHint::Unknown => 0b0000_0000,
@@ -44,8 +43,8 @@ fn reset_byte(hint: ResetHint) -> u8 {
     }
 }
 
-/// Codes histograms that go together (see [`crate::cut`]), with their start
-/// timestamps or without.
+/// Encodes compatible histograms (see [`crate::cut`]) as one chunk, optionally with start
+/// timestamps.
 pub(crate) fn encode(
     run: &[Sample<'_>],
     with_starts: bool,
@@ -64,7 +63,8 @@ pub(crate) fn encode(
     let (encoding, header) = match (starts, float) {
         (None, false) => (Encoding::Histogram, [high, low, reset]),
         (None, true) => (Encoding::FloatHistogram, [high, low, reset]),
-        // What is known of a reset moves into the count, which is left 14 bits.
+        // With start timestamps, the upper two bits of the sample count hold the reset hint, which
+        // leaves 14 bits for the count.
         (Some(starts), false) => (Encoding::HistogramSt, [high | reset, low, starts.header()]),
         (Some(starts), true) => (Encoding::FloatHistogramSt, [high | reset, low, starts.header()]),
     };
@@ -72,14 +72,20 @@ pub(crate) fn encode(
     Ok((encoding, data))
 }
 
-/// Writes a sample's start timestamp, where the chunk has them.
-fn put_start(starts: &mut Option<Starts>, out: &mut BitWriter, before: i64, time: i64, start: i64) {
+/// Writes a sample's start timestamp, if the chunk has start timestamps.
+fn put_start(
+    starts: &mut Option<Starts>,
+    out: &mut BitWriter,
+    previous: i64,
+    time: i64,
+    start: i64,
+) {
     if let Some(starts) = starts {
-        starts.put(out, before, time, start);
+        starts.put(out, previous, time, start);
     }
 }
 
-/// Times as differences of differences; that of the first is its time itself.
+/// The delta-of-delta state of the timestamps. The first timestamp is stored as an absolute value.
 #[derive(Default)]
 struct Times {
     last: i64,
@@ -114,8 +120,8 @@ impl Times {
     }
 }
 
-/// Gathers decoded samples of one chunk.
-struct Gather {
+/// Collects the decoded samples of one chunk.
+struct Decoder {
     gauge: bool,
     layout: Layout,
     starts: Option<Starts>,
@@ -123,8 +129,9 @@ struct Gather {
     memory: usize,
 }
 
-impl Gather {
-    /// Reads the header and the layout; says how many samples there are.
+impl Decoder {
+    /// Reads the header and the layout. Also returns the sample count and a reader positioned at
+    /// the first sample.
     fn open<'a>(
         data: &'a [u8],
         with_starts: bool,
@@ -132,7 +139,7 @@ impl Gather {
         let (header, data) = data.split_first_chunk::<3>().ok_or(ChunkError::Truncated)?;
         let count = u16::from_be_bytes([header[0], header[1]]);
         let (count, reset, starts) = if with_starts {
-            (count & STARTS_COUNT, header[0], Some(Starts::with_header(header[2])))
+            (count & COUNT_MASK_WITH_STARTS, header[0], Some(Starts::with_header(header[2])))
         } else {
             (count, header[2], None)
         };
@@ -143,7 +150,7 @@ impl Gather {
         Ok((Self { gauge, layout, starts, samples, memory: 0 }, count, bits))
     }
 
-    /// Takes the sample that was read last; its start timestamp comes next.
+    /// Reads the start timestamp of the sample just decoded, and appends the sample.
     fn push(
         &mut self,
         bits: &mut BitReader<'_>,
@@ -151,9 +158,9 @@ impl Gather {
         sum: f64,
         counts: Counts,
     ) -> Result<(), ChunkError> {
-        let before = self.samples.times.last().copied().unwrap_or(0);
+        let previous = self.samples.times.last().copied().unwrap_or(0);
         let start = match &mut self.starts {
-            Some(starts) => starts.read(bits, before, time)?,
+            Some(starts) => starts.read(bits, previous, time)?,
             None => 0,
         };
         let reset_hint = match (self.gauge, self.samples.is_empty()) {
@@ -175,7 +182,7 @@ impl Gather {
     }
 }
 
-/// The marker that a series is gone, among counts of this kind.
+/// Returns a staleness marker with the same count type as `kind`.
 fn stale(kind: &Counts) -> Histogram {
     let counts = match kind {
         Counts::Int { .. } => {

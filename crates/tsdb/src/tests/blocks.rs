@@ -1,5 +1,5 @@
-//! Blocks: those of Prometheus against their dumps, our own against what went
-//! in, and damaged ones.
+//! Tests for TSDB blocks. They compare blocks written by Prometheus with their dumps, and cover
+//! round trips and corruption.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +11,7 @@ use varve_model::{FloatSamples, HistogramSamples, Labels, Series, TimeRange};
 use varve_testkit::blocks::sample_blocks;
 
 use crate::block::{BlockFiles, BlockMeta, BlockReader, BlockWriter, LocalFiles};
-use crate::{Chunk, Decoded, StartTimestamps, chunks};
+use crate::{Chunk, DecodedChunk, StartTimestamps, chunks};
 
 fn read(files: &dyn BlockFiles) -> Result<Vec<Series>, crate::block::BlockError> {
     let reader = BlockReader::open(files)?;
@@ -27,14 +27,15 @@ fn read(files: &dyn BlockFiles) -> Result<Vec<Series>, crate::block::BlockError>
 }
 
 #[test]
-fn sample_blocks_are_read_as_their_dumps_say() {
+fn sample_blocks_match_their_dumps() {
     for block in sample_blocks() {
         let meta = std::fs::read(block.path.join("meta.json")).expect("read meta.json");
-        let meta = BlockMeta::from_json(&meta).expect("a meta.json");
+        let meta = BlockMeta::from_json(&meta).expect("valid meta.json");
         if meta.resolution() > 0 {
             continue;
         }
-        let (got, want) = (read(&LocalFiles::new(&block.path)).expect("whole"), block.series());
+        let (got, want) =
+            (read(&LocalFiles::new(&block.path)).expect("valid block"), block.series());
         assert_eq!(got.len(), want.len(), "{}", block.kind);
         for (got, want) in got.iter().zip(&want) {
             assert_eq!(got, want, "{}", block.kind);
@@ -42,14 +43,14 @@ fn sample_blocks_are_read_as_their_dumps_say() {
     }
 }
 
-/// The same bytes again, but for what the header says of a reset.
+/// Re-encoding gives the same bytes, except for the reset hint in the header.
 #[test]
-fn chunks_of_sample_blocks_are_coded_to_the_same_bytes() {
+fn chunks_of_sample_blocks_reencode_to_the_same_bytes() {
     for block in sample_blocks().iter().filter(|block| !block.kind.starts_with("thanos-")) {
         let files = LocalFiles::new(&block.path);
-        let reader = BlockReader::open(&files).expect("whole");
-        for series in reader.series().expect("an index") {
-            let series = series.expect("whole");
+        let reader = BlockReader::open(&files).expect("valid block");
+        for series in reader.series().expect("valid index") {
+            let series = series.expect("valid block");
             for chunk in &series.chunks {
                 check_same_bytes(&series.labels, chunk);
             }
@@ -62,14 +63,17 @@ fn check_same_bytes(labels: &Labels, chunk: &Chunk) {
         0..4 => StartTimestamps::Dropped,
         _ => StartTimestamps::Kept,
     };
-    let (none, nothing) = (FloatSamples::default(), HistogramSamples::default());
-    let again: Vec<Chunk> = match chunk.decode().expect("decodes") {
-        Decoded::Floats(floats) => chunks(&floats, &nothing, starts).collect::<Result<_, _>>(),
-        Decoded::Histograms(h) => chunks(&none, &h, starts).collect::<Result<_, _>>(),
+    let (no_floats, no_histograms) = (FloatSamples::default(), HistogramSamples::default());
+    let reencoded: Vec<Chunk> = match chunk.decode().expect("decodes") {
+        DecodedChunk::Floats(floats) => {
+            chunks(&floats, &no_histograms, starts).collect::<Result<_, _>>()
+        }
+        DecodedChunk::Histograms(h) => chunks(&no_floats, &h, starts).collect::<Result<_, _>>(),
     }
-    .expect("is coded");
-    // Prometheus fills histogram chunks by bytes, Varve by samples.
-    let [again] = &again[..] else { return };
+    .expect("encodes");
+    // Prometheus cuts histogram chunks by size and Varve by sample count, so the result may be
+    // split.
+    let [reencoded] = &reencoded[..] else { return };
     let without_reset = |chunk: &Chunk| {
         let mut data = chunk.data.clone();
         if chunk.encoding.is_histogram() {
@@ -78,7 +82,7 @@ fn check_same_bytes(labels: &Labels, chunk: &Chunk) {
         }
         data
     };
-    assert_eq!(without_reset(again), without_reset(chunk), "{labels} {:?}", chunk.encoding);
+    assert_eq!(without_reset(reencoded), without_reset(chunk), "{labels} {:?}", chunk.encoding);
 }
 
 /// The files of a block in memory.
@@ -105,9 +109,9 @@ impl BlockFiles for MemoryFiles {
     }
 }
 
-/// A block of our own: series of several chunks, with start timestamps.
-fn written() -> (MemoryFiles, Vec<Series>) {
-    let dir = tempfile::tempdir().expect("make a folder");
+/// Writes a block whose series have several chunks and start timestamps.
+fn write_block() -> (MemoryFiles, Vec<Series>) {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut writer = BlockWriter::create(dir.path()).expect("create");
     let mut all = Vec::new();
     for n in 0..6 {
@@ -118,9 +122,9 @@ fn written() -> (MemoryFiles, Vec<Series>) {
         for i in 0..150 {
             series.floats.push(i * 15_000, (i * n) as f64, if n % 2 == 0 { 0 } else { 7 });
         }
-        let coded = chunks(&series.floats, &series.histograms, StartTimestamps::Kept);
-        let coded: Vec<Chunk> = coded.collect::<Result<_, _>>().expect("regular");
-        writer.push(&series.labels, &coded).expect("in order");
+        let encoded = chunks(&series.floats, &series.histograms, StartTimestamps::Kept);
+        let encoded: Vec<Chunk> = encoded.collect::<Result<_, _>>().expect("encodes");
+        writer.push(&series.labels, &encoded).expect("in order");
         all.push(series);
     }
     let meta = BlockMeta { ulid: "01".to_owned(), max_time: 2_250_000, ..BlockMeta::default() };
@@ -131,26 +135,26 @@ fn written() -> (MemoryFiles, Vec<Series>) {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
-    let (files, series) = written();
-    assert_eq!(read(&files).expect("whole"), series);
+fn written_block_reads_back_unchanged() {
+    let (files, series) = write_block();
+    assert_eq!(read(&files).expect("valid block"), series);
 }
 
 #[test]
-fn damage_is_an_error_or_changes_nothing() {
-    let (files, series) = written();
+fn corruption_is_detected_or_has_no_effect() {
+    let (files, series) = write_block();
     let names: Vec<String> = files.0.keys().cloned().collect();
     let damage = (0..names.len(), any::<prop::sample::Index>(), 1_u8.., any::<bool>());
     proptest!(ProptestConfig::with_cases(500), |((file, at, bits, cut) in damage)| {
         let mut damaged = files.clone();
-        let bytes = damaged.0.get_mut(&names[file]).expect("is there");
+        let bytes = damaged.0.get_mut(&names[file]).expect("file exists");
         let at = at.index(bytes.len());
         if cut {
             bytes.truncate(at);
         } else {
             bytes[at] ^= bits;
         }
-        // Padding, and places that nobody reads, have no checksum.
+        // Padding and sections that the reader skips are not verified.
         if let Ok(read) = read(&damaged) {
             prop_assert_eq!(&read, &series);
         }

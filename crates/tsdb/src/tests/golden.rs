@@ -1,4 +1,4 @@
-//! Bytes that Prometheus' own library made (tests/oracle/golden_test.go).
+//! Golden chunk bytes, generated with Prometheus' library by tests/oracle/golden_test.go.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use varve_model::{
     Counts, FloatSamples, Histogram, HistogramSamples, ResetHint, Series, Span, stale_nan,
 };
 
-use super::again;
+use super::round_trip;
 use crate::{Chunk, Encoding, StartTimestamps, chunks};
 
 const FLOATS: &str = "000a8080f4f6905d3ff000000000000098753097ffe000f0fdfee666666666666de0ae1fe020cccccccccccde59d8600200200000000000079adb028000000000000002f000000000090f5609ffc000000000000bc000003fffd9da6027e37e43c8800759cfffffff00000000018fbffe3a902d13310";
@@ -17,7 +17,7 @@ const BEGIN: i64 = 1_600_000_000_000;
 
 fn floats() -> Series {
     let steps = [0, 15_000, 15_000, 15_003, 14_000, 60_000, 500_000, 10_000_000, 1 << 40, 1];
-    // The NaN is Go's.
+    // Go's NaN bit pattern.
     let nan = f64::from_bits(0x7ff8_0000_0000_0001);
     let values = [1.0, 1.0, 2.0, 0.1, nan, f64::NEG_INFINITY, stale_nan(), 0.0, 1e300, 12_345.678];
     let mut samples = FloatSamples::default();
@@ -78,7 +78,7 @@ fn custom() -> Series {
 }
 
 #[test]
-fn bytes_are_prometheus() {
+fn encoded_chunks_match_prometheus_bytes() {
     let cases = [
         (floats(), Encoding::Xor, FLOATS),
         (exponential(), Encoding::Histogram, EXPONENTIAL),
@@ -87,10 +87,12 @@ fn bytes_are_prometheus() {
     for (series, encoding, want) in cases {
         let all: Result<Vec<Chunk>, _> =
             chunks(&series.floats, &series.histograms, StartTimestamps::Dropped).collect();
-        let [chunk] = &all.expect("regular")[..] else { panic!("{encoding:?}: not one chunk") };
+        let [chunk] = &all.expect("encodes")[..] else {
+            panic!("{encoding:?}: expected exactly one chunk")
+        };
         let hex: String = chunk.data.iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!((chunk.encoding, hex.as_str()), (encoding, want));
-        let (floats, _) = again(&series.floats, &series.histograms, StartTimestamps::Dropped);
+        let (floats, _) = round_trip(&series.floats, &series.histograms, StartTimestamps::Dropped);
         assert_eq!(floats, series.floats);
     }
 }

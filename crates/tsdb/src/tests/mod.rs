@@ -1,6 +1,4 @@
-//! What is coded is read back to the same bits, in chunks that hold together;
-//! bytes that are no chunk are refused; and the bytes are Prometheus'. Blocks
-//! are read as their dumps say, and damaged ones calmly.
+//! Tests for chunks: bit-exact round trips, chunk boundaries, and invalid input.
 
 mod blocks;
 mod golden;
@@ -12,10 +10,10 @@ use proptest::prelude::*;
 use varve_model::{Counts, FloatSamples, Histogram, HistogramSamples, ResetHint, Span, stale_nan};
 
 use crate::StartTimestamps::{Dropped, Kept};
-use crate::{CHUNK_SAMPLES, Chunk, ChunkError, Decoded, Encoding, StartTimestamps, chunks};
+use crate::{CHUNK_SAMPLES, Chunk, ChunkError, DecodedChunk, Encoding, StartTimestamps, chunks};
 
-/// Codes two columns and reads them back; the chunks must be in order.
-fn again(
+/// Encodes and decodes two columns, checking the order and bounds of the chunks.
+fn round_trip(
     floats: &FloatSamples,
     histograms: &HistogramSamples,
     starts: StartTimestamps,
@@ -23,15 +21,15 @@ fn again(
     let (mut f, mut h) = (FloatSamples::default(), HistogramSamples::default());
     let mut last = None;
     for chunk in chunks(floats, histograms, starts) {
-        let chunk = chunk.expect("regular histograms");
+        let chunk = chunk.expect("valid histograms");
         assert!(last.is_none_or(|t| t < chunk.min_time) && chunk.min_time <= chunk.max_time);
         last = Some(chunk.max_time);
-        let (times, hists) = match chunk.decode().expect("what was coded decodes") {
-            Decoded::Floats(part) => {
+        let (times, hists) = match chunk.decode().expect("an encoded chunk decodes") {
+            DecodedChunk::Floats(part) => {
                 (0..part.len()).for_each(|i| f.push(part.times[i], part.values[i], part.start(i)));
                 (part.times, Vec::new())
             }
-            Decoded::Histograms(part) => {
+            DecodedChunk::Histograms(part) => {
                 for i in 0..part.len() {
                     h.push(part.times[i], part.values[i].clone(), part.start(i));
                 }
@@ -45,18 +43,18 @@ fn again(
     (f, h)
 }
 
-/// Readers believe that nothing but the first may follow a reset.
+/// Checks that no histogram marked `NotCounterReset` is a reset.
 fn check_hints(hists: &[Arc<Histogram>]) {
     for pair in hists.windows(2).filter(|p| !p[1].is_stale()) {
-        let (before, h) = (&pair[0], &pair[1]);
+        let (previous, h) = (&pair[0], &pair[1]);
         if h.reset_hint == ResetHint::NotCounterReset {
-            assert!(before.count() <= h.count() && before.schema == h.schema);
+            assert!(previous.count() <= h.count() && previous.schema == h.schema);
         }
     }
 }
 
-/// The histogram without what readers are told apart from it.
-fn bare(h: &Histogram) -> Histogram {
+/// Returns the histogram without the information that encoding does not preserve.
+fn normalized(h: &Histogram) -> Histogram {
     if h.is_stale() {
         return match h.counts {
             Counts::Int { .. } => marker(ints(&[])),
@@ -151,12 +149,12 @@ fn any_histogram() -> impl Strategy<Value = Histogram> {
     )
 }
 
-/// A start timestamp that differs from the one before, if it does.
+/// Generates an occasional change of the start timestamp.
 fn any_start() -> impl Strategy<Value = Option<i64>> {
     prop_oneof![20 => Just(None), 1 => any::<i64>().prop_map(Some), 1 => Just(Some(0))]
 }
 
-/// Times at regular, jittery and wild distances.
+/// Generates timestamps with regular, jittery and extreme intervals.
 fn times() -> impl Strategy<Value = Vec<i64>> {
     let step = prop_oneof![Just(15_000_i64), 14_000..16_000_i64, 1..1_i64 << 40];
     (any::<i64>(), vec(step, 0..400)).prop_map(|(first, steps)| {
@@ -175,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn samples_survive(
+    fn samples_round_trip(
         times in times(),
         values in vec(any_float(), 401),
         hists in vec(any_histogram(), 1..8),
@@ -185,9 +183,9 @@ proptest! {
         let (mut f, mut h) = (FloatSamples::default(), HistogramSamples::default());
         let (mut float, mut start) = (true, 0);
         for (i, &t) in times.iter().enumerate() {
-            // Starts stay, change now and then, or with every sample.
+            // Start timestamps change at random samples.
             start = starts[i].unwrap_or(start);
-            // Kinds change now and then, histograms repeat.
+            // The sample type changes occasionally, and histograms repeat.
             float ^= kinds[i] == 0;
             if float {
                 f.push(t, values[i], start);
@@ -197,7 +195,7 @@ proptest! {
             }
         }
         for kept in [Kept, Dropped] {
-            let (f2, h2) = again(&f, &h, kept);
+            let (f2, h2) = round_trip(&f, &h, kept);
             let starts = |starts: &[i64]| match kept {
                 Kept if starts.iter().any(|s| *s != 0) => starts.to_vec(),
                 _ => Vec::new(),
@@ -207,13 +205,13 @@ proptest! {
             prop_assert_eq!(&h2.times, &h.times);
             prop_assert_eq!(h2.starts, starts(&h.starts));
             for (got, want) in h2.values.iter().zip(&h.values) {
-                prop_assert_eq!(bare(got), bare(want));
+                prop_assert_eq!(normalized(got), normalized(want));
             }
         }
     }
 
     #[test]
-    fn arbitrary_bytes_are_calm(bytes in vec(any::<u8>(), 0..300), few in 0..300_u16) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in vec(any::<u8>(), 0..300), few in 0..300_u16) {
         for encoding in Encoding::ALL {
             let mut data = few.to_be_bytes().to_vec();
             data.extend(&bytes);
@@ -225,22 +223,18 @@ proptest! {
 }
 
 #[test]
-fn runs_are_cut_where_readers_need_it() {
+fn histogram_chunks_are_cut_at_resets_and_layout_changes() {
     let growing = |i: u64| histogram(1, 0.001, 1.0, ResetHint::Unknown, ints(&[i, i]), &[]);
     let with = |h: Histogram, reset_hint| Histogram { reset_hint, ..h };
     let wide = histogram(1, 0.001, 1.0, ResetHint::Unknown, ints(&[5, 5, 5]), &[]);
     let cases: [(&str, Vec<Histogram>, &[usize]); 7] = [
         ("grows", (0..130).map(growing).collect(), &[120, 10]),
         ("falls", vec![growing(5), growing(6), growing(4)], &[2, 1]),
-        (
-            "is said to be reset",
-            vec![growing(5), with(growing(6), ResetHint::CounterReset)],
-            &[1, 1],
-        ),
-        ("turns gauge", vec![growing(5), with(growing(6), ResetHint::Gauge)], &[1, 1]),
+        ("reset hint", vec![growing(5), with(growing(6), ResetHint::CounterReset)], &[1, 1]),
+        ("becomes a gauge", vec![growing(5), with(growing(6), ResetHint::Gauge)], &[1, 1]),
         ("changes layout", vec![growing(1), wide], &[1, 1]),
-        ("turns float", vec![growing(1), growing(2).to_float()], &[1, 1]),
-        ("goes and comes", vec![growing(1), marker(ints(&[])), growing(2)], &[2, 1]),
+        ("becomes float", vec![growing(1), growing(2).to_float()], &[1, 1]),
+        ("becomes stale and returns", vec![growing(1), marker(ints(&[])), growing(2)], &[2, 1]),
     ];
     for (name, run, want) in cases {
         let mut column = HistogramSamples::default();
@@ -249,7 +243,7 @@ fn runs_are_cut_where_readers_need_it() {
         }
         let lens: Vec<usize> = chunks(&FloatSamples::default(), &column, Dropped)
             .map(|c| match c.and_then(|c| c.decode()) {
-                Ok(Decoded::Histograms(h)) => h.len(),
+                Ok(DecodedChunk::Histograms(h)) => h.len(),
                 other => panic!("{name}: {other:?}"),
             })
             .collect();
@@ -258,19 +252,19 @@ fn runs_are_cut_where_readers_need_it() {
 }
 
 #[test]
-fn what_spans_do_not_name_is_refused() {
+fn histogram_with_mismatched_spans_is_rejected() {
     let mut h = histogram(1, 0.0, 1.0, ResetHint::Unknown, ints(&[1, 2]), &[]);
     h.positive_spans.clear();
     let mut column = HistogramSamples::default();
     column.push(7, h.into(), 0);
     let chunk = chunks(&FloatSamples::default(), &column, Dropped).next();
-    assert_eq!(chunk, Some(Err(ChunkError::Irregular(7))));
+    assert_eq!(chunk, Some(Err(ChunkError::SpanMismatch(7))));
 }
 
-/// The header has room for a change up to sample 127; what comes later is told
-/// with each sample from there on.
+/// The header can record the first change of the start timestamp up to sample 127. From there on,
+/// every sample stores its start timestamp.
 #[test]
-fn starts_may_change_at_any_sample() {
+fn start_timestamp_can_change_at_any_sample() {
     for change in [0, 1, 2, 126, 127, 128, 250, 300] {
         let mut floats = FloatSamples::default();
         let mut column = HistogramSamples::default();
@@ -284,10 +278,10 @@ fn starts_may_change_at_any_sample() {
         assert_eq!(crate::xor2::decode(&data), Ok(floats), "{change}");
         let sample = |i: usize| (column.times[i], column.start(i), &*column.values[i]);
         let run: Vec<_> = (0..300).map(sample).collect();
-        let (encoding, data) = crate::histogram::encode(&run, true).expect("regular");
+        let (encoding, data) = crate::histogram::encode(&run, true).expect("encodes");
         let chunk = Chunk { encoding, min_time: 0, max_time: 0, data };
         assert_eq!(chunk.samples(), 300);
-        let Ok(Decoded::Histograms(again)) = chunk.decode() else { panic!("{change}") };
-        assert_eq!(again.starts, column.starts, "{change}");
+        let Ok(DecodedChunk::Histograms(decoded)) = chunk.decode() else { panic!("{change}") };
+        assert_eq!(decoded.starts, column.starts, "{change}");
     }
 }

@@ -1,4 +1,4 @@
-//! One write: the records of all requests that share it, each at its position.
+//! Assembles the records of several requests into one write and assigns their log positions.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -8,25 +8,26 @@ use bytes::Bytes;
 use super::format::{
     BATCH_HEADER, BatchHeader, KIND_STATE, RECORD_ALIGN, RECORD_HEADER, RecordHeader, record_len,
 };
-use super::request::{Operation, Place, Request};
+use super::request::{Operation, Placement, Request};
 use crate::{LogError, Position};
 
-/// The first term of a log that has no leader to count them.
+/// The term used by an unreplicated log, which has no elections.
 const FIRST_TERM: u64 = 1;
 
-/// A batch that is being put together.
+/// A batch under construction.
 pub(super) struct Batch {
     generation: u64,
     offset: u64,
-    /// Where the next record goes.
+    /// File offset of the next record.
     at: u64,
     records: Vec<Record>,
-    /// Where the partitions in it stand once the records are written.
-    ends: BTreeMap<u32, Ends>,
+    /// The last purged position and the last position of each partition in the batch, as they will
+    /// be once the batch is written.
+    bounds: BTreeMap<u32, LogBounds>,
 }
 
 #[derive(Clone, Copy)]
-struct Ends {
+struct LogBounds {
     purged: Position,
     last: Position,
 }
@@ -36,36 +37,37 @@ pub(super) struct Record {
     pub(super) at: u64,
     header: [u8; RECORD_HEADER],
     pub(super) payload: Bytes,
-    /// Of the entry, or of the last one that a truncation leaves or a purge
-    /// takes.
+    /// Position of the entry. For a truncation, the last entry kept; for a purge, the last entry
+    /// removed.
     pub(super) position: Position,
-    /// Who asked for it; nobody for a state record.
+    /// The request that produced the record, or `None` for the state record that starts a segment.
     pub(super) request: Option<Request>,
 }
 
 impl Batch {
-    /// A batch at `offset`, which begins with `state` if it is the segment's
-    /// first.
+    /// Creates a batch at `offset`. The first batch of a segment starts with the `state` record,
+    /// which holds the log bounds and vote of every partition.
     pub(super) fn new(generation: u64, offset: u64, state: Option<Bytes>) -> Self {
         let at = offset + BATCH_HEADER as u64;
-        let mut batch = Self { generation, offset, at, records: Vec::new(), ends: BTreeMap::new() };
+        let mut batch =
+            Self { generation, offset, at, records: Vec::new(), bounds: BTreeMap::new() };
         if let Some(state) = state {
             batch.push(0, KIND_STATE, Position::default(), state, None);
         }
         batch
     }
 
-    /// Whether nobody waits for it.
+    /// Returns whether the batch contains no requests.
     pub(super) fn is_empty(&self) -> bool {
         self.records.last().is_none_or(|record| record.request.is_none())
     }
 
-    /// Where the records would end with that of `request`.
+    /// Returns the end offset that the batch would have after adding `request`.
     pub(super) fn end_with(&self, request: &Request) -> u64 {
         self.at + record_len(request.operation.payload_len()) as u64
     }
 
-    /// Adds the record of a request at the position that [`Self::place`] gave.
+    /// Adds the record for `request` at the position returned by [`Self::assign_position`].
     pub(super) fn add(&mut self, request: Request, position: Position) {
         let (kind, payload) = request.operation.record();
         self.push(request.state.id, kind, position, payload, Some(request));
@@ -85,41 +87,42 @@ impl Batch {
         self.records.push(Record { at, header, payload, position, request });
     }
 
-    /// The position that the record of a request names, which is to be added.
+    /// Validates `request` and returns the position for its record. The caller must then add it.
     ///
-    /// Errors: `Misplaced` and `Purged`, if the log cannot go on so (L-10).
-    pub(super) fn place(&mut self, request: &Request) -> Result<Position, LogError> {
+    /// # Errors
+    /// Returns `Misplaced` or `Purged` if the request does not fit the current log (L-10).
+    pub(super) fn assign_position(&mut self, request: &Request) -> Result<Position, LogError> {
         let partition = request.state.id;
-        let ends = self.ends.entry(partition).or_insert_with(|| {
+        let bounds = self.bounds.entry(partition).or_insert_with(|| {
             let index = request.state.index.lock();
-            Ends { purged: index.purged, last: index.last }
+            LogBounds { purged: index.purged, last: index.last }
         });
-        let Ends { purged, last } = *ends;
+        let LogBounds { purged, last } = *bounds;
         let next = last.index.saturating_add(1);
         match request.operation {
-            Operation::Append { at: Place::Next, .. } => {
-                ends.last = Position { term: last.term.max(FIRST_TERM), index: next };
-                Ok(ends.last)
+            Operation::Append { at: Placement::Next, .. } => {
+                bounds.last = Position { term: last.term.max(FIRST_TERM), index: next };
+                Ok(bounds.last)
             }
-            Operation::Append { at: Place::InTerm(term), .. } => {
-                // L-12: asked here, where nothing can come between.
-                if !request.state.leads_in(term) || term < last.term {
+            Operation::Append { at: Placement::InTerm(term), .. } => {
+                // L-12: check leadership here, where no other append can interleave.
+                if !request.state.is_leader_in(term) || term < last.term {
                     return Err(LogError::NotLeader { partition });
                 }
-                ends.last = Position { term, index: next };
-                Ok(ends.last)
+                bounds.last = Position { term, index: next };
+                Ok(bounds.last)
             }
-            Operation::Append { at: Place::At(at), .. }
+            Operation::Append { at: Placement::At(at), .. }
                 if at.index == next && at.term >= last.term =>
             {
-                ends.last = at;
+                bounds.last = at;
                 Ok(at)
             }
             Operation::Skip { to } if to.index > last.index => {
-                *ends = Ends { purged: to, last: to };
+                *bounds = LogBounds { purged: to, last: to };
                 Ok(to)
             }
-            Operation::Append { at: Place::At(given), .. } | Operation::Skip { to: given } => {
+            Operation::Append { at: Placement::At(given), .. } | Operation::Skip { to: given } => {
                 Err(LogError::Misplaced { partition, given, last })
             }
             Operation::Truncate { after } if after < purged.index => {
@@ -128,19 +131,19 @@ impl Batch {
             }
             Operation::Truncate { after } => {
                 let last = self.find(request, after.min(last.index));
-                self.ends.insert(partition, Ends { purged, last });
+                self.bounds.insert(partition, LogBounds { purged, last });
                 Ok(last)
             }
             Operation::Purge { index } => {
                 let purged = self.find(request, index.clamp(purged.index, last.index));
-                self.ends.insert(partition, Ends { purged, last });
+                self.bounds.insert(partition, LogBounds { purged, last });
                 Ok(purged)
             }
             Operation::Vote(_) => Ok(Position::default()),
         }
     }
 
-    /// The position of the entry with this index.
+    /// Returns the position of the entry at `index`, looking in this batch first.
     fn find(&self, request: &Request, index: u64) -> Position {
         let state = &request.state;
         let of_partition = |record: &&Record| {
@@ -153,17 +156,17 @@ impl Batch {
         }
     }
 
-    /// The header of the batch.
+    /// Returns the batch header.
     pub(super) fn header(&self) -> BatchHeader {
         let Self { generation, offset, .. } = *self;
         let body = u32::try_from(self.at - offset - BATCH_HEADER as u64)
-            .expect("a batch fits into its segment, which is below 4 GiB");
+            .expect("a batch fits in its segment, which is smaller than 4 GiB");
         let records = u32::try_from(self.records.len())
             .expect("each record takes at least 32 bytes of a segment below 4 GiB");
         BatchHeader { generation, offset, synced: offset, body, records }
     }
 
-    /// What is written: the encoded header, then the records.
+    /// Returns the buffers to write: the encoded header, then the records.
     pub(super) fn parts<'a>(&'a self, header: &'a [u8]) -> Vec<IoSlice<'a>> {
         static PADDING: [u8; RECORD_ALIGN] = [0; RECORD_ALIGN];
         let mut parts = Vec::with_capacity(3 * self.records.len() + 1);

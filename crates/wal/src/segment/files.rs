@@ -1,5 +1,5 @@
-//! The segment files as the writer sees them: one that is written, those that
-//! hold needed entries, and free ones.
+//! Manages the writer's segment files: the active segment, older segments that are still needed,
+//! and free files.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -10,42 +10,42 @@ use varve_disk::{is_full, is_out_of_files};
 use super::Shared;
 use super::format::{BATCH_HEADER, BatchHeader, FIRST_BATCH, SegmentHeader};
 use super::index::Segment;
-use super::recover::{Free, Recovered, file_name};
+use super::recover::{FreeSegment, RecoveredState, file_name};
 use crate::LogError;
 
-pub(super) struct Files {
+pub(super) struct SegmentFiles {
     shared: Arc<Shared>,
-    active: Option<Active>,
-    /// Written before, in the order of their generations.
+    active: Option<ActiveSegment>,
+    /// Earlier segments that are still needed, ordered by generation.
     live: Vec<Arc<Segment>>,
-    free: Vec<Free>,
-    /// The newest generation and where its batches end.
+    free: Vec<FreeSegment>,
+    /// The newest generation and the end offset of its batches.
     newest: (u64, u64),
     next_file: u64,
 }
 
 /// The segment being written.
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub(super) segment: Arc<Segment>,
-    /// Where the next batch goes. All below is synced.
+    /// Offset of the next batch. Everything before it is synced.
     pub(super) tail: u64,
-    /// Whether a mark says so.
+    /// Whether the end mark for `tail` has been written.
     marked: bool,
 }
 
-impl Files {
-    pub(super) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
-        let Recovered { live, free, newest, next_file, .. } = recovered;
+impl SegmentFiles {
+    pub(super) fn new(shared: Arc<Shared>, recovered: RecoveredState) -> Self {
+        let RecoveredState { live, free, newest, next_file, .. } = recovered;
         let mut files = Self { shared, active: None, live, free, newest, next_file };
         files.release();
         files
     }
 
-    pub(super) fn active(&self) -> Option<&Active> {
+    pub(super) fn active(&self) -> Option<&ActiveSegment> {
         self.active.as_ref()
     }
 
-    /// Notes that a batch is synced that ends here.
+    /// Records that a batch ending at `end` has been synced.
     pub(super) fn advance(&mut self, end: u64) {
         if let Some(active) = &mut self.active {
             active.tail = end;
@@ -54,12 +54,12 @@ impl Files {
         }
     }
 
-    /// Goes on in a free segment, or in a new one.
+    /// Switches to a free segment, or creates one if none is free.
     ///
-    /// Errors: `Full` and `OpenFiles` leave everything as it was; others are
-    /// fatal.
+    /// # Errors
+    /// `Full` and `OpenFiles` leave the state unchanged. All other errors are fatal.
     pub(super) fn rotate(&mut self) -> Result<(), LogError> {
-        let Free { path, file } = match self.free.pop() {
+        let FreeSegment { path, file } = match self.free.pop() {
             Some(free) => free,
             None => self.create()?,
         };
@@ -68,53 +68,56 @@ impl Files {
         let header = SegmentHeader { generation, previous, previous_end };
         if let Err(error) = file.write_at(0, &[IoSlice::new(&header.encode())]) {
             if !is_full(&error) {
-                return Err(LogError::io("start", &path, error));
+                return Err(LogError::io("initialize", &path, error));
             }
-            self.free.push(Free { path, file });
-            return Err(LogError::Full { path: self.shared.dir.clone(), doing: "start a segment" });
+            self.free.push(FreeSegment { path, file });
+            return Err(LogError::Full {
+                path: self.shared.dir.clone(),
+                action: "start a WAL segment",
+            });
         }
-        file.sync_data().map_err(|e| LogError::io("start", &path, e))?;
+        file.sync_data().map_err(|e| LogError::io("initialize", &path, e))?;
         let segment = Arc::new(Segment { generation, path, file });
-        let next = Active { segment, tail: FIRST_BATCH, marked: true };
+        let next = ActiveSegment { segment, tail: FIRST_BATCH, marked: true };
         if let Some(done) = self.active.replace(next) {
             self.live.push(done.segment);
         }
         self.newest = (generation, FIRST_BATCH);
-        self.count();
+        self.update_metrics();
         Ok(())
     }
 
-    /// A new segment file whose name is durable.
-    fn create(&mut self) -> Result<Free, LogError> {
+    /// Creates a segment file and makes its directory entry durable.
+    fn create(&mut self) -> Result<FreeSegment, LogError> {
         let shared = &self.shared;
         let path = shared.dir.join(file_name(self.next_file));
-        let failed = |doing, error: std::io::Error| {
+        let failed = |action, error: std::io::Error| {
             if is_full(&error) {
-                LogError::Full { path: shared.dir.clone(), doing: "reserve a segment" }
+                LogError::Full { path: shared.dir.clone(), action: "preallocate a WAL segment" }
             } else if is_out_of_files(&error) {
-                LogError::OpenFiles { path: shared.dir.clone(), doing: "create a segment" }
+                LogError::OpenFiles { path: shared.dir.clone(), action: "create a WAL segment" }
             } else {
-                LogError::io(doing, &path, error)
+                LogError::io(action, &path, error)
             }
         };
         let file = shared.disk.create(&path).map_err(|e| failed("create", e))?;
         let reserved = file.preallocate(shared.config.segment_bytes);
         if let Err(error) = reserved.and_then(|()| shared.disk.sync_dir(&shared.dir)) {
             if let Err(error) = shared.disk.remove(&path) {
-                tracing::warn!(%error, path = %path.display(), "cannot remove half a segment");
+                tracing::warn!(%error, path = %path.display(), "failed to remove incomplete WAL segment");
                 self.next_file += 1;
             }
-            return Err(failed("reserve room for", error));
+            return Err(failed("preallocate space for", error));
         }
         self.next_file += 1;
-        Ok(Free { path, file })
+        Ok(FreeSegment { path, file })
     }
 
-    /// Frees the segments that hold no needed entry. The one being written
-    /// holds the newest state and stays.
+    /// Frees the segments that contain no needed entries. The active segment is kept, because it
+    /// holds the newest state record.
     pub(super) fn release(&mut self) {
-        // The newest segment holds the state only once it has a batch; until
-        // then the state stands in the one before it.
+        // The newest state record must be kept. It is written with the newest segment's first
+        // batch, so no segment is freed until that batch exists.
         let (newest, end) = self.newest;
         if end <= FIRST_BATCH {
             return;
@@ -127,28 +130,29 @@ impl Files {
         });
         self.free.extend(freed.map(|segment| {
             let (path, file) = (segment.path.clone(), Arc::clone(&segment.file));
-            Free { path, file }
+            FreeSegment { path, file }
         }));
         drop(partitions);
         let spare = self.shared.config.spare_segments.min(self.free.len());
-        for Free { path, .. } in self.free.drain(spare..) {
+        for FreeSegment { path, .. } in self.free.drain(spare..) {
             if let Err(error) = self.shared.disk.remove(&path) {
-                tracing::warn!(%error, path = %path.display(), "cannot remove a segment");
+                tracing::warn!(%error, path = %path.display(), "failed to remove unused WAL segment");
             }
         }
-        self.count();
+        self.update_metrics();
     }
 
-    fn count(&self) {
+    fn update_metrics(&self) {
         let metrics = &self.shared.config.metrics;
         let live = self.live.len() + usize::from(self.active.is_some());
         metrics.segments.set(i64::try_from(live).unwrap_or(i64::MAX));
         metrics.free_segments.set(i64::try_from(self.free.len()).unwrap_or(i64::MAX));
     }
 
-    /// Writes an empty batch that says that all before it is synced. The next
-    /// batch overwrites it; until then, damage to the last batch is told from
-    /// a torn tail.
+    /// Writes an end mark: an empty batch recording that all earlier data is synced.
+    ///
+    /// The next batch overwrites the mark. Until then, the mark lets recovery distinguish
+    /// corruption of the last batch from an interrupted write (a torn tail).
     pub(super) fn mark(&mut self) -> Result<(), LogError> {
         let Some(active) = self.active.as_mut().filter(|active| !active.marked) else {
             return Ok(());
@@ -164,7 +168,7 @@ impl Files {
         written.map_err(|e| LogError::io("write", &segment.path, e))
     }
 
-    /// Makes what was written durable.
+    /// Syncs the active segment.
     pub(super) fn sync(&self) -> Result<(), LogError> {
         let Some(active) = &self.active else { return Ok(()) };
         let metrics = &self.shared.config.metrics;

@@ -1,52 +1,53 @@
-//! The bytes of a segment file: header, batches, records (docs/formats/log.md).
+//! On-disk format of a segment file: header, batches and records (docs/formats/wal.md).
 //!
-//! Every checksum covers the generation of the file's present use, so that
-//! what an earlier use left behind never passes for a record (L-1). Decoders
-//! take any bytes, never panic and never allocate by a length they read.
+//! Segment files are reused, and each use has a new *generation* number. Every checksum covers the
+//! file's current generation, so data left by an earlier use is never mistaken for a record (L-1).
+//!
+//! Decoders accept arbitrary bytes, never panic, and never allocate based on a decoded length.
 
 use std::path::Path;
 
 use crate::{Entry, EntryKind, LogError, Position, Vote};
 
-/// First bytes of a segment file.
+/// Magic bytes at the start of a segment file.
 const SEGMENT_MAGIC: [u8; 8] = *b"VARVELOG";
-/// First bytes of a batch header.
+/// Magic bytes at the start of a batch header.
 const BATCH_MAGIC: [u8; 4] = *b"VBAT";
-/// Version of all that this file describes.
+/// Version of the segment format.
 const VERSION: u32 = 1;
 
-/// Where the first batch starts: the header has a disk block of its own, so
-/// that writing batches never rewrites it.
+/// Offset of the first batch. The segment header has its own disk block, so writing batches never
+/// rewrites it.
 pub(crate) const FIRST_BATCH: u64 = 4096;
-/// Bytes of a segment header that mean something.
+/// Size of a segment header in bytes, without padding.
 pub(crate) const SEGMENT_HEADER: usize = 56;
-/// Bytes of a batch header.
+/// Size of a batch header in bytes.
 pub(crate) const BATCH_HEADER: usize = 48;
-/// Bytes of a record header.
+/// Size of a record header in bytes.
 pub(crate) const RECORD_HEADER: usize = 32;
-/// Batches start at multiples of this, so that they can be looked for.
+/// Alignment of batches, which lets recovery search for them.
 pub(crate) const BATCH_ALIGN: u64 = 64;
-/// Records start at multiples of this after their batch's header.
+/// Alignment of records, relative to the end of their batch header.
 pub(crate) const RECORD_ALIGN: usize = 8;
-/// Bytes of one partition in a state record.
+/// Size of one partition's row in a state record, in bytes.
 pub(crate) const STATE_ROW: usize = 64;
-/// Bytes of one partition in a state record of before there were votes.
+/// Size of one partition's row in a legacy state record (without votes), in bytes.
 const OLD_STATE_ROW: usize = 32;
-/// Bytes of a vote.
+/// Size of an encoded vote in bytes.
 pub(crate) const VOTE: usize = 24;
 
-/// Kind byte of a state record of before there were votes.
+/// Kind byte of a legacy state record, which has no votes.
 pub(crate) const KIND_OLD_STATE: u8 = 0x80;
-/// Kind byte of a purge record: entries up to its position are not needed.
+/// Kind byte of a purge record, which discards entries up to its position.
 pub(crate) const KIND_PURGE: u8 = 0x81;
-/// Kind byte of a state record: where every partition stands.
+/// Kind byte of a state record, which holds the log bounds and vote of every partition.
 pub(crate) const KIND_STATE: u8 = 0x82;
-/// Kind byte of a truncation: entries after its position are taken back.
+/// Kind byte of a truncation record, which removes entries after its position.
 pub(crate) const KIND_TRUNCATE: u8 = 0x83;
 /// Kind byte of a partition's vote.
 pub(crate) const KIND_VOTE: u8 = 0x84;
 
-/// The payload's bytes follow the record header.
+/// Payload tag for a payload stored directly after the record header.
 const TAG_INLINE: u8 = 0;
 
 /// Rounds up to the next multiple of `align` (a power of two).
@@ -54,19 +55,21 @@ pub(crate) fn align_up(value: u64, align: u64) -> u64 {
     (value + align - 1) & !(align - 1)
 }
 
-/// Bytes that a record with a payload of `len` takes in a batch.
+/// Returns the padded size of a record with a payload of `len` bytes.
 pub(crate) fn record_len(len: usize) -> usize {
     (RECORD_HEADER + len + RECORD_ALIGN - 1) & !(RECORD_ALIGN - 1)
 }
 
-/// What one use of a segment file starts with.
+/// The header written each time a segment file is put into use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Number of this use; every use of every file has its own, growing.
+    /// The generation, which identifies this use of the reusable file. Generations increase and are
+    /// unique across all files.
     pub(crate) generation: u64,
-    /// The generation written before this one; 0 if there was none.
+    /// The previous generation, or 0 if there is none.
     pub(crate) previous: u64,
-    /// Where the batches of `previous` end. All below was synced.
+    /// End offset of the batches in the previous generation. All data before this offset was
+    /// synced.
     pub(crate) previous_end: u64,
 }
 
@@ -83,8 +86,8 @@ impl SegmentHeader {
         out
     }
 
-    /// `Ok(None)` if the bytes are no header; an error if they are one of a
-    /// version that this program does not know.
+    /// Decodes a segment header. Returns `Ok(None)` if the bytes are not a valid header, and an
+    /// error if the format version is unsupported.
     pub(crate) fn decode(bytes: &[u8], path: &Path) -> Result<Option<Self>, LogError> {
         let Some(bytes) = bytes.get(..SEGMENT_HEADER) else { return Ok(None) };
         if bytes[..8] != SEGMENT_MAGIC || u32_at(bytes, 48) != Some(crc32c::crc32c(&bytes[..48])) {
@@ -92,7 +95,7 @@ impl SegmentHeader {
         }
         let version = u32_at(bytes, 8).unwrap_or(0);
         if version != VERSION {
-            let detail = format!("segment version {version}, this program knows {VERSION}");
+            let detail = format!("unsupported segment version {version}, expected {VERSION}");
             return Err(LogError::Corrupt { path: path.to_owned(), offset: 8, detail });
         }
         let header = (|| {
@@ -106,15 +109,16 @@ impl SegmentHeader {
     }
 }
 
-/// What a group of records that share one sync starts with.
+/// The header of a group of records that share one sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) generation: u64,
-    /// Where this header stands in the file.
+    /// File offset of this header.
     pub(crate) offset: u64,
-    /// Everything of this generation below was synced before this was written.
+    /// Offset up to which the segment had been synced when this batch was written.
     pub(crate) synced: u64,
-    /// Bytes of records after the header; 0 in a mark.
+    /// Total size of the records after the header, in bytes. The size is 0 for an end mark, the
+    /// empty batch that records a completed sync.
     pub(crate) body: u32,
     pub(crate) records: u32,
 }
@@ -133,7 +137,8 @@ impl BatchHeader {
         out
     }
 
-    /// The header that starts `bytes`, if one that belongs at `offset` does.
+    /// Decodes the header at the start of `bytes`. Returns `None` if it is invalid or was not
+    /// written at `offset`.
     pub(crate) fn decode(bytes: &[u8], offset: u64) -> Option<Self> {
         let bytes = bytes.get(..BATCH_HEADER)?;
         if bytes[..4] != BATCH_MAGIC || u32_at(bytes, 4)? != crc32c::crc32c(&bytes[8..]) {
@@ -149,26 +154,26 @@ impl BatchHeader {
         (header.offset == offset).then_some(header)
     }
 
-    /// Where the next batch starts.
+    /// Returns the offset of the next batch.
     pub(crate) fn end(&self) -> u64 {
         align_up(self.offset + BATCH_HEADER as u64 + u64::from(self.body), BATCH_ALIGN)
     }
 }
 
-/// What stands before a record's payload.
+/// The header that precedes a record's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) len: u32,
     pub(crate) crc: u32,
     pub(crate) partition: u32,
-    /// An [`EntryKind`], or one of the log's own.
+    /// An [`EntryKind`] or one of the internal `KIND_*` values.
     pub(crate) kind: u8,
     tag: u8,
     pub(crate) position: Position,
 }
 
 impl RecordHeader {
-    /// The header of a record whose payload is `payload`.
+    /// Creates the header for `payload`, including its checksum.
     pub(crate) fn new(
         generation: u64,
         (partition, kind, position): (u32, u8, Position),
@@ -202,21 +207,23 @@ impl RecordHeader {
         })
     }
 
-    /// Whether header and payload are what was written in this generation.
+    /// Returns whether the length and checksum match `payload` in this generation.
     pub(crate) fn is_intact(&self, generation: u64, payload: &[u8]) -> bool {
         self.len as usize == payload.len() && self.crc == self.checksum(generation, payload)
     }
 
-    /// The entry, unless the record is of the log itself.
+    /// Converts the record to an entry.
     ///
-    /// Errors: `Corrupt`, if kind or tag are of a version not known here.
+    /// # Errors
+    /// Returns `Corrupt` if the record is internal to the WAL, or if its kind or tag is
+    /// unknown.
     pub(crate) fn entry(
         &self,
         payload: bytes::Bytes,
         path: &Path,
         offset: u64,
     ) -> Result<Entry, LogError> {
-        self.check_known(path, offset)?;
+        self.check_supported(path, offset)?;
         match EntryKind::from_u8(self.kind) {
             Some(kind) => Ok(Entry {
                 partition: self.partition,
@@ -228,20 +235,19 @@ impl RecordHeader {
             None => Err(LogError::Corrupt {
                 path: path.to_owned(),
                 offset,
-                detail: format!("record kind {} is no entry", self.kind),
+                detail: format!("record kind {} is not an entry kind", self.kind),
             }),
         }
     }
 
-    /// Errors: `Corrupt`, if kind or tag are of a version not known here.
-    pub(crate) fn check_known(&self, path: &Path, offset: u64) -> Result<(), LogError> {
+    /// Fails with `Corrupt` if this version does not support the record's kind or tag.
+    pub(crate) fn check_supported(&self, path: &Path, offset: u64) -> Result<(), LogError> {
         let known = EntryKind::from_u8(self.kind).is_some()
             || (KIND_OLD_STATE..=KIND_VOTE).contains(&self.kind);
         if known && self.tag == TAG_INLINE {
             return Ok(());
         }
-        let detail =
-            format!("record kind {} with payload tag {} is not known", self.kind, self.tag);
+        let detail = format!("unknown record kind {} or payload tag {}", self.kind, self.tag);
         Err(LogError::Corrupt { path: path.to_owned(), offset, detail })
     }
 
@@ -253,13 +259,13 @@ impl RecordHeader {
     }
 }
 
-/// Where one partition stands when a segment begins.
+/// The state of one partition at the start of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StateRow {
     pub(crate) partition: u32,
     /// The last entry written.
     pub(crate) last: Position,
-    /// Entries up to here are not needed.
+    /// The last entry purged.
     pub(crate) purged: Position,
     pub(crate) vote: Option<Vote>,
 }
@@ -273,7 +279,7 @@ impl StateRow {
         out.extend_from_slice(&encode_vote(self.vote));
     }
 
-    /// The rows of a state record's payload.
+    /// Decodes all rows of a state record's payload.
     pub(crate) fn decode_all(kind: u8, payload: &[u8]) -> Vec<Self> {
         if kind == KIND_STATE {
             payload.chunks_exact(STATE_ROW).filter_map(Self::decode).collect()
@@ -291,7 +297,7 @@ impl StateRow {
         })
     }
 
-    /// There was one term in those days.
+    /// Decodes a legacy row. Legacy logs have only one term.
     fn decode_old(row: &[u8]) -> Option<Self> {
         let last = position_at(row, 8)?;
         let purged = Position { term: last.term, index: u64_at(row, 24)? };
@@ -310,7 +316,7 @@ fn position_at(bytes: &[u8], at: usize) -> Option<Position> {
     Some(Position { term: u64_at(bytes, at)?, index: u64_at(bytes, at + 8)? })
 }
 
-/// Zeros if there is none.
+/// Encodes a vote. `None` is encoded as zeros.
 pub(crate) fn encode_vote(vote: Option<Vote>) -> [u8; VOTE] {
     let mut out = [0; VOTE];
     if let Some(Vote { term, node, committed }) = vote {

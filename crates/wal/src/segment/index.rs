@@ -1,8 +1,7 @@
-//! The index of a partition's entries: where each lies, and the newest of them
-//! in memory.
+//! In-memory index of a partition's entries: the location of each entry and a cache of the newest.
 //!
-//! The writer adds what has become durable; subscribers take runs of entries,
-//! from memory if they keep up and from the segment files if they do not.
+//! The writer adds entries once they are durable. Subscribers read runs of entries, from the cache
+//! if they keep up and from the segment files otherwise.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,14 +14,14 @@ use varve_disk::DiskFile;
 use super::format::{RECORD_HEADER, RecordHeader, record_len};
 use crate::{Entry, LogError, Position, Vote};
 
-/// One use of a segment file.
+/// A segment file during one use. Files are reused, and each use has a new generation number.
 pub(crate) struct Segment {
     pub(crate) generation: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn DiskFile>,
 }
 
-/// Where an entry lies.
+/// The location of an entry's record on disk.
 #[derive(Clone)]
 pub(crate) struct RecordLocation {
     pub(crate) segment: Arc<Segment>,
@@ -31,67 +30,67 @@ pub(crate) struct RecordLocation {
     pub(crate) len: u32,
 }
 
-/// The durable entries of a partition that are not purged.
+/// Index of a partition's durable, unpurged entries.
 #[derive(Default)]
 pub(crate) struct Index {
-    /// Entries up to here are not needed.
+    /// The last purged entry.
     pub(crate) purged: Position,
     /// The last durable entry.
     pub(crate) last: Position,
     pub(crate) vote: Option<Vote>,
-    /// How often entries were taken back.
+    /// Number of truncations that removed entries.
     pub(crate) truncations: u64,
-    /// Of the entries after `purged` up to `last`.
-    places: VecDeque<RecordLocation>,
-    /// Bytes that they take in segments.
-    held: u64,
-    /// The newest entries, ending with `last`.
+    /// Locations of the entries after `purged`, up to and including `last`.
+    locations: VecDeque<RecordLocation>,
+    /// Total size of the unpurged entries in the segment files, in bytes.
+    held_bytes: u64,
+    /// Cache of the newest entries, ending with `last`.
     tail: VecDeque<Entry>,
     tail_bytes: usize,
 }
 
-/// Where a reader finds the next entries.
+/// The result of looking up a run of consecutive entries.
 pub(crate) enum Run {
-    /// Nowhere: the first that is there has this index.
+    /// The first requested entry is purged. Holds the first available index.
     Purged(u64),
-    /// In memory; none if none is durable yet.
+    /// Cached entries. Empty if the first requested entry is not durable yet.
     Entries(Vec<Entry>),
-    /// In the files.
-    Places(Vec<RecordLocation>),
+    /// Locations of entries that must be read from segment files.
+    Locations(Vec<RecordLocation>),
 }
 
 impl Index {
-    /// What was found at a start.
+    /// Creates an index from recovered state.
     pub(crate) fn new(
         last: Position,
         purged: Position,
         vote: Option<Vote>,
-        places: impl Iterator<Item = RecordLocation>,
+        locations: impl Iterator<Item = RecordLocation>,
     ) -> Self {
-        let places: VecDeque<RecordLocation> = places.collect();
-        let held = places.iter().map(RecordLocation::bytes).sum();
-        Self { purged, last, vote, places, held, ..Self::default() }
+        let locations: VecDeque<RecordLocation> = locations.collect();
+        let held_bytes = locations.iter().map(RecordLocation::bytes).sum();
+        Self { purged, last, vote, locations, held_bytes, ..Self::default() }
     }
 
     /// Adds a durable entry.
-    pub(crate) fn push(&mut self, entry: Entry, place: RecordLocation, tail_limit: usize) {
+    pub(crate) fn push(&mut self, entry: Entry, location: RecordLocation, tail_limit: usize) {
         self.last = entry.position();
-        self.held += place.bytes();
-        self.places.push_back(place);
+        self.held_bytes += location.bytes();
+        self.locations.push_back(location);
         self.tail_bytes += entry.payload.len();
         self.tail.push_back(entry);
-        while self.tail_bytes > tail_limit || self.tail.len() > self.places.len() {
+        while self.tail_bytes > tail_limit || self.tail.len() > self.locations.len() {
             let Some(entry) = self.tail.pop_front() else { break };
             self.tail_bytes -= entry.payload.len();
         }
     }
 
-    /// Forgets entries up to `upto`; if that lies beyond the last, the log goes
-    /// on after it.
+    /// Removes entries up to `upto`. If `upto` is beyond the last entry, the log continues after
+    /// `upto`.
     pub(crate) fn purge(&mut self, upto: Position) {
-        let count = self.places_upto(upto.index);
-        for place in self.places.drain(..count) {
-            self.held -= place.bytes();
+        let count = self.count_upto(upto.index);
+        for location in self.locations.drain(..count) {
+            self.held_bytes -= location.bytes();
         }
         while let Some(entry) = self.tail.pop_front_if(|entry| entry.index <= upto.index) {
             self.tail_bytes -= entry.payload.len();
@@ -104,12 +103,12 @@ impl Index {
         }
     }
 
-    /// Takes back the entries after `last`.
+    /// Removes the entries after `last`.
     pub(crate) fn truncate(&mut self, last: Position) {
-        let count = self.places_upto(last.index);
-        self.truncations += u64::from(count < self.places.len());
-        for place in self.places.drain(count..) {
-            self.held -= place.bytes();
+        let count = self.count_upto(last.index);
+        self.truncations += u64::from(count < self.locations.len());
+        for location in self.locations.drain(count..) {
+            self.held_bytes -= location.bytes();
         }
         while let Some(entry) = self.tail.pop_back_if(|entry| entry.index > last.index) {
             self.tail_bytes -= entry.payload.len();
@@ -117,81 +116,84 @@ impl Index {
         self.last = last;
     }
 
-    /// Whether there was ever an entry or a vote.
+    /// Returns whether an entry or a vote was ever written for the partition.
     pub(crate) fn is_written(&self) -> bool {
         self.last.index > 0 || self.vote.is_some()
     }
 
-    /// Bytes that the entries take in segments.
-    pub(crate) fn held(&self) -> u64 {
-        self.held
+    /// Returns the total size of the entries in segments, in bytes.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.held_bytes
     }
 
-    /// Whether any of the entries lies in the segment of this generation.
+    /// Returns whether any entry is stored in the segment of this generation.
     pub(crate) fn needs(&self, generation: u64) -> bool {
-        self.places.binary_search_by_key(&generation, |place| place.segment.generation).is_ok()
+        self.locations
+            .binary_search_by_key(&generation, |location| location.segment.generation)
+            .is_ok()
     }
 
-    /// The index before the newest entries that take `bytes` in segments.
-    pub(crate) fn all_but(&self, bytes: u64) -> u64 {
+    /// Returns the highest index up to which entries can be purged while keeping at least the
+    /// newest `bytes` bytes of the log.
+    pub(crate) fn purge_index_keeping(&self, bytes: u64) -> u64 {
         let mut newest = 0;
-        let kept = self.places.iter().rev().take_while(|place| {
-            let is_wanted = newest < bytes;
-            newest += place.bytes();
-            is_wanted
+        let retained = self.locations.iter().rev().take_while(|location| {
+            let is_retained = newest < bytes;
+            newest += location.bytes();
+            is_retained
         });
-        self.last.index - kept.count() as u64
+        self.last.index - retained.count() as u64
     }
 
-    /// The position of the entry with this index, from the last purged one to
-    /// the last.
+    /// Returns the position of the entry at `index`, which must be between `purged` and `last`.
     pub(crate) fn position(&self, index: u64) -> Position {
-        match self.places_upto(index).checked_sub(1).and_then(|i| self.places.get(i)) {
-            Some(place) => Position { term: place.term, index },
+        match self.count_upto(index).checked_sub(1).and_then(|i| self.locations.get(i)) {
+            Some(location) => Position { term: location.term, index },
             None => self.purged,
         }
     }
 
-    /// The entries of `range`, from the first on, with at most `limit` bytes
-    /// of payload, but at least one if there is any.
+    /// Returns a prefix of `range` with at most `limit` bytes of payload. The first entry is always
+    /// included if it exists.
     pub(crate) fn run(&self, range: Range<u64>, limit: usize) -> Run {
         if range.start <= self.purged.index {
             return Run::Purged(self.purged.index.saturating_add(1));
         }
-        let skip = self.places_upto(range.start - 1);
-        let count = self.places_upto(range.end.saturating_sub(1)).saturating_sub(skip);
+        let skip = self.count_upto(range.start - 1);
+        let count = self.count_upto(range.end.saturating_sub(1)).saturating_sub(skip);
         let mut bytes = 0;
         let mut fits = |len: usize| {
             let first = bytes == 0;
             bytes += len + RECORD_HEADER;
             first || bytes <= limit
         };
-        let in_files = self.places.len() - self.tail.len();
+        let in_files = self.locations.len() - self.tail.len();
         if skip >= in_files {
             let run = self.tail.iter().skip(skip - in_files).take(count);
             return Run::Entries(run.take_while(|e| fits(e.payload.len())).cloned().collect());
         }
-        let run = self.places.iter().skip(skip).take(count);
-        Run::Places(run.take_while(|p| fits(p.len as usize)).cloned().collect())
+        let run = self.locations.iter().skip(skip).take(count);
+        Run::Locations(run.take_while(|p| fits(p.len as usize)).cloned().collect())
     }
 
-    /// How many of the places are of entries up to `index`.
-    fn places_upto(&self, index: u64) -> usize {
+    /// Returns the number of unpurged entries up to `index`.
+    fn count_upto(&self, index: u64) -> usize {
         let count = index.saturating_sub(self.purged.index);
-        usize::try_from(count).unwrap_or(usize::MAX).min(self.places.len())
+        usize::try_from(count).unwrap_or(usize::MAX).min(self.locations.len())
     }
 }
 
 impl RecordLocation {
-    /// Bytes that the record takes in its segment.
+    /// Returns the size of the record in its segment, in bytes.
     fn bytes(&self) -> u64 {
         record_len(self.len as usize) as u64
     }
 
-    /// Reads the entry. Blocks.
+    /// Reads the entry from disk. This call blocks.
     ///
-    /// Errors: `Corrupt` if the bytes are not what was written, which is also
-    /// what a reader sees whose entries were purged under it.
+    /// # Errors
+    /// Returns `Corrupt` if the record fails verification. This also happens if the entry is
+    /// purged and its segment is reused during the read.
     pub(crate) fn read(&self) -> Result<Entry, LogError> {
         let Segment { generation, path, file } = &*self.segment;
         let mut bytes = vec![0; RECORD_HEADER + self.len as usize];
@@ -209,7 +211,7 @@ impl RecordLocation {
             None => Err(LogError::Corrupt {
                 path: path.clone(),
                 offset: u64::from(self.at),
-                detail: "record was durable and is unreadable now".to_owned(),
+                detail: "a previously synced record is no longer readable".to_owned(),
             }),
         }
     }

@@ -1,8 +1,8 @@
-//! The logs of all partitions of one disk, in shared segments.
+//! The WAL: the logs of all partitions on one disk, stored in shared segment files.
 //!
-//! What is asked of any partition queues up for one writer thread, which writes
-//! what has gathered with one call, syncs once and answers everybody
-//! ([`writer`]). Start reads all segments and checks them ([`recover`]).
+//! Requests from all partitions are queued for a single writer thread ([`writer`]). It writes the
+//! queued requests with one call, syncs once and acknowledges them all (group commit). At startup,
+//! all segments are read and verified ([`recover`]).
 
 mod batch;
 mod files;
@@ -37,28 +37,27 @@ pub use replica::Replica;
 use request::Request;
 use writer::Writer;
 
-/// Settings of a [`SegmentLog`].
+/// Settings for a [`SegmentLog`].
 #[derive(Clone, Debug)]
 pub struct SegmentLogConfig {
-    /// Length of a segment file, all of it reserved when it is created. At
-    /// least 32 KiB and less than 4 GiB. A payload may have half of it.
+    /// Size of a segment file in bytes, preallocated on creation. Must be at least 32 KiB and less
+    /// than 4 GiB. The maximum payload size is half of this value.
     pub segment_bytes: u64,
-    /// Unneeded segment files kept for reuse; more are removed. Writing into
-    /// reused files syncs 2–10 times faster than into new ones.
+    /// Number of unused segment files kept for reuse. Additional files are deleted. Syncing a
+    /// reused file is 2–10 times faster than syncing a new one.
     pub spare_segments: usize,
-    /// Payload bytes that may wait for the disk; appends beyond wait.
+    /// Maximum payload bytes queued for writing. Further appends wait.
     pub queue_bytes: usize,
-    /// Most payload bytes that share one write and one sync; what one call
-    /// appends may be more.
+    /// Maximum payload bytes per write and sync. A single append call may exceed this limit.
     pub batch_bytes: usize,
-    /// Payload bytes of the newest entries kept in memory per partition, so
-    /// that a subscriber that keeps up reads nothing from disk.
+    /// Payload bytes of the newest entries cached per partition, so that a subscriber that keeps up
+    /// never reads from disk.
     pub tail_bytes: usize,
-    /// Writes on the threads that append, one batch whenever one waits for
-    /// its answer, instead of on a thread of its own: for simulations, whose
-    /// runs are to be the same each time.
+    /// Whether to write on the appending threads instead of a dedicated thread (stepped mode). One
+    /// batch is written each time a caller waits for its result, which makes simulations
+    /// deterministic.
     pub stepped: bool,
-    /// Where the log counts.
+    /// Metrics that the WAL updates.
     pub metrics: Metrics,
 }
 
@@ -76,16 +75,15 @@ impl Default for SegmentLogConfig {
     }
 }
 
-/// The logs of all partitions that share a folder.
+/// The WAL of all partitions that share a directory.
 ///
-/// Dropping it and all that it gave out writes what is queued and stops the writer
-/// thread.
+/// Dropping it and all of its partition handles flushes the queue and stops the writer thread.
 pub struct SegmentLog {
     shared: Arc<Shared>,
     thread: Arc<WriterThread>,
 }
 
-/// What writer, replicas and subscribers have in common.
+/// State shared by the writer, replicas and subscribers.
 struct Shared {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -93,8 +91,8 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Wakes the writer.
     queued: Condvar,
-    /// One permit per payload byte that may wait.
-    room: Arc<Semaphore>,
+    /// Limits the queue size, with one permit per payload byte.
+    queue_permits: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<u32, Arc<PartitionState>>>,
     closed: watch::Sender<Option<Closed>>,
 }
@@ -115,31 +113,31 @@ struct Closed {
 struct PartitionState {
     id: u32,
     index: Mutex<Index>,
-    /// The term in which this replica leads; 0 = it does not.
+    /// The term in which this replica is the leader, or 0 if it is not.
     leading: AtomicU64,
-    /// The last durable index, for those who wait for more.
+    /// Publishes the last durable index to subscribers.
     durable: watch::Sender<u64>,
 }
 
-/// Stops the writer when the last user of the log is gone.
+/// Handle that stops the writer when the last user of the WAL is dropped.
 struct WriterThread {
     shared: Arc<Shared>,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<WriterHandle>>,
 }
 
-/// A writer at work.
-enum Running {
+/// A running writer.
+enum WriterHandle {
     Thread(JoinHandle<()>),
     Stepped(Box<Writer>),
 }
 
 impl SegmentLog {
-    /// Opens the log in `dir`, which it has for itself; creates the folder if
-    /// there is none. Reads every segment (blocking, about as fast as the
-    /// disk reads).
+    /// Opens the WAL in `dir`, creating the directory if necessary. The caller must have exclusive
+    /// use of the directory. Blocks while reading every segment, at roughly disk speed.
     ///
-    /// Errors: `Corrupt` naming file and offset if anything that was synced is
-    /// not readable; `Io`.
+    /// # Errors
+    /// Returns `Corrupt`, with the file and offset, if any synced data is unreadable. Returns
+    /// `Io` if a file operation fails.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -148,11 +146,11 @@ impl SegmentLog {
         let limits = 32 << 10..u64::from(u32::MAX);
         if !limits.contains(&config.segment_bytes) || config.queue_bytes == 0 {
             let message = format!(
-                "segment_bytes {} is outside {} to {}, or queue_bytes {} is 0",
+                "segment_bytes ({}) must be between {} and {}, and queue_bytes ({}) must not be 0",
                 config.segment_bytes, limits.start, limits.end, config.queue_bytes
             );
             let source = io::Error::new(io::ErrorKind::InvalidInput, message);
-            return Err(LogError::io("configure the log in", dir, source));
+            return Err(LogError::io("configure the WAL in", dir, source));
         }
         disk.create_dir_all(dir).map_err(|e| LogError::io("create", dir, e))?;
         let mut recovered = recover::recover(&*disk, dir, config.segment_bytes)?;
@@ -165,32 +163,32 @@ impl SegmentLog {
             dir: dir.to_owned(),
             queue: Mutex::default(),
             queued: Condvar::new(),
-            room: Arc::new(Semaphore::new(config.queue_bytes.min(Semaphore::MAX_PERMITS))),
+            queue_permits: Arc::new(Semaphore::new(config.queue_bytes.min(Semaphore::MAX_PERMITS))),
             config,
             partitions: RwLock::new(partitions),
             closed: watch::Sender::new(None),
         });
         let writer = Writer::new(Arc::clone(&shared), recovered);
         let running = if shared.config.stepped {
-            Running::Stepped(Box::new(writer))
+            WriterHandle::Stepped(Box::new(writer))
         } else {
             let handle = std::thread::Builder::new()
                 .name("varve-wal".to_owned())
                 .spawn(move || writer.run())
-                .map_err(|e| LogError::io("start the writer of", dir, e))?;
-            Running::Thread(handle)
+                .map_err(|e| LogError::io("start the WAL writer for", dir, e))?;
+            WriterHandle::Thread(handle)
         };
         let running = Mutex::new(Some(running));
         let thread = WriterThread { shared: Arc::clone(&shared), running };
         Ok(Arc::new(Self { shared, thread: Arc::new(thread) }))
     }
 
-    /// The log of one partition; it begins empty if it was never written.
+    /// Returns the log of an unreplicated partition. The log is empty if it was never written.
     pub fn partition(&self, id: u32) -> Arc<dyn PartitionLog> {
         Arc::new(self.replica(id))
     }
 
-    /// The same for a partition with several replicas, as one of them keeps it.
+    /// Returns the local log of a replicated partition. The log is empty if it was never written.
     pub fn replica(&self, id: u32) -> Replica {
         let state = Arc::clone(
             self.shared
@@ -202,20 +200,21 @@ impl SegmentLog {
         Replica::new(Arc::clone(&self.shared), Arc::clone(&self.thread), state)
     }
 
-    /// The partitions that have ever been written, in order.
+    /// Returns the numbers of all partitions that have ever been written, in ascending order.
     pub fn partitions(&self) -> Vec<u32> {
         let partitions = self.shared.partitions.read();
         partitions.values().filter(|p| p.index.lock().is_written()).map(|p| p.id).collect()
     }
 
-    /// Room on the disk that holds the log.
+    /// Returns the capacity and free space of the WAL's disk.
     pub fn space(&self) -> io::Result<Space> {
         self.shared.disk.space(&self.shared.dir)
     }
 
-    /// Returns the error after which nothing can be appended any more, once
-    /// it has happened: a failed write or sync. What is on the disk is then
-    /// known only after recovery, so the process should exit.
+    /// Waits for a fatal error (a failed write or sync) and returns it.
+    ///
+    /// No further appends are possible. The state of the disk is unknown until recovery runs, so
+    /// the process should exit.
     pub async fn fatal(&self) -> LogError {
         let mut closed = self.shared.closed.subscribe();
         loop {
@@ -228,8 +227,7 @@ impl SegmentLog {
         }
     }
 
-    /// Writes what is queued, refuses what comes after, and stops the writer
-    /// thread. Blocks.
+    /// Flushes the queue, refuses later requests and stops the writer thread. This call blocks.
     pub fn close(&self) {
         self.thread.stop();
     }
@@ -241,19 +239,20 @@ impl PartitionState {
         Self { id, index: Mutex::new(index), leading: AtomicU64::new(0), durable }
     }
 
-    fn leads_in(&self, term: u64) -> bool {
+    fn is_leader_in(&self, term: u64) -> bool {
         self.leading.load(Ordering::SeqCst) == term
     }
 }
 
 impl WriterThread {
-    /// Writes what is queued, if that is not the work of a thread.
+    /// Writes the queued requests on the calling thread if `SegmentLogConfig::stepped` is set. Does
+    /// nothing if there is a writer thread.
     async fn step(&self) {
         if self.shared.config.stepped {
-            // Others who append at the same time may share the batch.
+            // Yield so that concurrent appends can share the batch.
             tokio::task::yield_now().await;
             let mut running = self.running.lock();
-            if let Some(Running::Stepped(writer)) = &mut *running
+            if let Some(WriterHandle::Stepped(writer)) = &mut *running
                 && !writer.step()
             {
                 *running = None;
@@ -266,13 +265,13 @@ impl WriterThread {
         self.shared.queued.notify_all();
         let running = self.running.lock().take();
         match running {
-            Some(Running::Thread(handle)) => {
+            Some(WriterHandle::Thread(handle)) => {
                 let ended = handle.join();
                 if ended.is_err() {
-                    tracing::error!("log writer panicked");
+                    tracing::error!("WAL writer thread panicked");
                 }
             }
-            Some(Running::Stepped(writer)) => writer.run(),
+            Some(WriterHandle::Stepped(writer)) => writer.run(),
             None => {}
         }
     }
@@ -285,7 +284,7 @@ impl Drop for WriterThread {
 }
 
 impl Shared {
-    /// Refuses everything from here on, and answers all who wait.
+    /// Closes the WAL and fails all queued and future requests with `error`.
     fn close(&self, error: LogError, fatal: bool) {
         let requests = {
             let mut queue = self.queue.lock();
@@ -295,9 +294,9 @@ impl Shared {
             queue.closed = Some(error.clone());
             std::mem::take(&mut queue.requests)
         };
-        self.room.close();
+        self.queue_permits.close();
         for request in requests {
-            request.answer(Err(error.clone()), &self.config.metrics);
+            request.respond(Err(error.clone()), &self.config.metrics);
         }
         self.closed.send_replace(Some(Closed { error, fatal }));
     }

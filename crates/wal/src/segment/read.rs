@@ -6,10 +6,11 @@ use super::index::{RecordLocation, Run};
 use super::{PartitionState, Shared};
 use crate::{Entry, LogError};
 
-/// The entries of `range`, from the first on, with at most `limit` bytes of
-/// payload, but at least one; none if the first is not durable yet.
+/// Reads a prefix of `range` with at most `limit` bytes of payload, but at least one entry. Returns
+/// no entries if the first one is not durable yet.
 ///
-/// Errors: `Purged`, `Corrupt`, `Io`.
+/// # Errors
+/// Can fail with `Purged`, `Corrupt` or `Io`.
 pub(super) async fn read(
     shared: &Shared,
     state: &PartitionState,
@@ -21,21 +22,20 @@ pub(super) async fn read(
             let index = state.index.lock();
             (index.run(range.clone(), limit), index.truncations)
         };
-        let places = match run {
+        let locations = match run {
             Run::Purged(first) => {
                 return Err(LogError::Purged { partition: state.id, index: range.start, first });
             }
             Run::Entries(entries) => return Ok(entries),
-            Run::Places(places) => places,
+            Run::Locations(locations) => locations,
         };
-        match read_places(places).await {
+        match read_locations(locations).await {
             Ok(entries) => {
                 shared.config.metrics.replayed.inc_by(entries.len() as u64);
                 return Ok(entries);
             }
             Err(error) => {
-                // A purge or truncation may have freed the segment under the
-                // reader.
+                // A concurrent purge or truncation may have freed the segment. Retry if so.
                 let index = state.index.lock();
                 if index.purged.index < range.start && index.truncations == truncations {
                     return Err(error);
@@ -45,8 +45,8 @@ pub(super) async fn read(
     }
 }
 
-async fn read_places(places: Vec<RecordLocation>) -> Result<Vec<Entry>, LogError> {
-    let read = move || places.iter().map(RecordLocation::read).collect();
+async fn read_locations(locations: Vec<RecordLocation>) -> Result<Vec<Entry>, LogError> {
+    let read = move || locations.iter().map(RecordLocation::read).collect();
     match varve_runtime::spawn_blocking(read).await {
         Ok(result) => result,
         Err(_) => Err(LogError::Closed { reason: "the runtime is shutting down".into() }),

@@ -1,9 +1,8 @@
-//! Opens a folder of segments: which files hold what, and whether all that
-//! was promised is there.
+//! WAL recovery: reads a directory of segments and verifies that all acknowledged data is present.
 //!
-//! Files are scanned in parallel, put in the order of their generations and
-//! checked against each other (docs/formats/log.md, L-4 to L-9). Nothing is
-//! written: the next append starts a new segment.
+//! Files are scanned in parallel, ordered by generation and checked against each other
+//! (docs/formats/wal.md, L-4 to L-9). Recovery adds no records; the next append starts a new
+//! segment.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -20,19 +19,19 @@ use super::replay::Replay;
 use super::scan::{Content, Item, Scan, scan};
 use crate::LogError;
 
-/// Ending of segment file names.
+/// File name suffix of segments.
 const SUFFIX: &str = ".segment";
-/// Most threads that scan at once.
-const SCANNERS: usize = 4;
+/// Maximum number of threads that scan segments concurrently.
+const MAX_SCAN_THREADS: usize = 4;
 
-/// A segment file that holds nothing needed.
-pub(crate) struct Free {
+/// A segment file that can be reused.
+pub(crate) struct FreeSegment {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn DiskFile>,
 }
 
-/// A segment file with a good header.
-struct Used {
+/// A segment file with a valid header.
+struct UsedSegment {
     segment: Arc<Segment>,
     header: SegmentHeader,
     last_batch: u64,
@@ -40,34 +39,36 @@ struct Used {
     items: Vec<Item>,
 }
 
-/// What a folder holds.
+/// The state recovered from a WAL directory.
 #[derive(Default)]
-pub(crate) struct Recovered {
-    /// Those that were written, in the order of their generations.
+pub(crate) struct RecoveredState {
+    /// Segments with a valid header, ordered by generation.
     pub(crate) live: Vec<Arc<Segment>>,
-    pub(crate) free: Vec<Free>,
-    /// The newest generation and where its batches end; 0 if there is none.
+    pub(crate) free: Vec<FreeSegment>,
+    /// The newest generation and the end offset of its batches, or zeros if there is none.
     pub(crate) newest: (u64, u64),
     pub(crate) partitions: BTreeMap<u32, Index>,
     /// Number for the next new file.
     pub(crate) next_file: u64,
 }
 
-/// The name of segment file `number`.
+/// Returns the file name for segment `number`.
 pub(crate) fn file_name(number: u64) -> String {
     format!("{number:08}{SUFFIX}")
 }
 
-/// Reads the folder. `segment_bytes` is the length of a reusable file.
+/// Recovers the WAL in `dir`. Unused files are kept for reuse only if their size is
+/// `segment_bytes`.
 ///
-/// Errors: `Io`, and `Corrupt` naming file and offset where something that
-/// was synced is not there.
+/// # Errors
+/// Returns `Corrupt`, with the file and offset, if synced data is missing. Returns `Io` if a
+/// file operation fails.
 pub(crate) fn recover(
     disk: &dyn Disk,
     dir: &Path,
     segment_bytes: u64,
-) -> Result<Recovered, LogError> {
-    let mut recovered = Recovered::default();
+) -> Result<RecoveredState, LogError> {
+    let mut recovered = RecoveredState::default();
     let names = disk.list(dir).map_err(|e| LogError::io("list", dir, e))?;
     let mut paths = Vec::new();
     for name in names {
@@ -77,20 +78,21 @@ pub(crate) fn recover(
         }
     }
     let mut used = BTreeMap::new();
-    let mut unused: Vec<(Free, Option<u64>)> = Vec::new();
+    let mut unused: Vec<(FreeSegment, Option<u64>)> = Vec::new();
     for mut scan in scan_all(disk, &paths)? {
         match std::mem::replace(&mut scan.content, Content::Unused { stray: None }) {
             Content::Unused { stray } => {
-                unused.push((Free { path: scan.path, file: scan.file }, stray));
+                unused.push((FreeSegment { path: scan.path, file: scan.file }, stray));
             }
             Content::Used { header, last_batch, end, items } => {
                 let generation = header.generation;
                 let segment =
                     Arc::new(Segment { generation, path: scan.path.clone(), file: scan.file });
-                let file = Used { segment, header, last_batch, end, items };
+                let file = UsedSegment { segment, header, last_batch, end, items };
                 if let Some(other) = used.insert(generation, file) {
                     let other = other.segment.path.display();
-                    let detail = format!("generation {generation} is also that of {other}");
+                    let detail =
+                        format!("duplicate generation {generation}, also found in {other}");
                     return Err(LogError::Corrupt { path: scan.path, offset: 16, detail });
                 }
             }
@@ -100,8 +102,8 @@ pub(crate) fn recover(
         recovered.newest = (*generation, newest.end);
         newest.make_durable()?;
     }
-    // A crashed process may have left names that are not durable yet, of free
-    // files too, which are about to be used (L-2).
+    // A crashed process may have left directory entries that are not durable. This includes free
+    // files, which are about to be reused (L-2).
     disk.sync_dir(dir).map_err(|e| LogError::io("sync", dir, e))?;
     check_headers(&unused, recovered.newest.0)?;
     let ends = check_ends(&used)?;
@@ -112,7 +114,7 @@ pub(crate) fn recover(
         recovered.live.push(file.segment);
     }
     recovered.partitions = replay.finish().map_err(|detail| {
-        // A file without a readable header may be the one that held them.
+        // A file with an unreadable header may have held the missing entries.
         let path = unused.first().map_or(dir, |(free, _)| &free.path).to_owned();
         LogError::Corrupt { path, offset: 0, detail }
     })?;
@@ -131,7 +133,7 @@ fn scan_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Scan>, LogError> {
     let next = AtomicUsize::new(0);
     let results = Mutex::new(Vec::with_capacity(paths.len()));
     std::thread::scope(|scope| {
-        for _ in 0..SCANNERS.min(paths.len()) {
+        for _ in 0..MAX_SCAN_THREADS.min(paths.len()) {
             scope.spawn(|| {
                 while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = disk
@@ -144,20 +146,24 @@ fn scan_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Scan>, LogError> {
         }
     });
     let mut scans: Vec<Scan> = results.into_inner().into_iter().collect::<Result<_, _>>()?;
-    // Whichever thread was faster: the same folder is always seen alike.
+    // Sort so that the result does not depend on thread scheduling.
     scans.sort_unstable_by(|a, b| a.path.cmp(&b.path));
     Ok(scans)
 }
 
-/// A header is synced before the first batch: one that is unreadable in front
-/// of a batch newer than all others was damaged later (L-6).
-fn check_headers(unused: &[(Free, Option<u64>)], newest: u64) -> Result<(), LogError> {
+/// Fails if a file has an unreadable header but contains a batch from a generation newer than
+/// `newest`.
+///
+/// A header is synced before the file's first batch, so this combination means that the header was
+/// corrupted afterwards (L-6).
+fn check_headers(unused: &[(FreeSegment, Option<u64>)], newest: u64) -> Result<(), LogError> {
     match unused.iter().find(|(_, stray)| stray.is_some_and(|stray| stray > newest)) {
         Some((free, stray)) => Err(LogError::Corrupt {
             path: free.path.clone(),
             offset: 0,
             detail: format!(
-                "segment header is unreadable, but batches of generation {} follow",
+                "segment header is unreadable, but the file contains batches of segment generation \
+                 {}",
                 stray.unwrap_or(0)
             ),
         }),
@@ -165,9 +171,12 @@ fn check_headers(unused: &[(Free, Option<u64>)], newest: u64) -> Result<(), LogE
     }
 }
 
-/// Every generation must be good up to where its successor says that it was
-/// synced (L-4); what lies above was given up by an earlier recovery (L-5).
-fn check_ends(used: &BTreeMap<u64, Used>) -> Result<BTreeMap<u64, u64>, LogError> {
+/// Checks that each segment is valid up to the synced offset that the next segment's header records
+/// for it (L-4).
+///
+/// Returns those offsets by generation. Data beyond such an offset was discarded by an earlier
+/// recovery (L-5).
+fn check_ends(used: &BTreeMap<u64, UsedSegment>) -> Result<BTreeMap<u64, u64>, LogError> {
     let mut ends = BTreeMap::new();
     for (generation, file) in used {
         let SegmentHeader { previous, previous_end: synced, .. } = file.header;
@@ -177,7 +186,8 @@ fn check_ends(used: &BTreeMap<u64, Used>) -> Result<BTreeMap<u64, u64>, LogError
                 path: before.segment.path.clone(),
                 offset: before.end,
                 detail: format!(
-                    "batch is unreadable, but was synced: generation {generation} says that all below {synced} was"
+                    "synced batch is unreadable: the next segment (generation {generation}) \
+                     records that all data below offset {synced} was synced"
                 ),
             });
         }
@@ -186,11 +196,11 @@ fn check_ends(used: &BTreeMap<u64, Used>) -> Result<BTreeMap<u64, u64>, LogError
     Ok(ends)
 }
 
-impl Used {
-    /// Writes again, and syncs, what nothing says was synced: a process that
-    /// crashed, or whose sync failed, may have left it in the system's cache
-    /// only, where a sync no longer finds it. It is accepted from here on, so
-    /// it must not vanish later (L-7).
+impl UsedSegment {
+    /// Rewrites and syncs the last batch, which is not known to be durable (L-7).
+    ///
+    /// After a crash or a failed sync, the batch may exist only in the page cache, where a plain
+    /// sync may no longer flush it. Recovery accepts the batch, so it must not be lost later.
     fn make_durable(&self) -> Result<(), LogError> {
         let Segment { path, file, .. } = &*self.segment;
         let end = if self.last_batch == 0 { SEGMENT_HEADER as u64 } else { self.end };

@@ -1,120 +1,123 @@
-//! Replay: the records of all segments, added up partition by partition.
+//! Rebuilds each partition's index by replaying the records of all segments.
 //!
-//! Segments come in the order of their generations, and any that is not needed
-//! may be missing or still there. Each begins with where every partition
-//! stood, so what a missing one did is known by what it came to.
+//! Segments are replayed in generation order. Segments that were no longer needed may be missing.
+//! Replay does not depend on them, because each segment starts with a record of the state of every
+//! partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::format::StateRow;
 use super::index::{Index, RecordLocation, Segment};
-use super::scan::{Item, What};
+use super::scan::{Item, RecordBody};
 use crate::{LogError, Position, Vote};
 
-/// The partitions as they stand after the segments read so far.
+/// The state of all partitions after the segments replayed so far.
 #[derive(Default)]
 pub(crate) struct Replay {
-    partitions: BTreeMap<u32, Standing>,
+    partitions: BTreeMap<u32, PartitionReplay>,
 }
 
 #[derive(Default)]
-struct Standing {
+struct PartitionReplay {
     last: Position,
     purged: Position,
     vote: Option<Vote>,
-    /// By index. Gaps are entries of missing segments, which a later purge or
-    /// truncation must explain.
-    places: BTreeMap<u64, RecordLocation>,
+    /// Record locations by entry index. Gaps are entries from missing segments and must be covered
+    /// by a later purge or truncation.
+    locations: BTreeMap<u64, RecordLocation>,
 }
 
 impl Replay {
-    /// Takes what one segment holds below `limit`.
+    /// Replays the records of one segment below offset `limit`.
     ///
-    /// Errors: `Corrupt`, if an entry stands where there was one already.
+    /// # Errors
+    /// Returns `Corrupt` if an entry's index is not greater than the previous one.
     pub(crate) fn segment(
         &mut self,
         segment: &Arc<Segment>,
         items: Vec<Item>,
         limit: u64,
     ) -> Result<(), LogError> {
-        for Item { at, partition, position, what } in items {
+        for Item { at, partition, position, body } in items {
             if at >= limit {
                 break;
             }
-            if let What::State(rows) = what {
+            if let RecordBody::State(rows) = body {
                 for row in rows {
-                    self.partitions.entry(row.partition).or_default().stand(row);
+                    self.partitions.entry(row.partition).or_default().apply_state_row(row);
                 }
                 continue;
             }
-            let standing = self.partitions.entry(partition).or_default();
-            match what {
-                What::Entry(len) => {
+            let state = self.partitions.entry(partition).or_default();
+            match body {
+                RecordBody::Entry(len) => {
                     let corrupt = |detail| LogError::Corrupt {
                         path: segment.path.clone(),
                         offset: at,
                         detail,
                     };
-                    if position.index <= standing.last.index {
-                        let last = standing.last;
-                        let detail = format!("{position} of partition {partition} follows {last}");
+                    if position.index <= state.last.index {
+                        let last = state.last;
+                        let detail =
+                            format!("{position} of partition {partition} cannot follow {last}");
                         return Err(corrupt(detail));
                     }
                     let at = u32::try_from(at)
                         .map_err(|_| corrupt("segment is larger than 4 GiB".to_owned()))?;
                     let segment = Arc::clone(segment);
-                    let place = RecordLocation { segment, term: position.term, at, len };
-                    standing.places.insert(position.index, place);
-                    standing.last = position;
+                    let location = RecordLocation { segment, term: position.term, at, len };
+                    state.locations.insert(position.index, location);
+                    state.last = position;
                 }
-                What::Truncate => standing.end_at(position),
-                What::Purge => standing.purge(position),
-                What::Vote(vote) => standing.vote = vote,
-                What::State(_) => {}
+                RecordBody::Truncate => state.end_at(position),
+                RecordBody::Purge => state.purge(position),
+                RecordBody::Vote(vote) => state.vote = vote,
+                RecordBody::State(_) => {}
             }
         }
         Ok(())
     }
 
-    /// The index of each partition, if everything that it needs is there (L-8).
+    /// Returns the index of each partition, after checking that no entries are missing (L-8).
     ///
-    /// Errors: what is missing, for people.
+    /// # Errors
+    /// Returns a human-readable description of the missing entries.
     pub(crate) fn finish(self) -> Result<BTreeMap<u32, Index>, String> {
         self.partitions
             .into_iter()
-            .map(|(partition, standing)| match standing.missing() {
+            .map(|(partition, state)| match state.missing() {
                 None => {
-                    let Standing { last, purged, vote, places } = standing;
-                    Ok((partition, Index::new(last, purged, vote, places.into_values())))
+                    let PartitionReplay { last, purged, vote, locations } = state;
+                    Ok((partition, Index::new(last, purged, vote, locations.into_values())))
                 }
                 Some((from, to)) => Err(format!(
-                    "entries {from} to {to} of partition {partition} were durable and are missing"
+                    "entries {from} to {to} of partition {partition} were synced but are missing"
                 )),
             })
             .collect()
     }
 }
 
-impl Standing {
-    fn stand(&mut self, row: StateRow) {
+impl PartitionReplay {
+    fn apply_state_row(&mut self, row: StateRow) {
         self.end_at(row.last);
         self.purge(row.purged);
         self.vote = row.vote;
     }
 
-    /// The log ended at `last` here: what lies beyond was taken back, and an
-    /// entry of another term in that place is not the one.
+    /// Sets the end of the log to `last` and removes all later entries. Also removes the entry at
+    /// `last.index` if it has a different term.
     fn end_at(&mut self, last: Position) {
-        while let Some(place) = self.places.last_entry()
-            && *place.key() > last.index
+        while let Some(location) = self.locations.last_entry()
+            && *location.key() > last.index
         {
-            place.remove();
+            location.remove();
         }
-        if self.places.get(&last.index).is_some_and(|place| place.term != last.term) {
-            self.places.remove(&last.index);
+        if self.locations.get(&last.index).is_some_and(|location| location.term != last.term) {
+            self.locations.remove(&last.index);
         }
-        // Never below what was purged, whatever a damaged file says.
+        // Never move below the purged position, even if a corrupt file specifies that.
         self.last = if last.index < self.purged.index { self.purged } else { last };
     }
 
@@ -125,22 +128,22 @@ impl Standing {
         if upto.index > self.purged.index {
             self.purged = upto;
         }
-        while let Some(place) = self.places.first_entry()
-            && *place.key() <= self.purged.index
+        while let Some(location) = self.locations.first_entry()
+            && *location.key() <= self.purged.index
         {
-            place.remove();
+            location.remove();
         }
     }
 
-    /// The first gap between the last purge and the end.
+    /// Returns the first range of missing indexes between the last purge and the end of the log.
     fn missing(&self) -> Option<(u64, u64)> {
         let needed = self.last.index - self.purged.index;
-        if self.places.len() as u64 == needed {
+        if self.locations.len() as u64 == needed {
             return None;
         }
-        let mut there = self.places.keys().copied().peekable();
+        let mut indexes = self.locations.keys().copied().peekable();
         let from = (self.purged.index + 1..=self.last.index)
-            .find(|index| there.next_if_eq(index).is_none())?;
-        Some((from, there.peek().map_or(self.last.index, |next| next - 1)))
+            .find(|index| indexes.next_if_eq(index).is_none())?;
+        Some((from, indexes.peek().map_or(self.last.index, |next| next - 1)))
     }
 }

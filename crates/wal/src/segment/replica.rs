@@ -1,7 +1,7 @@
-//! One partition's part of the segment log.
+//! A handle to one partition's entries in the WAL.
 //!
-//! An operation takes room in the queue (waiting for it in turn, so that order
-//! is kept), is handed to the writer thread and waits for the sync.
+//! Each operation acquires queue capacity (in FIFO order, which preserves ordering), is passed to
+//! the writer thread, and waits for the sync.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,21 +13,19 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::format::RECORD_HEADER;
 use super::read::read;
-use super::request::{Answer, Operation, Place, Request};
+use super::request::{Operation, Placement, Request, ResponseReceiver};
 use super::subscribe::deliver;
 use super::{PartitionState, Shared, WriterThread};
 use crate::{Entry, EntryKind, LogError, LogEvent, PartitionLog, Position, Vote};
 
-/// Events that wait in a subscription's channel.
+/// Capacity of a subscription's channel, in events.
 const SUBSCRIPTION_EVENTS: usize = 16;
 
-/// The log of one partition on this disk.
+/// The local log of one partition.
 ///
-/// As a [`PartitionLog`] it is the whole truth of a partition with one replica.
-/// With several, a consensus engine stands between, and says through the
-/// methods below which entry belongs where; it does not use
-/// [`PartitionLog::append`]. What is asked of one replica is done in the order
-/// in which it was asked, and durable when it returns.
+/// An unreplicated partition uses it directly as a [`PartitionLog`]. For a replicated partition,
+/// Raft places entries with the methods below and does not call [`PartitionLog::append`].
+/// Operations on one replica run in the order they were requested and are durable on return.
 #[derive(Clone)]
 pub struct Replica {
     shared: Arc<Shared>,
@@ -45,13 +43,15 @@ impl Replica {
         Self { shared, state, thread }
     }
 
-    /// Queues entries for the positions that a leader gave them: one after the
-    /// other, from the end of the log on, at terms that never go back. On
-    /// return whatever is asked later comes after them; they are durable, and
-    /// can be read, when the future that it returns is ready.
+    /// Queues entries at the positions assigned by a leader. The positions must continue the log
+    /// without gaps, and their terms must not decrease.
     ///
-    /// Errors: those of [`PartitionLog::append`], and from the second future
-    /// `Misplaced`. The first few of the entries may then be there.
+    /// On return, the entries are ordered before any later request. They are durable and readable
+    /// once the returned future completes.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`PartitionLog::append`]. The returned future can also fail
+    /// with `Misplaced`. After an error, a prefix of the entries may have been written.
     pub async fn append_at(
         &self,
         entries: Vec<(Position, EntryKind, Bytes)>,
@@ -61,34 +61,35 @@ impl Replica {
             self.check_size(payload)?;
             bytes += payload.len() + RECORD_HEADER;
         }
-        let room = self.room(bytes).await?;
-        let (mut requests, answers): (Vec<_>, Vec<_>) = entries
+        let permit = self.reserve_queue(bytes).await?;
+        let (mut requests, responses): (Vec<_>, Vec<_>) = entries
             .into_iter()
-            .map(|(at, kind, payload)| Operation::Append { at: Place::At(at), kind, payload })
+            .map(|(at, kind, payload)| Operation::Append { at: Placement::At(at), kind, payload })
             .map(|operation| Request::new(&self.state, operation, None))
             .unzip();
         if let Some(last) = requests.last_mut() {
-            last.room = Some(room);
+            last.permit = Some(permit);
         }
         self.enqueue(requests)?;
         let replica = self.clone();
         Ok(async move {
-            for answer in answers {
-                replica.settle(answer).await?;
+            for response in responses {
+                replica.await_response(response).await?;
             }
             Ok(())
         })
     }
 
-    /// Says in which term this replica leads; 0 = in none. From then on
-    /// [`Replica::append_in`] takes no entries of another term, nor those that wait.
-    pub fn lead_in(&self, term: u64) {
+    /// Sets the term in which this replica is the leader, or 0 if it is not. [`Replica::append_in`]
+    /// then refuses entries of any other term, including entries that are already queued.
+    pub fn set_leader_term(&self, term: u64) {
         self.state.leading.store(term, Ordering::SeqCst);
     }
 
-    /// Appends an entry as the leader of a term. Durable on this disk on `Ok`.
+    /// Appends an entry as the leader of `term`. On `Ok` the entry is durable on this disk.
     ///
-    /// Errors: those of [`PartitionLog::append`].
+    /// # Errors
+    /// Returns the same errors as [`PartitionLog::append`].
     pub async fn append_in(
         &self,
         term: u64,
@@ -96,86 +97,91 @@ impl Replica {
         payload: Bytes,
     ) -> Result<Position, LogError> {
         self.check_size(&payload)?;
-        self.request(Operation::Append { at: Place::InTerm(term), kind, payload }).await
+        self.request(Operation::Append { at: Placement::InTerm(term), kind, payload }).await
     }
 
-    /// Takes back all entries after `index`. Subscriptions of the partition
-    /// end with `Truncated`.
+    /// Removes all entries after `index`. The partition's subscriptions end with `Truncated`.
     ///
-    /// Errors: `Purged`, if entries up to a later one were purged; `Full`,
-    /// `Closed`.
+    /// # Errors
+    /// Returns `Purged` if `index` is below the last purged entry. Can also fail with `Full`
+    /// or `Closed`.
     pub async fn truncate(&self, index: u64) -> Result<(), LogError> {
         self.request(Operation::Truncate { after: index }).await.map(|_| ())
     }
 
-    /// Forgets all entries and goes on after `position`, which lies beyond the
-    /// last: what it takes to follow others from their snapshot on.
+    /// Discards all entries and continues the log after `position`. A follower uses this to resume
+    /// from the position of its leader's snapshot.
     ///
-    /// Errors: `Misplaced`, if it does not; `Full`, `Closed`.
+    /// # Errors
+    /// Returns `Misplaced` if `position` is not beyond the last entry. Can also fail with `Full` or
+    /// `Closed`.
     pub async fn skip_to(&self, position: Position) -> Result<(), LogError> {
         self.request(Operation::Skip { to: position }).await.map(|_| ())
     }
 
-    /// Remembers a vote in place of the one before.
+    /// Durably stores a vote, replacing the previous one.
     ///
-    /// Errors: `Full`, `Closed`; after `Closed` either vote may be found when
-    /// the log is opened again.
+    /// # Errors
+    /// Can fail with `Full` or `Closed`. After `Closed`, reopening the WAL may recover either
+    /// vote.
     pub async fn save_vote(&self, vote: Vote) -> Result<(), LogError> {
         self.request(Operation::Vote(vote)).await.map(|_| ())
     }
 
-    /// The last vote that was saved.
+    /// Returns the last saved vote.
     pub fn vote(&self) -> Option<Vote> {
         self.state.index.lock().vote
     }
 
-    /// The last entry that was purged; index 0 if none was.
+    /// Returns the position of the last purged entry. Its index is 0 if nothing was purged.
     pub fn purged(&self) -> Position {
         self.state.index.lock().purged
     }
 
-    /// Where the last entry stands, purged or not; index 0 if there was none.
+    /// Returns the position of the last entry, even if purged. Its index is 0 if there has never
+    /// been an entry.
     pub fn end(&self) -> Position {
         self.state.index.lock().last
     }
 
-    /// The position of the entry with this index; `None` when there is none, or it
-    /// was purged and is not the last of those.
+    /// Returns the position of the entry at `index`. Returns `None` if `index` is beyond the end of
+    /// the log or before the last purged entry.
     pub fn position(&self, index: u64) -> Option<Position> {
         let log = self.state.index.lock();
         (log.purged.index..=log.last.index).contains(&index).then(|| log.position(index))
     }
 
-    /// Index of the last durable entry, as it changes.
+    /// Returns a receiver that tracks the index of the last durable entry.
     pub fn durable(&self) -> watch::Receiver<u64> {
         self.state.durable.subscribe()
     }
 
-    /// The index up to which entries can be purged so that at least the newest
-    /// `bytes` of the log stay.
-    pub fn all_but(&self, bytes: u64) -> u64 {
-        self.state.index.lock().all_but(bytes)
+    /// Returns the highest index that can be purged while keeping at least the newest `bytes` of
+    /// the log.
+    pub fn purge_index_keeping(&self, bytes: u64) -> u64 {
+        self.state.index.lock().purge_index_keeping(bytes)
     }
 
-    /// The entries with an index in `range`, from the first on: as many as have
-    /// at most `bytes` of payload together, but at least one if there is any.
+    /// Reads a prefix of `range` with at most `bytes` of payload. The first entry is always
+    /// included if it exists.
     ///
-    /// Errors: `Purged`, if the first one is; `Corrupt` and `Io`.
+    /// # Errors
+    /// Returns `Purged` if the first entry is purged. Can also fail with `Corrupt` or `Io`.
     pub async fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, LogError> {
         read(&self.shared, &self.state, range, bytes).await
     }
 
     async fn request(&self, operation: Operation) -> Result<Position, LogError> {
-        let room = self.room(operation.bytes()).await?;
-        let (request, answer) = Request::new(&self.state, operation, Some(room));
+        let permit = self.reserve_queue(operation.bytes()).await?;
+        let (request, response) = Request::new(&self.state, operation, Some(permit));
         self.enqueue([request])?;
-        self.settle(answer).await
+        self.await_response(response).await
     }
 
-    /// Waits for room in the queue.
-    async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, LogError> {
+    /// Waits for `bytes` of queue capacity.
+    async fn reserve_queue(&self, bytes: usize) -> Result<OwnedSemaphorePermit, LogError> {
         let permits = u32::try_from(bytes.clamp(1, self.shared.config.queue_bytes));
-        Arc::clone(&self.shared.room)
+        Arc::clone(&self.shared.queue_permits)
             .acquire_many_owned(permits.unwrap_or(u32::MAX))
             .await
             .map_err(|_| self.closed_error())
@@ -196,14 +202,15 @@ impl Replica {
         Ok(())
     }
 
-    async fn settle(&self, answer: Answer) -> Result<Position, LogError> {
+    async fn await_response(&self, response: ResponseReceiver) -> Result<Position, LogError> {
         self.thread.step().await;
-        answer.await.map_err(|_| self.closed_error())?
+        response.await.map_err(|_| self.closed_error())?
     }
 
     fn closed_error(&self) -> LogError {
         let closed = self.shared.queue.lock().closed.clone();
-        closed.unwrap_or_else(|| LogError::Closed { reason: "the writer is gone".into() })
+        closed
+            .unwrap_or_else(|| LogError::Closed { reason: "the writer thread has stopped".into() })
     }
 
     fn check_size(&self, payload: &Bytes) -> Result<(), LogError> {
@@ -223,7 +230,7 @@ impl PartitionLog for Replica {
 
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
         self.check_size(&payload)?;
-        self.request(Operation::Append { at: Place::Next, kind, payload }).await
+        self.request(Operation::Append { at: Placement::Next, kind, payload }).await
     }
 
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
@@ -242,7 +249,7 @@ impl PartitionLog for Replica {
     }
 
     fn held_bytes(&self) -> u64 {
-        self.state.index.lock().held()
+        self.state.index.lock().held_bytes()
     }
 
     async fn read_barrier(&self) -> Result<u64, LogError> {

@@ -1,4 +1,4 @@
-//! Requests of a replica to the writer.
+//! Requests sent from a replica to the writer.
 
 use std::sync::Arc;
 
@@ -9,51 +9,51 @@ use super::PartitionState;
 use super::format::{KIND_PURGE, KIND_TRUNCATE, KIND_VOTE, RECORD_HEADER, VOTE, encode_vote};
 use crate::{EntryKind, LogError, Metrics, Position, Vote};
 
-/// One operation, and who waits for it.
+/// An operation and the channel for its result.
 pub(super) struct Request {
     pub(super) state: Arc<PartitionState>,
     pub(super) operation: Operation,
     done: oneshot::Sender<Result<Position, LogError>>,
-    /// In the queue, given back with the answer. Of the requests of one call,
-    /// the last has it for all.
-    pub(super) room: Option<OwnedSemaphorePermit>,
+    /// The reserved queue capacity, which is released when the request completes. If one call makes
+    /// several requests, the last request holds the permit for all of them.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The position that the record of a request got, when it is durable.
-pub(super) type Answer = oneshot::Receiver<Result<Position, LogError>>;
+/// Receives the position of a request's record once it is durable.
+pub(super) type ResponseReceiver = oneshot::Receiver<Result<Position, LogError>>;
 
-/// A change of one partition's log; each becomes one record.
+/// A change to one partition's log. Each operation is written as one record.
 pub(super) enum Operation {
-    /// An entry.
-    Append { at: Place, kind: EntryKind, payload: Bytes },
-    /// Takes back the entries after this one.
+    /// Appends an entry.
+    Append { at: Placement, kind: EntryKind, payload: Bytes },
+    /// Removes the entries after this index.
     Truncate { after: u64 },
-    /// Forgets entries up to this one.
+    /// Discards entries up to this index.
     Purge { index: u64 },
-    /// Forgets all entries and goes on after this position.
+    /// Discards all entries and continues after this position.
     Skip { to: Position },
-    /// Remembers a vote.
+    /// Stores a vote.
     Vote(Vote),
 }
 
-/// Where an entry is to stand.
+/// How an appended entry gets its position.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
-    /// After the last one, whoever wrote that.
+pub(super) enum Placement {
+    /// After the last entry, regardless of which leader wrote it.
     Next,
-    /// There.
+    /// At exactly this position.
     At(Position),
-    /// After the last one, while this replica leads in this term.
+    /// After the last entry, provided that this replica is the leader in this term.
     InTerm(u64),
 }
 
 impl Operation {
-    /// Bytes that it takes in the queue.
+    /// Returns the bytes that the operation counts toward the queue limit.
     pub(super) fn bytes(&self) -> usize {
         RECORD_HEADER + self.payload_len()
     }
 
-    /// Payload bytes of its record.
+    /// Returns the payload size of the operation's record.
     pub(super) fn payload_len(&self) -> usize {
         match self {
             Self::Append { payload, .. } => payload.len(),
@@ -62,7 +62,7 @@ impl Operation {
         }
     }
 
-    /// Kind byte and payload of its record.
+    /// Returns the kind byte and payload of the operation's record.
     pub(super) fn record(&self) -> (u8, Bytes) {
         match self {
             Self::Append { kind, payload, .. } => (*kind as u8, payload.clone()),
@@ -77,22 +77,22 @@ impl Request {
     pub(super) fn new(
         state: &Arc<PartitionState>,
         operation: Operation,
-        room: Option<OwnedSemaphorePermit>,
-    ) -> (Self, Answer) {
-        let (done, answer) = oneshot::channel();
-        (Self { state: Arc::clone(state), operation, done, room }, answer)
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> (Self, ResponseReceiver) {
+        let (done, response) = oneshot::channel();
+        (Self { state: Arc::clone(state), operation, done, permit }, response)
     }
 
-    /// Whether the next request belongs to the same call, and is refused with
-    /// this one.
+    /// Returns whether the next request in the queue was made by the same call. If so, refusing
+    /// this request also refuses the next one.
     pub(super) fn is_continued(&self) -> bool {
-        self.room.is_none()
+        self.permit.is_none()
     }
 
-    /// Tells the replica; one that no longer waits is no error.
-    pub(super) fn answer(self, result: Result<Position, LogError>, metrics: &Metrics) {
+    /// Sends the result to the caller. The caller may have stopped waiting.
+    pub(super) fn respond(self, result: Result<Position, LogError>, metrics: &Metrics) {
         metrics.queue_bytes.sub(i64::try_from(self.operation.bytes()).unwrap_or(i64::MAX));
-        drop(self.room);
+        drop(self.permit);
         let _ = self.done.send(result);
     }
 }

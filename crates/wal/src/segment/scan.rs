@@ -1,9 +1,9 @@
-//! Reads one segment file from front to back and says what in it is good.
+//! Scans one segment file sequentially and returns its valid records.
 //!
-//! A batch counts whole or not at all. Where the first bad one starts, the
-//! rest of the file is searched for a later batch of the same generation: if
-//! one says that the bad place had been synced before, the file is corrupt
-//! (L-4); else the bad batch is a torn tail that nobody was promised (L-5).
+//! A batch is accepted or rejected as a whole. At the first invalid batch, the rest of the file is
+//! searched for a later batch of the same generation. If such a batch records that the invalid
+//! offset had been synced, the file is corrupt (L-4). Otherwise the invalid batch is a torn tail:
+//! an interrupted write that was never acknowledged (L-5).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::format::{
 };
 use crate::{LogError, Position, Vote};
 
-/// Bytes read at a time when looking for later batches.
+/// Number of bytes read at a time when searching for later batches.
 const SEARCH_STEP: usize = 1 << 20;
 
-/// What a segment file turned out to hold.
+/// The result of scanning a segment file.
 pub(crate) struct Scan {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn DiskFile>,
@@ -28,31 +28,31 @@ pub(crate) struct Scan {
 }
 
 pub(crate) enum Content {
-    /// No readable header. `stray` is the generation that the first batch
-    /// claims, if there is one.
+    /// The file has no valid header. If it contains a batch anyway, `stray` is the generation of
+    /// the first batch.
     Unused { stray: Option<u64> },
     Used {
         header: SegmentHeader,
-        /// Start of the last good batch: what is below was synced. 0, the
-        /// header's place, if there is no batch.
+        /// Offset of the last valid batch, or 0 if there are no batches. All data before this
+        /// offset was synced.
         last_batch: u64,
-        /// Where the good batches end.
+        /// End offset of the valid batches.
         end: u64,
         items: Vec<Item>,
     },
 }
 
-/// One record of the log, without the payload of an entry.
+/// A scanned record. Entry payloads are not retained.
 pub(crate) struct Item {
     /// Offset in the file.
     pub(crate) at: u64,
     pub(crate) partition: u32,
     pub(crate) position: Position,
-    pub(crate) what: What,
+    pub(crate) body: RecordBody,
 }
 
-pub(crate) enum What {
-    /// With the length of its payload.
+pub(crate) enum RecordBody {
+    /// An entry, with the length of its payload.
     Entry(u32),
     Truncate,
     Purge,
@@ -60,9 +60,10 @@ pub(crate) enum What {
     State(Vec<StateRow>),
 }
 
-/// Scans a file.
+/// Scans a segment file.
 ///
-/// Errors: `Io`, and `Corrupt` where something below a synced offset is bad.
+/// # Errors
+/// Returns `Corrupt` if data below a synced offset is invalid, and `Io` if a read fails.
 pub(crate) fn scan(path: &Path, file: Arc<dyn DiskFile>) -> Result<Scan, LogError> {
     let read_error = |source| LogError::io("read", path, source);
     let len = file.len().map_err(read_error)?;
@@ -95,8 +96,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads one batch into `items` and says where the next one would start;
-    /// `None` (and nothing new in `items`) where there is no good one.
+    /// Reads one batch into `items` and returns the offset of the next batch. If the batch is
+    /// invalid, returns `None` and leaves `items` unchanged.
     fn batch(
         &mut self,
         generation: u64,
@@ -131,17 +132,17 @@ impl Reader<'_> {
         &mut self,
         generation: u64,
         at: u64,
-        room: u64,
+        remaining: u64,
         items: &mut Vec<Item>,
     ) -> Result<Option<u64>, LogError> {
         let mut bytes = [0; RECORD_HEADER];
-        if room < RECORD_HEADER as u64 || self.read(at, &mut bytes)? < RECORD_HEADER {
+        if remaining < RECORD_HEADER as u64 || self.read(at, &mut bytes)? < RECORD_HEADER {
             return Ok(None);
         }
         let Some(header) = RecordHeader::decode(&bytes) else { return Ok(None) };
         let len = header.len as usize;
         let total = record_len(len) as u64;
-        if total > room {
+        if total > remaining {
             return Ok(None);
         }
         let mut payload = std::mem::take(&mut self.buffer);
@@ -149,36 +150,36 @@ impl Reader<'_> {
         let read = self.read(at + RECORD_HEADER as u64, &mut payload)?;
         let intact = read == len && header.is_intact(generation, &payload);
         if intact {
-            header.check_known(self.path, at)?;
-            let what = match header.kind {
+            header.check_supported(self.path, at)?;
+            let body = match header.kind {
                 kind @ (KIND_STATE | KIND_OLD_STATE) => {
-                    What::State(StateRow::decode_all(kind, &payload))
+                    RecordBody::State(StateRow::decode_all(kind, &payload))
                 }
-                KIND_PURGE => What::Purge,
-                KIND_TRUNCATE => What::Truncate,
-                KIND_VOTE => What::Vote(decode_vote(&payload)),
-                _ => What::Entry(header.len),
+                KIND_PURGE => RecordBody::Purge,
+                KIND_TRUNCATE => RecordBody::Truncate,
+                KIND_VOTE => RecordBody::Vote(decode_vote(&payload)),
+                _ => RecordBody::Entry(header.len),
             };
             let RecordHeader { partition, position, .. } = header;
-            items.push(Item { at, partition, position, what });
+            items.push(Item { at, partition, position, body });
         }
         self.buffer = payload;
         Ok(intact.then_some(total))
     }
 
-    /// Fails if any batch after `bad` says that `bad` had been synced.
+    /// Fails if a later batch records that the offset `bad` had been synced.
     fn check_tail(&self, generation: u64, bad: u64) -> Result<(), LogError> {
         let mut bytes = Vec::new();
         let mut at = align_up(bad, BATCH_ALIGN);
         while at < self.len {
             let step = SEARCH_STEP as u64;
             let want = usize::try_from((self.len - at).min(step + BATCH_HEADER as u64))
-                .expect("bounded by the step");
+                .expect("the length is bounded by SEARCH_STEP");
             bytes.resize(want, 0);
             let read = self.read(at, &mut bytes)?;
             for offset in (0..read.min(SEARCH_STEP)).step_by(BATCH_ALIGN as usize) {
-                let place = at + offset as u64;
-                let Some(batch) = BatchHeader::decode(&bytes[offset..read], place) else {
+                let batch_offset = at + offset as u64;
+                let Some(batch) = BatchHeader::decode(&bytes[offset..read], batch_offset) else {
                     continue;
                 };
                 if batch.generation == generation && batch.synced > bad {
@@ -187,7 +188,8 @@ impl Reader<'_> {
                         path: self.path.to_owned(),
                         offset: bad,
                         detail: format!(
-                            "batch is unreadable, but was synced: the batch at {place} says that all below {synced} was"
+                            "synced batch is unreadable: the batch at offset {batch_offset} records \
+                             that all data below offset {synced} was synced"
                         ),
                     });
                 }

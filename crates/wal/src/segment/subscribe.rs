@@ -1,8 +1,7 @@
-//! Feeds one subscriber: what is there, then what becomes durable.
+//! Delivers existing entries to a subscriber, then new entries as they become durable.
 //!
-//! A subscriber owns nothing in the log: it reads the next run of entries when
-//! it is ready for them, so one that is slow only reads from disk instead of
-//! memory.
+//! The WAL keeps no state for subscribers. Each one reads the next run of entries when it is ready,
+//! so a slow subscriber just reads from disk instead of memory.
 
 use std::sync::Arc;
 
@@ -12,18 +11,18 @@ use super::read::read;
 use super::{PartitionState, Shared};
 use crate::{LogError, LogEvent};
 
-/// Bounds of what is read at a time.
+/// Maximum number of entries and bytes per read.
 const RUN_ENTRIES: u64 = 64;
 const RUN_BYTES: usize = 1 << 20;
 
-/// Runs until the subscriber is gone or the log cannot go on.
+/// Delivers entries until the subscriber is dropped or the log fails.
 pub(super) async fn deliver(
     shared: Arc<Shared>,
     state: Arc<PartitionState>,
     from: u64,
     sender: mpsc::Sender<LogEvent>,
 ) {
-    // An error means that the subscriber is gone, which is nobody's problem.
+    // An error only means that the subscriber was dropped.
     let _ = feed(&shared, &state, from, &sender).await;
 }
 
@@ -35,13 +34,13 @@ async fn feed(
 ) -> Result<(), mpsc::error::SendError<LogEvent>> {
     let mut durable = state.durable.subscribe();
     let mut closed = shared.closed.subscribe();
-    let (there, truncations) = {
+    let (initial_last, truncations) = {
         let index = state.index.lock();
         (index.last.index, index.truncations)
     };
     let mut caught_up = false;
     loop {
-        if !caught_up && next > there {
+        if !caught_up && next > initial_last {
             sender.send(LogEvent::CaughtUp).await?;
             caught_up = true;
         }

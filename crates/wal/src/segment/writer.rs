@@ -1,6 +1,6 @@
-//! The thread that writes: drain the queue, one write, one sync, answer all.
+//! The writer thread: drains the queue, writes once, syncs once and acknowledges all requests.
 //!
-//! Only this thread touches segment files once the log is open ([`Files`]).
+//! Once the WAL is open, only this thread modifies segment files ([`SegmentFiles`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,26 +9,27 @@ use bytes::Bytes;
 use varve_disk::is_full;
 
 use super::batch::{Batch, Record};
-use super::files::Files;
+use super::files::SegmentFiles;
 use super::format::{FIRST_BATCH, STATE_ROW, StateRow};
 use super::index::{RecordLocation, Segment};
-use super::recover::Recovered;
+use super::recover::RecoveredState;
 use super::request::{Operation, Request};
 use super::{Queue, Shared};
 use crate::{Entry, EntryKind, LogError, Position};
 
-/// The last part of a segment (1/64) is kept for all that is not samples, so
-/// that a full disk can still be relieved.
-const RESERVE_SHARE: u64 = 64;
+/// Size of a segment divided by the size of its reserved tail. The last 1/64 of each segment
+/// accepts no samples, so that the records that free space can still be written when the disk is
+/// full.
+const RESERVE_DIVISOR: u64 = 64;
 
 pub(super) struct Writer {
     shared: Arc<Shared>,
-    files: Files,
+    files: SegmentFiles,
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
-        let files = Files::new(Arc::clone(&shared), recovered);
+    pub(super) fn new(shared: Arc<Shared>, recovered: RecoveredState) -> Self {
+        let files = SegmentFiles::new(Arc::clone(&shared), recovered);
         Self { shared, files }
     }
 
@@ -39,29 +40,29 @@ impl Writer {
             }
         }
         let reason = match self.files.mark().and_then(|()| self.files.sync()) {
-            Ok(()) => "it was shut down".into(),
+            Ok(()) => "the writer was shut down".into(),
             Err(error) => error.to_string().into(),
         };
         self.shared.close(LogError::Closed { reason }, false);
     }
 
-    /// Writes what is queued, once. `false` when the log has failed.
+    /// Runs one round of writing queued requests. Returns `false` if the WAL has failed.
     pub(super) fn step(&mut self) -> bool {
         let requests = self.take(&mut self.shared.queue.lock());
         if requests.is_empty() {
             return true;
         }
-        let good = self.write_or_close(requests);
-        if good && self.shared.queue.lock().requests.is_empty() {
+        let ok = self.write_or_close(requests);
+        if ok && self.shared.queue.lock().requests.is_empty() {
             self.mark_idle();
         }
-        good
+        ok
     }
 
     fn write_or_close(&mut self, requests: VecDeque<Request>) -> bool {
         let result = self.write_all(requests);
         if let Err(error) = result {
-            tracing::error!(%error, "log failed, nothing is acknowledged from here on");
+            tracing::error!(%error, "failed to write WAL; no further writes will be acknowledged");
             self.shared.close(error, true);
             return false;
         }
@@ -70,11 +71,11 @@ impl Writer {
 
     fn mark_idle(&mut self) {
         if let Err(error) = self.files.mark() {
-            tracing::warn!(%error, "cannot mark the end of the log");
+            tracing::warn!(%error, "failed to write WAL end mark");
         }
     }
 
-    /// What to write next; waits until there is something. `None` to stop.
+    /// Waits for the next requests to write. Returns `None` when the writer should stop.
     fn next_requests(&mut self) -> Option<VecDeque<Request>> {
         let shared = Arc::clone(&self.shared);
         let mut queue = shared.queue.lock();
@@ -92,29 +93,30 @@ impl Writer {
         Some(self.take(&mut queue))
     }
 
-    /// As many requests as share a write. Those of one call stay together.
+    /// Dequeues the requests for one write. Requests from the same call are never split.
     fn take(&self, queue: &mut Queue) -> VecDeque<Request> {
         let mut bytes = 0;
         let mut count = 0;
-        let mut whole = false;
+        let mut at_call_boundary = false;
         for request in &queue.requests {
             bytes += request.operation.bytes();
-            if whole && bytes > self.shared.config.batch_bytes {
+            if at_call_boundary && bytes > self.shared.config.batch_bytes {
                 break;
             }
-            whole = !request.is_continued();
+            at_call_boundary = !request.is_continued();
             count += 1;
         }
         queue.requests.drain(..count).collect()
     }
 
-    /// Writes the requests in one batch, or in as many as segments demand.
+    /// Writes the requests in one batch, or in several if they span segments.
     ///
-    /// Errors: fatal ones only; those who wait have been answered.
+    /// # Errors
+    /// Returns only fatal errors. All requests have been completed by then.
     fn write_all(&mut self, mut requests: VecDeque<Request>) -> Result<(), LogError> {
         let mut full = None;
         while !requests.is_empty() {
-            let batch = self.gather(&mut requests);
+            let batch = self.build_batch(&mut requests);
             if let Some(batch) = batch.filter(|batch| !batch.is_empty()) {
                 if let Err(error) = self.write_batch(batch) {
                     return Err(self.fail(requests, error));
@@ -149,11 +151,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Answers a request, and what was to follow it in the same call.
+    /// Fails a request and the remaining requests from the same call.
     fn refuse(&self, mut request: Request, rest: &mut VecDeque<Request>, error: &LogError) {
         loop {
             let next = if request.is_continued() { rest.pop_front() } else { None };
-            request.answer(Err(error.clone()), &self.shared.config.metrics);
+            request.respond(Err(error.clone()), &self.shared.config.metrics);
             match next {
                 Some(next) => request = next,
                 None => return,
@@ -161,21 +163,21 @@ impl Writer {
         }
     }
 
-    /// Answers everybody with what has closed the log.
+    /// Fails all `requests` with a `Closed` error that wraps `error`, and returns that error.
     fn fail(&self, requests: impl IntoIterator<Item = Request>, error: LogError) -> LogError {
         let closed = match error {
             closed @ LogError::Closed { .. } => closed,
             error => LogError::Closed { reason: error.to_string().into() },
         };
         for request in requests {
-            request.answer(Err(closed.clone()), &self.shared.config.metrics);
+            request.respond(Err(closed.clone()), &self.shared.config.metrics);
         }
         closed
     }
 
-    /// A batch of the first requests, as many as fit into the segment being
-    /// written. Those that the log does not allow are answered.
-    fn gather(&self, requests: &mut VecDeque<Request>) -> Option<Batch> {
+    /// Builds a batch from as many leading requests as fit in the active segment. Invalid requests
+    /// are refused.
+    fn build_batch(&self, requests: &mut VecDeque<Request>) -> Option<Batch> {
         let active = self.files.active()?;
         let segment = self.shared.config.segment_bytes;
         let state = (active.tail == FIRST_BATCH).then(|| self.state());
@@ -183,11 +185,11 @@ impl Writer {
         let fits = |batch: &Batch, request: &Request| {
             let samples =
                 matches!(request.operation, Operation::Append { kind: EntryKind::Batch, .. });
-            let reserve = if samples { segment / RESERVE_SHARE } else { 0 };
+            let reserve = if samples { segment / RESERVE_DIVISOR } else { 0 };
             batch.end_with(request) <= segment - reserve
         };
         while let Some(request) = requests.pop_front_if(|request| fits(&batch, request)) {
-            match batch.place(&request) {
+            match batch.assign_position(&request) {
                 Ok(position) => batch.add(request, position),
                 Err(error) => self.refuse(request, requests, &error),
             }
@@ -195,9 +197,10 @@ impl Writer {
         Some(batch)
     }
 
-    /// Writes and syncs one batch and answers its requests.
+    /// Writes and syncs one batch and completes its requests.
     ///
-    /// Errors: fatal ones; its requests have been answered.
+    /// # Errors
+    /// Returns only fatal errors. The batch's requests have been completed by then.
     fn write_batch(&mut self, batch: Batch) -> Result<(), LogError> {
         let Some(active) = self.files.active() else { return Ok(()) };
         let (tail, segment) = (active.tail, Arc::clone(&active.segment));
@@ -207,9 +210,9 @@ impl Writer {
                 let error = LogError::io("write", &segment.path, error);
                 return Err(self.fail(batch.into_requests(), error));
             }
-            let error = LogError::Full { path: segment.path.clone(), doing: "write a batch" };
+            let error = LogError::Full { path: segment.path.clone(), action: "write a WAL batch" };
             for request in batch.into_requests() {
-                request.answer(Err(error.clone()), &self.shared.config.metrics);
+                request.respond(Err(error.clone()), &self.shared.config.metrics);
             }
             return Ok(());
         }
@@ -223,10 +226,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes a synced batch known, then answers.
+    /// Adds a synced batch to the indexes, notifies subscribers and acknowledges the requests.
     fn complete(&mut self, segment: &Arc<Segment>, batch: Batch) {
         let config = &self.shared.config;
-        let mut answers = Vec::new();
+        let mut completed = Vec::new();
         let mut touched = BTreeMap::new();
         let mut freed = false;
         for Record { at, payload, position, request, .. } in batch.into_records() {
@@ -236,14 +239,14 @@ impl Writer {
             match request.operation {
                 Operation::Append { kind, .. } => {
                     let Position { term, index: number } = position;
-                    let place = RecordLocation {
+                    let location = RecordLocation {
                         segment: Arc::clone(segment),
                         term,
                         at: u32::try_from(at).unwrap_or(u32::MAX),
                         len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
                     };
                     let entry = Entry { partition: state.id, term, index: number, kind, payload };
-                    index.push(entry, place, config.tail_bytes);
+                    index.push(entry, location, config.tail_bytes);
                 }
                 Operation::Truncate { .. } => index.truncate(position),
                 Operation::Purge { .. } | Operation::Skip { .. } => index.purge(position),
@@ -253,7 +256,7 @@ impl Writer {
             let last = index.last.index;
             drop(index);
             touched.insert(state.id, (Arc::clone(state), last));
-            answers.push((request, position));
+            completed.push((request, position));
         }
         for (state, last) in touched.into_values() {
             state.durable.send_replace(last);
@@ -262,14 +265,14 @@ impl Writer {
             self.files.release();
         }
         let metrics = &self.shared.config.metrics;
-        metrics.entries.inc_by(answers.len() as u64);
-        metrics.entries_per_sync.observe(answers.len() as f64);
-        for (request, position) in answers {
-            request.answer(Ok(position), metrics);
+        metrics.entries.inc_by(completed.len() as u64);
+        metrics.entries_per_sync.observe(completed.len() as f64);
+        for (request, position) in completed {
+            request.respond(Ok(position), metrics);
         }
     }
 
-    /// The payload of a state record.
+    /// Returns the payload of a state record.
     fn state(&self) -> Bytes {
         let partitions = self.shared.partitions.read();
         let mut rows = Vec::with_capacity(partitions.len() * STATE_ROW);

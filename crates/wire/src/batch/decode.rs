@@ -1,5 +1,8 @@
-//! Reads a batch: bounded decompression, then one pass over the shapes that
-//! draws from the other columns. All columns must be used up exactly.
+//! Batch decoding.
+//!
+//! The body is first decompressed within a size limit. The decoder then iterates over the `shapes`
+//! column, which has one entry per series, and reads each series' data from the other columns.
+//! Every column must be consumed completely.
 
 use std::sync::Arc;
 
@@ -7,7 +10,7 @@ use varve_model::TenantId;
 use varve_model::{Exemplar, Histogram, Labels, Metadata, MetricType};
 
 use super::{BatchError, BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, MAX_RAW_BYTES, MAX_SERIES};
-use super::{Samples, SeriesId, VERSION, WriteBatch, histogram, packed, shape, values};
+use super::{Samples, SeriesId, VERSION, WriteBatch, compression, histogram, shape, values};
 use crate::reader::Reader;
 use varve_model::varint::VarintError;
 
@@ -27,14 +30,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
     }
 }
 
-/// A length, and the frame of so many bytes.
+/// Decompresses a varint body length followed by a Zstandard frame.
 fn decompress(bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     let mut header = Reader::new(bytes, 0);
     let expected = header.varint().map_err(|e| malformed("header", &header, e))?;
     if expected > MAX_RAW_BYTES as u64 {
         return Err(BatchError::TooLong { got: expected });
     }
-    packed::unpack(&bytes[header.position()..], expected as usize)
+    compression::decompress(&bytes[header.position()..], expected as usize)
         .ok_or(BatchError::Compression { expected })
 }
 
@@ -45,7 +48,7 @@ fn body(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
     let tenant = std::str::from_utf8(tenant).map_err(|_| BatchError::Malformed {
         column: "header",
         at: 0,
-        what: "not UTF-8",
+        reason: "not valid UTF-8",
     })?;
     let tenant = TenantId::new(tenant)?;
     let series = head.varint().map_err(|e| fail(&head, e))?;
@@ -56,15 +59,15 @@ fn body(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
         columns.push(Reader::new(column, 0));
     }
     if !head.is_empty() {
-        return Err(wrong("header", &head, "bytes are left over"));
+        return Err(invalid("header", &head, "unexpected trailing bytes"));
     }
     let Ok(columns) = <[Reader<'_>; COLUMNS.len()]>::try_from(columns) else {
-        return Err(wrong("header", &head, "columns are missing"));
+        return Err(invalid("header", &head, "columns are missing"));
     };
     let mut columns = Columns::new(columns);
     let shapes = columns.shapes.remaining() as u64;
     if series > shapes || series > MAX_SERIES as u64 {
-        return Err(wrong("shapes", &columns.shapes, "fewer entries than series"));
+        return Err(invalid("shapes", &columns.shapes, "fewer entries than series"));
     }
     let mut out = Vec::with_capacity(series as usize);
     for _ in 0..series {
@@ -75,7 +78,7 @@ fn body(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
     Ok(WriteBatch { tenant, series: out, metadata })
 }
 
-/// A reader a column, and the state of the delta codings.
+/// One reader per column, plus the delta decoding state.
 struct Columns<'a> {
     shapes: Reader<'a>,
     counts: Reader<'a>,
@@ -153,7 +156,7 @@ impl<'a> Columns<'a> {
 
     fn floats(&mut self, n: u64, starts: bool) -> Result<Samples<f64>, BatchError> {
         if n > self.kinds.remaining() as u64 {
-            return Err(wrong("kinds", &self.kinds, "fewer entries than samples"));
+            return Err(invalid("kinds", &self.kinds, "fewer entries than samples"));
         }
         let mut out = Samples::with_capacity(n as usize);
         for _ in 0..n {
@@ -161,7 +164,7 @@ impl<'a> Columns<'a> {
             let kind = self.kinds.u8().map_err(|e| malformed("kinds", &self.kinds, e))?;
             let value = values::read(kind, &mut self.mantissas, &mut self.raw)
                 .map_err(|e| malformed("mantissas or raw", &self.mantissas, e))?;
-            let value = value.ok_or_else(|| wrong("kinds", &self.kinds, "unknown kind"))?;
+            let value = value.ok_or_else(|| invalid("kinds", &self.kinds, "unknown kind"))?;
             out.push(time, value, 0);
         }
         if starts {
@@ -173,7 +176,7 @@ impl<'a> Columns<'a> {
     fn histograms(&mut self, starts: bool) -> Result<Samples<Arc<Histogram>>, BatchError> {
         let n = self.counts.varint().map_err(|e| malformed("counts", &self.counts, e))?;
         if n > self.histograms.remaining() as u64 {
-            return Err(wrong("histograms", &self.histograms, "fewer entries than samples"));
+            return Err(invalid("histograms", &self.histograms, "fewer entries than samples"));
         }
         let mut out = Samples::with_capacity(n as usize);
         for _ in 0..n {
@@ -205,9 +208,9 @@ impl<'a> Columns<'a> {
 
     fn exemplars(&mut self) -> Result<Vec<Exemplar>, BatchError> {
         let n = self.counts.varint().map_err(|e| malformed("counts", &self.counts, e))?;
-        // An exemplar takes at least an empty label set, a value and a time.
+        // An exemplar takes at least 10 bytes: an empty label set, a value and a timestamp.
         if n > (self.exemplars.remaining() / 10) as u64 {
-            return Err(wrong("exemplars", &self.exemplars, "fewer entries than exemplars"));
+            return Err(invalid("exemplars", &self.exemplars, "fewer entries than exemplars"));
         }
         let mut out = Vec::with_capacity(n as usize);
         for _ in 0..n {
@@ -224,16 +227,17 @@ impl<'a> Columns<'a> {
     }
 
     fn families(&mut self, n: u64) -> Result<Vec<(String, Metadata)>, BatchError> {
-        // A family takes at least a kind and three empty strings.
+        // A family takes at least 4 bytes: a type and three empty strings.
         if n > (self.metadata.remaining() / 4) as u64 {
-            return Err(wrong("metadata", &self.metadata, "fewer entries than families"));
+            return Err(invalid("metadata", &self.metadata, "fewer entries than families"));
         }
         let mut out = Vec::with_capacity(n as usize);
         for _ in 0..n {
             let family = self.family().map_err(|e| malformed("metadata", &self.metadata, e))?;
             let (name, kind, help, unit) = family;
             let text = |b: &'a [u8]| {
-                std::str::from_utf8(b).map_err(|_| wrong("metadata", &self.metadata, "not UTF-8"))
+                std::str::from_utf8(b)
+                    .map_err(|_| invalid("metadata", &self.metadata, "not valid UTF-8"))
             };
             let kind = MetricType::from_number(i32::from(kind));
             let metadata = Metadata { kind, help: text(help)?.into(), unit: text(unit)?.into() };
@@ -264,20 +268,20 @@ impl<'a> Columns<'a> {
             &self.metadata,
         ];
         match readers.iter().zip(COLUMNS).find(|(r, _)| !r.is_empty()) {
-            Some((r, column)) => Err(wrong(column, r, "bytes are left over")),
+            Some((r, column)) => Err(invalid(column, r, "unexpected trailing bytes")),
             None => Ok(()),
         }
     }
 }
 
 fn malformed(column: &'static str, r: &Reader<'_>, e: VarintError) -> BatchError {
-    let what = match e {
-        VarintError::Truncated => "it ends inside a value",
-        VarintError::Overlong => "a number is too large",
+    let reason = match e {
+        VarintError::Truncated => "truncated value",
+        VarintError::Overlong => "integer overflow",
     };
-    wrong(column, r, what)
+    invalid(column, r, reason)
 }
 
-fn wrong(column: &'static str, r: &Reader<'_>, what: &'static str) -> BatchError {
-    BatchError::Malformed { column, at: r.position(), what }
+fn invalid(column: &'static str, r: &Reader<'_>, reason: &'static str) -> BatchError {
+    BatchError::Malformed { column, at: r.position(), reason }
 }

@@ -1,18 +1,18 @@
-//! Writes a batch: one pass over the series fills the columns, then all of
-//! them go behind one Zstandard frame (when that makes them shorter).
+//! Batch encoding. A single pass over the series fills the columns. The body is then compressed as
+//! one Zstandard frame if that makes it smaller.
 
 use bytes::Bytes;
 use varve_model::{Exemplar, Metadata};
 
 use super::{BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, SeriesId, VERSION, WriteBatch, shape};
-use super::{histogram, packed, values};
+use super::{compression, histogram, values};
 use crate::reader::{put_bytes, put_f64};
 use varve_model::varint::{put_varint, put_zigzag};
 
-/// Below this length compression costs more than it saves.
-const MIN_COMPRESSED: usize = 64;
+/// The minimum body length in bytes at which compression is worth its cost.
+const MIN_LEN_TO_COMPRESS: usize = 64;
 
-/// The columns being filled, and the state of the delta codings.
+/// The columns being built, plus the delta encoding state.
 #[derive(Default)]
 struct Columns {
     shapes: Vec<u8>,
@@ -108,7 +108,8 @@ impl Columns {
         put_bytes(&mut self.metadata, m.unit.as_bytes());
     }
 
-    /// Tenant and counts, then every column behind its length.
+    /// Builds the body: the tenant, the series and family counts, and each column with a length
+    /// prefix.
     fn body(self, batch: &WriteBatch) -> Vec<u8> {
         let values::Columns { kinds, mantissas, raw } = self.values;
         let columns: [Vec<u8>; COLUMNS.len()] = [
@@ -137,14 +138,14 @@ impl Columns {
 }
 
 fn envelope(body: &[u8]) -> Bytes {
-    if body.len() >= MIN_COMPRESSED
-        && let Some(packed) = packed::pack(body)
-        && packed.len() + 5 < body.len()
+    if body.len() >= MIN_LEN_TO_COMPRESS
+        && let Some(frame) = compression::compress(body)
+        && frame.len() + 5 < body.len()
     {
-        let mut out = Vec::with_capacity(packed.len() + 12);
+        let mut out = Vec::with_capacity(frame.len() + 12);
         out.extend_from_slice(&[VERSION, FORM_ZSTD]);
         put_varint(&mut out, body.len() as u64);
-        out.extend_from_slice(&packed);
+        out.extend_from_slice(&frame);
         return out.into();
     }
     let mut out = Vec::with_capacity(body.len() + 2);

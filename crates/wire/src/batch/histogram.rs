@@ -1,12 +1,12 @@
-//! One native histogram in a batch: a flag byte, the scalars that are not at
-//! their default, spans, bounds, and counts as differences between buckets.
+//! The encoding of one native histogram in a batch: a flag byte, scalar fields, spans, custom
+//! bounds and bucket counts. Integer bucket counts are delta-encoded.
 
 use varve_model::{Counts, Histogram, ResetHint, Span};
 
 use crate::reader::{Reader, put_f64};
 use varve_model::varint::{VarintError, put_varint, put_zigzag};
 
-/// Flag bits; the reset hint stands in the two lowest.
+/// Bits of the flag byte. The two lowest bits hold the reset hint.
 const HINT: u8 = 0b11;
 const FLOAT: u8 = 1 << 2;
 const NEGATIVE: u8 = 1 << 3;
@@ -115,7 +115,8 @@ fn put_counts(out: &mut Vec<u8>, counts: &[u64]) {
     }
 }
 
-/// A count of things that take at least `size` bytes each.
+/// Reads an element count and checks that the remaining input can hold that many elements of at
+/// least `size` bytes.
 fn read_len(r: &mut Reader<'_>, size: usize) -> Result<usize, VarintError> {
     let n = r.varint()?;
     if n > (r.remaining() / size) as u64 {

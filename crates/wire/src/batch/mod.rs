@@ -1,15 +1,14 @@
-//! One tenant's samples on their way into one partition: what an append
-//! carries and what the log keeps.
+//! Write batches, the payload of append requests and log entries. A batch holds one tenant's
+//! samples for one partition.
 //!
-//! In memory a batch is a list of series, each named by the reference that
-//! the head gave it or, when new, by its labels. In bytes it is columnar and
-//! compressed (`docs/formats/batch.md`): `encode` writes,
-//! `decode` reads, `values` holds the coding of floats.
+//! In memory, a batch is a list of series. Each is identified by the reference that the head
+//! assigned to it, or by its labels if it is new. The encoded form is columnar and compressed; see
+//! `docs/formats/batch.md`.
 
+mod compression;
 mod decode;
 mod encode;
 mod histogram;
-mod packed;
 mod samples;
 #[cfg(test)]
 mod tests;
@@ -22,124 +21,125 @@ use varve_model::{Exemplar, Histogram, Labels, Metadata, TenantId};
 
 pub use samples::{Sample, Samples};
 
-/// The first byte of every batch.
+/// The format version, stored in the first byte of every batch.
 pub const VERSION: u8 = 1;
-/// The most series that one batch holds; a decoder refuses more.
+/// The maximum number of series in a batch. The decoder rejects larger batches.
 pub const MAX_SERIES: usize = 1 << 20;
-/// The longest batch before compression, in bytes; a decoder refuses more.
+/// The maximum uncompressed size of a batch in bytes. The decoder rejects larger batches.
 pub const MAX_RAW_BYTES: usize = 256 << 20;
 
 /// One tenant's samples for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WriteBatch {
-    /// Whose samples they are.
+    /// The tenant that owns the samples.
     pub tenant: TenantId,
-    /// The series. One may stand here twice; order is the sender's.
+    /// The series in the order in which they were sent. A series may appear more than once.
     pub series: Vec<BatchSeries>,
-    /// What metric families say of themselves.
+    /// Metric family names with their metadata.
     pub metadata: Vec<(String, Metadata)>,
 }
 
 /// One series of a batch.
 ///
-/// Unlike in the head, times need not be sorted and may repeat: they are as
-/// they were sent.
+/// Samples are in the order in which they were sent. Unlike in the head, timestamps may be unsorted
+/// or repeated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchSeries {
-    /// Which series.
+    /// The reference or labels that identify the series.
     pub id: SeriesId,
-    /// Its float samples.
+    /// The float samples.
     pub floats: Samples<f64>,
-    /// Its histograms.
+    /// The histogram samples.
     pub histograms: Samples<Arc<Histogram>>,
-    /// Its exemplars.
+    /// The exemplars.
     pub exemplars: Vec<Exemplar>,
 }
 
-/// How a batch names a series.
+/// The identifier of a series in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeriesId {
-    /// By the reference that the partition's head gave it.
+    /// An existing series, identified by the reference that the partition's head assigned to it.
     Known(u64),
-    /// By its labels: the sender knows no reference.
+    /// A series identified by its labels, because the writer has no reference for it.
     New(Labels),
 }
 
-/// Why bytes are not a batch.
+/// A batch decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// No bytes at all.
+    /// The input is too short to hold the two header bytes: the version and the body form (plain or
+    /// compressed).
     #[error("batch is empty")]
     Empty,
-    /// A version of the future.
-    #[error("batch has version {0}, this program reads version {VERSION}")]
+    /// The format version is not supported.
+    #[error("unsupported batch version {0}, this build reads version {VERSION}")]
     Version(u8),
-    /// Neither plain nor compressed inline.
-    #[error("batch has the unknown form {0}")]
+    /// The header byte for the body form specifies neither a plain nor a compressed body.
+    #[error("batch has unknown form {0}")]
     Form(u8),
-    /// Longer than a batch may be.
+    /// The uncompressed body exceeds [`MAX_RAW_BYTES`].
     #[error("batch is {got} bytes long before compression, the limit is {MAX_RAW_BYTES}")]
     TooLong {
-        /// The length it claims.
+        /// The declared length in bytes.
         got: u64,
     },
-    /// Compressed bytes that are damaged.
-    #[error("batch does not decompress to the {expected} bytes it claims")]
+    /// The compressed frame is corrupt or has the wrong length.
+    #[error("failed to decompress batch to its declared length of {expected} bytes")]
     Compression {
-        /// The length it claims.
+        /// The declared length in bytes.
         expected: u64,
     },
-    /// A column that ends inside a value or holds an impossible one.
-    #[error("batch column {column} is malformed at byte {at}: {what}")]
+    /// A column is truncated or contains an invalid value.
+    #[error("batch column {column} is malformed at byte {at}: {reason}")]
     Malformed {
-        /// Which column.
+        /// The column name.
         column: &'static str,
-        /// Where in it.
+        /// The byte offset within the column.
         at: usize,
-        /// What is wrong.
-        what: &'static str,
+        /// A description of the problem.
+        reason: &'static str,
     },
-    /// Labels that are none.
-    #[error("batch has bad labels: {0}")]
+    /// A label set is invalid.
+    #[error("batch has invalid labels: {0}")]
     Labels(#[from] varve_model::LabelsError),
-    /// A tenant name that is none.
-    #[error("batch has a bad tenant: {0}")]
+    /// The tenant ID is invalid.
+    #[error("batch has an invalid tenant: {0}")]
     Tenant(#[from] varve_model::TenantError),
 }
 
 impl WriteBatch {
-    /// An empty batch of a tenant.
+    /// Creates an empty batch for `tenant`.
     pub fn new(tenant: TenantId) -> Self {
         Self { tenant, series: Vec::new(), metadata: Vec::new() }
     }
 
-    /// The batch in the bytes of `docs/formats/batch.md`.
+    /// Encodes the batch in the format described in `docs/formats/batch.md`.
     ///
-    /// More than [`MAX_SERIES`] series or [`MAX_RAW_BYTES`] make bytes that no
-    /// decoder takes; callers split before that.
+    /// The caller must split batches that exceed [`MAX_SERIES`] or [`MAX_RAW_BYTES`]. They can be
+    /// encoded but not decoded.
     pub fn encode(&self) -> Bytes {
         encode::encode(self)
     }
 
-    /// Reads what [`WriteBatch::encode`] wrote, bit exact.
+    /// Decodes the output of [`WriteBatch::encode`], preserving every bit of each value.
     ///
-    /// Any bytes are safe: memory is bounded by [`MAX_RAW_BYTES`] and
-    /// [`MAX_SERIES`], and every count is checked before room is made for it.
+    /// This is safe on untrusted input. Memory is bounded by [`MAX_RAW_BYTES`] and [`MAX_SERIES`],
+    /// and every count is validated before memory is allocated for it.
     ///
     /// # Errors
-    /// On anything that `encode` could not have produced.
+    /// Fails if the bytes are not a valid batch.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         decode::decode(bytes)
     }
 
-    /// How many samples of either kind there are.
+    /// Returns the total number of float and histogram samples.
     pub fn samples(&self) -> usize {
         self.series.iter().map(|s| s.floats.len() + s.histograms.len()).sum()
     }
 }
 
 impl BatchSeries {
-    /// A series without samples yet.
+    /// Creates a series without samples.
     pub fn new(id: SeriesId) -> Self {
         Self {
             id,
@@ -149,18 +149,19 @@ impl BatchSeries {
         }
     }
 
-    /// Whether it has neither samples nor exemplars.
+    /// Returns whether the series has no samples and no exemplars.
     pub fn is_empty(&self) -> bool {
         self.floats.is_empty() && self.histograms.is_empty() && self.exemplars.is_empty()
     }
 }
 
-/// The form byte: columns as they are.
+/// The value of the second header byte (the *form*) for an uncompressed body.
 pub const FORM_PLAIN: u8 = 0;
-/// The form byte: columns behind one Zstandard frame.
+/// The value of the second header byte (the *form*) for a body compressed as one Zstandard frame.
 const FORM_ZSTD: u8 = 1;
 
-/// Bits of a series' entry in the shapes column; above them the float count.
+/// The flag bits of an entry in the `shapes` column, which describes the kinds of data that each
+/// series has. The bits above the flags hold the number of float samples.
 mod shape {
     pub(super) const NEW: u64 = 1;
     pub(super) const HISTOGRAMS: u64 = 1 << 1;
@@ -170,7 +171,7 @@ mod shape {
     pub(super) const FLOAT_SHIFT: u32 = 5;
 }
 
-/// The columns in the order in which they stand, with their names in errors.
+/// The column names in encoding order, used in error messages.
 const COLUMNS: [&str; 12] = [
     "shapes",
     "counts",

@@ -1,5 +1,5 @@
-//! The samples of one series in one batch: nearly always one, which takes no
-//! allocation of its own.
+//! The samples of one series in a batch. A series usually has a single sample, which is stored
+//! inline without an allocation.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,38 +7,38 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use varve_model::Histogram;
 
-/// One sample as it was sent.
+/// One sample as it was received.
 #[derive(Clone, Debug)]
 pub struct Sample<T> {
-    /// When, in milliseconds since the epoch.
+    /// The timestamp in milliseconds since the epoch.
     pub time: i64,
-    /// Start timestamp, in milliseconds since the epoch; 0 = none.
+    /// The start timestamp in milliseconds since the epoch, or 0 if there is none.
     pub start: i64,
-    /// What.
+    /// The sample value.
     pub value: T,
 }
 
-/// Samples of one kind, in the sender's order.
+/// Float or histogram samples in the order in which they were sent.
 #[derive(Clone, Debug)]
 pub struct Samples<T>(SmallVec<[Sample<T>; 1]>);
 
 impl<T> Samples<T> {
-    /// None, with room for `n`.
+    /// Creates an empty list with capacity for `n` samples.
     pub fn with_capacity(n: usize) -> Self {
         Self(SmallVec::with_capacity(n))
     }
 
-    /// Adds a sample; `start` 0 means that it has no start timestamp.
+    /// Appends a sample. A `start` of 0 means no start timestamp.
     pub fn push(&mut self, time: i64, value: T, start: i64) {
         self.0.push(Sample { time, start, value });
     }
 
-    /// Keeps the samples that `keep` takes.
+    /// Keeps only the samples for which `keep` returns `true`.
     pub fn retain(&mut self, mut keep: impl FnMut(&Sample<T>) -> bool) {
         self.0.retain(|sample| keep(sample));
     }
 
-    /// Whether a sample has a start timestamp.
+    /// Returns whether any sample has a start timestamp.
     pub fn has_starts(&self) -> bool {
         self.0.iter().any(|s| s.start != 0)
     }
@@ -71,7 +71,7 @@ impl<T> IntoIterator for Samples<T> {
     }
 }
 
-/// Equal when they hold the same bits.
+/// Compares values bitwise, so identical NaNs are equal.
 impl PartialEq for Samples<f64> {
     fn eq(&self, other: &Self) -> bool {
         let bits = |s: &Sample<f64>| (s.time, s.start, s.value.to_bits());

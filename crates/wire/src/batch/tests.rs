@@ -1,4 +1,4 @@
-//! Round trips of all that a batch can hold, and any bytes.
+//! Tests for batch round trips and for decoding arbitrary bytes.
 
 use std::sync::Arc;
 
@@ -124,15 +124,15 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_taken_or_refused(form in 0u8..3, bytes in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(form in 0u8..3, bytes in vec(any::<u8>(), 0..200)) {
         let _ = WriteBatch::decode(&bytes);
         let _ = WriteBatch::decode(&[&[VERSION, form], bytes.as_slice()].concat());
     }
 
-    /// What a damaged batch decodes to is again a batch: nothing panics.
+    /// Decoding a corrupted batch returns a batch or an error.
     #[test]
-    fn damage_is_taken_or_refused(batch in any_batch(), at: prop::sample::Index, byte: u8, cut: bool) {
-        // The plain form, so that damage reaches the columns.
+    fn corrupted_batches_do_not_panic(batch in any_batch(), at: prop::sample::Index, byte: u8, cut: bool) {
+        // Use the uncompressed form so that the corruption reaches the columns.
         let mut bytes = plain(&batch);
         let at = at.index(bytes.len());
         bytes[at] = byte;
@@ -155,18 +155,18 @@ fn plain(batch: &WriteBatch) -> Vec<u8> {
 }
 
 #[test]
-fn a_bomb_is_refused_without_room_for_it() {
+fn decompression_bomb_is_rejected() {
     let zeros = zstd::bulk::compress(&vec![0u8; 4 << 20], 1).unwrap();
     for claim in [16u64, (MAX_RAW_BYTES as u64) + 1, u64::MAX] {
         let mut bytes = vec![VERSION, FORM_ZSTD];
         varve_model::varint::put_varint(&mut bytes, claim);
         bytes.extend_from_slice(&zeros);
-        assert!(WriteBatch::decode(&bytes).is_err(), "claim {claim} was taken");
+        assert!(WriteBatch::decode(&bytes).is_err(), "declared length {claim} was accepted");
     }
 }
 
 #[test]
-fn the_envelope_is_checked() {
+fn batches_with_invalid_headers_or_trailing_bytes_are_rejected() {
     assert_eq!(WriteBatch::decode(&[]), Err(BatchError::Empty));
     assert_eq!(WriteBatch::decode(&[9, 0]), Err(BatchError::Version(9)));
     assert_eq!(WriteBatch::decode(&[VERSION, 2]), Err(BatchError::Form(2)));
@@ -175,9 +175,9 @@ fn the_envelope_is_checked() {
     assert!(matches!(WriteBatch::decode(&bytes), Err(BatchError::Malformed { .. })));
 }
 
-/// A scrape of known series, one sample each, as a sender ships it.
+/// Encodes a typical scrape: known series with one sample each.
 #[test]
-fn a_typical_sample_takes_few_bytes() {
+fn typical_sample_takes_at_most_five_bytes() {
     let mut batch = WriteBatch::new(tenant());
     for i in 0..2000u64 {
         let mut s = BatchSeries::new(SeriesId::Known(70_000 + i * 2));
@@ -194,7 +194,7 @@ fn a_typical_sample_takes_few_bytes() {
     assert!(bytes <= 5 * 2000, "{bytes} bytes for 2000 samples");
 }
 
-/// One of everything.
+/// Builds a batch that uses every feature of the format.
 fn golden() -> WriteBatch {
     let labels = |pairs: &[(&str, &str)]| Labels::from_pairs(pairs.iter().copied()).unwrap();
     let mut known = BatchSeries::new(SeriesId::Known(7));
@@ -242,9 +242,9 @@ fn golden() -> WriteBatch {
     }
 }
 
-/// Batches lie in logs: what version 1 wrote is read for ever.
+/// Batches are stored in the WAL, so version 1 must stay readable.
 #[test]
-fn batches_of_version_1_are_read() {
+fn version_1_golden_batches_decode() {
     let plain = include_bytes!("../../testdata/batch-v1-plain.bin");
     let packed = include_bytes!("../../testdata/batch-v1-packed.bin");
     assert_eq!(WriteBatch::decode(plain), Ok(golden()));

@@ -1,10 +1,15 @@
-//! Floats of different series next to each other: there is no earlier value
-//! to compare with, but most are whole numbers or short decimals.
+//! The encoding of float values in a batch.
 //!
-//! Each value has a kind byte: 0 a whole number, 1 to 6 a whole number
-//! divided by that power of ten, 254 the stale marker, 255 the eight bytes as
-//! they are. The first two put a zigzag varint into the mantissas column. A
-//! kind is taken only when it gives back the same bits.
+//! Adjacent values belong to different series, so delta encoding does not help. However, most
+//! values are integers or short decimals. Each value has a kind byte:
+//!
+//! * 0: an integer.
+//! * 1 to 6: an integer divided by that power of ten.
+//! * 254: the stale marker.
+//! * 255: eight raw bytes.
+//!
+//! Kinds 0 to 6 store a zigzag varint in the mantissas column. They are used only if decoding
+//! reproduces the exact bits.
 
 use varve_model::{STALE_NAN_BITS, stale_nan};
 
@@ -13,12 +18,13 @@ use varve_model::varint::{VarintError, put_zigzag};
 
 const STALE: u8 = 254;
 const RAW: u8 = 255;
-/// Powers of ten that are tried for decimals.
+/// The powers of ten to try, indexed by kind.
 const POWERS: [f64; 7] = [1.0, 10.0, 100.0, 1_000.0, 10_000.0, 100_000.0, 1_000_000.0];
-/// Mantissas from here on take as many bytes as the value itself.
+/// The exclusive upper bound on the magnitude of a mantissa. A larger mantissa would take at least
+/// as many bytes as the raw value.
 const MAX_MANTISSA: f64 = (1i64 << 48) as f64;
 
-/// The three columns that values go to.
+/// The three columns that store float values.
 #[derive(Default)]
 pub(super) struct Columns {
     pub(super) kinds: Vec<u8>,
@@ -40,7 +46,8 @@ impl Columns {
     }
 }
 
-/// The smallest power of ten by which `v` is a whole number, and that number.
+/// Returns `v` as a (decimal exponent, mantissa) pair, using the smallest exponent that is exact.
+/// Returns `None` if there is no such exponent.
 fn decimal(v: f64) -> Option<(u8, i64)> {
     if v.is_nan() || v.abs() >= MAX_MANTISSA {
         return None;
@@ -52,7 +59,7 @@ fn decimal(v: f64) -> Option<(u8, i64)> {
     })
 }
 
-/// Reads one value of a kind; `None` when there is no such kind.
+/// Reads one value of the given kind. Returns `None` if the kind is unknown.
 pub(super) fn read(
     kind: u8,
     mantissas: &mut Reader<'_>,

@@ -1,23 +1,23 @@
-//! Walking the fields of one protobuf message.
+//! An iterator over the fields of one protobuf message.
 //!
-//! Unknown fields are skipped, a known field of another wire type is an
-//! error. Groups (which no current protobuf writes) are refused.
+//! Callers skip unknown fields. A known field with the wrong wire type is an error. Protobuf's
+//! deprecated group wire types are also errors.
 
 use super::DecodeError;
 use crate::reader::Reader;
 use varve_model::varint::VarintError;
 
-/// A field's value, by its wire type.
+/// A field value, by wire type.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     Varint(u64),
     Fixed64(u64),
-    /// The bytes, and their position in the body.
+    /// Length-delimited bytes and their offset in the request body.
     Bytes(&'a [u8], usize),
     Fixed32,
 }
 
-/// The fields of one message.
+/// A reader for the fields of one message.
 pub(crate) struct Fields<'a> {
     reader: Reader<'a>,
     message: &'static str,
@@ -27,25 +27,28 @@ pub(crate) struct Fields<'a> {
 pub(crate) struct Field<'a> {
     pub(crate) number: u32,
     pub(crate) value: Value<'a>,
-    /// Position of its tag in the body.
+    /// The offset of the field's tag in the request body.
     pub(crate) at: usize,
     message: &'static str,
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of the message `bytes`, which begins at `base` of the body.
+    /// Creates a reader for the message in `bytes`, which starts at offset `base` of the body.
+    /// `message` names it in errors.
     pub(crate) fn new(bytes: &'a [u8], base: usize, message: &'static str) -> Self {
         Self { reader: Reader::new(bytes, base), message }
     }
 
-    /// The position after the last field read.
+    /// Returns the offset just after the last field that was read.
     pub(crate) fn position(&self) -> usize {
         self.reader.position()
     }
 
-    /// Steps over the fields in a row that are bytes of this number (below 16)
-    /// and shorter than 128, as nearly all labels are; what is otherwise, or
-    /// cut short, is left to [`Fields::next`].
+    /// Skips consecutive length-delimited fields that have the field `number` and are shorter than
+    /// 128 bytes. Almost all labels are that short.
+    ///
+    /// `number` must be below 16. Skipping stops at any other field or at a truncated one, which is
+    /// left for [`Fields::next`].
     pub(crate) fn skip_short(&mut self, number: u8) {
         let rest = self.reader.rest();
         let mut at = 0;
@@ -56,11 +59,11 @@ impl<'a> Fields<'a> {
         {
             at += 2 + usize::from(len);
         }
-        // As many bytes are there.
+        // This cannot fail, because the loop checked the length.
         let _ = self.reader.take(at as u64);
     }
 
-    /// The next field, `None` at the end.
+    /// Returns the next field, or `None` at the end of the message.
     pub(crate) fn next(&mut self) -> Result<Option<Field<'a>>, DecodeError> {
         if self.reader.is_empty() {
             return Ok(None);
@@ -69,7 +72,7 @@ impl<'a> Fields<'a> {
         let tag = self.reader.varint().map_err(|e| self.read_error(e))?;
         let number = u32::try_from(tag >> 3).unwrap_or(0);
         if number == 0 || number > MAX_FIELD {
-            return Err(self.wrong(at, "field number is out of range"));
+            return Err(self.malformed(at, "field number is out of range"));
         }
         let value = match tag & 7 {
             0 => Value::Varint(self.reader.varint().map_err(|e| self.read_error(e))?),
@@ -86,25 +89,25 @@ impl<'a> Fields<'a> {
                 self.reader.take(4).map_err(|e| self.read_error(e))?;
                 Value::Fixed32
             }
-            _ => return Err(self.wrong(at, "unknown wire type")),
+            _ => return Err(self.malformed(at, "unknown wire type")),
         };
         Ok(Some(Field { number, value, at, message: self.message }))
     }
 
     fn read_error(&self, e: VarintError) -> DecodeError {
-        let what = match e {
-            VarintError::Truncated => "it ends inside a field",
-            VarintError::Overlong => "a number has more than 64 bits",
+        let reason = match e {
+            VarintError::Truncated => "truncated field",
+            VarintError::Overlong => "varint overflows 64 bits",
         };
-        self.wrong(self.reader.position(), what)
+        self.malformed(self.reader.position(), reason)
     }
 
-    fn wrong(&self, at: usize, what: &'static str) -> DecodeError {
-        DecodeError::Malformed { message: self.message, at, what }
+    fn malformed(&self, at: usize, reason: &'static str) -> DecodeError {
+        DecodeError::Malformed { message: self.message, at, reason }
     }
 }
 
-/// The largest field number of protobuf.
+/// The largest valid protobuf field number.
 const MAX_FIELD: u32 = (1 << 29) - 1;
 
 impl<'a> Field<'a> {
@@ -141,22 +144,22 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The varints of a repeated field, packed or not, each to `take`.
+    /// Calls `visit` for each varint of a packed or unpacked repeated field.
     pub(crate) fn varints(
         &self,
-        mut take: impl FnMut(u64) -> Result<(), DecodeError>,
+        mut visit: impl FnMut(u64) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         match self.value {
-            Value::Varint(v) => take(v),
+            Value::Varint(v) => visit(v),
             Value::Bytes(bytes, base) => {
                 let mut r = Reader::new(bytes, base);
                 while !r.is_empty() {
                     let v = r.varint().map_err(|_| DecodeError::Malformed {
                         message: self.message,
                         at: r.position(),
-                        what: "a packed number is cut short or too long",
+                        reason: "packed varint is truncated or too long",
                     })?;
-                    take(v)?;
+                    visit(v)?;
                 }
                 Ok(())
             }
@@ -164,8 +167,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The doubles of a repeated field, packed or not, appended to `out`;
-    /// `charge` is told their number of bytes before room is made.
+    /// Appends the doubles of a packed or unpacked repeated field to `out`. Calls `charge` with
+    /// their size in bytes before allocating.
     pub(crate) fn doubles(
         &self,
         out: &mut Vec<f64>,
@@ -184,7 +187,7 @@ impl<'a> Field<'a> {
                     return Err(DecodeError::Malformed {
                         message: self.message,
                         at: base + bytes.len(),
-                        what: "packed doubles are cut short",
+                        reason: "packed doubles are truncated",
                     });
                 }
                 out.extend(words.iter().map(|w| f64::from_bits(u64::from_le_bytes(*w))));
@@ -195,12 +198,12 @@ impl<'a> Field<'a> {
     }
 
     fn wrong_type(&self) -> DecodeError {
-        let what = "a field has another type than the specification gives it";
-        DecodeError::Malformed { message: self.message, at: self.at, what }
+        let reason = "field has the wrong wire type";
+        DecodeError::Malformed { message: self.message, at: self.at, reason }
     }
 }
 
-/// Undoes the zigzag coding of 32-bit numbers.
+/// Decodes a zigzag-encoded 32-bit integer.
 pub(crate) fn unzigzag32(v: u32) -> i32 {
     (v >> 1) as i32 ^ -((v & 1) as i32)
 }

@@ -1,23 +1,24 @@
-//! The name of a series before its labels are read: 128 bits of SipHash-1-3
-//! of tenant and label bytes under a secret key.
+//! Series fingerprints, which identify a series without parsing its labels.
 //!
-//! Keyed and 128 bits wide, because a sender that could find two label sets with
-//! one fingerprint could write into another's series. It is canonical for
-//! one way of encoding: the two protocols, or two orders of labels, give one
-//! series several fingerprints, all of which lead to the same reference.
+//! A fingerprint is the 128-bit SipHash-1-3 of the tenant and the label bytes under a secret key.
+//! The key and the hash width prevent a sender from constructing a collision, which would let it
+//! write to another sender's series.
+//!
+//! The fingerprint depends on the encoding. Each protocol version and label order gives a series a
+//! different fingerprint, and all of them resolve to the same series reference.
 
 use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 use varve_model::TenantId;
 
-/// Makes fingerprints under one key, which is drawn anew at every start.
+/// A fingerprint generator with a secret key that is regenerated at every process start.
 #[derive(Clone)]
 pub struct Fingerprints {
     key: [u8; 16],
 }
 
-/// Makes the fingerprints of one tenant's series.
+/// A fingerprint generator for the series of one tenant.
 #[derive(Clone)]
 pub struct TenantFingerprints {
     plain: SipHasher13,
@@ -25,12 +26,12 @@ pub struct TenantFingerprints {
 }
 
 impl Fingerprints {
-    /// Under a key that senders cannot know.
+    /// Creates a generator. The key must not be known to senders.
     pub fn new(key: [u8; 16]) -> Self {
         Self { key }
     }
 
-    /// Those of one tenant.
+    /// Returns the generator for one tenant.
     pub fn tenant(&self, tenant: &TenantId) -> TenantFingerprints {
         let plain = SipHasher13::new_with_key(&self.key);
         let mut hasher = plain;
@@ -41,8 +42,8 @@ impl Fingerprints {
 }
 
 impl TenantFingerprints {
-    /// Those of series that get these labels, whatever they had.
-    pub(super) fn with(&self, labels: &[(String, String)]) -> Self {
+    /// Returns a generator for series whose labels are overridden with `labels`.
+    pub(super) fn with_overrides(&self, labels: &[(String, String)]) -> Self {
         let Self { plain, mut tenant } = self.clone();
         for text in labels.iter().flat_map(|(name, value)| [name, value]) {
             tenant.write(&(text.len() as u64).to_le_bytes());
@@ -51,7 +52,8 @@ impl TenantFingerprints {
         Self { plain, tenant }
     }
 
-    /// Of the label fields of a 1.0 series, given in runs of whole fields.
+    /// Returns the fingerprint of a remote write 1.0 series. Each element of `runs` holds the
+    /// encoded bytes of adjacent label fields.
     pub(super) fn runs(&self, runs: &[&[u8]]) -> u128 {
         let mut hasher = self.tenant;
         hasher.write(&[1]);
@@ -61,14 +63,14 @@ impl TenantFingerprints {
         hasher.finish128().as_u128()
     }
 
-    /// Of one symbol of a 2.0 request.
+    /// Returns the hash of one symbol of a remote write 2.0 request.
     pub(super) fn symbol(&self, symbol: &[u8]) -> [u8; 16] {
         let mut hasher = self.plain;
         hasher.write(symbol);
         hasher.finish128().as_bytes()
     }
 
-    /// Of a 2.0 series, from the hashes of its symbols.
+    /// Returns the fingerprint of a remote write 2.0 series from the hashes of its symbols.
     pub(super) fn symbols<'a>(&self, hashes: impl Iterator<Item = &'a [u8; 16]>) -> u128 {
         let mut hasher = self.tenant;
         hasher.write(&[2]);

@@ -1,5 +1,5 @@
-//! The histogram message, which both protocols share (2.0 adds the start
-//! timestamp). Bucket deltas become absolute counts here.
+//! Decoding of the histogram message, which both protocol versions share (2.0 adds the start
+//! timestamp). Bucket deltas are converted to absolute counts.
 
 use varve_model::{Counts, Histogram, HistogramError, ResetHint, Span};
 
@@ -7,9 +7,9 @@ use super::fields::{Fields, unzigzag32};
 use super::{Budget, DecodeError, RawHistogram};
 use varve_model::varint::unzigzag;
 
-/// The fields as they come, before it is known which kind it is.
+/// The decoded fields, collected before the count type (integer or float) is known.
 #[derive(Default)]
-struct Parts {
+struct HistogramFields {
     float: bool,
     count_int: u64,
     count_float: f64,
@@ -36,7 +36,7 @@ pub(super) fn read(
     budget: &mut Budget,
 ) -> Result<RawHistogram, DecodeError> {
     budget.reserve(size_of::<RawHistogram>() + 32)?;
-    let mut p = Parts::default();
+    let mut p = HistogramFields::default();
     let mut fields = Fields::new(bytes, base, "histogram");
     while let Some(field) = fields.next()? {
         match field.number {
@@ -83,7 +83,7 @@ fn span((bytes, base): (&[u8], usize), budget: &mut Budget) -> Result<Span, Deco
     Ok(span)
 }
 
-impl Parts {
+impl HistogramFields {
     fn finish(self) -> Result<Histogram, HistogramError> {
         let counts = if self.float {
             Counts::Float {
@@ -119,7 +119,7 @@ impl Parts {
     }
 }
 
-/// Sums up bucket deltas; no bucket may fall below zero.
+/// Converts bucket deltas to absolute counts. Fails if a count becomes negative.
 fn absolute(side: &'static str, deltas: &[i64]) -> Result<Vec<u64>, HistogramError> {
     let mut sum = 0i64;
     let mut out = Vec::with_capacity(deltas.len());

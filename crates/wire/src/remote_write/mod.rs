@@ -1,11 +1,11 @@
-//! Reading remote write 1.0 and 2.0 requests without copying.
+//! Zero-copy decoding of remote write 1.0 and 2.0 requests.
 //!
-//! A request is walked series by series; of each series the labels are only
-//! hashed ([`Fingerprints`]) until somebody asks for them, because most
-//! series are known by their hash already. All that is materialised is
-//! charged to a [`Budget`], so that a small body cannot become a large
-//! memory. [`decompress`] comes first, then a [`RawRequest`] shows one
-//! [`RawSeries`] after the other, which [`v1`] or [`v2`] fills.
+//! First [`decompress`] the body, then iterate over a [`RawRequest`]. It yields one [`RawSeries`]
+//! at a time, filled by the [`v1`] or [`v2`] reader.
+//!
+//! Labels are only hashed ([`Fingerprints`]) unless the caller requests them, because most series
+//! can be looked up by fingerprint. Decoded data is charged to a [`Budget`], so a small body cannot
+//! cause a large allocation.
 
 mod fields;
 mod fingerprint;
@@ -21,71 +21,71 @@ pub mod v2;
 pub(crate) use fields::Fields;
 pub use fingerprint::{Fingerprints, TenantFingerprints};
 pub use request::{Families, Pairs, Protocol, RawRequest};
-pub use series::{RawExemplar, RawHistogram, RawMetadata, RawSeries, SeriesFault};
+pub use series::{RawExemplar, RawHistogram, RawMetadata, RawSeries, SeriesError};
 pub use snappy::{decompress, decompressed_len};
 
-/// Why a request cannot be read.
+/// A request decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The compressed body is damaged.
+    /// The body is not valid Snappy.
     #[error("body is not a snappy block: {0}")]
     Snappy(String),
-    /// The body says that it decompresses to more than is allowed.
+    /// The body's declared decompressed size exceeds the limit.
     #[error("body decompresses to {got} bytes, the limit is {limit}")]
     TooLarge {
-        /// What it says.
+        /// The declared size in bytes.
         got: u64,
-        /// What is allowed.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// What the request holds takes more memory than is allowed.
-    #[error("request holds more than {limit} bytes of labels and samples once decoded")]
+    /// The decoded request exceeds its memory budget.
+    #[error("decoded labels and samples of the request exceed the limit of {limit} bytes")]
     OverBudget {
-        /// What is allowed.
+        /// The budget in bytes.
         limit: usize,
     },
-    /// The protobuf is damaged.
-    #[error("malformed {message} at byte {at}: {what}")]
+    /// The protobuf encoding is malformed.
+    #[error("malformed {message} at byte {at}: {reason}")]
     Malformed {
-        /// The message that was being read.
+        /// The name of the message being decoded.
         message: &'static str,
-        /// The position in the decompressed body.
+        /// The byte offset in the decompressed body.
         at: usize,
-        /// What is wrong.
-        what: &'static str,
+        /// A description of the problem.
+        reason: &'static str,
     },
 }
 
 impl DecodeError {
-    /// Whether a smaller request could pass (HTTP 413 instead of 400).
+    /// Returns whether the request failed only because of its size (HTTP 413 instead of 400).
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::TooLarge { .. } | Self::OverBudget { .. })
     }
 }
 
-/// How many bytes decoded values of one request may still take.
+/// The memory budget for the decoded data of one request.
 ///
-/// Without it one symbol of remote write 2.0, referred to by a million
-/// series, would be copied a million times.
+/// Without a budget, a remote write 2.0 symbol referenced by a million series would be copied a
+/// million times.
 #[derive(Clone, Debug)]
 pub struct Budget {
-    left: usize,
+    remaining: usize,
     limit: usize,
 }
 
 impl Budget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Self {
-        Self { left: limit, limit }
+        Self { remaining: limit, limit }
     }
 
-    /// Takes bytes before room for them is made.
+    /// Reserves `bytes` from the budget. Call this before allocating.
     ///
     /// # Errors
-    /// When fewer are left; nothing is taken then.
+    /// Fails without reserving anything if too little of the budget remains.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), DecodeError> {
         let over = DecodeError::OverBudget { limit: self.limit };
-        self.left = self.left.checked_sub(bytes).ok_or(over)?;
+        self.remaining = self.remaining.checked_sub(bytes).ok_or(over)?;
         Ok(())
     }
 }

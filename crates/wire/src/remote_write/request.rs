@@ -1,6 +1,7 @@
-//! The series of one request, in the form in which they came: they can be
-//! walked more than once, the first time for all of them, again only for labels
-//! that turn out to be needed.
+//! A remote write request kept in its encoded form.
+//!
+//! The request can be iterated more than once: first for all series, and later to fetch only the
+//! labels that turn out to be needed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,13 +10,15 @@ use varve_model::Metadata;
 
 use super::{Budget, DecodeError, RawSeries, TenantFingerprints, v1, v2};
 
-/// How much more than its message a request may take once decoded.
-const DECODED_FACTOR: usize = 4;
-/// A shorter message may decode to as much as one of this length, because many
-/// series may share a symbol; a small one must not take all memory for it.
-const SHARED: usize = 32 << 20;
+/// The maximum ratio of decoded size to message size.
+const MAX_DECODED_RATIO: usize = 4;
+/// The minimum message size, in bytes, that is assumed when computing the decoding budget.
+///
+/// A small message can decode to many times its size, because many series may share a symbol. This
+/// floor allows for that while keeping the budget bounded.
+const MIN_BUDGET_BASE: usize = 32 << 20;
 
-/// Which remote-write message the series lie in.
+/// The remote write protocol version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Protocol {
     /// `prometheus.WriteRequest` (remote write 1.0).
@@ -25,7 +28,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// Its version, for metrics.
+    /// Returns the version as a metric label value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::V1 => "1.0",
@@ -34,8 +37,8 @@ impl Protocol {
     }
 }
 
-/// Series to be written. What does not come by remote write takes the form of
-/// 2.0, too ([`crate::prompb::RequestV2`]).
+/// An undecoded write request. Data from other ingestion paths is converted to remote write 2.0
+/// with [`crate::prompb::RequestV2`].
 #[derive(Clone, Debug)]
 pub struct RawRequest {
     protocol: Protocol,
@@ -44,44 +47,43 @@ pub struct RawRequest {
     labels: Arc<[(String, String)]>,
 }
 
-/// Metric families and what they say of themselves.
+/// Metric family names with their metadata.
 pub type Families = Vec<(String, Metadata)>;
 
-/// Names and values of one series, as sent.
+/// The label names and values of one series, in the order in which they were sent.
 pub type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
 impl RawRequest {
-    /// The series of a message, of which nothing has been read yet. Messages may
-    /// be as long as `limit`, in bytes; this bounds what one decodes to.
+    /// Wraps a decompressed message without parsing it. `limit` is the maximum allowed message size
+    /// in bytes, from which the decoding budget is derived.
     pub fn new(protocol: Protocol, message: Vec<u8>, limit: usize) -> Self {
         Self { protocol, message, limit, labels: Arc::default() }
     }
 
-    /// The same series with these labels, whatever they had of those names.
+    /// Sets `labels` on every series, replacing existing labels with the same names.
     pub fn with_labels(self, labels: Arc<[(String, String)]>) -> Self {
         Self { labels, ..self }
     }
 
-    /// The message that it is.
+    /// Returns the protocol version of the message.
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Shows every series, with its position in the request; gives the
-    /// metadata that stands beside the series (1.0 only).
+    /// Calls `visit` with each series and its position in the request. Returns the request-level
+    /// metadata, which exists only in remote write 1.0.
     ///
     /// # Errors
-    /// When the message is malformed or decodes to too much, and those of
-    /// `visit`.
+    /// Fails if the message is malformed, the decoding budget is exceeded or `visit` fails.
     pub fn walk<'a>(
         &'a self,
         fingerprints: &TenantFingerprints,
         mut visit: impl FnMut(u32, &mut RawSeries<'a>, &mut Budget) -> Result<(), DecodeError>,
     ) -> Result<Families, DecodeError> {
-        let length = self.message.len().max(self.limit.min(SHARED));
-        let mut budget = Budget::new(length.saturating_mul(DECODED_FACTOR));
-        let mut raw = RawSeries { set: &self.labels, ..RawSeries::default() };
-        let fingerprints = fingerprints.with(&self.labels);
+        let length = self.message.len().max(self.limit.min(MIN_BUDGET_BASE));
+        let mut budget = Budget::new(length.saturating_mul(MAX_DECODED_RATIO));
+        let mut raw = RawSeries { overrides: &self.labels, ..RawSeries::default() };
+        let fingerprints = fingerprints.with_overrides(&self.labels);
         let mut position = 0;
         match self.protocol {
             Protocol::V1 => {
@@ -103,28 +105,28 @@ impl RawRequest {
         }
     }
 
-    /// Names and values of some series, by their position. A series whose
-    /// labels cannot be read is not among them.
+    /// Returns the labels of the series at the given positions. Series with invalid labels are
+    /// omitted.
     ///
     /// # Errors
-    /// As [`RawRequest::walk`].
+    /// Fails in the same cases as [`RawRequest::walk`].
     pub fn labels(
         &self,
         fingerprints: &TenantFingerprints,
-        wanted: &BTreeSet<u32>,
+        positions: &BTreeSet<u32>,
     ) -> Result<HashMap<u32, Pairs<'_>>, DecodeError> {
-        let mut found = HashMap::with_capacity(wanted.len());
-        if wanted.is_empty() {
-            return Ok(found);
+        let mut by_position = HashMap::with_capacity(positions.len());
+        if positions.is_empty() {
+            return Ok(by_position);
         }
         self.walk(fingerprints, |position, raw, budget| {
-            if wanted.contains(&position)
+            if positions.contains(&position)
                 && let Ok(pairs) = raw.labels(budget)?
             {
-                found.insert(position, pairs);
+                by_position.insert(position, pairs);
             }
             Ok(())
         })?;
-        Ok(found)
+        Ok(by_position)
     }
 }

@@ -1,5 +1,4 @@
-//! One series as it lies in a request, and what may be wrong with one while
-//! its neighbours are fine.
+//! A single series of a remote write request, and the errors that affect only that series.
 
 use varve_model::{
     Histogram, HistogramError, Labels, LabelsError, METRIC_NAME, Metadata, MetricType,
@@ -10,93 +9,94 @@ use crate::batch::Samples;
 use super::fields::Fields;
 use super::{Budget, DecodeError};
 
-/// What is wrong with one series or exemplar, but not with the request.
+/// An error that invalidates one series or exemplar, but not the whole request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SeriesFault {
-    /// Label references come in pairs.
+pub enum SeriesError {
+    /// The number of label references is odd, so they do not form name-value pairs.
     #[error("has {0} label references, an odd number")]
     OddReferences(usize),
-    /// A reference to a symbol that is not there.
-    #[error("refers to symbol {reference} but the request has {symbols}")]
+    /// A label reference is outside the symbol table.
+    #[error("refers to symbol {reference} but the request has only {symbols} symbols")]
     NoSuchSymbol {
-        /// The reference.
+        /// The invalid reference.
         reference: u32,
-        /// How many symbols there are.
+        /// The number of symbols in the request.
         symbols: usize,
     },
-    /// A label message that is damaged.
+    /// A label message is malformed.
     #[error("has a label that is not a protobuf message")]
     MalformedLabel,
-    /// A name or value that is not text.
-    #[error("has a label name or value that is not UTF-8: {0:?}")]
+    /// A label name or value is not valid UTF-8.
+    #[error("has a label name or value that is not valid UTF-8: {0:?}")]
     NotUtf8(String),
-    /// Pairs that are not a label set.
+    /// The pairs do not form a valid label set.
     #[error("{0}")]
     Labels(#[from] LabelsError),
 }
 
-/// One series of a request: its samples, and its labels as bytes.
+/// One series of a request, with decoded samples and unparsed labels.
 ///
-/// A reader fills the same value again and again, so that buffers are reused.
+/// A reader refills the same value for each series to reuse its buffers.
 #[derive(Debug, Default)]
 pub struct RawSeries<'a> {
-    /// The keyed hash of tenant and labels; 0 when there is a fault.
+    /// The keyed hash of the tenant and labels, or 0 if `error` is set.
     pub fingerprint: u128,
-    /// What is wrong with its labels, if it was seen so far.
-    pub fault: Option<SeriesFault>,
-    /// Its float samples, as sent: unsorted, perhaps repeated.
+    /// The label error detected while reading the series, if any. Labels are not fully parsed at
+    /// that point, so [`RawSeries::labels`] may detect other errors.
+    pub error: Option<SeriesError>,
+    /// The float samples in request order. Timestamps may be unsorted or repeated.
     pub floats: Samples<f64>,
-    /// Its histograms, as sent.
+    /// The histogram samples in request order.
     pub histograms: Vec<RawHistogram>,
-    /// Its exemplars, as sent.
+    /// The exemplars in request order.
     pub exemplars: Vec<RawExemplar>,
-    /// What it says of its family (2.0 only).
+    /// The metadata of the metric family (2.0 only).
     pub metadata: Option<RawMetadata<'a>>,
-    /// 1.0: runs of adjacent label fields.
+    /// Runs of adjacent encoded label fields (1.0 only).
     pub(super) runs: Vec<&'a [u8]>,
-    /// 2.0: names and values.
+    /// Label names and values (2.0 only).
     pub(super) pairs: Vec<(&'a [u8], &'a [u8])>,
-    /// Labels that it gets, whatever it had of those names.
-    pub(super) set: &'a [(String, String)],
+    /// Labels that are set on the series, replacing any with the same names.
+    pub(super) overrides: &'a [(String, String)],
 }
 
-/// One histogram of a series.
+/// One histogram sample of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RawHistogram {
-    /// Milliseconds since the epoch.
+    /// The timestamp in milliseconds since the epoch.
     pub time: i64,
-    /// Its start timestamp, 0 when there is none.
+    /// The start timestamp, or 0 if there is none.
     pub start: i64,
-    /// The histogram, or why its buckets cannot be.
+    /// The histogram, or the error from decoding its buckets.
     pub value: Result<Histogram, HistogramError>,
 }
 
 /// One exemplar of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RawExemplar {
-    /// Milliseconds since the epoch.
+    /// The timestamp in milliseconds since the epoch.
     pub time: i64,
     /// The observed value.
     pub value: f64,
-    /// Its labels, or why they are none.
-    pub labels: Result<Labels, SeriesFault>,
+    /// The exemplar's labels, or the error from decoding them.
+    pub labels: Result<Labels, SeriesError>,
 }
 
-/// What a series says of its family.
+/// The metric family metadata attached to a remote write 2.0 series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawMetadata<'a> {
-    /// The family's kind.
+    /// The metric type.
     pub kind: MetricType,
-    /// A sentence for people.
+    /// The help text.
     pub help: &'a [u8],
     /// The unit.
     pub unit: &'a [u8],
-    /// Changes when any of the three does.
+    /// A hash of the type, help text and unit, used to detect changes.
     pub fingerprint: u64,
 }
 
 impl RawMetadata<'_> {
-    /// The model's form; text that is not UTF-8 is replaced.
+    /// Converts to the model type, replacing invalid UTF-8.
     pub fn to_metadata(&self) -> Metadata {
         let text = |b: &[u8]| String::from_utf8_lossy(b).as_ref().into();
         Metadata { kind: self.kind, help: text(self.help), unit: text(self.unit) }
@@ -106,7 +106,7 @@ impl RawMetadata<'_> {
 impl<'a> RawSeries<'a> {
     pub(super) fn clear(&mut self) {
         self.fingerprint = 0;
-        self.fault = None;
+        self.error = None;
         self.floats = Samples::default();
         self.histograms.clear();
         self.exemplars.clear();
@@ -115,30 +115,30 @@ impl<'a> RawSeries<'a> {
         self.pairs.clear();
     }
 
-    /// How many float samples and histograms there are.
+    /// Returns the total number of float and histogram samples.
     pub fn samples(&self) -> usize {
         self.floats.len() + self.histograms.len()
     }
 
-    /// The labels as text, in the order in which they were sent, charged to
-    /// the budget as if they were copied.
+    /// Parses the labels and returns them in request order. They are charged to `budget` as if they
+    /// were copied.
     ///
     /// # Errors
-    /// The outer one when the budget is used up, the inner one when this
-    /// series has a fault.
+    /// The outer error means that the budget is exhausted. The inner error means that this series
+    /// has invalid labels.
     #[allow(clippy::type_complexity)]
     pub fn labels(
         &self,
         budget: &mut Budget,
-    ) -> Result<Result<Vec<(&'a str, &'a str)>, SeriesFault>, DecodeError> {
-        if let Some(fault) = &self.fault {
-            return Ok(Err(fault.clone()));
+    ) -> Result<Result<Vec<(&'a str, &'a str)>, SeriesError>, DecodeError> {
+        if let Some(error) = &self.error {
+            return Ok(Err(error.clone()));
         }
         let mut pairs = Vec::new();
         for run in &self.runs {
             budget.reserve(run.len())?;
-            if let Err(fault) = read_runs(run, &mut pairs, budget)? {
-                return Ok(Err(fault));
+            if let Err(error) = read_runs(run, &mut pairs, budget)? {
+                return Ok(Err(error));
             }
         }
         for pair in &self.pairs {
@@ -146,26 +146,29 @@ impl<'a> RawSeries<'a> {
             pairs.push(*pair);
         }
         Ok(pairs.into_iter().map(text).collect::<Result<Vec<_>, _>>().map(|mut pairs| {
-            pairs.retain(|(name, _)| self.set.iter().all(|(set, _)| set != name));
-            pairs.extend(self.set.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+            pairs.retain(|(name, _)| self.overrides.iter().all(|(other, _)| other != name));
+            pairs
+                .extend(self.overrides.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             pairs
         }))
     }
 
-    /// The metric's name as bytes, empty when there is none. Of 1.0 series
-    /// nothing is known before [`RawSeries::labels`].
+    /// Returns the metric name, or an empty slice if there is none.
+    ///
+    /// The result is always empty for a remote write 1.0 series. Use [`RawSeries::labels`] for such
+    /// a series.
     pub fn metric_name(&self) -> &'a [u8] {
-        let found = self.pairs.iter().find(|(n, _)| *n == METRIC_NAME.as_bytes());
-        found.map_or(&[], |(_, v)| v)
+        let pair = self.pairs.iter().find(|(n, _)| *n == METRIC_NAME.as_bytes());
+        pair.map_or(&[], |(_, v)| v)
     }
 }
 
-/// Parses a run of label fields of the 1.0 protocol.
+/// Parses a run of remote write 1.0 label fields.
 fn read_runs<'a>(
     run: &'a [u8],
     pairs: &mut Vec<(&'a [u8], &'a [u8])>,
     budget: &mut Budget,
-) -> Result<Result<(), SeriesFault>, DecodeError> {
+) -> Result<Result<(), SeriesError>, DecodeError> {
     let mut fields = Fields::new(run, 0, "label");
     loop {
         match fields.next() {
@@ -173,11 +176,11 @@ fn read_runs<'a>(
             Ok(Some(field)) => {
                 budget.reserve(size_of::<(&[u8], &[u8])>())?;
                 let Ok(pair) = field.bytes().and_then(|(b, base)| read_label(b, base)) else {
-                    return Ok(Err(SeriesFault::MalformedLabel));
+                    return Ok(Err(SeriesError::MalformedLabel));
                 };
                 pairs.push(pair);
             }
-            Err(_) => return Ok(Err(SeriesFault::MalformedLabel)),
+            Err(_) => return Ok(Err(SeriesError::MalformedLabel)),
         }
     }
 }
@@ -196,19 +199,19 @@ pub(super) fn read_label(bytes: &[u8], base: usize) -> Result<(&[u8], &[u8]), De
     Ok((name, value))
 }
 
-/// Both parts of a pair as text.
-fn text<'a>((name, value): (&'a [u8], &'a [u8])) -> Result<(&'a str, &'a str), SeriesFault> {
+/// Validates a label name and value as UTF-8.
+fn text<'a>((name, value): (&'a [u8], &'a [u8])) -> Result<(&'a str, &'a str), SeriesError> {
     let utf8 = |b: &'a [u8]| {
         std::str::from_utf8(b).map_err(|_| {
-            let shown = String::from_utf8_lossy(&b[..b.len().min(64)]);
-            SeriesFault::NotUtf8(shown.into_owned())
+            let excerpt = String::from_utf8_lossy(&b[..b.len().min(64)]);
+            SeriesError::NotUtf8(excerpt.into_owned())
         })
     };
     Ok((utf8(name)?, utf8(value)?))
 }
 
-/// The label set of an exemplar.
-pub(super) fn exemplar_labels(pairs: &[(&[u8], &[u8])]) -> Result<Labels, SeriesFault> {
-    let pairs: Result<Vec<(&str, &str)>, SeriesFault> = pairs.iter().copied().map(text).collect();
+/// Builds the label set of an exemplar.
+pub(super) fn exemplar_labels(pairs: &[(&[u8], &[u8])]) -> Result<Labels, SeriesError> {
+    let pairs: Result<Vec<(&str, &str)>, SeriesError> = pairs.iter().copied().map(text).collect();
     Ok(Labels::from_pairs(pairs?)?)
 }

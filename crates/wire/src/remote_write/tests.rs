@@ -1,5 +1,5 @@
-//! Agreement with the generated decoder on what is valid, and calm on what
-//! is not.
+//! Tests that the handwritten remote write decoders agree with the generated protobuf decoders on
+//! valid input, and do not panic on invalid input.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -18,17 +18,21 @@ fn fingerprints() -> TenantFingerprints {
     Fingerprints::new([7; 16]).tenant(&TenantId::anonymous())
 }
 
-type SeenSeries = (Vec<(String, String)>, Series, Vec<Exemplar>);
+type DecodedSeries = (Vec<(String, String)>, Series, Vec<Exemplar>);
 
-/// What a test compares: all that a request says.
+/// The decoded contents of a request.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Seen {
-    series: Vec<SeenSeries>,
+struct DecodedRequest {
+    series: Vec<DecodedSeries>,
     metadata: Vec<(String, Metadata)>,
     fingerprints: Vec<u128>,
 }
 
-fn take(seen: &mut Seen, raw: &mut RawSeries<'_>, budget: &mut Budget) -> Result<(), DecodeError> {
+fn record_series(
+    decoded: &mut DecodedRequest,
+    raw: &mut RawSeries<'_>,
+    budget: &mut Budget,
+) -> Result<(), DecodeError> {
     let mut series = Series::default();
     for sample in raw.floats.iter() {
         series.floats.push(sample.time, sample.value, sample.start);
@@ -48,35 +52,35 @@ fn take(seen: &mut Seen, raw: &mut RawSeries<'_>, budget: &mut Budget) -> Result
         .collect();
     if let Ok(labels) = raw.labels(budget)? {
         let labels = labels.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
-        seen.series.push((labels, series, exemplars));
-        seen.fingerprints.push(raw.fingerprint);
+        decoded.series.push((labels, series, exemplars));
+        decoded.fingerprints.push(raw.fingerprint);
     }
     if let Some(m) = &raw.metadata {
         let name = String::from_utf8_lossy(raw.metric_name()).into_owned();
-        seen.metadata.push((name, m.to_metadata()));
+        decoded.metadata.push((name, m.to_metadata()));
     }
     Ok(())
 }
 
-fn read_v1(body: &[u8], limit: usize) -> Result<Seen, DecodeError> {
+fn read_v1(body: &[u8], limit: usize) -> Result<DecodedRequest, DecodeError> {
     let mut budget = Budget::new(limit);
     let mut reader = v1::Reader::new(body, fingerprints());
-    let (mut raw, mut seen) = (RawSeries::default(), Seen::default());
+    let (mut raw, mut decoded) = (RawSeries::default(), DecodedRequest::default());
     while reader.next(&mut raw, &mut budget)? {
-        take(&mut seen, &mut raw, &mut budget)?;
+        record_series(&mut decoded, &mut raw, &mut budget)?;
     }
-    seen.metadata = reader.take_metadata();
-    Ok(seen)
+    decoded.metadata = reader.take_metadata();
+    Ok(decoded)
 }
 
-fn read_v2(body: &[u8], limit: usize) -> Result<Seen, DecodeError> {
+fn read_v2(body: &[u8], limit: usize) -> Result<DecodedRequest, DecodeError> {
     let mut budget = Budget::new(limit);
     let mut reader = v2::Reader::new(body, fingerprints(), &mut budget)?;
-    let (mut raw, mut seen) = (RawSeries::default(), Seen::default());
+    let (mut raw, mut decoded) = (RawSeries::default(), DecodedRequest::default());
     while reader.next(&mut raw, &mut budget)? {
-        take(&mut seen, &mut raw, &mut budget)?;
+        record_series(&mut decoded, &mut raw, &mut budget)?;
     }
-    Ok(seen)
+    Ok(decoded)
 }
 
 prop_compose! {
@@ -167,9 +171,9 @@ fn pairs(labels: &Labels) -> Vec<(String, String)> {
     labels.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect()
 }
 
-type Sent = Vec<(Series, Vec<Exemplar>, Option<Metadata>)>;
+type TestInput = Vec<(Series, Vec<Exemplar>, Option<Metadata>)>;
 
-fn body_v1(sent: &Sent) -> Vec<u8> {
+fn body_v1(sent: &TestInput) -> Vec<u8> {
     let mut request = prompb::v1::WriteRequest::default();
     for (series, exemplars, metadata) in sent {
         request.timeseries.push(prompb::series_v1(series, exemplars));
@@ -179,7 +183,7 @@ fn body_v1(sent: &Sent) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn body_v2(sent: &Sent) -> Vec<u8> {
+fn body_v2(sent: &TestInput) -> Vec<u8> {
     let mut request = prompb::RequestV2::new();
     for (series, exemplars, metadata) in sent {
         request.push(series, exemplars, metadata.as_ref());
@@ -189,10 +193,10 @@ fn body_v2(sent: &Sent) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn v1_says_what_was_sent(sent in vec(any_series(), 0..5)) {
-        let seen = read_v1(&body_v1(&sent), LIMIT).unwrap();
-        prop_assert_eq!(seen.series.len(), sent.len());
-        for ((labels, series, exemplars), (s, e, _)) in seen.series.iter().zip(&sent) {
+    fn v1_requests_round_trip(sent in vec(any_series(), 0..5)) {
+        let decoded = read_v1(&body_v1(&sent), LIMIT).unwrap();
+        prop_assert_eq!(decoded.series.len(), sent.len());
+        for ((labels, series, exemplars), (s, e, _)) in decoded.series.iter().zip(&sent) {
             prop_assert_eq!(labels, &pairs(&s.labels));
             prop_assert_eq!(&series.floats.times, &s.floats.times);
             prop_assert_eq!(&series.floats.values, &s.floats.values);
@@ -204,14 +208,14 @@ proptest! {
             .iter()
             .filter_map(|(s, _, m)| Some((s.labels.metric_name().to_owned(), m.clone()?)))
             .collect();
-        prop_assert_eq!(seen.metadata, metadata);
+        prop_assert_eq!(decoded.metadata, metadata);
     }
 
     #[test]
-    fn v2_says_what_was_sent(sent in vec(any_series(), 0..5)) {
-        let seen = read_v2(&body_v2(&sent), LIMIT).unwrap();
-        prop_assert_eq!(seen.series.len(), sent.len());
-        for ((labels, series, exemplars), (s, e, _)) in seen.series.iter().zip(&sent) {
+    fn v2_requests_round_trip(sent in vec(any_series(), 0..5)) {
+        let decoded = read_v2(&body_v2(&sent), LIMIT).unwrap();
+        prop_assert_eq!(decoded.series.len(), sent.len());
+        for ((labels, series, exemplars), (s, e, _)) in decoded.series.iter().zip(&sent) {
             prop_assert_eq!(labels, &pairs(&s.labels));
             prop_assert_eq!(&series.floats, &s.floats);
             prop_assert_eq!(&series.histograms, &s.histograms);
@@ -221,16 +225,16 @@ proptest! {
             .iter()
             .filter_map(|(s, _, m)| Some((s.labels.metric_name().to_owned(), m.clone()?)))
             .collect();
-        prop_assert_eq!(seen.metadata, metadata);
+        prop_assert_eq!(decoded.metadata, metadata);
     }
 
-    /// One series has one fingerprint in whatever company it is sent, and
-    /// two series have two.
+    /// A series has the same fingerprint regardless of the other series in the request. Different
+    /// series have different fingerprints.
     #[test]
-    fn fingerprints_are_of_the_labels_alone(a in vec(any_series(), 1..4), b in vec(any_series(), 0..4)) {
-        let both: Sent = b.iter().chain(&a).cloned().collect();
+    fn fingerprints_depend_only_on_labels(a in vec(any_series(), 1..4), b in vec(any_series(), 0..4)) {
+        let both: TestInput = b.iter().chain(&a).cloned().collect();
         for (body, read) in [
-            (body_v1 as fn(&Sent) -> Vec<u8>, read_v1 as fn(&[u8], usize) -> _),
+            (body_v1 as fn(&TestInput) -> Vec<u8>, read_v1 as fn(&[u8], usize) -> _),
             (body_v2, read_v2),
         ] {
             let alone = read(&body(&a), LIMIT).unwrap();
@@ -245,14 +249,14 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_taken_or_refused(bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..300)) {
         let _ = read_v1(&bytes, LIMIT);
         let _ = read_v2(&bytes, LIMIT);
         let _ = decompress(&bytes, 1 << 16);
     }
 
     #[test]
-    fn damage_is_taken_or_refused(
+    fn corrupted_requests_are_accepted_if_the_generated_decoder_accepts_them(
         sent in vec(any_series(), 1..4),
         at: prop::sample::Index,
         byte: u8,
@@ -265,7 +269,7 @@ proptest! {
                 body.truncate(at);
             }
             let ours = [read_v1(&body, LIMIT).is_ok(), read_v2(&body, LIMIT).is_ok()];
-            // What the generated decoder takes, ours takes.
+            // Our decoder must accept everything that the generated decoder accepts.
             if prompb::v1::WriteRequest::decode(&*body).is_ok() && no_groups(&body) {
                 prop_assert!(ours[0]);
             }
@@ -276,29 +280,30 @@ proptest! {
     }
 }
 
-/// Groups are refused here and skipped there; they begin with wire type 3.
+/// Returns whether no byte could start a group (wire type 3). Our decoder rejects groups, but the
+/// generated one skips them.
 fn no_groups(body: &[u8]) -> bool {
     !body.iter().any(|b| b & 7 == 3)
 }
 
 #[test]
-fn errors_say_what_and_where() {
+fn errors_report_the_message_offset_and_cause() {
     let check = |body: &[u8], want: &str| {
         let got = read_v1(body, LIMIT).unwrap_err().to_string();
         assert_eq!(got, want);
     };
-    check(&[0x0a, 5, 1], "malformed write request at byte 2: it ends inside a field");
-    check(&[0x0a, 2, 0x12, 9], "malformed time series at byte 4: it ends inside a field");
+    check(&[0x0a, 5, 1], "malformed write request at byte 2: truncated field");
+    check(&[0x0a, 2, 0x12, 9], "malformed time series at byte 4: truncated field");
     check(
         &[0x0a, 4, 0x12, 2, 0x08, 1],
-        "malformed sample at byte 4: a field has another type than the specification gives it",
+        "malformed sample at byte 4: field has the wrong wire type",
     );
     check(&[0x0b], "malformed write request at byte 0: unknown wire type");
     check(&[0x00, 0], "malformed write request at byte 0: field number is out of range");
 }
 
 #[test]
-fn a_series_with_a_fault_leaves_its_neighbours_alone() {
+fn invalid_series_does_not_affect_other_series() {
     let series = |labels_refs: &[u32]| prompb::v2::TimeSeries {
         labels_refs: labels_refs.to_vec(),
         samples: vec![prompb::v2::Sample { value: Some(1.0), timestamp: 5, start_timestamp: 2 }],
@@ -309,17 +314,17 @@ fn a_series_with_a_fault_leaves_its_neighbours_alone() {
     let body = prompb::v2::Request { symbols, timeseries }.encode_to_vec();
     let mut budget = Budget::new(LIMIT);
     let mut reader = v2::Reader::new(&body, fingerprints(), &mut budget).unwrap();
-    let (mut raw, mut faults) = (RawSeries::default(), Vec::new());
+    let (mut raw, mut errors) = (RawSeries::default(), Vec::new());
     while reader.next(&mut raw, &mut budget).unwrap() {
         assert_eq!(raw.floats[0].start, 2);
-        faults.push(raw.fault.clone());
+        errors.push(raw.error.clone());
     }
-    let missing = SeriesFault::NoSuchSymbol { reference: 3, symbols: 3 };
-    assert_eq!(faults, [None, Some(SeriesFault::OddReferences(1)), Some(missing), None]);
+    let missing = SeriesError::NoSuchSymbol { reference: 3, symbols: 3 };
+    assert_eq!(errors, [None, Some(SeriesError::OddReferences(1)), Some(missing), None]);
 }
 
 #[test]
-fn labels_apart_from_each_other_are_one_series() {
+fn non_adjacent_label_fields_decode_like_adjacent_ones() {
     let label = |n: &str, v: &str| prompb::v1::Label { name: n.into(), value: v.into() };
     let field = |label: &prompb::v1::Label| {
         let bytes = label.encode_to_vec();
@@ -337,8 +342,8 @@ fn labels_apart_from_each_other_are_one_series() {
 }
 
 #[test]
-fn bombs_are_refused() {
-    // One symbol of a mebibyte, referred to a million times.
+fn requests_that_expand_beyond_the_memory_limit_are_rejected() {
+    // A 1 MiB symbol that is referenced a million times.
     let big = "x".repeat(1 << 20);
     let request = prompb::v2::Request {
         symbols: vec![String::new(), big],
@@ -348,12 +353,12 @@ fn bombs_are_refused() {
     };
     let got = read_v2(&request.encode_to_vec(), LIMIT);
     assert_eq!(got, Err(DecodeError::OverBudget { limit: LIMIT }));
-    // Ten million empty histograms.
+    // One million empty histograms.
     let series = [0x22, 0].repeat(1_000_000);
     let mut body = vec![0x0a];
     crate::reader::put_bytes(&mut body, &series);
     assert_eq!(read_v1(&body, LIMIT), Err(DecodeError::OverBudget { limit: LIMIT }));
-    // A snappy header that claims more than the limit, or than is possible.
+    // Snappy headers that declare more than the limit, or more than the body can expand to.
     let zeros = snap::raw::Encoder::new().compress_vec(&vec![0; 1 << 20]).unwrap();
     let too_large = DecodeError::TooLarge { got: 1 << 20, limit: 1 << 16 };
     assert_eq!(decompress(&zeros, 1 << 16), Err(too_large));
@@ -363,9 +368,9 @@ fn bombs_are_refused() {
 }
 
 #[test]
-fn tenants_and_protocols_do_not_share_fingerprints() {
+fn fingerprints_differ_by_tenant_and_key() {
     let labels = Labels::from_pairs([("__name__", "up")]).unwrap();
-    let sent: Sent = vec![(Series { labels, ..Default::default() }, Vec::new(), None)];
+    let sent: TestInput = vec![(Series { labels, ..Default::default() }, Vec::new(), None)];
     let keyed = |key: u8, tenant: &str, body: &[u8]| {
         let tenant = TenantId::new(tenant).unwrap();
         let f = Fingerprints::new([key; 16]).tenant(&tenant);
@@ -379,7 +384,7 @@ fn tenants_and_protocols_do_not_share_fingerprints() {
 }
 
 #[test]
-fn labels_that_are_set_take_the_place_of_those_that_came() {
+fn label_overrides_replace_sent_labels() {
     let series = |labels: &[(&str, &str)]| {
         let labels = Labels::from_pairs(labels.iter().copied()).unwrap();
         let mut series = Series { labels, ..Series::default() };
@@ -399,22 +404,25 @@ fn labels_that_are_set_take_the_place_of_those_that_came() {
     let v2 = v2.finish().encode_to_vec();
     for (protocol, message) in [(Protocol::V1, v1.encode_to_vec()), (Protocol::V2, v2)] {
         let request = RawRequest::new(protocol, message, LIMIT);
-        let seen = |request: &RawRequest| {
-            let (mut seen, mut hashes) = (Vec::new(), Vec::new());
+        let decoded = |request: &RawRequest| {
+            let (mut decoded, mut hashes) = (Vec::new(), Vec::new());
             let walked = request.walk(&fingerprints(), |_, raw, budget| {
                 let labels = raw.labels(budget)?.unwrap();
-                seen.push(Labels::from_pairs(labels).unwrap());
+                decoded.push(Labels::from_pairs(labels).unwrap());
                 hashes.push(raw.fingerprint);
                 Ok(())
             });
             walked.unwrap();
-            (seen, hashes)
+            (decoded, hashes)
         };
-        let (_, plain) = seen(&request);
+        let (_, plain) = decoded(&request);
         let set = [("cluster".to_owned(), "own".to_owned())];
-        let (labels, hashes) = seen(&request.with_labels(set.into()));
+        let (labels, hashes) = decoded(&request.with_labels(set.into()));
         let own = [("__name__", "up"), ("cluster", "own"), ("job", "a")];
         assert_eq!(labels, [Labels::from_pairs(own).unwrap(), Labels::from_pairs(own).unwrap()]);
-        assert!(hashes.iter().all(|hash| !plain.contains(hash)), "another series");
+        assert!(
+            hashes.iter().all(|hash| !plain.contains(hash)),
+            "label overrides must change the fingerprint"
+        );
     }
 }

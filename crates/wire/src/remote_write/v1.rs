@@ -1,7 +1,7 @@
-//! `prometheus.WriteRequest`: remote write 1.0.
+//! The remote write 1.0 decoder (`prometheus.WriteRequest`).
 //!
-//! Labels lie in each series; adjacent label fields are hashed as one run of
-//! bytes and parsed only when asked for. Metadata stands beside the series.
+//! Each series contains its labels. Adjacent label fields are hashed as one byte run and parsed
+//! only on demand. Metadata is sent separately from the series.
 
 use varve_model::{Metadata, MetricType};
 
@@ -9,7 +9,7 @@ use super::fields::Fields;
 use super::series::{exemplar_labels, read_label};
 use super::{Budget, DecodeError, RawExemplar, RawSeries, TenantFingerprints, histogram};
 
-/// Walks the series of one request.
+/// A reader for the series of a remote write 1.0 request.
 pub struct Reader<'a> {
     body: &'a [u8],
     fields: Fields<'a>,
@@ -18,16 +18,16 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of a decompressed body.
+    /// Creates a reader for a decompressed body.
     pub fn new(body: &'a [u8], fingerprints: TenantFingerprints) -> Self {
         let fields = Fields::new(body, 0, "write request");
         Self { body, fields, fingerprints, metadata: Vec::new() }
     }
 
-    /// Puts the next series into `out`; `false` at the end.
+    /// Reads the next series into `out`. Returns `false` at the end of the request.
     ///
     /// # Errors
-    /// When the request is malformed or too large; nothing more can be read.
+    /// Fails if the request is malformed or exceeds the budget. The reader is unusable afterward.
     pub fn next(
         &mut self,
         out: &mut RawSeries<'a>,
@@ -50,8 +50,8 @@ impl<'a> Reader<'a> {
         Ok(false)
     }
 
-    /// The metadata read so far: family names and what they say. Complete
-    /// once [`Reader::next`] gave `false`.
+    /// Takes the metric family metadata read so far. It is complete once [`Reader::next`] has
+    /// returned `false`.
     pub fn take_metadata(&mut self) -> Vec<(String, Metadata)> {
         std::mem::take(&mut self.metadata)
     }
@@ -65,8 +65,8 @@ impl<'a> Reader<'a> {
     ) -> Result<(), DecodeError> {
         out.clear();
         let mut fields = Fields::new(bytes, base, "time series");
-        // The run of label fields being collected, as positions in the body:
-        // nearly always all of them, before all else.
+        // `run` is the byte range of the current run of label fields. Usually all labels come first
+        // and form a single run.
         fields.skip_short(1);
         let mut run = base..fields.position();
         while let Some(field) = fields.next()? {
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
                 }
                 4 => {
                     let (bytes, base) = field.bytes()?;
-                    // Start timestamps came with 2.0.
+                    // Start timestamps exist only in 2.0.
                     let histogram = histogram::read(bytes, base, budget)?;
                     out.histograms.push(super::RawHistogram { start: 0, ..histogram });
                 }
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
 }
 
 fn sample(bytes: &[u8], base: usize) -> Result<(i64, f64), DecodeError> {
-    // As everybody writes it: value, then time in six bytes (1971 to 2109).
+    // Fast path for the usual encoding: the value, then a six-byte timestamp (1971 to 2109).
     if let [0x09, value @ .., 0x10, a, b, c, d, e, f] = bytes
         && let Ok(value) = <[u8; 8]>::try_from(value)
         && [a, b, c, d, e].iter().all(|byte| **byte >= 0x80)

@@ -1,17 +1,16 @@
-//! `io.prometheus.write.v2.Request`: remote write 2.0.
+//! The remote write 2.0 decoder (`io.prometheus.write.v2.Request`).
 //!
-//! Every string stands once in the request's symbols; each is hashed once,
-//! and the fingerprint of a series is made of the hashes of its symbols.
-//! Samples and histograms carry their own start timestamps.
+//! Each string appears once in the request's symbol table and is hashed once. A series fingerprint
+//! combines the hashes of its symbols. Samples and histograms have their own start timestamps.
 
 use varve_model::MetricType;
 
 use super::fields::Fields;
-use super::series::{SeriesFault, exemplar_labels};
+use super::series::{SeriesError, exemplar_labels};
 use super::{Budget, DecodeError, RawExemplar, RawMetadata, RawSeries};
 use super::{TenantFingerprints, histogram};
 
-/// Walks the series of one request.
+/// A reader for the series of a remote write 2.0 request.
 pub struct Reader<'a> {
     fields: Fields<'a>,
     symbols: Symbols<'a>,
@@ -19,24 +18,24 @@ pub struct Reader<'a> {
     references: Vec<u32>,
 }
 
-/// The strings of a request, with their hashes.
+/// The symbol table of a request, with the hash of each symbol.
 struct Symbols<'a> {
     strings: Vec<&'a [u8]>,
     hashes: Vec<[u8; 16]>,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of a decompressed body, whose symbols are hashed at once.
+    /// Creates a reader for a decompressed body and hashes all its symbols.
     ///
     /// # Errors
-    /// When the top level is malformed or the symbols exceed the budget.
+    /// Fails if the top-level message is malformed or the symbols exceed the budget.
     pub fn new(
         body: &'a [u8],
         fingerprints: TenantFingerprints,
         budget: &mut Budget,
     ) -> Result<Self, DecodeError> {
         let mut symbols = Symbols { strings: Vec::new(), hashes: Vec::new() };
-        // A pass of its own: symbols may stand behind the series.
+        // Symbols need a separate pass, because they may come after the series.
         let mut fields = Fields::new(body, 0, "write request");
         while let Some(field) = fields.next()? {
             if field.number == 4 {
@@ -50,10 +49,10 @@ impl<'a> Reader<'a> {
         Ok(Self { fields, symbols, fingerprints, references: Vec::new() })
     }
 
-    /// Puts the next series into `out`; `false` at the end.
+    /// Reads the next series into `out`. Returns `false` at the end of the request.
     ///
     /// # Errors
-    /// When the request is malformed or too large; nothing more can be read.
+    /// Fails if the request is malformed or exceeds the budget. The reader is unusable afterward.
     pub fn next(
         &mut self,
         out: &mut RawSeries<'a>,
@@ -81,8 +80,8 @@ impl<'a> Reader<'a> {
         let mut fields = Fields::new(bytes, base, "time series");
         while let Some(field) = fields.next()? {
             match field.number {
-                // References last as long as the series: no charge, a byte
-                // of the body each, four here.
+                // Label references are not charged to the budget. Their buffer is cleared for each
+                // series, and they take at most four bytes per byte of the body.
                 1 => field.varints(|v| {
                     self.references.push(v as u32);
                     Ok(())
@@ -114,7 +113,7 @@ impl<'a> Reader<'a> {
                     self.references.iter().filter_map(|r| self.symbols.hashes.get(*r as usize));
                 out.fingerprint = self.fingerprints.symbols(hashes);
             }
-            Err(fault) => out.fault = Some(fault),
+            Err(error) => out.error = Some(error),
         }
         Ok(())
     }
@@ -144,12 +143,12 @@ impl<'a> Reader<'a> {
         let mut pairs = Vec::new();
         let labels = match self.symbols.pairs(&references, &mut pairs) {
             Ok(()) => exemplar_labels(&pairs),
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         Ok(RawExemplar { time, value, labels })
     }
 
-    /// `None` when nothing is said, or only references to nothing.
+    /// Decodes series metadata. Returns `None` if the type, help text and unit are all empty.
     fn metadata(&self, bytes: &[u8], base: usize) -> Result<Option<RawMetadata<'a>>, DecodeError> {
         let mut fields = Fields::new(bytes, base, "metadata");
         let (mut kind, mut help, mut unit) = (0, 0, 0);
@@ -177,25 +176,25 @@ impl<'a> Symbols<'a> {
         self.strings.get(reference as usize).copied()
     }
 
-    /// Eight bytes of a symbol's hash, 0 when there is no such symbol.
+    /// Returns the first eight bytes of a symbol's hash, or 0 if the reference is invalid.
     fn word(&self, reference: u32) -> u64 {
         let hash = self.hashes.get(reference as usize).and_then(|h| h.first_chunk());
         hash.map_or(0, |word| u64::from_le_bytes(*word))
     }
 
-    /// The names and values that references name, appended to `out`.
+    /// Resolves label references and appends the name-value pairs to `out`.
     fn pairs(
         &self,
         references: &[u32],
         out: &mut Vec<(&'a [u8], &'a [u8])>,
-    ) -> Result<(), SeriesFault> {
+    ) -> Result<(), SeriesError> {
         let (pairs, rest) = references.as_chunks::<2>();
         if !rest.is_empty() {
-            return Err(SeriesFault::OddReferences(references.len()));
+            return Err(SeriesError::OddReferences(references.len()));
         }
         let find = |reference: u32| {
             let symbols = self.strings.len();
-            self.get(reference).ok_or(SeriesFault::NoSuchSymbol { reference, symbols })
+            self.get(reference).ok_or(SeriesError::NoSuchSymbol { reference, symbols })
         };
         for [name, value] in pairs {
             out.push((find(*name)?, find(*value)?));

@@ -1,5 +1,4 @@
-//! The planner over lists of blocks, and over histories in which whatever it
-//! asks for is done.
+//! Tests for the compaction planner, on fixed block lists and on simulated histories.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +9,16 @@ use varve_model::WINDOW_MS;
 
 use super::*;
 
-pub(crate) const ALL: Hashes = (0, u64::MAX);
+pub(crate) const ALL: HashRange = (0, u64::MAX);
 const MB: u64 = 1 << 20;
 
-/// A block of the `window`-th two hours of the first day.
+/// Returns a block for two-hour window number `window` of the first day.
 pub(crate) fn block(
     id: u64,
     window: i64,
     level: u32,
     size: u64,
-    (min_hash, max_hash): Hashes,
+    (min_hash, max_hash): HashRange,
 ) -> BlockEntry {
     let range = TimeRange::window((window + 1) * WINDOW_MS);
     let file = FileEntry { size, footer_len: 0, footer_crc32c: 0 };
@@ -44,28 +43,28 @@ pub(crate) fn block(
         min_name: String::new(),
         max_name: String::new(),
         digests: None,
-        born: 0,
-        seen: 0,
-        clean: 0,
-        set_aside: None,
+        data_version: 0,
+        source_version: 0,
+        clean_version: 0,
+        quarantine_reason: None,
         files: BTreeMap::from([("samples.parquet".to_owned(), file)]),
     }
 }
 
-/// Blocks of all hashes: `(level, size)`, with their places in the list as ids.
+/// Returns one block with the full hash range per `(level, size)`, using its index as its ID.
 fn blocks(all: &[(u32, u64)]) -> Vec<BlockEntry> {
     let one = |(id, (level, size)): (u64, &(u32, u64))| block(id, 0, *level, *size, ALL);
     (0..).zip(all).map(one).collect()
 }
 
-/// What is planned, as the ids of each job and its parts.
+/// Returns the block IDs and number of parts of each planned job.
 fn planned(blocks: Vec<BlockEntry>, force: bool) -> Vec<(Vec<u64>, u32)> {
     let ids = |job: &Job| job.blocks.iter().map(|b| b.id.timestamp_ms()).collect();
     jobs(blocks, force).iter().map(|job| (ids(job), job.parts)).collect()
 }
 
 #[test]
-fn a_day_is_left_open_and_right_closed() {
+fn day_excludes_its_start_and_includes_its_end() {
     let day = |start, end| day_of(TimeRange::new(start, end));
     assert_eq!(day(0, WINDOW_MS), Some(DAY_MS));
     assert_eq!(day(0, DAY_MS), Some(DAY_MS));
@@ -77,7 +76,7 @@ fn a_day_is_left_open_and_right_closed() {
 }
 
 #[test]
-fn compacted_blocks_wait_for_a_quarter_of_their_size() {
+fn compacted_block_is_rewritten_once_late_blocks_reach_a_quarter_of_its_size() {
     let check = |all: &[(u32, u64)], expected: &[u64]| {
         let jobs = planned(blocks(all), false);
         let ids: Vec<u64> = jobs.into_iter().flat_map(|(ids, _)| ids).collect();
@@ -86,26 +85,26 @@ fn compacted_blocks_wait_for_a_quarter_of_their_size() {
     check(&[], &[]);
     check(&[(0, 5)], &[]);
     check(&[(0, 5), (0, 500)], &[0, 1]);
-    // Something late beside a day that was compacted.
+    // Late blocks next to a compacted day.
     check(&[(1, 100), (0, 24)], &[]);
     check(&[(1, 100), (0, 25)], &[0, 1]);
     check(&[(1, 100), (0, 10), (0, 14)], &[1, 2]);
     check(&[(1, 100), (0, 10), (0, 15)], &[0, 1, 2]);
-    // Small ones do not keep larger ones from each other.
+    // A small block does not prevent larger ones from being merged.
     check(&[(1, 100), (1, 1), (1, 90)], &[0, 1, 2]);
     check(&[(1, 100), (1, 1), (1, 5)], &[]);
     check(&[(1, 100), (1, 1), (1, 4)], &[1, 2]);
 }
 
 #[test]
-fn all_become_one_when_that_is_asked_for() {
+fn force_merges_all_blocks() {
     let all = [(1, 100), (0, 1), (2, 7)];
     assert_eq!(planned(blocks(&all), true), [(vec![0, 1, 2], 1)]);
     assert_eq!(planned(blocks(&all[..1]), true), []);
 }
 
 #[test]
-fn what_one_job_cannot_read_takes_several() {
+fn too_many_sources_are_split_into_even_jobs() {
     let sizes = |count| {
         let jobs = jobs(blocks(&vec![(0, 1); count]), false);
         jobs.iter().map(|job| job.blocks.len()).collect::<Vec<_>>()
@@ -116,7 +115,7 @@ fn what_one_job_cannot_read_takes_several() {
 }
 
 #[test]
-fn late_blocks_are_split_like_the_day_that_they_belong_to() {
+fn late_blocks_are_split_to_match_the_hash_ranges_of_their_day() {
     let half = u64::MAX / 2;
     let day = [block(0, 0, 1, 100, (0, half)), block(1, 0, 1, 100, (half + 1, u64::MAX))];
     let with = |late: &[BlockEntry]| [&day[..], late].concat();
@@ -126,12 +125,12 @@ fn late_blocks_are_split_like_the_day_that_they_belong_to() {
     assert_eq!(planned(with(&[late(2, 20), late(3, 20)]), false), [(vec![2, 3], 1)]);
     assert_eq!(planned(with(&[late(2, 50)]), false), [(vec![2], 2)]);
     assert_eq!(planned(with(&[late(2, 1)]), true), [(vec![2], 2)]);
-    // Then each part is compacted with its own.
+    // Each part is then merged with the block of its hash range.
     let parts = [block(2, 3, 1, 25, (0, half)), block(3, 3, 1, 25, (half + 1, u64::MAX))];
     assert_eq!(planned(with(&parts), false), [(vec![0, 2], 1), (vec![1, 3], 1)]);
 }
 
-/// A day of which blocks are compacted as planned.
+/// A simulated day on which the planned jobs are executed.
 struct Day {
     blocks: Vec<BlockEntry>,
     next: u64,
@@ -139,10 +138,10 @@ struct Day {
 }
 
 impl Day {
-    /// Compacts until nothing is due.
+    /// Compacts until no job is due.
     fn settle(&mut self, limit: u64, force: bool) {
         for round in 0.. {
-            assert!(round < 50, "no end: {:?}", self.blocks);
+            assert!(round < 50, "compaction does not terminate: {:?}", self.blocks);
             let jobs = jobs(self.blocks.clone(), force);
             if jobs.is_empty() {
                 return;
@@ -177,26 +176,26 @@ impl Day {
     }
 }
 
-/// What the module says of a day of which a hundredth comes late.
+/// Verifies the documented write amplification for a day of which 1% arrives late.
 #[test]
-fn late_samples_cost_little() {
+fn late_samples_cause_little_write_amplification() {
     let mut day = Day { blocks: Vec::new(), next: 0, written: 0 };
     (0..12).for_each(|window| day.add(window, 100 * MB));
     day.settle(u64::MAX, false);
     assert_eq!((day.blocks.len(), day.written), (1, 1200 * MB));
-    for piece in 0..100 {
-        day.add(piece % 12, 1200 * MB / 10_000);
+    for i in 0..100 {
+        day.add(i % 12, 1200 * MB / 10_000);
         day.settle(u64::MAX, false);
-        assert!(day.blocks.len() <= 6, "{piece}: {:?}", day.blocks);
+        assert!(day.blocks.len() <= 6, "{i}: {:?}", day.blocks);
     }
     assert!(day.written <= 1440 * MB, "{}", day.written);
 }
 
 proptest! {
-    /// Whatever comes in whatever order: it ends, each sample is written a
-    /// few times, and few blocks are left.
+    /// For any arrival order, compaction terminates with bounded write amplification and few
+    /// blocks.
     #[test]
-    fn compaction_ends(
+    fn compaction_terminates_within_bounds(
         arrivals in prop::collection::vec((0..12_i64, 1..200 * MB, any::<bool>()), 1..200),
         limit in 50 * MB..2000 * MB,
     ) {
@@ -210,10 +209,10 @@ proptest! {
             }
         }
         day.settle(limit, false);
-        let most = (all as f64).log(1.25) * 2.0;
-        prop_assert!(day.written as f64 <= all as f64 * most, "{} of {all}", day.written);
+        let bound = (all as f64).log(1.25) * 2.0;
+        prop_assert!(day.written as f64 <= all as f64 * bound, "{} of {all}", day.written);
         day.settle(limit, true);
-        let most = (4 * all.div_ceil(limit)).next_power_of_two();
-        prop_assert!(day.blocks.len() as u64 <= most, "{} of {all}", day.blocks.len());
+        let bound = (4 * all.div_ceil(limit)).next_power_of_two();
+        prop_assert!(day.blocks.len() as u64 <= bound, "{} of {all}", day.blocks.len());
     }
 }

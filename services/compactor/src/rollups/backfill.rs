@@ -1,8 +1,9 @@
-//! Backfill: raw blocks that come, as by an import, to days whose raw samples have expired.
+//! Rollup backfill: merges raw blocks, such as imported ones, into days whose raw samples have
+//! already expired.
 //!
-//! The rollups of these days cannot be made anew, so they take the windows that they lack, and
-//! one commit exchanges them and removes the raw blocks. Queries have put both together in the
-//! same way until then.
+//! The rollups of these days cannot be rebuilt, so the windows that they lack are added to them.
+//! One commit replaces the rollups and removes the raw blocks. Until then, queries combine the two
+//! in the same way.
 
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::Change;
@@ -11,42 +12,49 @@ use varve_model::Error;
 use varve_model::rollup::Resolution;
 
 use super::plan::Backfill;
-use super::{ROLLUPS, Round};
-use crate::compaction::Wanted;
+use super::{ROLLUPS, RollupPass};
+use crate::compaction::OutputSpec;
 use crate::plan::{Job, day_end};
 
-impl Round<'_> {
-    /// Does all backfills that are due.
+impl RollupPass<'_> {
+    /// Runs all due backfills.
     pub(super) async fn backfill(&mut self) -> Result<(), Error> {
-        let mut passed = i64::MIN;
-        while let Some(backfill) = self.days(Resolution::Raw).await?.1.backfill(passed) {
+        let mut skipped_until = i64::MIN;
+        while let Some(backfill) = self.days(Resolution::Raw).await?.1.backfill(skipped_until) {
             let filled = self.fill(&backfill).await;
-            if self.note(filled) != Some(true) {
-                passed = backfill.day;
+            if self.ok_or_log(filled) != Some(true) {
+                skipped_until = backfill.day;
             }
         }
         Ok(())
     }
 
-    /// Returns whether the catalog has changed.
+    /// Runs one backfill and returns whether the catalog changed.
     async fn fill(&mut self, Backfill { raw, rollups, .. }: &Backfill) -> Result<bool, Error> {
-        let (compactor, tenant, mut made) = (self.compactor, self.tenant, Vec::new());
+        let (compactor, tenant, mut new_blocks) = (self.compactor, self.tenant, Vec::new());
         for resolution in ROLLUPS {
             let old = || rollups.iter().filter(|block| block.resolution == resolution.ms());
-            // Where there is none, one of the raw blocks alone would pass for all series.
-            let Some(seen) = old().map(|block| block.seen).min() else { continue };
+            // Skip a resolution that has no rollup yet. A rollup built from these raw blocks alone
+            // would wrongly appear complete.
+            let Some(source_version) = old().map(|block| block.source_version).min() else {
+                continue;
+            };
             let job = Job { blocks: old().chain(raw).cloned().collect(), parts: 1 };
             let end = old().map(|block| day_end(block.range.end)).max().unwrap_or_default();
             let filter = compactor.filter(tenant, end);
-            let target = CompactTarget { resolution, seen, ..CompactTarget::default() };
-            match compactor.make(tenant, end, &job, Wanted::new(vec![target], &filter)).await? {
-                Ok(blocks) => made.extend(blocks),
-                Err(outcome) => return Ok(compactor.note(outcome, &[], self.done)),
+            let target = CompactTarget { resolution, source_version, ..CompactTarget::default() };
+            match compactor
+                .build_blocks(tenant, end, &job, OutputSpec::new(vec![target], &filter))
+                .await?
+            {
+                Ok(blocks) => new_blocks.extend(blocks),
+                Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.summary)),
             }
         }
         let old: Vec<BlockEntry> = rollups.iter().chain(raw).cloned().collect();
-        let outcome =
-            compactor.exchange(tenant, Change::replace(Cause::Rollup, made, &old)).await?;
-        Ok(compactor.note(outcome, &old, self.done))
+        let outcome = compactor
+            .commit_replacement(tenant, Change::replace(Cause::Rollup, new_blocks, &old))
+            .await?;
+        Ok(compactor.record_outcome(outcome, &old, self.summary))
     }
 }

@@ -1,5 +1,5 @@
-//! Finer samples that expire while coarser ones stay: raw ones and rollups of five
-//! minutes, when the rollups are there that are kept for longer.
+//! Expires raw samples and rollups by resolution. Finer data is removed only once the coarser
+//! rollups that are kept longer exist.
 
 use varve_block::BlockEntry;
 use varve_bucket::Change;
@@ -10,72 +10,85 @@ use varve_model::{Error, TenantId, TimeRange, TimeRanges};
 use super::plan::{Deadlines, whole_days};
 use super::{ROLLUPS, days};
 use crate::plan::{DAY_MS, day_end};
-use crate::{Compacted, Compactor, Retention};
+use crate::{CompactionSummary, Compactor, Retention};
 
-/// How much longer raw samples stay than new ones are taken of their time, in
-/// milliseconds: by then ingesters have shipped the last of these.
-const SHIPPING_MS: i64 = DAY_MS;
+/// Time for which raw samples are kept after writes to their time range stop being accepted, so
+/// that ingesters can ship the last ones.
+const SHIPPING_GRACE_MS: i64 = DAY_MS;
 
 impl Compactor {
-    /// Drops blocks that are past the retention of their resolution, as far as coarser
-    /// ones that are kept have the same time.
-    pub(crate) async fn thin(&self, tenant: &TenantId, done: &mut Compacted) -> Result<(), Error> {
-        let retention = self.retentions.of(tenant);
-        self.expire_raw(tenant, &retention, done).await?;
-        self.expire_rollups(tenant, &retention, done).await
+    /// Removes blocks that are past the retention of their resolution and covered by the coarser
+    /// blocks that are kept.
+    pub(crate) async fn expire_by_resolution(
+        &self,
+        tenant: &TenantId,
+        summary: &mut CompactionSummary,
+    ) -> Result<(), Error> {
+        let retention = self.retentions.retention(tenant);
+        self.expire_raw(tenant, &retention, summary).await?;
+        self.expire_rollups(tenant, &retention, summary).await
     }
 
-    /// Drops raw blocks, day after day from the first one on, as far as rollups
-    /// stand for them.
+    /// Removes raw blocks day by day, oldest first, up to the first day that rollups do not cover.
     async fn expire_raw(
         &self,
         tenant: &TenantId,
         retention: &Retention,
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         let Some(keep) = retention.raw() else { return Ok(()) };
         let now_ms = self.clock.now_ms();
-        let closed = now_ms.saturating_sub(keep).saturating_sub(SHIPPING_MS);
+        let closed = now_ms.saturating_sub(keep).saturating_sub(SHIPPING_GRACE_MS);
         let newest = self.catalog.refresh(tenant).await?;
-        let deadlines = Deadlines { rolled_up: closed, closed, gone: i64::MIN, dense_from: 0 };
+        let deadlines =
+            Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN, min_density: 0 };
         let days = days(&newest, deadlines).await?;
         let (mut horizon, mut expired, mut rollups) = (i64::MIN, Vec::new(), Vec::new());
         for (end, day) in days.open(TimeRange::ALL) {
-            let mut kept = ROLLUPS.iter().filter(|r| retention.keeps_rollups(**r, now_ms - end));
-            if !kept.all(|resolution| day.is_covered(*resolution, u64::MAX)) {
-                tracing::warn!(%tenant, day = end, "raw samples stay until there are rollups");
+            let mut retained =
+                ROLLUPS.iter().filter(|r| retention.keeps_rollups(**r, now_ms - end));
+            if !retained.all(|resolution| day.is_covered(*resolution, u64::MAX)) {
+                tracing::warn!(%tenant, day = end, "keeping expired raw samples until their rollups exist");
                 break;
             }
             horizon = end;
-            // No rollup stands for what cannot be read: answers go on saying so.
-            expired.extend(day.raw.iter().filter(|block| block.set_aside.is_none()).cloned());
-            rollups.extend(ROLLUPS.iter().flat_map(|r| day.of(*r)).map(|b| BlockEntry::clone(b)));
+            // No rollup covers a quarantined block. Keep it listed, so that queries continue to
+            // report it.
+            expired
+                .extend(day.raw.iter().filter(|block| block.quarantine_reason.is_none()).cloned());
+            rollups.extend(
+                ROLLUPS.iter().flat_map(|r| day.rollups_of(*r)).map(|b| BlockEntry::clone(b)),
+            );
         }
-        let change = Change::expire_raw(horizon, &expired).given(&rollups);
-        self.drop_blocks(tenant, change, &expired, done).await
+        let change = Change::expire_raw(horizon, &expired).requiring(&rollups);
+        self.drop_blocks(tenant, change, &expired, summary).await
     }
 
-    /// Drops rollups that are past their retention: those of five minutes where there
-    /// are raw samples or rollups of an hour, if any are kept.
+    /// Removes rollups that are past their retention.
+    ///
+    /// A 5-minute rollup is removed only if raw samples or 1-hour rollups cover its time range.
+    /// This condition is waived for times that are past the retention of 1-hour rollups.
     async fn expire_rollups(
         &self,
         tenant: &TenantId,
         retention: &Retention,
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         let ago = |age: i64| self.clock.now_ms().saturating_sub(age);
-        let Some(newest_gone) = ROLLUPS.iter().filter_map(|r| retention.of_rollups(*r)).min()
+        let Some(shortest_retention) =
+            ROLLUPS.iter().filter_map(|r| retention.of_rollups(*r)).min()
         else {
             return Ok(());
         };
         let newest = self.catalog.refresh(tenant).await?;
-        let blocks = newest.blocks(TimeRange::new(i64::MIN, ago(newest_gone))).await?;
-        let is_hour =
-            |b: &&BlockEntry| b.resolution == Resolution::Hour.ms() && b.set_aside.is_none();
+        let blocks = newest.blocks(TimeRange::new(i64::MIN, ago(shortest_retention))).await?;
+        let is_hour = |b: &&BlockEntry| {
+            b.resolution == Resolution::Hour.ms() && b.quarantine_reason.is_none()
+        };
         let hours: TimeRanges =
             blocks.iter().filter(is_hour).map(|b| whole_days(b.range)).collect();
         let hours_from = retention.of_rollups(Resolution::Hour).map_or(i64::MIN, ago);
-        // When nothing finer is there, and rollups of an hour should be.
+        // The time range that has no raw samples and must be covered by 1-hour rollups.
         let needed = TimeRanges::from(TimeRange::new(hours_from, newest.raw_horizon()));
         let is_past = |block: &BlockEntry| {
             let resolution = Resolution::from_ms(block.resolution).filter(|r| ROLLUPS.contains(r));
@@ -83,10 +96,11 @@ impl Compactor {
             let days = TimeRanges::from(whole_days(block.range));
             keep.is_some_and(|keep| day_end(block.range.end) <= ago(keep))
                 && (resolution == Some(Resolution::Hour)
-                    || days.and(&needed).without(&hours).is_empty())
+                    || days.intersection(&needed).without(&hours).is_empty())
         };
         let expired: Vec<BlockEntry> = blocks.iter().filter(|b| is_past(b)).cloned().collect();
-        self.drop_blocks(tenant, Change::remove(Cause::Retention, &expired), &expired, done).await
+        self.drop_blocks(tenant, Change::remove(Cause::Retention, &expired), &expired, summary)
+            .await
     }
 
     async fn drop_blocks(
@@ -94,15 +108,15 @@ impl Compactor {
         tenant: &TenantId,
         change: Change,
         blocks: &[BlockEntry],
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         if blocks.is_empty() {
             return Ok(());
         }
         self.catalog.commit(tenant, change).await?;
-        tracing::info!(%tenant, blocks = blocks.len(), "dropped blocks that coarser ones stand for");
+        tracing::info!(%tenant, blocks = blocks.len(), "removed blocks past the retention of their resolution");
         self.metrics.expired.inc_by(blocks.len() as u64);
-        done.expired.extend(blocks.iter().map(|block| block.id));
+        summary.expired.extend(blocks.iter().map(|block| block.id));
         Ok(())
     }
 }

@@ -1,14 +1,14 @@
-//! Rollups of days that are old enough. They are joined to weeks and to 13 weeks, and
-//! raw samples expire when rollups stand for all of them.
+//! Builds the rollups of days that are old enough, and joins the daily rollups into blocks of one
+//! week and 13 weeks.
 //!
-//! A day is rolled up from all of its raw blocks at once, so rollups of one
-//! resolution never overlap. Samples that come later are read raw until there is a
-//! new rollup: it is made when they have been compacted with the others, and
-//! before the raw samples of the day expire. A joined rollup that has such a day is
-//! divided first. `plan` tells when each of these is due.
+//! A day is rolled up from all of its raw blocks at once, so rollups of one resolution never
+//! overlap. Queries read late samples from raw blocks until their day is rolled up again. A day is
+//! rolled up again once its late samples have been compacted with the rest of the day, and before
+//! its raw samples expire. A joined rollup that contains such a day is split first. The `plan`
+//! module decides when each step is due.
 //!
-//! What a rollup knows is said by one number, [`BlockEntry::seen`]. That of a joined one
-//! is a version of which the rollup of each day knew all raw samples.
+//! [`BlockEntry::source_version`] is the catalog version that determines which raw blocks a rollup
+//! includes. In a joined rollup, every day includes all raw samples up to that version.
 
 mod backfill;
 mod expire;
@@ -24,108 +24,110 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
 
 pub(crate) use self::plan::without_days;
-use self::plan::{Days, Deadlines, Due};
-use crate::compaction::{Wanted, like};
+use self::plan::{Days, Deadlines, DueDays};
+use crate::compaction::{OutputSpec, target_like};
 use crate::plan::{Job, day_end, day_of, jobs};
-use crate::{Compacted, Compactor, Retention};
+use crate::{CompactionSummary, Compactor, Retention};
 
-/// What a day is rolled up to.
+/// The resolutions to which days are rolled up.
 const ROLLUPS: [Resolution; 2] = [Resolution::FiveMinutes, Resolution::Hour];
 
-/// One round over the rollups of a tenant.
-struct Round<'a> {
+/// One pass over a tenant's rollups.
+struct RollupPass<'a> {
     compactor: &'a Compactor,
     tenant: &'a TenantId,
     retention: Retention,
-    done: &'a mut Compacted,
+    summary: &'a mut CompactionSummary,
     first_error: Option<Error>,
 }
 
 impl Compactor {
-    /// Makes and joins the rollups that are due. A day that fails does not hold up
-    /// others.
+    /// Builds the daily rollups that are due and joins them into longer blocks. A failure for one
+    /// day does not affect other days.
     ///
     /// # Errors
-    /// The first failure, when all else is done.
+    /// Returns the first error after finishing all other work.
     pub(crate) async fn roll_up(
         &self,
         tenant: &TenantId,
-        done: &mut Compacted,
+        summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
-        let retention = self.retentions.of(tenant);
+        let retention = self.retentions.retention(tenant);
         if retention.rollup_age().is_none() {
             return Ok(());
         }
-        let mut round = Round { compactor: self, tenant, retention, done, first_error: None };
-        let seen = round.make().await?;
+        let mut round =
+            RollupPass { compactor: self, tenant, retention, summary, first_error: None };
+        let source_version = round.build_due().await?;
         round.backfill().await?;
         for resolution in ROLLUPS {
-            round.join(resolution, seen).await?;
+            round.join(resolution, source_version).await?;
         }
         round.first_error.map_or(Ok(()), Err)
     }
 
-    /// The series that stay of a day in a tenant's blocks.
+    /// Returns the filter of the series to keep in the day that ends at `day`.
     fn filter(&self, tenant: &TenantId, day: i64) -> SeriesFilter {
-        self.retentions.of(tenant).filter(self.clock.now_ms().saturating_sub(day))
+        self.retentions.retention(tenant).filter(self.clock.now_ms().saturating_sub(day))
     }
 }
 
-impl Round<'_> {
-    /// Rolls up all days that are due, to both resolutions at once where both are.
-    /// Returns the catalog version that was the newest before.
-    async fn make(&mut self) -> Result<u64, Error> {
+impl RollupPass<'_> {
+    /// Rolls up all due days, to both resolutions at once if both are due. Returns the catalog
+    /// version from which the rollups were built.
+    async fn build_due(&mut self) -> Result<u64, Error> {
         let mut due: BTreeMap<i64, Vec<Resolution>> = BTreeMap::new();
         for resolution in ROLLUPS {
             let (_, days) = self.days(resolution).await?;
-            for some in days.due(resolution) {
-                let divided = self.divide(&some).await;
-                self.note(divided);
-                some.days.iter().for_each(|end| due.entry(*end).or_default().push(resolution));
+            for batch in days.due(resolution) {
+                let split_result = self.split(&batch).await;
+                self.ok_or_log(split_result);
+                batch.days.iter().for_each(|end| due.entry(*end).or_default().push(resolution));
             }
         }
         let (newest, days) = self.days(Resolution::Raw).await?;
         for (end, resolutions) in due {
             let rolled = self.roll_up(end, &days, &resolutions, newest.version()).await;
-            self.note(rolled);
+            self.ok_or_log(rolled);
         }
         Ok(newest.version())
     }
 
-    /// Divides joined rollups, so that some of their days can be rolled up anew. One
-    /// that cannot be read goes: raw samples make up for all of it.
-    async fn divide(&mut self, due: &Due) -> Result<(), Error> {
+    /// Splits joined rollups so that some of their days can be rolled up again. A quarantined
+    /// rollup is removed instead, because raw samples cover all of it.
+    async fn split(&mut self, due: &DueDays) -> Result<(), Error> {
         for block in &due.joined {
-            if block.set_aside.is_some() {
+            if block.quarantine_reason.is_some() {
                 let change = Change::remove(Cause::Rollup, [block]);
                 self.compactor.catalog.commit(self.tenant, change).await?;
-                self.done.replaced.push(block.id);
+                self.summary.replaced.push(block.id);
                 continue;
             }
             let periods = plan::parts(block.range, &due.days);
             let job = Job { blocks: vec![block.clone()], parts: 1 };
-            self.compact(&job, CompactTarget { periods, ..like(block) }).await?;
+            self.compact(&job, CompactTarget { periods, ..target_like(block) }).await?;
         }
         Ok(())
     }
 
-    /// Makes new rollups of a day, in place of those that there are.
+    /// Builds the rollups of one day, replacing any that exist.
     async fn roll_up(
         &mut self,
         end: i64,
         days: &Days,
         resolutions: &[Resolution],
-        seen: u64,
+        source_version: u64,
     ) -> Result<(), Error> {
         let (tenant, Some(day)) = (self.tenant, days.get(end)) else { return Ok(()) };
         let (mut targets, mut old) = (Vec::new(), Vec::new());
         for &resolution in resolutions {
-            let blocks: Vec<&BlockEntry> = day.of(resolution).map(Arc::as_ref).collect();
-            // One that could not be divided stays.
+            let blocks: Vec<&BlockEntry> = day.rollups_of(resolution).map(Arc::as_ref).collect();
+            // Skip the resolution if its joined rollup could not be split.
             if blocks.iter().all(|block| day_of(block.range).is_some()) {
-                // A catalog that is made anew knows by these that only one of both counts.
+                // Record the old rollups in `replaces`, so that a rebuilt catalog lists only the
+                // new rollup.
                 let (replaces, periods) = (blocks.iter().map(|b| b.id).collect(), Vec::new());
-                targets.push(CompactTarget { resolution, seen, periods, replaces });
+                targets.push(CompactTarget { resolution, source_version, periods, replaces });
                 old.extend(blocks.into_iter().cloned());
             }
         }
@@ -134,74 +136,78 @@ impl Round<'_> {
         }
         let filter = self.compactor.filter(tenant, end);
         let job = Job { blocks: day.readable().cloned().collect(), parts: 1 };
-        let wanted = Wanted::new(targets, &filter);
-        let outcome = match self.compactor.make(tenant, end, &job, wanted).await? {
-            Ok(made) => {
-                let change = Change::replace(Cause::Rollup, made, &old).given(&job.blocks);
-                self.compactor.exchange(tenant, change).await?
+        let output = OutputSpec::new(targets, &filter);
+        let outcome = match self.compactor.build_blocks(tenant, end, &job, output).await? {
+            Ok(new_blocks) => {
+                let change =
+                    Change::replace(Cause::Rollup, new_blocks, &old).requiring(&job.blocks);
+                self.compactor.commit_replacement(tenant, change).await?
             }
             Err(outcome) => outcome,
         };
-        self.compactor.note(outcome, &old, self.done);
+        self.compactor.record_outcome(outcome, &old, self.summary);
         Ok(())
     }
 
-    /// Joins all rollups that are to be, which know the raw samples of a catalog
-    /// version.
-    async fn join(&mut self, resolution: Resolution, seen: u64) -> Result<(), Error> {
-        // What is too much for one compaction takes several, one after the other.
-        let mut goes_on = true;
-        while goes_on {
-            goes_on = false;
+    /// Joins the rollups that are due to be joined. Only rollups that include all raw samples up to
+    /// catalog version `source_version` are considered.
+    async fn join(&mut self, resolution: Resolution, source_version: u64) -> Result<(), Error> {
+        // A join with too many sources for one compaction takes several passes.
+        let mut has_changed = true;
+        while has_changed {
+            has_changed = false;
             let (_, days) = self.days(resolution).await?;
-            let joins = days.joins(resolution, Some(seen)).into_iter();
+            let joins = days.joins(resolution, Some(source_version)).into_iter();
             for job in joins.flat_map(|join| jobs(join.blocks, true)) {
-                let target = CompactTarget { resolution, seen, ..CompactTarget::default() };
+                let target =
+                    CompactTarget { resolution, source_version, ..CompactTarget::default() };
                 let joined = self.compact(&job, target).await;
-                goes_on |= self.note(joined).unwrap_or_default();
+                has_changed |= self.ok_or_log(joined).unwrap_or_default();
             }
         }
         Ok(())
     }
 
-    /// Compacts rollups. Series that do not stay leave with the last day of a block.
+    /// Compacts the rollups of `job` into `target`. A series is dropped if the last day of the job
+    /// is past the series' retention.
     async fn compact(&mut self, job: &Job, target: CompactTarget) -> Result<bool, Error> {
         let end = job.blocks.iter().map(|block| day_end(block.range.end)).max().unwrap_or_default();
         let filter = self.compactor.filter(self.tenant, end);
-        let wanted = Wanted::new(vec![target], &filter);
-        self.compactor.compact_blocks(self.tenant, end, job, wanted, self.done).await
+        let output = OutputSpec::new(vec![target], &filter);
+        self.compactor.compact_blocks(self.tenant, end, job, output, self.summary).await
     }
 
-    /// The days that are over for long enough, and the version that has them. Those of
-    /// which rollups of a resolution are past their retention need none.
+    /// Returns the latest catalog snapshot and its days that are old enough for rollups. A day is
+    /// never due if its rollups of `resolution` would already be past their retention.
     async fn days(&self, resolution: Resolution) -> Result<(Arc<Snapshot>, Days), Error> {
         let ago = |age: i64| self.compactor.clock.now_ms().saturating_sub(age);
         let deadlines = Deadlines {
             rolled_up: self.retention.rollup_age().map_or(i64::MIN, ago),
             closed: self.retention.raw().map_or(i64::MIN, ago),
-            gone: self.retention.of_rollups(resolution).map_or(i64::MIN, ago),
-            dense_from: self.retention.dense_from,
+            rollups_expired: self.retention.of_rollups(resolution).map_or(i64::MIN, ago),
+            min_density: self.retention.min_density,
         };
         let newest = self.compactor.catalog.refresh(self.tenant).await?;
         let days = days(&newest, deadlines).await?;
         Ok((newest, days))
     }
 
-    /// Goes on after a failure, which is tried again in the next round.
-    fn note<T>(&mut self, ended: Result<T, Error>) -> Option<T> {
-        let error = match ended {
-            Ok(done) => return Some(done),
+    /// Logs an error and remembers the first, so that the pass can continue. The next run retries
+    /// the work.
+    fn ok_or_log<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        let error = match result {
+            Ok(summary) => return Some(summary),
             Err(error) => error,
         };
-        tracing::warn!(tenant = %self.tenant, %error, "work on rollups, tried again later");
+        tracing::warn!(tenant = %self.tenant, %error, "failed to update rollups, retrying in the next run");
         self.compactor.metrics.compactions.with_label_values(&["failed"]).inc();
         self.first_error.get_or_insert(error);
         None
     }
 }
 
-/// The days that ended in time, as a version has them.
-async fn days(of: &Snapshot, deadlines: Deadlines) -> Result<Days, Error> {
-    let blocks = of.blocks(TimeRange::new(i64::MIN, deadlines.rolled_up)).await?;
-    Ok(Days::new(blocks, of.raw_horizon(), deadlines))
+/// Returns the days of a snapshot that are old enough for rollups.
+async fn days(snapshot: &Snapshot, deadlines: Deadlines) -> Result<Days, Error> {
+    let blocks = snapshot.blocks(TimeRange::new(i64::MIN, deadlines.rolled_up)).await?;
+    Ok(Days::new(blocks, snapshot.raw_horizon(), deadlines))
 }

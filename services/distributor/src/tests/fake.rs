@@ -1,5 +1,5 @@
-//! Partitions in memory, with the rules of a head that matter to a
-//! distributor, and with faults on order.
+//! In-memory partitions for tests. They implement the head's rules that affect a distributor, and
+//! support fault injection.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -14,9 +14,9 @@ use varve_wire::v1::{AppendRequest, AppendResponse, Refusal};
 
 use crate::Partitions;
 
-/// One series of one partition.
+/// The stored data of one series.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Held {
+pub(super) struct StoredSeries {
     pub(super) floats: BTreeMap<i64, (f64, i64)>,
     pub(super) histograms: BTreeMap<i64, Histogram>,
     pub(super) exemplars: Vec<Exemplar>,
@@ -25,32 +25,32 @@ pub(super) struct Held {
 #[derive(Default)]
 struct State {
     references: HashMap<u64, (TenantId, Labels)>,
-    series: HashMap<(TenantId, Labels), (u64, Held)>,
+    series: HashMap<(TenantId, Labels), (u64, StoredSeries)>,
     metadata: Vec<(String, Metadata)>,
     newest: i64,
     next: u64,
-    /// Answers to give instead of doing anything, first come first served.
+    /// Injected faults, consumed in order by the next appends.
     faults: VecDeque<Fault>,
-    /// Batches seen, as decoded.
+    /// The decoded batches received so far.
     seen: Vec<WriteBatch>,
-    /// Which HA servers they came from.
+    /// The HA replica hash of each received batch.
     servers: Vec<u64>,
 }
 
-/// Something that goes wrong with one append.
+/// A fault that affects one append.
 pub(super) enum Fault {
-    /// This answer, nothing applied.
+    /// Returns this status without applying the batch.
     Status(Status),
-    /// Applied, but the answer is lost.
-    AnswerLost,
-    /// No answer for ever.
+    /// Applies the batch but loses the response.
+    ResponseLost,
+    /// Never responds.
     Hang,
 }
 
-/// All partitions.
-pub(super) struct Fake(Vec<Mutex<State>>);
+/// A set of in-memory partitions.
+pub(super) struct FakePartitions(Vec<Mutex<State>>);
 
-impl Fake {
+impl FakePartitions {
     pub(super) fn new(partitions: u32) -> Self {
         Self((0..partitions).map(|_| Mutex::default()).collect())
     }
@@ -59,25 +59,25 @@ impl Fake {
         self.0[partition].lock().faults.push_back(fault);
     }
 
-    /// Forgets references, as after a restart that lost them.
+    /// Drops all references, as a restart can.
     pub(super) fn forget(&self) {
         for p in &self.0 {
             p.lock().references.clear();
         }
     }
 
-    /// The batches that arrived at one partition since the last call.
+    /// Returns the batches that a partition received since the last call.
     pub(super) fn seen(&self, partition: usize) -> Vec<WriteBatch> {
         std::mem::take(&mut self.0[partition].lock().seen)
     }
 
-    /// Which HA servers the batches at one partition came from since the last call.
+    /// Returns the HA replica hashes of the batches that a partition received since the last call.
     pub(super) fn servers(&self, partition: usize) -> Vec<u64> {
         std::mem::take(&mut self.0[partition].lock().servers)
     }
 
-    /// What all partitions hold of one series.
-    pub(super) fn held(&self, tenant: &str, labels: &Labels) -> Vec<(usize, Held)> {
+    /// Returns the data of one series in each partition that has it.
+    pub(super) fn stored(&self, tenant: &str, labels: &Labels) -> Vec<(usize, StoredSeries)> {
         let key = (TenantId::new(tenant).unwrap(), labels.clone());
         let of = |(i, p): (usize, &Mutex<State>)| Some((i, p.lock().series.get(&key)?.1.clone()));
         self.0.iter().enumerate().filter_map(of).collect()
@@ -93,7 +93,7 @@ impl Fake {
 }
 
 #[async_trait]
-impl Partitions for Fake {
+impl Partitions for FakePartitions {
     fn count(&self) -> u32 {
         self.0.len() as u32
     }
@@ -114,10 +114,10 @@ impl Partitions for Fake {
             Some(Fault::Hang) => std::future::pending::<()>().await,
             _ => {}
         }
-        let answer = self.0[partition as usize].lock().apply(&request);
+        let response = self.0[partition as usize].lock().apply(&request);
         match fault {
-            Some(Fault::AnswerLost) => Err(Status::unavailable("connection reset")),
-            _ => answer,
+            Some(Fault::ResponseLost) => Err(Status::unavailable("connection reset")),
+            _ => response,
         }
     }
 }
@@ -163,33 +163,34 @@ impl State {
                     }
                     self.next += 1;
                     let next = self.next;
-                    let (r, _) = self.series.entry(key.clone()).or_insert((next, Held::default()));
+                    let (r, _) =
+                        self.series.entry(key.clone()).or_insert((next, StoredSeries::default()));
                     out.references.push(*r);
                     self.references.insert(*r, key.clone());
                     key
                 }
             };
             let floor = self.newest - request.out_of_order_window_ms;
-            let held = &mut self.series.get_mut(&key).unwrap().1;
+            let stored = &mut self.series.get_mut(&key).unwrap().1;
             for Sample { time: t, value: v, start } in s.floats.iter() {
-                let newest = held.floats.keys().last().copied().unwrap_or(i64::MIN);
-                let old = held.floats.get(t).map(|(old, _)| old.to_bits());
+                let newest = stored.floats.keys().last().copied().unwrap_or(i64::MIN);
+                let old = stored.floats.get(t).map(|(old, _)| old.to_bits());
                 if old.is_some_and(|old| old != v.to_bits()) {
                     out.refusals.push(refuse(Reason::Duplicate, *t, 1, "another value"));
                 } else if old.is_none() && *t <= newest && *t <= floor {
                     let detail = format!("sample is older than {floor}");
                     out.refusals.push(refuse(Reason::OutOfOrder, *t, 1, &detail));
                 } else {
-                    held.floats.insert(*t, (*v, *start));
+                    stored.floats.insert(*t, (*v, *start));
                     self.newest = self.newest.max(*t);
                     out.samples += 1;
                 }
             }
             for Sample { time: t, value: h, .. } in s.histograms.iter() {
-                held.histograms.insert(*t, (**h).clone());
+                stored.histograms.insert(*t, (**h).clone());
                 out.histograms += 1;
             }
-            held.exemplars.extend(s.exemplars.clone());
+            stored.exemplars.extend(s.exemplars.clone());
             out.exemplars += s.exemplars.len() as u64;
         }
         Ok(out)

@@ -1,4 +1,4 @@
-//! The way over gRPC, on the process' own network.
+//! Tests for the gRPC partition client.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -15,11 +15,11 @@ use varve_wire::v1::{
     ShipResponse,
 };
 
-use super::fake::{Fake, Fault};
+use super::fake::{FakePartitions, Fault};
 use super::*;
 use crate::{GrpcPartitions, Partitions};
 
-struct Server(Arc<Fake>);
+struct Server(Arc<FakePartitions>);
 
 #[async_trait]
 impl Ingest for Server {
@@ -40,7 +40,7 @@ impl Ingest for Server {
     }
 }
 
-/// A batch of one sample.
+/// Returns an append with one sample.
 fn request(partition: u32) -> AppendRequest {
     let mut batch = WriteBatch::new(TenantId::anonymous());
     let mut series = BatchSeries::new(SeriesId::New(labels(&[("__name__", "up")])));
@@ -50,8 +50,8 @@ fn request(partition: u32) -> AppendRequest {
 }
 
 #[tokio::test]
-async fn answers_faults_and_deadlines_cross_the_wire() {
-    let fake = Arc::new(Fake::new(2));
+async fn responses_errors_and_deadlines_propagate_over_grpc() {
+    let fake = Arc::new(FakePartitions::new(2));
     let network = Arc::new(LocalNetwork::new());
     let shutdown = Shutdown::new();
     let routes = tonic::service::Routes::new(IngestServer::new(Server(fake.clone())));
@@ -62,9 +62,9 @@ async fn answers_faults_and_deadlines_cross_the_wire() {
     assert_eq!(partitions.count(), 2);
 
     let append = |partition| partitions.append(partition, request(partition));
-    let answer = append(1).await.unwrap();
-    assert_eq!((answer.samples, answer.references.len()), (1, 1));
-    assert_eq!(fake.held("anonymous", &labels(&[("__name__", "up")]))[0].0, 1);
+    let response = append(1).await.unwrap();
+    assert_eq!((response.samples, response.references.len()), (1, 1));
+    assert_eq!(fake.stored("anonymous", &labels(&[("__name__", "up")]))[0].0, 1);
 
     let kind = |r: Result<AppendResponse, Status>| varve_wire::status::kind(&r.unwrap_err());
     let corrupt = varve_wire::status::status(ErrorKind::Corrupt, "bad checksum");
@@ -76,18 +76,18 @@ async fn answers_faults_and_deadlines_cross_the_wire() {
     server.abort();
 }
 
-/// An ingester from which the partition was taken. Who sees `next` learns of it
-/// while the second append is under way.
-struct Former {
+/// An ingester that no longer leads the partition. It publishes the new topology to `next` during
+/// the second append.
+struct FormerLeader {
     next: watch::Sender<Arc<Topology>>,
     topology: Arc<Topology>,
-    asked: AtomicU32,
+    appends: AtomicU32,
 }
 
 #[async_trait]
-impl Ingest for Former {
+impl Ingest for FormerLeader {
     async fn append(&self, _: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        if self.asked.fetch_add(1, Ordering::SeqCst) > 0 {
+        if self.appends.fetch_add(1, Ordering::SeqCst) > 0 {
             self.next.send_replace(Arc::clone(&self.topology));
         }
         let not_leader = NotLeader { version: self.topology.version(), ..Default::default() };
@@ -108,7 +108,7 @@ impl Ingest for Former {
 }
 
 #[tokio::test]
-async fn who_does_not_lead_refuses_and_the_new_leader_is_asked() {
+async fn append_follows_a_leader_change() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let former = listener.local_addr().unwrap().to_string();
     let topology = |of_former: &[u32], of_local: &[u32]| {
@@ -117,13 +117,13 @@ async fn who_does_not_lead_refuses_and_the_new_leader_is_asked() {
     };
     let (next, current) = watch::channel(Arc::new(topology(&[0], &[])));
     let moved = Arc::new(topology(&[], &[0]).with_version(2));
-    let former = Former { next, topology: moved, asked: AtomicU32::new(0) };
+    let former = FormerLeader { next, topology: moved, appends: AtomicU32::new(0) };
 
     let (network, shutdown) = (Arc::new(LocalNetwork::new()), Shutdown::new());
     let routes = tonic::service::Routes::new(IngestServer::new(former));
     let connections = Connections::new("test", 10);
     tokio::spawn(serve_tcp(listener, routes, (connections, None), shutdown.register(0, "former")));
-    let fake = Arc::new(Fake::new(1));
+    let fake = Arc::new(FakePartitions::new(1));
     let routes = tonic::service::Routes::new(IngestServer::new(Server(Arc::clone(&fake))));
     tokio::spawn(serve_local(network.clone(), routes, shutdown.register(0, "leader")));
 
@@ -131,7 +131,7 @@ async fn who_does_not_lead_refuses_and_the_new_leader_is_asked() {
     let partitions = GrpcPartitions::new(current, pool, Duration::from_secs(10));
     let refused = partitions.append(0, request(0)).await.unwrap_err();
     assert_eq!(varve_wire::status::kind(&refused), ErrorKind::Unavailable);
-    assert!(refused.message().contains("does not lead it"), "{refused}");
+    assert!(refused.message().contains("is not the leader"), "{refused}");
     assert_eq!(fake.series(), 0);
     assert_eq!(partitions.append(0, request(0)).await.unwrap().samples, 1);
     assert_eq!(fake.series(), 1);

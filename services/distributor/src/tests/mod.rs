@@ -1,10 +1,10 @@
-//! Requests against partitions in memory: what is answered, what is durable,
-//! and what travels.
+//! Tests for the distributor against in-memory partitions: responses, stored data and forwarded
+//! batches.
 
-mod answers;
 mod fake;
 mod grpc;
 mod references;
+mod responses;
 mod validation;
 
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use std::time::Duration;
 use prometheus::Registry;
 use prost::Message;
 use tokio::sync::watch;
-use varve_api::{Writer, Written};
 use varve_model::{Exemplar, FloatSamples, Histogram, Labels, Metadata, Series, TenantId};
 use varve_runtime::ManualClock;
 use varve_runtime::config::HumanDuration;
+use varve_service::{WriteResult, Writer};
 use varve_wire::prompb;
 use varve_wire::remote_write::{Protocol, RawRequest};
 
 use crate::{Config, Deps, Distributor, LimitsPatch, Overrides, OverridesConfig, start};
-use fake::Fake;
+use fake::FakePartitions;
 
-/// The time at which tests begin.
+/// The initial time of the test clock.
 const NOW: i64 = 1_790_000_000_000;
 
-/// A distributor with everything around it.
-struct Bench {
+/// A distributor with its fake dependencies.
+struct Harness {
     distributor: Arc<Distributor>,
-    fake: Arc<Fake>,
+    fake: Arc<FakePartitions>,
     clock: Arc<ManualClock>,
     limits: watch::Sender<Arc<Overrides>>,
     registry: Registry,
@@ -40,26 +40,26 @@ fn overrides(defaults: LimitsPatch) -> Arc<Overrides> {
     Arc::new(Overrides::new(&config).unwrap())
 }
 
-fn bench(limits: LimitsPatch) -> Bench {
-    bench_of(1, limits)
+fn harness(limits: LimitsPatch) -> Harness {
+    harness_with_partitions(1, limits)
 }
 
-fn bench_of(partitions: u32, limits: LimitsPatch) -> Bench {
-    bench_with(partitions, limits, config())
+fn harness_with_partitions(partitions: u32, limits: LimitsPatch) -> Harness {
+    harness_with(partitions, limits, config())
 }
 
-/// Settings with which nothing waits for long between attempts.
+/// Returns settings with a very short retry backoff.
 fn config() -> Config {
-    Config { retry_backoff: HumanDuration(Duration::from_millis(1)), ..Config::default() }
+    Config { min_backoff: HumanDuration(Duration::from_millis(1)), ..Config::default() }
 }
 
-/// Settings with which a request that gets no answer ends soon.
-fn impatient() -> Config {
+/// Returns settings with a short request timeout.
+fn short_timeout() -> Config {
     Config { request_timeout: HumanDuration(Duration::from_millis(50)), ..config() }
 }
 
-fn bench_with(partitions: u32, limits: LimitsPatch, config: Config) -> Bench {
-    let fake = Arc::new(Fake::new(partitions));
+fn harness_with(partitions: u32, limits: LimitsPatch, config: Config) -> Harness {
+    let fake = Arc::new(FakePartitions::new(partitions));
     let clock = Arc::new(ManualClock::new(NOW));
     let (limits, receiver) = watch::channel(overrides(limits));
     let registry = Registry::new();
@@ -70,13 +70,13 @@ fn bench_with(partitions: u32, limits: LimitsPatch, config: Config) -> Bench {
         fingerprint_key: [3; 16],
         registry: registry.clone(),
     };
-    Bench { distributor: start(config, deps).unwrap(), fake, clock, limits, registry }
+    Harness { distributor: start(config, deps).unwrap(), fake, clock, limits, registry }
 }
 
-/// What became of a request, in few words.
+/// A simplified write result.
 #[derive(Debug)]
 struct Reply {
-    /// "written", "refused", or the kind of the failure.
+    /// `written`, `refused`, or the kind of the failure.
     outcome: &'static str,
     samples: u64,
     histograms: u64,
@@ -86,9 +86,9 @@ struct Reply {
     retry_after: Option<Duration>,
 }
 
-impl From<Written> for Reply {
-    fn from(written: Written) -> Self {
-        let Written { samples, histograms, exemplars, refused, failure } = written;
+impl From<WriteResult> for Reply {
+    fn from(written: WriteResult) -> Self {
+        let WriteResult { samples, histograms, exemplars, refused, failure } = written;
         let (mut outcome, mut message, mut retry_after) = ("written", refused.message, None);
         if refused.samples > 0 {
             outcome = "refused";
@@ -103,7 +103,7 @@ impl From<Written> for Reply {
     }
 }
 
-impl Bench {
+impl Harness {
     async fn send(&self, protocol: Protocol, request: &Request) -> Reply {
         self.send_as("team-1", protocol, request).await
     }
@@ -119,15 +119,15 @@ impl Bench {
         self.distributor.write(tenant, request).await.into()
     }
 
-    /// The value of a metric, summed over its labels.
+    /// Returns the value of a metric, summed over its labels.
     fn metric(&self, name: &str) -> f64 {
         let families = self.registry.gather();
-        let found = families.iter().filter(|f| f.name() == name).flat_map(|f| f.get_metric());
-        found.map(|m| m.get_counter().get_value() + m.get_gauge().get_value()).sum()
+        let samples = families.iter().filter(|f| f.name() == name).flat_map(|f| f.get_metric());
+        samples.map(|m| m.get_counter().get_value() + m.get_gauge().get_value()).sum()
     }
 }
 
-/// What a test sends, in either protocol.
+/// A write request that can be encoded in either protocol.
 #[derive(Clone, Debug, Default)]
 struct Request(Vec<(Series, Vec<Exemplar>, Option<Metadata>)>);
 
@@ -153,7 +153,7 @@ impl Request {
         self
     }
 
-    /// Says something of the last series' family.
+    /// Sets the metadata of the last series.
     fn metadata(mut self, metadata: Metadata) -> Self {
         self.0.last_mut().unwrap().2 = Some(metadata);
         self
@@ -185,4 +185,4 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).unwrap()
 }
 
-const BOTH: [Protocol; 2] = [Protocol::V1, Protocol::V2];
+const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];

@@ -1,4 +1,4 @@
-//! What is refused, one case after the other; the neighbour is always kept.
+//! Tests for each refusal reason. A valid series in the same request must always be written.
 
 use varve_model::{Counts, ResetHint, Span};
 
@@ -19,17 +19,17 @@ pub(super) fn histogram() -> Histogram {
     }
 }
 
-async fn check(what: &str, limits: LimitsPatch, bad: Request, message: &str) {
-    for protocol in BOTH {
-        let bench = bench(limits.clone());
+async fn check(case: &str, limits: LimitsPatch, bad: Request, message: &str) {
+    for protocol in PROTOCOLS {
+        let harness = harness(limits.clone());
         let request = Request(
             bad.0.iter().cloned().chain(Request::default().float(GOOD, NOW, 1.0).0).collect(),
         );
-        let reply = bench.send(protocol, &request).await;
-        assert_eq!((reply.outcome, reply.samples), ("refused", 1), "{what}: {}", reply.message);
-        assert_eq!(reply.histograms + reply.exemplars, 0, "{what}");
-        assert!(reply.message.contains(message), "{what}: {}", reply.message);
-        assert_eq!(bench.fake.held("team-1", &labels(GOOD)).len(), 1, "{what}");
+        let reply = harness.send(protocol, &request).await;
+        assert_eq!((reply.outcome, reply.samples), ("refused", 1), "{case}: {}", reply.message);
+        assert_eq!(reply.histograms + reply.exemplars, 0, "{case}");
+        assert!(reply.message.contains(message), "{case}: {}", reply.message);
+        assert_eq!(harness.fake.stored("team-1", &labels(GOOD)).len(), 1, "{case}");
     }
 }
 
@@ -38,7 +38,7 @@ fn float(pairs: &[(&str, &str)]) -> Request {
 }
 
 #[tokio::test]
-async fn labels_are_checked() {
+async fn label_limits_are_enforced() {
     let limits = || LimitsPatch {
         max_label_names_per_series: Some(3),
         max_label_name_length: Some(8),
@@ -69,43 +69,43 @@ async fn labels_are_checked() {
     .await;
 }
 
-/// A label of a Kubernetes object may be long, and there may be many.
+/// Kubernetes objects can have many labels and very long labels.
 #[tokio::test]
-async fn no_label_is_too_long_by_default() {
+async fn labels_are_unlimited_by_default() {
     let long = "x".repeat(250_000);
     let names: Vec<String> = (0..100).map(|i| format!("label_{i}")).collect();
     let mut pairs = vec![("__name__", "m")];
     pairs.extend(names.iter().map(|n| (n.as_str(), &long[..10_000])));
     pairs.push((&long[..2000], &long));
-    for protocol in BOTH {
-        let bench = bench(LimitsPatch::default());
-        let reply = bench.send(protocol, &float(&pairs)).await;
+    for protocol in PROTOCOLS {
+        let harness = harness(LimitsPatch::default());
+        let reply = harness.send(protocol, &float(&pairs)).await;
         assert_eq!((reply.outcome, reply.samples), ("written", 1), "{}", reply.message);
-        assert_eq!(bench.fake.held("team-1", &labels(&pairs)).len(), 1);
+        assert_eq!(harness.fake.stored("team-1", &labels(&pairs)).len(), 1);
     }
 }
 
-/// No sample is lost with metadata, so it never makes a request a 400.
+/// Refused metadata loses no samples, so it never causes a 400.
 #[tokio::test]
-async fn help_texts_are_cut() {
-    let said = |help: &str| Metadata { help: help.into(), ..Metadata::default() };
+async fn long_help_texts_are_truncated() {
+    let metadata = |help: &str| Metadata { help: help.into(), ..Metadata::default() };
     let limits = LimitsPatch { max_metadata_length: Some(10), ..LimitsPatch::default() };
-    for protocol in BOTH {
-        let bench = bench(limits.clone());
+    for protocol in PROTOCOLS {
+        let harness = harness(limits.clone());
         let request = Request::default()
             .float(&[("__name__", "good")], NOW, 1.0)
-            .metadata(said("12345\u{e9}"))
+            .metadata(metadata("12345\u{e9}"))
             .float(&[("__name__", "longer_than_10")], NOW, 1.0)
-            .metadata(said("help"));
-        let reply = bench.send(protocol, &request).await;
+            .metadata(metadata("help"));
+        let reply = harness.send(protocol, &request).await;
         assert_eq!((reply.outcome, reply.samples), ("written", 2), "{}", reply.message);
-        assert_eq!(bench.fake.metadata(), [("good".to_owned(), said("12345"))]);
-        assert_eq!(bench.metric("varve_distributor_refused_total"), 1.0);
+        assert_eq!(harness.fake.metadata(), [("good".to_owned(), metadata("12345"))]);
+        assert_eq!(harness.metric("varve_distributor_refused_total"), 1.0);
     }
 }
 
 #[tokio::test]
-async fn times_are_checked() {
+async fn out_of_bounds_timestamps_are_refused() {
     let limits = || LimitsPatch {
         retention: Some(HumanDuration::from_secs(3600)),
         ..LimitsPatch::default()
@@ -117,7 +117,7 @@ async fn times_are_checked() {
         limits(),
         Request::default().float(m, future, 1.0),
         &format!(
-            "far_future: sample is 600001 ms ahead of the clock, the limit is 600000 ms \
+            "far_future: sample is 600001 ms in the future, the limit is 600000 ms \
              (creation_grace_period): m{{a=\"1\"}} at {future}"
         ),
     )
@@ -137,14 +137,14 @@ async fn times_are_checked() {
     )
     .await;
     for ok in [NOW + 600_000, NOW - 3_599_999] {
-        let bench = bench(limits());
-        let reply = bench.send(Protocol::V2, &Request::default().float(m, ok, 1.0)).await;
+        let harness = harness(limits());
+        let reply = harness.send(Protocol::V2, &Request::default().float(m, ok, 1.0)).await;
         assert_eq!(reply.outcome, "written");
     }
 }
 
 #[tokio::test]
-async fn histograms_are_checked() {
+async fn invalid_histograms_are_refused() {
     let m = &[("__name__", "m")];
     let with = |change: fn(&mut Histogram)| {
         let mut h = histogram();
@@ -157,7 +157,7 @@ async fn histograms_are_checked() {
         "spans",
         none(),
         with(|h| h.positive_spans[0].length = 3),
-        "2 positive counts but its spans name 3 buckets",
+        "2 positive counts but its spans cover 3 buckets",
     )
     .await;
     check(
@@ -180,7 +180,7 @@ async fn histograms_are_checked() {
         with(|h| {
             h.counts = Counts::Int { count: 9, zero: 1, positive: vec![2, 3], negative: vec![] };
         }),
-        "count 9 does not fit the 6 observations",
+        "count 9 does not match the 6 observations",
     )
     .await;
     let few = LimitsPatch { max_native_histogram_buckets: Some(1), ..LimitsPatch::default() };
@@ -191,8 +191,9 @@ async fn histograms_are_checked() {
         "histogram has 2 buckets, the limit is 1 (max_native_histogram_buckets)",
     )
     .await;
-    // A delta below zero, which the model cannot even hold.
-    let bench = bench(none());
+    // Send a delta that makes a bucket count negative, which Varve's histogram type cannot
+    // represent.
+    let harness = harness(none());
     let mut bad = prompb::histogram_v1(&histogram(), NOW);
     bad.positive_deltas = vec![1, -5];
     let label = prompb::v1::Label { name: "__name__".into(), value: "m".into() };
@@ -202,57 +203,57 @@ async fn histograms_are_checked() {
         ..Default::default()
     };
     let request = prompb::v1::WriteRequest { timeseries: vec![series], metadata: vec![] };
-    let reply = bench.send_message("team-1", Protocol::V1, request.encode_to_vec()).await;
+    let reply = harness.send_message("team-1", Protocol::V1, request.encode_to_vec()).await;
     assert_eq!((reply.outcome, reply.histograms), ("refused", 1));
-    assert!(reply.message.contains("positive bucket 1 has the negative count -4"));
+    assert!(reply.message.contains("positive bucket 1 has negative count -4"));
 }
 
-/// What Prometheus does too: schemas up to 52 are for senders to choose.
+/// Like Prometheus, Varve accepts schemas up to 52 and reduces their resolution.
 #[tokio::test]
-async fn histograms_finer_than_any_kept_are_made_coarser() {
+async fn high_resolution_histograms_are_reduced() {
     let fine = |schema, length| Histogram {
         schema,
         positive_spans: vec![Span { offset: 0, length }],
         ..histogram()
     };
-    for protocol in BOTH {
-        let bench = bench(LimitsPatch::default());
+    for protocol in PROTOCOLS {
+        let harness = harness(LimitsPatch::default());
         let request = Request::default().histogram(GOOD, NOW, fine(9, 2)).histogram(
             GOOD,
             NOW + 1,
             fine(52, 1),
         );
-        let reply = bench.send(protocol, &request).await;
+        let reply = harness.send(protocol, &request).await;
         assert_eq!((reply.outcome, reply.histograms), ("refused", 1), "{}", reply.message);
-        assert!(reply.message.contains("2 positive counts but its spans name 1 buckets"));
-        let held = bench.fake.held("team-1", &labels(GOOD));
-        assert_eq!(held[0].1.histograms[&NOW], fine(8, 2));
+        assert!(reply.message.contains("2 positive counts but its spans cover 1 buckets"));
+        let stored = harness.fake.stored("team-1", &labels(GOOD));
+        assert_eq!(stored[0].1.histograms[&NOW], fine(8, 2));
     }
 }
 
 #[tokio::test]
-async fn exemplars_are_checked() {
+async fn exemplars_with_long_labels_are_refused() {
     let long = "x".repeat(121);
-    let bench = bench(LimitsPatch::default());
+    let harness = harness(LimitsPatch::default());
     let request = Request::default()
         .float(GOOD, NOW, 1.0)
         .exemplar(&[("trace_id", &long)], NOW)
         .exemplar(&[("trace_id", &long[..120])], NOW);
-    for protocol in BOTH {
-        let reply = bench.send(protocol, &request).await;
+    for protocol in PROTOCOLS {
+        let reply = harness.send(protocol, &request).await;
         assert_eq!((reply.outcome, reply.samples, reply.exemplars), ("written", 1, 1));
         assert_eq!(reply.refused_exemplars, 1);
-        assert!(reply.message.contains("labels of 129 characters, the limit is 128"));
+        assert!(reply.message.contains("129 characters in total, the limit is 128"));
     }
-    assert_eq!(bench.metric("varve_distributor_refused_total"), 2.0);
-    // Nor does an exemplar hide a sample that is refused.
+    assert_eq!(harness.metric("varve_distributor_refused_total"), 2.0);
+    // If both a sample and an exemplar are refused, the request's outcome is still "refused".
     let request = request.float(&[("job", "nameless")], NOW, 1.0);
-    assert_eq!(bench.send(Protocol::V1, &request).await.outcome, "refused");
+    assert_eq!(harness.send(Protocol::V1, &request).await.outcome, "refused");
 }
 
-/// Labels that only a damaged or hostile sender makes.
+/// Only a faulty or malicious sender produces these labels.
 #[tokio::test]
-async fn bad_labels_are_refused_by_the_series() {
+async fn malformed_labels_refuse_only_their_series() {
     let label = |n: &str, v: &str| prompb::v1::Label { name: n.into(), value: v.into() };
     let sample = || prompb::v1::Sample { value: 1.0, timestamp: NOW };
     let series = |labels: Vec<prompb::v1::Label>| prompb::v1::TimeSeries {
@@ -264,29 +265,29 @@ async fn bad_labels_are_refused_by_the_series() {
         series(vec![label("__name__", "m"), label("a", "1"), label("a", "2")]),
         series(vec![label("__name__", "m"), label("", "1")]),
         series(vec![label("__name__", "")]),
-        // Unsorted labels and empty values are fine.
+        // Unsorted labels and empty values are valid.
         series(vec![label("z", "1"), label("__name__", "good"), label("e", "")]),
     ];
     let request = prompb::v1::WriteRequest { timeseries, metadata: vec![] };
-    let bench = bench(LimitsPatch::default());
-    let reply = bench.send_message("team-1", Protocol::V1, request.encode_to_vec()).await;
+    let harness = harness(LimitsPatch::default());
+    let reply = harness.send_message("team-1", Protocol::V1, request.encode_to_vec()).await;
     assert_eq!((reply.outcome, reply.samples), ("refused", 1));
     for part in ["1 duplicate_label", "1 invalid_labels", "1 missing_metric_name"] {
         assert!(reply.message.contains(part), "{part}: {}", reply.message);
     }
     let good = labels(&[("__name__", "good"), ("z", "1")]);
-    assert_eq!(bench.fake.held("team-1", &good).len(), 1);
+    assert_eq!(harness.fake.stored("team-1", &good).len(), 1);
 
-    // References to nothing, and bytes that are not text.
+    // Dangling symbol references and invalid UTF-8.
     let refs = |r: &[u32]| prompb::v2::TimeSeries {
         labels_refs: r.to_vec(),
         samples: vec![prompb::v2::Sample { value: Some(1.0), timestamp: NOW, start_timestamp: 0 }],
         ..Default::default()
     };
-    for (bad, says) in [
+    for (bad, expected) in [
         (refs(&[1, 9]), "refers to symbol 9"),
         (refs(&[1]), "1 label references, an odd number"),
-        (refs(&[1, 3]), "not UTF-8"),
+        (refs(&[1, 3]), "not valid UTF-8"),
     ] {
         let request = prompb::v2::Request {
             symbols: ["", "__name__", "good2", "@@"].map(str::to_owned).to_vec(),
@@ -295,28 +296,29 @@ async fn bad_labels_are_refused_by_the_series() {
         let mut message = request.encode_to_vec();
         let at = message.windows(2).position(|w| w == b"@@").unwrap();
         message[at] = 0xff;
-        let reply = bench.send_message("team-1", Protocol::V2, message).await;
+        let reply = harness.send_message("team-1", Protocol::V2, message).await;
         assert_eq!((reply.outcome, reply.samples), ("refused", 1));
-        assert!(reply.message.starts_with("1 refused for good (1 invalid_labels)"));
-        assert!(reply.message.contains(says), "{says}: {}", reply.message);
+        assert!(reply.message.starts_with("1 permanently refused (1 invalid_labels)"));
+        assert!(reply.message.contains(expected), "{expected}: {}", reply.message);
     }
-    assert_eq!(bench.fake.held("team-1", &labels(&[("__name__", "good2")])).len(), 1);
+    assert_eq!(harness.fake.stored("team-1", &labels(&[("__name__", "good2")])).len(), 1);
 }
 
 #[tokio::test]
-async fn relabelling_changes_series_and_leaves_some_out() {
+async fn relabeling_modifies_and_drops_series() {
     let rules = "- {source_labels: [__name__], regex: noise.*, action: drop}\n- {target_label: region, replacement: eu}";
     let rules = varve_runtime::config::parse(rules).unwrap();
-    let bench = bench(LimitsPatch { write_relabel_configs: Some(rules), ..Default::default() });
+    let harness = harness(LimitsPatch { write_relabel_configs: Some(rules), ..Default::default() });
     let noise: &[(&str, &str)] = &[("__name__", "noise_total"), ("cluster", "c")];
     for time in [NOW, NOW + 1] {
         let request =
             Request::default().float(&[("__name__", "up")], time, 1.0).float(noise, time, 1.0);
-        let reply = bench.send(Protocol::V2, &request).await;
-        // A sender would take less for a loss.
+        let reply = harness.send(Protocol::V2, &request).await;
+        // Dropped samples count as written. A lower count would make the sender report lost
+        // samples.
         assert_eq!((reply.outcome, reply.samples), ("written", 2));
     }
-    assert_eq!(bench.metric("varve_distributor_relabel_dropped_samples_total"), 2.0);
+    assert_eq!(harness.metric("varve_distributor_relabel_dropped_samples_total"), 2.0);
     let up = labels(&[("__name__", "up"), ("region", "eu")]);
-    assert_eq!((bench.fake.series(), bench.fake.held("team-1", &up).len()), (1, 1));
+    assert_eq!((harness.fake.series(), harness.fake.stored("team-1", &up).len()), (1, 1));
 }

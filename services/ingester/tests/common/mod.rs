@@ -1,8 +1,8 @@
-//! An ingester on a simulated disk over a bucket with toxics, and what a
-//! distributor and a querier do to it.
-#![allow(dead_code, reason = "each test binary uses its part")]
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-#![allow(missing_docs, unreachable_pub, reason = "this is the tests' own")]
+//! Test fixture: an ingester on a simulated disk with a fault-injecting bucket, and helpers that
+//! act as its distributor and querier.
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
+#![allow(missing_docs, unreachable_pub, reason = "test-only module")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use varve_block::BlockEntry;
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Metrics};
 use varve_cluster::{Address, LocalNetwork, Pool, RpcConfig, Topology};
 use varve_disk::{Crash, SimDisk};
-use varve_ingester::{Config, Deps, Ingester, IngesterError, Running, start};
+use varve_ingester::{Config, Deps, Ingester, IngesterError, StartedIngester, start};
 use varve_model::{FloatSamples, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, Shutdown};
@@ -28,10 +28,10 @@ use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
 use varve_wire::{convert, v1};
 
-/// The end of the window that the tests write into.
+/// The end of the window that the tests write to.
 pub const WINDOW_END: i64 = 238_889 * WINDOW_MS;
-/// A moment in its middle.
-pub const NOON: i64 = WINDOW_END - WINDOW_MS / 2;
+/// A timestamp in the middle of that window.
+pub const MID_WINDOW: i64 = WINDOW_END - WINDOW_MS / 2;
 
 /// Samples by series name.
 pub type Content = BTreeMap<String, Vec<(i64, f64)>>;
@@ -46,31 +46,31 @@ pub struct Node {
     pub scratch: tempfile::TempDir,
 }
 
-pub struct Live {
+pub struct RunningIngester {
     pub ingester: Ingester,
     pub shutdown: Shutdown,
     pub registry: Registry,
     pub task: tokio::task::JoinHandle<Result<(), IngesterError>>,
 }
 
-/// The address of the ingester.
+/// Returns the address of the ingester under test.
 pub fn here() -> Address {
     Address::Remote("here:1".to_owned())
 }
 
-/// A topology that gives these partitions to the ingester, others up to 9 to
-/// another one.
+/// Returns a topology that assigns the given partitions to the ingester under test, and the rest of
+/// partitions 0 to 9 to another ingester.
 pub fn topology(here: &[u32]) -> Arc<Topology> {
     let (with, without) = (0..10).partition(|p| here.contains(p));
     Arc::new(Topology::fixed([(self::here(), with), (there(), without)], []))
 }
 
-/// A way to nobody.
+/// Returns a connection pool that cannot reach any node.
 pub fn no_network() -> Arc<Pool> {
     Arc::new(Pool::new(RpcConfig::default(), Arc::new(LocalNetwork::new())))
 }
 
-/// The address of the other one.
+/// Returns the address of the other ingester.
 pub fn there() -> Address {
     Address::Remote("there:1".to_owned())
 }
@@ -81,19 +81,23 @@ pub fn tenant() -> TenantId {
 
 impl Node {
     pub fn new(partitions: &[u32]) -> Self {
-        let clock = Arc::new(ManualClock::new(NOON));
+        let clock = Arc::new(ManualClock::new(MID_WINDOW));
         let store = FaultyStore::new(Arc::new(InMemory::new()));
-        let bucket = BucketConfig { max_retries: 3, retry_pause_ms: 1, ..BucketConfig::default() };
+        let bucket = BucketConfig {
+            max_retries: 3,
+            min_backoff: HumanDuration::from_millis(1),
+            ..BucketConfig::default()
+        };
         let metrics = Metrics::new(&Registry::new());
         let bucket = Bucket::from_store(Arc::new(store.clone()), &bucket, metrics);
         let shared: Arc<dyn Clock> = clock.clone();
         let catalog = Catalog::open(bucket, shared, CatalogConfig::default()).unwrap();
         Self {
             config: Config {
-                // Only what a test asks for happens.
+                // Disable periodic work, so that only the test triggers seals and shipping.
                 seal_interval: HumanDuration(Duration::from_secs(86_400)),
                 ship_check_interval: HumanDuration(Duration::from_secs(86_400)),
-                log_segment: ByteSize(256 << 10),
+                wal_segment_size: ByteSize(256 << 10),
                 ..Config::default()
             },
             topology: watch::Sender::new(topology(partitions)),
@@ -105,11 +109,11 @@ impl Node {
         }
     }
 
-    pub async fn start(&self) -> Live {
+    pub async fn start(&self) -> RunningIngester {
         self.try_start().await.unwrap()
     }
 
-    pub async fn try_start(&self) -> Result<Live, IngesterError> {
+    pub async fn try_start(&self) -> Result<RunningIngester, IngesterError> {
         let (shutdown, registry) = (Shutdown::new(), Registry::new());
         let deps = Deps {
             data_dir: self.scratch.path().to_owned(),
@@ -122,39 +126,39 @@ impl Node {
             registry: registry.clone(),
             shutdown: shutdown.register(1, "ingester"),
         };
-        let Running { ingester, task, .. } = start(self.config.clone(), deps).await?;
-        Ok(Live { ingester, shutdown, registry, task })
+        let StartedIngester { ingester, task, .. } = start(self.config.clone(), deps).await?;
+        Ok(RunningIngester { ingester, shutdown, registry, task })
     }
 
-    /// Goes on to the topology that follows from the last.
+    /// Publishes a new topology derived from the current one.
     pub fn change(&self, next: impl FnOnce(Topology) -> Topology) {
         self.topology.send_modify(|topology| *topology = Arc::new(next((**topology).clone())));
     }
 
-    /// Cuts the power and starts again.
-    pub async fn crash(&mut self, live: Live) -> Live {
+    /// Simulates a power failure and restarts the ingester.
+    pub async fn crash(&mut self, live: RunningIngester) -> RunningIngester {
         self.disk.crash(Crash::Power);
         live.shutdown.run(Duration::from_secs(60)).await;
-        // Whether it ended well is not asked of a process that was cut off.
+        // The result of a crashed process does not matter.
         let _ = live.task.await;
         self.disk = self.disk.reboot();
         self.start().await
     }
 
-    /// Blocks of the tenant in the catalog.
+    /// Returns the tenant's blocks in the catalog.
     pub async fn blocks(&self) -> Vec<BlockEntry> {
         self.catalog.refresh(&tenant()).await.unwrap().all_blocks().await.unwrap()
     }
 }
 
-impl Live {
-    /// Ends it gracefully.
+impl RunningIngester {
+    /// Shuts the ingester down gracefully.
     pub async fn stop(self) {
         assert_eq!(self.shutdown.run(Duration::from_secs(60)).await, Vec::<&str>::new());
         self.task.await.unwrap().unwrap();
     }
 
-    /// The value of a counter.
+    /// Returns the value of a counter, summed over its labels.
     pub fn counter(&self, name: &str) -> f64 {
         let families = self.registry.gather();
         let family = families.iter().find(|family| family.name() == name).unwrap();
@@ -180,25 +184,25 @@ impl Live {
             tenant: tenant().to_string(),
             ..Default::default()
         };
-        let answer = self.ingester.append(Request::new(request)).await?.into_inner();
-        if answer.not_leader.is_some() {
+        let response = self.ingester.append(Request::new(request)).await?.into_inner();
+        if response.not_leader.is_some() {
             return Err(Status::aborted("not the leader"));
         }
-        assert_eq!(answer.refusals, []);
-        Ok(answer.samples)
+        assert_eq!(response.refusals, []);
+        Ok(response.samples)
     }
 
     pub async fn ship(&self) -> Result<Vec<String>, Status> {
-        let answer = self.ingester.ship(Request::new(v1::ShipRequest::default())).await?;
-        Ok(answer.into_inner().blocks)
+        let response = self.ingester.ship(Request::new(v1::ShipRequest::default())).await?;
+        Ok(response.into_inner().blocks)
     }
 
-    /// All samples of the tenant that the heads still hold.
+    /// Returns all of the tenant's samples that are still in the heads.
     pub async fn read(&self) -> Content {
         self.select(select_request()).await.unwrap().1
     }
 
-    /// The seam's version and the samples.
+    /// Runs a select and returns its `released_at` and the samples.
     pub async fn select(&self, request: v1::SelectRequest) -> Result<(u64, Content), Status> {
         let mut frames = Store::select(&self.ingester, Request::new(request)).await?.into_inner();
         let (mut released_at, mut content) = (None, Content::new());
@@ -211,7 +215,7 @@ impl Live {
                 let (FloatSamples { times, values, .. }, _) = series.decode(all).unwrap();
                 let name = series.labels.metric_name().to_owned();
                 let samples = times.into_iter().zip(values).collect();
-                assert_eq!(content.insert(name, samples), None, "a series came twice");
+                assert_eq!(content.insert(name, samples), None, "a series was returned twice");
             }
         }
         Ok((released_at.unwrap(), content))
@@ -230,7 +234,8 @@ pub fn select_request() -> v1::SelectRequest {
     v1::SelectRequest { scope: scope(), matchers: matchers(), ..Default::default() }
 }
 
-/// Series `names`, with `count` samples a second apart from `from` on.
+/// Generates one series per number in `names`, each with `count` samples one second apart starting
+/// at `from`.
 pub fn content(names: std::ops::Range<u32>, from: i64, count: i64) -> Content {
     let samples = |n: u32| (0..count).map(move |i| (from + i * 1000, f64::from(n) + i as f64));
     names.map(|n| (format!("m{n:04}"), samples(n).collect())).collect()

@@ -1,6 +1,6 @@
-//! Every test of the ingester through its gRPC services but those that set
-//! failpoints, which belong to the whole process (`failpoints.rs`).
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+//! Tests for the ingester through its gRPC services. Tests that set failpoints are in
+//! `failpoints.rs`, because failpoints are global to the process.
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -8,6 +8,6 @@ mod moves;
 mod service;
 mod simulation;
 
-/// The simulation spends a third of its time in the C library's allocator.
+/// With the system allocator, the simulation spends a third of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

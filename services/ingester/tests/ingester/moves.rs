@@ -1,4 +1,4 @@
-//! Partitions that come and go while the ingester runs, and between two starts.
+//! Tests for partitions that move while the ingester is running or stopped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,75 +6,82 @@ use std::time::Duration;
 use tonic::{Code, Request};
 use varve_bucket::{Catalog, CatalogConfig};
 use varve_cluster::Topology;
+use varve_runtime::config::HumanDuration;
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 
 use crate::common::*;
 
-/// A node whose readers hold a version of the catalog for a moment only.
+/// Creates a node whose readers pin a catalog version only briefly.
 fn node(partitions: &[u32]) -> Node {
     let mut node = Node::new(partitions);
-    let config = CatalogConfig { fresh_ms: 0, pin_ms: 1, grace_ms: 50, ..CatalogConfig::default() };
+    let config = CatalogConfig {
+        max_staleness: HumanDuration::from_millis(0),
+        max_pin_duration: HumanDuration::from_millis(1),
+        deletion_delay: HumanDuration::from_millis(50),
+        ..CatalogConfig::default()
+    };
     let bucket = node.catalog.bucket().clone();
     node.catalog = Arc::new(Catalog::open(bucket, node.clock.clone(), config).unwrap());
     node
 }
 
-/// How many partitions answer.
-async fn open(live: &Live) -> usize {
+/// Returns the number of open partitions.
+async fn open(live: &RunningIngester) -> usize {
     let request = v1::CardinalityRequest { scope: scope(), limit: 1 };
-    let answer = live.ingester.cardinality(Request::new(request)).await.unwrap().into_inner();
-    answer.partitions.len()
+    let response = live.ingester.cardinality(Request::new(request)).await.unwrap().into_inner();
+    response.partitions.len()
 }
 
-async fn moment() {
+async fn pause() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
-/// Waits until the replicas here hold nothing.
-async fn nothing_held(live: &Live) {
+/// Waits until no local replica holds data.
+async fn wait_until_empty(live: &RunningIngester) {
     while !live.ingester.held().replicas.is_empty() {
-        moment().await;
+        pause().await;
     }
 }
 
 #[tokio::test]
-async fn what_moves_away_is_shipped_and_removed_and_may_come_back() {
+async fn moved_partition_is_shipped_removed_and_can_return() {
     let mut node = node(&[1, 2]);
     let live = node.start().await;
-    let (taken, kept) = (content(0..5, NOON, 10), content(5..8, NOON, 10));
-    live.append(1, &taken).await.unwrap();
-    live.append(2, &kept).await.unwrap();
+    let (moved_samples, remaining) = (content(0..5, MID_WINDOW, 10), content(5..8, MID_WINDOW, 10));
+    live.append(1, &moved_samples).await.unwrap();
+    live.append(2, &remaining).await.unwrap();
 
     node.store.outage(true);
     node.change(|topology| topology.moved(1, [there()]));
-    let refused = live.append(1, &content(0..1, NOON, 11)).await.unwrap_err();
+    let refused = live.append(1, &content(0..1, MID_WINDOW, 11)).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
-    // Nobody else has it yet.
-    let mut both = taken.clone();
-    both.extend(kept.clone());
+    // The samples are not shipped yet, so the ingester still serves them.
+    let mut both = moved_samples.clone();
+    both.extend(remaining.clone());
     assert_eq!(live.read().await, both);
     node.store.outage(false);
     while live.ingester.held().replicas.len() == 2 {
-        moment().await;
+        pause().await;
     }
     node.change(Topology::without_former);
     while open(&live).await == 2 {
-        moment().await;
+        pause().await;
     }
-    assert_eq!(live.read().await, kept);
+    assert_eq!(live.read().await, remaining);
     let blocks = node.blocks().await;
     assert_eq!((blocks.len(), blocks[0].partition, blocks[0].samples), (1, 1, 50));
 
     node.change(|topology| topology.moved(1, [here()]));
-    let again = content(20..22, NOON, 10);
-    // Readers that know only the group before would miss it, and that one does not answer.
+    let again = content(20..22, MID_WINDOW, 10);
+    // The append is refused: readers that know only the former group would miss it, and that group
+    // cannot be reached to confirm the move.
     let refused = live.append(1, &again).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
-    assert!(refused.message().starts_with("partition 1 moves"), "{refused}");
+    assert!(refused.message().starts_with("partition 1 is moving"), "{refused}");
     node.change(Topology::without_former);
     live.append(1, &again).await.unwrap();
-    both = kept;
+    both = remaining;
     both.extend(again);
     assert_eq!(live.read().await, both);
     let live = node.crash(live).await;
@@ -82,40 +89,41 @@ async fn what_moves_away_is_shipped_and_removed_and_may_come_back() {
     live.stop().await;
 }
 
-/// A replica whose group has ended may be asked before its ingester hears of the move. A
-/// reader must not take it for all that there is.
+/// A replica that accepts no more batches may be queried before its ingester learns that the
+/// partition has moved. The reader must not treat that replica as the complete partition.
 #[tokio::test]
-async fn what_has_ended_tells_of_a_newer_topology() {
+async fn ended_replica_reports_a_newer_topology_version() {
     let node = Node::new(&[1]);
     let live = node.start().await;
-    live.append(1, &content(0..5, NOON, 10)).await.unwrap();
+    live.append(1, &content(0..5, MID_WINDOW, 10)).await.unwrap();
     let before = Arc::clone(&node.topology.borrow());
     node.change(|topology| topology.moved(1, [there()]));
     while node.blocks().await.is_empty() {
-        moment().await;
+        pause().await;
     }
     node.topology.send_replace(Arc::clone(&before));
-    let told = live.ingester.replicas(Request::new(v1::ReplicasRequest::default())).await.unwrap();
-    let v1::ReplicasResponse { replicas, version } = told.into_inner();
-    assert_eq!((replicas.len(), replicas[0].has_all), (1, true));
+    let response =
+        live.ingester.replicas(Request::new(v1::ReplicasRequest::default())).await.unwrap();
+    let v1::ReplicasResponse { replicas, version } = response.into_inner();
+    assert_eq!((replicas.len(), replicas[0].up_to_date), (1, true));
     assert!(version > before.version(), "{version}");
     live.stop().await;
 }
 
 #[tokio::test]
-async fn what_has_moved_between_two_starts_is_shipped() {
+async fn partition_moved_while_stopped_is_shipped_after_start() {
     let node = node(&[1]);
     let live = node.start().await;
-    live.append(1, &content(0..5, NOON, 10)).await.unwrap();
+    live.append(1, &content(0..5, MID_WINDOW, 10)).await.unwrap();
     live.stop().await;
     node.change(|topology| topology.moved(1, [there()]));
     let live = node.start().await;
     assert_eq!(live.ingester.held().replicas.len(), 1);
-    nothing_held(&live).await;
+    wait_until_empty(&live).await;
     live.stop().await;
     assert_eq!(node.blocks().await.iter().map(|block| block.samples).sum::<u64>(), 50);
 
-    // What nobody needs is removed by the next start at the latest.
+    // An unneeded replica is removed at the next start at the latest.
     node.change(Topology::without_former);
     let live = node.start().await;
     assert_eq!(open(&live).await, 0);

@@ -1,4 +1,4 @@
-//! The ingester through its gRPC services: write, read, restart, ship.
+//! Tests for writing, reading, restarting and shipping through the ingester's gRPC services.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -16,10 +16,10 @@ use varve_wire::{status, v1};
 use crate::common::*;
 
 #[tokio::test]
-async fn what_is_written_is_read_from_every_partition() {
+async fn reads_return_samples_from_all_partitions() {
     let node = Node::new(&[3, 7]);
     let live = node.start().await;
-    let (mut both, b) = (content(0..5, NOON, 10), content(5..9, NOON, 4));
+    let (mut both, b) = (content(0..5, MID_WINDOW, 10), content(5..9, MID_WINDOW, 4));
     assert_eq!(live.append(3, &both).await.unwrap(), 50);
     assert_eq!(live.append(7, &b).await.unwrap(), 16);
     both.extend(b);
@@ -49,7 +49,7 @@ async fn what_is_written_is_read_from_every_partition() {
 }
 
 #[tokio::test]
-async fn requests_that_cannot_be_served_say_why() {
+async fn misdirected_and_invalid_requests_are_rejected() {
     let live = Node::new(&[1]).start().await;
     let request = v1::AppendRequest { partition: 2, ..Default::default() };
     let refused = live.ingester.append(Request::new(request)).await.unwrap().into_inner();
@@ -57,33 +57,33 @@ async fn requests_that_cannot_be_served_say_why() {
     assert_eq!(refused.not_leader, Some(v1::NotLeader { version, leader: String::new() }));
     let request = v1::SelectRequest::default();
     assert_eq!(live.select(request).await.unwrap_err().code(), Code::InvalidArgument);
-    live.append(1, &content(0..3, NOON, 1)).await.unwrap();
+    live.append(1, &content(0..3, MID_WINDOW, 1)).await.unwrap();
     assert_eq!(live.select(select_request()).await.unwrap().1.len(), 3);
 }
 
 #[tokio::test]
-async fn a_large_answer_comes_in_frames_and_a_reader_may_leave() {
+async fn large_response_is_split_into_frames_and_can_be_canceled() {
     let mut node = Node::new(&[1]);
-    node.config.log_segment.0 = 4 << 20;
+    node.config.wal_segment_size.0 = 4 << 20;
     let live = node.start().await;
     let mut all = Content::new();
     for part in 0..8 {
-        // Values without a pattern, so that they do not vanish in coding.
-        let mut some = content(part * 100..part * 100 + 100, NOON, 700);
+        // Use values that do not compress well.
+        let mut some = content(part * 100..part * 100 + 100, MID_WINDOW, 700);
         for (n, value) in some.values_mut().flatten().map(|(_, value)| value).enumerate() {
             *value = (n as f64 * 0.7 + f64::from(part)).sin();
         }
         live.append(1, &some).await.unwrap();
         all.extend(some);
     }
-    let answer = Store::select(&live.ingester, Request::new(select_request())).await.unwrap();
-    let frames: Vec<_> = answer.into_inner().map(Result::unwrap).collect().await;
+    let response = Store::select(&live.ingester, Request::new(select_request())).await.unwrap();
+    let frames: Vec<_> = response.into_inner().map(Result::unwrap).collect().await;
     assert!(frames.len() > 2, "{}", frames.len());
     let sizes = frames.iter().map(prost_size);
     assert!(sizes.clone().all(|size| size < 2 << 20), "{:?}", sizes.collect::<Vec<_>>());
     assert_eq!(live.read().await, all);
-    let answer = Store::select(&live.ingester, Request::new(select_request())).await.unwrap();
-    drop(answer.into_inner().next().await);
+    let response = Store::select(&live.ingester, Request::new(select_request())).await.unwrap();
+    drop(response.into_inner().next().await);
     live.stop().await;
 }
 
@@ -94,85 +94,85 @@ fn prost_size(frame: &v1::SelectFrame) -> usize {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_power_cut() {
+async fn acknowledged_writes_survive_a_power_cut() {
     let mut node = Node::new(&[0, 1]);
     let mut live = node.start().await;
     let mut all = Content::new();
-    for life in 0..4 {
+    for restart in 0..4 {
         for partition in 0..2 {
-            let first = (life * 2 + partition) * 10;
-            let some = content(first..first + 10, NOON, 20);
+            let first = (restart * 2 + partition) * 10;
+            let some = content(first..first + 10, MID_WINDOW, 20);
             live.append(partition, &some).await.unwrap();
             all.extend(some);
         }
         live = node.crash(live).await;
-        assert_eq!(live.read().await, all, "life {life}");
+        assert_eq!(live.read().await, all, "restart {restart}");
     }
 }
 
-/// The interval between two seals is a day here.
+/// The fixture's seal interval is one day, so only the memory threshold can trigger a seal.
 #[tokio::test]
-async fn much_that_is_not_sealed_is_sealed_early() {
+async fn memory_threshold_triggers_an_early_seal() {
     let mut node = Node::new(&[0, 1]);
-    node.config.seal_memory = ByteSize(1 << 20);
+    node.config.seal_memory_threshold = ByteSize(1 << 20);
     let mut live = node.start().await;
-    let mut all = content(0..10, NOON, 20);
+    let mut all = content(0..10, MID_WINDOW, 20);
     live.append(1, &all).await.unwrap();
-    // Enough for one partition's half of the memory, by labels alone.
-    let many = content(1000..9000, NOON, 1);
+    // The labels alone exceed this partition's share (one half) of the memory threshold.
+    let many = content(1000..9000, MID_WINDOW, 1);
     for some in many.into_iter().collect::<Vec<_>>().chunks(1000) {
         let some = some.iter().cloned().collect();
         live.append(0, &some).await.unwrap();
         all.extend(some);
     }
-    let seals = |live: &Live| live.counter("varve_head_seals_total");
+    let seals = |live: &RunningIngester| live.counter("varve_head_seals_total");
     let deadline = Instant::now() + Duration::from_secs(60);
     while seals(&live) == 0.0 {
         assert!(Instant::now() < deadline, "no seal within a minute");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(live.read().await, all);
-    assert!(node.disk.stat(&manifest(&node, 0)).is_ok(), "the other partition is sealed");
-    assert!(node.disk.stat(&manifest(&node, 1)).is_err(), "the other one has taken little");
+    assert!(node.disk.stat(&manifest(&node, 0)).is_ok(), "partition 0 should be sealed");
+    assert!(node.disk.stat(&manifest(&node, 1)).is_err(), "partition 1 is below its threshold");
     live = node.crash(live).await;
     assert_eq!(live.read().await, all);
     live.stop().await;
 }
 
-/// Two clusters without a label that tells them apart.
+/// Simulates two clusters that have no label to distinguish them.
 #[tokio::test]
-async fn series_of_two_clusters_are_told_of() {
+async fn series_collisions_between_clusters_are_reported() {
     let mut node = Node::new(&[0]);
     node.config.seal_interval = HumanDuration(Duration::from_millis(50));
     let live = node.start().await;
     let name = "process_start_time_seconds".to_owned();
-    let mixed = |live: &Live| live.counter("varve_ingester_mixed_series_total");
+    let collisions = |live: &RunningIngester| live.counter("varve_ingester_colliding_series_total");
     for (second, started) in [(0, 1.7e9), (15, 1.8e9), (30, 1.7e9)] {
-        assert_eq!(mixed(&live), 0.0);
-        let content = Content::from([(name.clone(), vec![(NOON + second * 1000, started)])]);
+        assert_eq!(collisions(&live), 0.0);
+        let content = Content::from([(name.clone(), vec![(MID_WINDOW + second * 1000, started)])]);
         live.append(0, &content).await.unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let deadline = Instant::now() + Duration::from_secs(60);
-    while mixed(&live) == 0.0 {
-        assert!(Instant::now() < deadline, "nothing was told within a minute");
+    while collisions(&live) == 0.0 {
+        assert!(Instant::now() < deadline, "no collision was reported within a minute");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     live.stop().await;
 }
 
-/// The file that says what is sealed of a partition.
+/// Returns the path of a partition's seal manifest.
 fn manifest(node: &Node, partition: u32) -> PathBuf {
     let replica = node.topology.borrow().group(partition).unwrap().members[0].replica;
     node.scratch.path().join(format!("partitions/{replica}/manifest"))
 }
 
 #[tokio::test]
-async fn shipping_commits_one_block_and_the_head_lets_go_after_a_while() {
+async fn shipping_commits_one_block_and_releases_it_after_retention() {
     let mut node = Node::new(&[5]);
     node.config.seal_interval.0 = Duration::from_millis(1);
     let live = node.start().await;
-    let written = content(0..20, NOON, 30);
+    let written = content(0..20, MID_WINDOW, 30);
     live.append(5, &written).await.unwrap();
     assert_eq!(live.ship().await.unwrap().len(), 1);
     let blocks = node.blocks().await;
@@ -180,9 +180,9 @@ async fn shipping_commits_one_block_and_the_head_lets_go_after_a_while() {
     assert_eq!((blocks[0].series, blocks[0].samples), (20, 600));
     assert_eq!((blocks[0].partition, blocks[0].range.end), (5, WINDOW_END));
     assert_eq!(live.ship().await.unwrap(), Vec::<String>::new());
-    // Readers that pinned an older version still find the samples here.
+    // Readers that pinned an older version still find the samples in the head.
     assert_eq!(live.select(select_request()).await.unwrap(), (0, written));
-    node.clock.advance(node.config.hold.0 + Duration::from_secs(1));
+    node.clock.advance(node.config.shipped_retention.0 + Duration::from_secs(1));
     while live.select(select_request()).await.unwrap().0 == 0 {
         tokio::task::yield_now().await;
     }
@@ -193,11 +193,11 @@ async fn shipping_commits_one_block_and_the_head_lets_go_after_a_while() {
 }
 
 #[tokio::test]
-async fn windows_ship_by_themselves_when_they_are_due() {
+async fn due_windows_are_shipped_automatically() {
     let mut node = Node::new(&[5]);
     node.config.ship_check_interval.0 = Duration::from_millis(1);
     let live = node.start().await;
-    live.append(5, &content(0..3, NOON, 5)).await.unwrap();
+    live.append(5, &content(0..3, MID_WINDOW, 5)).await.unwrap();
     assert_eq!(node.blocks().await, []);
     let delay = node.config.cut_delay.0 + node.config.cut_spread.0;
     let idle = Duration::from_millis(WINDOW_MS.unsigned_abs());
@@ -211,15 +211,15 @@ async fn windows_ship_by_themselves_when_they_are_due() {
 }
 
 #[tokio::test]
-async fn an_absent_bucket_stops_neither_writes_nor_reads() {
+async fn bucket_outage_does_not_block_writes_or_reads() {
     let node = Node::new(&[5]);
     let live = node.start().await;
-    let mut all = content(0..3, NOON, 5);
+    let mut all = content(0..3, MID_WINDOW, 5);
     live.append(5, &all).await.unwrap();
     node.store.outage(true);
     let error = live.ship().await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error}");
-    let more = content(3..6, NOON, 5);
+    let more = content(3..6, MID_WINDOW, 5);
     live.append(5, &more).await.unwrap();
     all.extend(more);
     assert_eq!(live.read().await, all);
@@ -231,13 +231,13 @@ async fn an_absent_bucket_stops_neither_writes_nor_reads() {
 }
 
 #[tokio::test]
-async fn a_flaky_bucket_is_tried_until_everything_is_there_once() {
+async fn shipping_to_a_flaky_bucket_commits_each_sample_once() {
     let mut node = Node::new(&[5]);
     node.store.fail_every(7);
     node.store.lose_every(5);
     let mut live = node.start().await;
     for round in 0..5 {
-        live.append(5, &content(round..round + 1, NOON, 10)).await.unwrap();
+        live.append(5, &content(round..round + 1, MID_WINDOW, 10)).await.unwrap();
         while live.ship().await.is_err() {
             if round % 2 == 0 {
                 live = node.crash(live).await;
@@ -252,63 +252,63 @@ async fn a_flaky_bucket_is_tried_until_everything_is_there_once() {
 }
 
 #[tokio::test]
-async fn shutdown_ships_everything_if_so_set() {
+async fn ship_on_shutdown_ships_all_partitions() {
     let mut node = Node::new(&[1, 2]);
     node.config.ship_on_shutdown = true;
     let live = node.start().await;
-    live.append(1, &content(0..3, NOON, 5)).await.unwrap();
-    live.append(2, &content(3..6, NOON, 5)).await.unwrap();
+    live.append(1, &content(0..3, MID_WINDOW, 5)).await.unwrap();
+    live.append(2, &content(3..6, MID_WINDOW, 5)).await.unwrap();
     live.stop().await;
     assert_eq!(node.blocks().await.len(), 2);
 }
 
 #[tokio::test]
-async fn a_disk_over_its_high_water_mark_refuses_appends_only() {
+async fn disk_over_high_watermark_refuses_appends_but_serves_reads() {
     let node = Node::new(&[1]);
     let live = node.start().await;
-    let written = content(0..3, NOON, 5);
+    let written = content(0..3, MID_WINDOW, 5);
     live.append(1, &written).await.unwrap();
     live.stop().await;
     node.disk.set_capacity(256 << 10);
     let live = node.start().await;
-    let error = live.append(1, &content(3..4, NOON, 5)).await.unwrap_err();
+    let error = live.append(1, &content(3..4, MID_WINDOW, 5)).await.unwrap_err();
     assert_eq!((error.code(), status::kind(&error)), (Code::Unavailable, ErrorKind::Unavailable));
-    assert!(error.message().contains("ingester.disk_high_water"), "{error}");
+    assert!(error.message().contains("ingester.disk_high_watermark"), "{error}");
     assert_eq!(live.read().await, written);
     node.disk.set_capacity(u64::MAX);
-    while live.append(1, &content(3..4, NOON, 5)).await.is_err() {
+    while live.append(1, &content(3..4, MID_WINDOW, 5)).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test]
-async fn a_folder_has_one_process() {
+async fn data_directory_is_locked_against_a_second_ingester() {
     let node = Node::new(&[1]);
     let live = node.start().await;
-    let Err(error) = node.try_start().await else { panic!("two ingesters share a folder") };
+    let Err(error) = node.try_start().await else { panic!("two ingesters share a data directory") };
     assert!(error.to_string().contains("is in use by another process"), "{error}");
     live.stop().await;
     node.start().await.stop().await;
 }
 
 #[tokio::test]
-async fn a_failed_sync_ends_the_process() {
+async fn failed_wal_sync_shuts_down_the_process() {
     let node = Node::new(&[1]);
     let live = node.start().await;
-    live.append(1, &content(0..1, NOON, 1)).await.unwrap();
+    live.append(1, &content(0..1, MID_WINDOW, 1)).await.unwrap();
     node.disk.fail_sync(1);
-    let error = live.append(1, &content(1..2, NOON, 1)).await.unwrap_err();
+    let error = live.append(1, &content(1..2, MID_WINDOW, 1)).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
     live.shutdown.requested().await;
     assert!(live.task.await.unwrap().is_err());
 }
 
 #[tokio::test]
-async fn a_damaged_log_refuses_to_start() {
+async fn corrupt_wal_fails_startup() {
     let node = Node::new(&[1]);
     let live = node.start().await;
     for n in 0..5 {
-        live.append(1, &content(n..n + 1, NOON, 50)).await.unwrap();
+        live.append(1, &content(n..n + 1, MID_WINDOW, 50)).await.unwrap();
     }
     live.stop().await;
     let file = node.scratch.path().join("log/00000000.segment");
@@ -316,7 +316,9 @@ async fn a_damaged_log_refuses_to_start() {
     let mut batches = (0..bytes.len()).step_by(64).filter(|at| bytes[*at..].starts_with(b"VBAT"));
     let second = batches.nth(1).unwrap();
     assert!(SimDisk::flip(&node.disk, &file, second + 10));
-    let Err(error) = node.try_start().await else { panic!("it started on a damaged log") };
-    let place = format!("00000000.segment at offset {second}");
-    assert!(error.to_string().contains(&place), "{error}");
+    let Err(error) = node.try_start().await else {
+        panic!("the ingester started with a corrupt WAL")
+    };
+    let location = format!("00000000.segment at offset {second}");
+    assert!(error.to_string().contains(&location), "{error}");
 }

@@ -1,30 +1,31 @@
-//! Evaluations of a group over a range in the past, on request.
+//! On-demand evaluation of a group over a past time range.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use varve_api::{Backfilled, PastAlert};
 use varve_model::TimeRange;
+use varve_service::{BackfillReport, BackfilledAlert};
 
-use super::Running;
+use super::GroupRunner;
 
-impl Running {
-    /// Evaluates the group at all of its times in a range, in order, and tells nobody.
-    pub(crate) async fn backfill(&self, range: TimeRange) -> Backfilled {
-        let mut done = Backfilled::default();
-        let (group, run) = (self.group(), Mutex::new(self.run()));
+impl GroupRunner {
+    /// Evaluates the group at each slot in `range`, in order. Writes the results but sends no
+    /// alerts.
+    pub(crate) async fn backfill(&self, range: TimeRange) -> BackfillReport {
+        let mut report = BackfillReport::default();
+        let (group, state) = (self.group(), Mutex::new(self.state()));
         let mut alerts = BTreeMap::new();
         let mut slot = group.schedule.after(group.schedule.last(range.start));
         while slot <= range.end {
-            self.turn(&run, slot, false).await;
-            for (rule, run) in group.rules.iter().zip(&run.lock().rules) {
-                done.evaluations += 1;
-                let failure = run.error.as_ref().map(|error| format!("{}: {error}", rule.name));
-                done.failures.extend(failure.filter(|text| !done.failures.contains(text)));
-                for alert in run.alerts.values() {
+            self.evaluate(&state, slot, false).await;
+            for (rule, state) in group.rules.iter().zip(&state.lock().rules) {
+                report.evaluations += 1;
+                let failure = state.error.as_ref().map(|error| format!("{}: {error}", rule.name));
+                report.failures.extend(failure.filter(|text| !report.failures.contains(text)));
+                for alert in state.alerts.values() {
                     let Some(starts_ms) = alert.fired_ms else { continue };
                     let past = alerts.entry((alert.labels.clone(), starts_ms));
-                    let past = past.or_insert_with(|| PastAlert {
+                    let past = past.or_insert_with(|| BackfilledAlert {
                         labels: alert.labels.clone(),
                         annotations: alert.annotations.clone(),
                         starts_ms,
@@ -35,7 +36,7 @@ impl Running {
             }
             slot = group.schedule.after(slot);
         }
-        done.alerts.extend(alerts.into_values());
-        done
+        report.alerts.extend(alerts.into_values());
+        report
     }
 }

@@ -1,218 +1,233 @@
-//! One evaluation of a group: each rule in turn. It sees what those before it have made, which
-//! is written when one reads it, or all have been evaluated.
+//! One evaluation of a group.
+//!
+//! Rules are evaluated in order, and each sees the output of the rules before it. Output is written
+//! in batches: before a rule that may read it, and at the end.
 
 use futures::StreamExt;
 use parking_lot::Mutex;
 use varve_model::{Error, LabelSet};
 use varve_promql::value::InstantSample;
 
-use super::results::{recorded, states};
-use super::{GroupRun, RuleRun, Running};
-use crate::alerts;
-use crate::evaluate::Sample;
+use super::results::{alert_samples, recording_samples};
+use super::{GroupRunner, GroupState, RuleState};
 use crate::rules::{Group, Kind, Rule};
+use varve_alerting::alerts;
+use varve_service::OutputSample;
 
-/// Most rules that are asked for at once: what they have made is in memory together.
-const AT_ONCE: usize = 64;
+/// Maximum number of rules in one batch. The output of a batch is held in memory until it is
+/// written.
+const MAX_BATCH_RULES: usize = 64;
 
-impl Running {
-    /// Evaluates all rules at one time, when it is the group's turn; says whether that is
-    /// done. What failed for a passing reason is not.
-    pub(super) async fn turn(&self, run: &Mutex<GroupRun>, at: i64, is_live: bool) -> bool {
-        let Ok(_turn) = self.shared.turns.acquire().await else { return false };
-        let (group, begun) = (self.group(), self.shared.clock.monotonic());
-        let begun_ms = self.shared.clock.now_ms();
+impl GroupRunner {
+    /// Evaluates all rules for the slot `at`, after waiting for a concurrency permit.
+    ///
+    /// Returns `false` if a rule failed with a retryable error. Alerts are sent only if `is_live`,
+    /// which is false for catch-up and backfill.
+    pub(super) async fn evaluate(&self, state: &Mutex<GroupState>, at: i64, is_live: bool) -> bool {
+        let Ok(_permit) = self.shared.permits.acquire().await else { return false };
+        let (group, started) = (self.group(), self.shared.clock.monotonic());
+        let started_ms = self.shared.clock.now_ms();
         if is_live {
-            let late = begun_ms.saturating_sub(at);
-            self.shared.metrics.lag.observe(late.max(0) as f64 / 1_000.0);
+            let lag_ms = started_ms.saturating_sub(at);
+            self.shared.metrics.lag.observe(lag_ms.max(0) as f64 / 1_000.0);
         }
-        let (mut is_done, mut next) = (true, 0);
+        let (mut is_complete, mut next) = (true, 0);
         while next < group.rules.len() {
-            for outcome in self.some(&group, next, run, at, is_live).await {
-                is_done &= outcome.as_ref().err().is_none_or(|error| !error.kind.is_retryable());
-                self.note(&group, next, run, at, outcome);
+            for outcome in self.evaluate_batch(&group, next, state, at, is_live).await {
+                is_complete &=
+                    outcome.as_ref().err().is_none_or(|error| !error.kind.is_retryable());
+                self.record_outcome(&group, next, state, at, outcome);
                 next += 1;
             }
         }
-        let gone = std::mem::take(&mut run.lock().gone);
-        if !gone.is_empty() {
-            let kept: Vec<LabelSet> = run.lock().rules.iter().map(|r| r.written.clone()).collect();
-            let ended = gone.into_iter().filter(|labels| kept.iter().all(|k| !k.contains(labels)));
-            let markers = ended.map(|labels| (labels, None));
-            let written = self.shared.storage.write(&group.key.tenant, markers, at - group.offset);
-            if let Err(error) = written.await {
-                tracing::warn!(group = group.key.name, %error, "series of rules that are gone stay for a while");
+        let orphaned_series = std::mem::take(&mut state.lock().orphaned_series);
+        if !orphaned_series.is_empty() {
+            let current: Vec<LabelSet> =
+                state.lock().rules.iter().map(|r| r.written.clone()).collect();
+            let stale = orphaned_series
+                .into_iter()
+                .filter(|labels| current.iter().all(|k| !k.contains(labels)));
+            let markers = stale.map(|labels| (labels, None));
+            let write = self.shared.storage.write(&group.key.tenant, markers, at - group.offset);
+            if let Err(error) = write.await {
+                tracing::warn!(group = group.key.name, %error, "failed to write staleness markers for deleted rules");
             }
         }
-        let took = self.shared.clock.monotonic().saturating_duration_since(begun);
-        self.shared.metrics.seconds.observe(took.as_secs_f64());
-        let mut run = run.lock();
-        (run.evaluated_ms, run.begun_ms, run.took) = (at, begun_ms, took);
-        is_done
+        let duration = self.shared.clock.monotonic().saturating_duration_since(started);
+        self.shared.metrics.group_duration.observe(duration.as_secs_f64());
+        let mut state = state.lock();
+        (state.evaluated_ms, state.started_ms, state.duration) = (at, started_ms, duration);
+        is_complete
     }
 
-    /// Evaluates the rules from the `first` on, up to one that may read what these make, and
-    /// writes that.
-    async fn some(
+    /// Evaluates one batch of rules and writes their output. The batch starts at index `first` and
+    /// ends before the next rule that may read its output. Returns one outcome per rule.
+    async fn evaluate_batch(
         &self,
         group: &Group,
         first: usize,
-        run: &Mutex<GroupRun>,
+        state: &Mutex<GroupState>,
         at: i64,
         is_live: bool,
     ) -> Vec<Result<(), Error>> {
-        let rules = group.rules[first..].iter().take(AT_ONCE);
-        let rules: Vec<&Rule> = rules.take_while(|rule| rule.after <= first).collect();
+        let rules = group.rules[first..].iter().take(MAX_BATCH_RULES);
+        let rules: Vec<&Rule> = rules.take_while(|rule| rule.depends_on_first <= first).collect();
         let exprs = rules.iter().map(|rule| rule.expr.as_str());
-        let mut answers = self.shared.storage.ask_all(group.scope(), exprs, at - group.offset);
-        let (mut outcomes, mut made) = (Vec::with_capacity(rules.len()), Vec::new());
+        let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
+        let (mut outcomes, mut output) = (Vec::with_capacity(rules.len()), Vec::new());
         for (i, rule) in rules.into_iter().enumerate() {
-            let (begun, begun_ms) = (self.shared.clock.monotonic(), self.shared.clock.now_ms());
-            let answer = answers.next().await;
-            let answer = answer.unwrap_or_else(|| Err(Error::execution("there is no answer")));
-            let samples = self.made(group, (first + i, rule), answer, run, at, is_live);
-            outcomes.push(samples.map(|samples| made.push((i, samples))));
-            let took = self.shared.clock.monotonic().saturating_duration_since(begun);
-            if let Some(run) = run.lock().rules.get_mut(first + i) {
-                (run.begun_ms, run.took) = (begun_ms, took);
+            let (started, started_ms) = (self.shared.clock.monotonic(), self.shared.clock.now_ms());
+            let result = results.next().await;
+            let result =
+                result.unwrap_or_else(|| Err(Error::execution("the querier returned no result")));
+            let samples = self.apply_result(group, (first + i, rule), result, state, at, is_live);
+            outcomes.push(samples.map(|samples| output.push((i, samples))));
+            let duration = self.shared.clock.monotonic().saturating_duration_since(started);
+            if let Some(state) = state.lock().rules.get_mut(first + i) {
+                (state.started_ms, state.duration) = (started_ms, duration);
             }
         }
-        self.write(group, made, &mut outcomes, at, is_live).await;
+        self.write(group, output, &mut outcomes, at, is_live).await;
         outcomes
     }
 
-    /// Writes what rules have made. Where some of it is refused each rule's is written alone, as
-    /// the others have nothing to do with it.
+    /// Writes the output of a batch. If samples are refused, writes each rule's output separately
+    /// so that only the offending rules fail.
     async fn write(
         &self,
         group: &Group,
-        made: Vec<(usize, Vec<Sample>)>,
+        output: Vec<(usize, Vec<OutputSample>)>,
         outcomes: &mut [Result<(), Error>],
         at: i64,
         is_live: bool,
     ) {
-        let write = async |samples: Vec<Sample>| {
+        let write = async |samples: Vec<OutputSample>| {
             let tenant = &group.key.tenant;
-            let written = self.shared.storage.write(tenant, samples, at - group.offset).await;
-            // What was written at that time before is as good.
-            written.or_else(|e| if is_live || e.kind.is_retryable() { Err(e) } else { Ok(()) })
+            let result = self.shared.storage.write(tenant, samples, at - group.offset).await;
+            // Ignore refused samples during catch-up and backfill, because the samples of a past
+            // slot may already exist.
+            result.or_else(|e| if is_live || e.kind.is_retryable() { Err(e) } else { Ok(()) })
         };
-        let all = made.iter().flat_map(|(_, samples)| samples.iter().cloned()).collect();
+        let all = output.iter().flat_map(|(_, samples)| samples.iter().cloned()).collect();
         let Err(error) = write(all).await else { return };
-        let is_one = made.len() == 1;
-        for (rule, samples) in made {
-            outcomes[rule] = match is_one || error.kind.is_retryable() {
+        let is_single_rule = output.len() == 1;
+        for (rule, samples) in output {
+            outcomes[rule] = match is_single_rule || error.kind.is_retryable() {
                 true => Err(error.clone()),
                 false => write(samples).await,
             };
         }
     }
 
-    /// Notes what became of a rule.
-    fn note(
+    /// Records the outcome of rule `i` in the metrics, the log and the rule's state.
+    fn record_outcome(
         &self,
         group: &Group,
         i: usize,
-        run: &Mutex<GroupRun>,
+        state: &Mutex<GroupState>,
         at: i64,
         outcome: Result<(), Error>,
     ) {
-        let word = if outcome.is_ok() { "ok" } else { "failed" };
-        self.shared.metrics.evaluations.with_label_values(&[word]).inc();
+        let label = if outcome.is_ok() { "ok" } else { "failed" };
+        self.shared.metrics.evaluations.with_label_values(&[label]).inc();
         if let Err(error) = &outcome
-            && let Some(suppressed) = self.shared.failures.pass(self.shared.clock.monotonic())
+            && let Some(suppressed) = self.shared.failure_log.pass(self.shared.clock.monotonic())
         {
             let (group, rule) = (&group.key.name, &group.rules[i].name);
-            tracing::warn!(group, rule, at, suppressed, %error, "a rule was not evaluated");
+            tracing::warn!(group, rule, at, suppressed, %error, "failed to evaluate rule");
         }
-        if let Some(run) = run.lock().rules.get_mut(i) {
-            run.error = outcome.err().map(|error| error.message);
+        if let Some(state) = state.lock().rules.get_mut(i) {
+            state.error = outcome.err().map(|error| error.message);
         }
     }
 
-    /// What a rule makes of the answer to its expression.
-    fn made(
+    /// Applies a query result to the rule's state and returns the samples to write, including
+    /// staleness markers for series that have disappeared.
+    fn apply_result(
         &self,
         group: &Group,
         (i, rule): (usize, &Rule),
-        answer: Result<Vec<InstantSample>, Error>,
-        run: &Mutex<GroupRun>,
+        result: Result<Vec<InstantSample>, Error>,
+        state: &Mutex<GroupState>,
         at: i64,
         is_live: bool,
-    ) -> Result<Vec<Sample>, Error> {
-        let with = |work: &mut dyn FnMut(&mut RuleRun)| {
-            run.lock().rules.get_mut(i).into_iter().for_each(work);
+    ) -> Result<Vec<OutputSample>, Error> {
+        let with_state = |work: &mut dyn FnMut(&mut RuleState)| {
+            state.lock().rules.get_mut(i).into_iter().for_each(work);
         };
-        let samples: Vec<Sample> = match &rule.kind {
-            Kind::Record => recorded(rule, answer?, group.limit)?,
+        let samples: Vec<OutputSample> = match &rule.kind {
+            Kind::Record => recording_samples(rule, result?, group.limit)?,
             Kind::Alert { durations, labels, annotations, .. } => {
-                let found = match answer {
+                let conditions = match result {
                     Ok(samples) => {
-                        self.found(group.scope(), rule, (labels, annotations), samples, at)
+                        self.conditions(group.scope(), rule, (labels, annotations), samples, at)
                     }
                     Err(error) => Err(error),
                 };
-                let found = match found {
-                    Ok(found) => found,
+                let conditions = match conditions {
+                    Ok(conditions) => conditions,
                     Err(error) => {
-                        // What fires goes on firing until it is known to have ended.
-                        with(&mut |run| {
+                        // Keep sending the firing alerts although the evaluation failed. Only a
+                        // successful evaluation can resolve them.
+                        with_state(&mut |state| {
                             if is_live {
-                                self.tell(group, &rule.expr, &mut run.alerts, at);
+                                self.send_alerts(group, &rule.expr, &mut state.alerts, at);
                             }
                         });
                         return Err(error);
                     }
                 };
-                let mut made = Ok(Vec::new());
-                with(&mut |run| {
-                    alerts::update(&mut run.alerts, &found, at, *durations);
-                    let active = run.alerts.values().filter(|alert| alert.is_active()).count();
+                let mut output = Ok(Vec::new());
+                with_state(&mut |state| {
+                    alerts::update(&mut state.alerts, &conditions, at, *durations);
+                    let active = state.alerts.values().filter(|alert| alert.is_active()).count();
                     if group.limit > 0 && active > group.limit {
-                        alerts::resolve_all(&mut run.alerts, at);
+                        alerts::resolve_all(&mut state.alerts, at);
                         let limit = group.limit;
                         let text = format!("exceeded limit of {limit} with {active} alerts");
-                        made = Err(Error::execution(text));
+                        output = Err(Error::execution(text));
                     } else {
-                        made = Ok(states(rule, &run.alerts));
+                        output = Ok(alert_samples(rule, &state.alerts));
                     }
                     if is_live {
-                        self.tell(group, &rule.expr, &mut run.alerts, at);
+                        self.send_alerts(group, &rule.expr, &mut state.alerts, at);
                     }
                 });
-                made?
+                output?
             }
         };
         let current: LabelSet = samples.iter().map(|(labels, _)| labels.clone()).collect();
-        let mut ended = Vec::new();
-        with(&mut |run| {
-            let before = std::mem::replace(&mut run.written, current.clone());
-            ended.extend(before.into_iter().filter(|labels| !current.contains(labels)));
+        let mut stale = Vec::new();
+        with_state(&mut |state| {
+            let before = std::mem::replace(&mut state.written, current.clone());
+            stale.extend(before.into_iter().filter(|labels| !current.contains(labels)));
         });
-        Ok(samples.into_iter().chain(ended.into_iter().map(|labels| (labels, None))).collect())
+        Ok(samples.into_iter().chain(stale.into_iter().map(|labels| (labels, None))).collect())
     }
 
-    /// Finds out which series rules have written at a time, when another process has evaluated
-    /// them; says whether it is known now.
-    pub(super) async fn recall(&self, run: &Mutex<GroupRun>, at: i64) -> bool {
-        let Ok(_turn) = self.shared.turns.acquire().await else { return false };
+    /// Determines which series the group's previous owner (the ruler that evaluated it before this
+    /// one) wrote at `at`, by repeating the queries. Returns `false` after a retryable error.
+    pub(super) async fn recover_written_series(&self, state: &Mutex<GroupState>, at: i64) -> bool {
+        let Ok(_permit) = self.shared.permits.acquire().await else { return false };
         let group = self.group();
         let exprs = group.rules.iter().map(|rule| rule.expr.as_str());
-        let mut answers = self.shared.storage.ask_all(group.scope(), exprs, at - group.offset);
+        let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
         for (i, rule) in group.rules.iter().enumerate() {
-            let Some(answer) = answers.next().await else { return false };
-            let mut run = run.lock();
-            let Some(run) = run.rules.get_mut(i) else { continue };
+            let Some(result) = results.next().await else { return false };
+            let mut state = state.lock();
+            let Some(state) = state.rules.get_mut(i) else { continue };
             let written = match rule.kind {
-                Kind::Record => answer.and_then(|samples| recorded(rule, samples, group.limit)),
-                Kind::Alert { .. } => Ok(states(rule, &run.alerts)),
+                Kind::Record => {
+                    result.and_then(|samples| recording_samples(rule, samples, group.limit))
+                }
+                Kind::Alert { .. } => Ok(alert_samples(rule, &state.alerts)),
             };
             match written {
                 Ok(samples) => {
-                    run.written = samples.into_iter().map(|(labels, _)| labels).collect();
+                    state.written = samples.into_iter().map(|(labels, _)| labels).collect();
                 }
                 Err(error) if error.kind.is_retryable() => return false,
-                // It has written nothing then either.
+                // The rule failed for the previous owner too, so it wrote nothing.
                 Err(_) => {}
             }
         }

@@ -1,144 +1,146 @@
-//! A group of rules while it is evaluated by this process, and what its rules have come to.
+//! A rule group that this node evaluates, and its in-memory state.
 
 mod backfill;
 mod evaluation;
-mod life;
+mod lifecycle;
 mod results;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use varve_bucket::Bucket;
-use varve_model::{LabelSet, Labels, TenantId};
+use varve_model::{LabelSet, Labels};
 use varve_runtime::{Clock, RateLimitedLog};
 
-use crate::alerts::{self, Alerts};
-use crate::evaluate::Storage;
 use crate::metrics::Metrics;
-use crate::notify::Notifier;
-use crate::rules::{Each, Group, Rule};
-use crate::state;
+use crate::rules::{ForEachValue, Group, Rule};
+use crate::storage::Storage;
+use crate::{PausedClusters, state};
+use varve_alerting::Notifier;
+use varve_alerting::alerts::{self, Alerts};
 
-/// What all groups share.
+/// The dependencies and settings shared by all groups. Durations are in milliseconds.
 pub(crate) struct Shared {
     pub(crate) storage: Storage,
     pub(crate) bucket: Bucket,
-    pub(crate) notifier: Notifier,
+    pub(crate) notifier: Arc<Notifier>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
-    pub(crate) turns: Semaphore,
-    pub(crate) failures: RateLimitedLog,
-    /// Clusters whose rules wait for recent samples.
-    pub(crate) waiting: RwLock<BTreeSet<(TenantId, String)>>,
+    pub(crate) permits: Semaphore,
+    pub(crate) failure_log: RateLimitedLog,
+    pub(crate) paused_clusters: PausedClusters,
     pub(crate) external_labels: Labels,
-    pub(crate) external_url: String,
     pub(crate) resend_delay: i64,
-    pub(crate) catch_up: i64,
+    pub(crate) catch_up_window: i64,
 }
 
-/// What a rule has come to.
+/// The state of a rule between evaluations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RuleRun {
-    /// The series that it has written last.
+pub(crate) struct RuleState {
+    /// The series that the last evaluation wrote.
     written: LabelSet,
     pub(crate) alerts: Alerts,
     pub(crate) error: Option<String>,
-    /// When its last evaluation began.
-    pub(crate) begun_ms: i64,
-    pub(crate) took: Duration,
+    /// Start of the last evaluation, in milliseconds since the epoch.
+    pub(crate) started_ms: i64,
+    pub(crate) duration: Duration,
 }
 
-/// What a group has come to.
+/// The state of a group between evaluations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupRun {
-    /// As many as it has rules.
-    pub(crate) rules: Vec<RuleRun>,
-    /// The time for which it was evaluated last.
+pub(crate) struct GroupState {
+    /// One entry per rule, in rule order.
+    pub(crate) rules: Vec<RuleState>,
+    /// The last evaluated slot, in milliseconds since the epoch.
     pub(crate) evaluated_ms: i64,
-    /// When that began.
-    pub(crate) begun_ms: i64,
-    pub(crate) took: Duration,
-    /// Series of rules that are gone.
-    gone: LabelSet,
+    /// The actual start of the last evaluation.
+    pub(crate) started_ms: i64,
+    pub(crate) duration: Duration,
+    /// Series of deleted rules, which still need staleness markers.
+    orphaned_series: LabelSet,
 }
 
-/// A group that is evaluated here.
-pub(crate) struct Running {
+/// Evaluates one group and holds its state.
+pub(crate) struct GroupRunner {
     shared: Arc<Shared>,
     group: Mutex<Arc<Group>>,
-    run: Mutex<GroupRun>,
+    state: Mutex<GroupState>,
     changed: Notify,
 }
 
-impl Running {
+impl GroupRunner {
     pub(crate) fn new(shared: Arc<Shared>, group: Arc<Group>) -> Self {
-        let rules = group.rules.iter().map(|_| RuleRun::default()).collect();
-        let run = GroupRun { rules, ..GroupRun::default() };
-        Self { shared, group: Mutex::new(group), run: Mutex::new(run), changed: Notify::new() }
+        let rules = group.rules.iter().map(|_| RuleState::default()).collect();
+        let state = GroupState { rules, ..GroupState::default() };
+        Self { shared, group: Mutex::new(group), state: Mutex::new(state), changed: Notify::new() }
     }
 
     pub(crate) fn group(&self) -> Arc<Group> {
         Arc::clone(&self.group.lock())
     }
 
-    pub(crate) fn run(&self) -> GroupRun {
-        self.run.lock().clone()
+    pub(crate) fn state(&self) -> GroupState {
+        self.state.lock().clone()
     }
 
-    /// Goes on with other rules. Those that stay keep their alerts; series of others end with
-    /// the next evaluation, and their alerts now.
+    /// Replaces the group's definition.
+    ///
+    /// Unchanged rules keep their state. Alerts of deleted rules are resolved immediately, and
+    /// their series are marked stale by the next evaluation.
     pub(crate) fn replace(&self, group: Arc<Group>) {
         let old = std::mem::replace(&mut *self.group.lock(), Arc::clone(&group));
-        let mut run = self.run.lock();
-        let mut left: Vec<(String, RuleRun)> =
-            old.rules.iter().map(Rule::identity).zip(run.rules.drain(..)).collect();
+        let mut state = self.state.lock();
+        let mut unmatched: Vec<(String, RuleState)> =
+            old.rules.iter().map(Rule::identity).zip(state.rules.drain(..)).collect();
         for rule in &group.rules {
-            let same = left.iter().position(|(identity, _)| *identity == rule.identity());
-            run.rules.push(same.map(|at| left.remove(at).1).unwrap_or_default());
+            let same = unmatched.iter().position(|(identity, _)| *identity == rule.identity());
+            state.rules.push(same.map(|at| unmatched.remove(at).1).unwrap_or_default());
         }
         let now = self.shared.clock.now_ms();
-        for (_, mut rule) in left {
-            run.gone.extend(rule.written.drain());
+        for (_, mut rule) in unmatched {
+            state.orphaned_series.extend(rule.written.drain());
             alerts::resolve_all(&mut rule.alerts, now);
-            self.tell(&group, "", &mut rule.alerts, now);
+            self.send_alerts(&group, "", &mut rule.alerts, now);
         }
-        drop(run);
+        drop(state);
         self.changed.notify_one();
     }
 
-    /// Ends the group for good: its series, its alerts and its state.
-    pub(crate) async fn end(&self) {
+    /// Cleans up after the group was deleted: resolves its alerts, marks its series stale, and
+    /// deletes its saved state.
+    pub(crate) async fn clean_up(&self) {
         let (group, now) = (self.group(), self.shared.clock.now_ms());
-        let mut written = std::mem::take(&mut self.run.lock().gone);
-        for rule in &mut self.run.lock().rules {
+        let mut written = std::mem::take(&mut self.state.lock().orphaned_series);
+        for rule in &mut self.state.lock().rules {
             written.extend(rule.written.drain());
             alerts::resolve_all(&mut rule.alerts, now);
-            self.tell(&group, "", &mut rule.alerts, now);
+            self.send_alerts(&group, "", &mut rule.alerts, now);
         }
         let markers = written.into_iter().map(|labels| (labels, None));
         let tenant = &group.key.tenant;
         if let Err(error) = self.shared.storage.write(tenant, markers, now - group.offset).await {
-            tracing::warn!(group = group.key.name, %error, "series of a group that is gone stay for a while");
+            tracing::warn!(group = group.key.name, %error, "failed to write staleness markers for deleted group");
         }
-        if let Err(error) = state::forget(&self.shared.bucket, &group.key).await {
-            tracing::warn!(group = group.key.name, %error, "the state of a group that is gone stays");
+        if let Err(error) = state::delete(&self.shared.bucket, &group.key).await {
+            tracing::warn!(group = group.key.name, %error, "failed to delete the state of deleted group");
         }
     }
 
-    /// Tells Alertmanagers of alerts that are due.
-    fn tell(&self, group: &Group, expr: &str, alerts: &mut Alerts, at: i64) {
-        let every = (group.interval, self.shared.resend_delay);
-        self.shared.notifier.tell(alerts.values_mut(), at, every, expr);
+    /// Sends the alerts that are due.
+    fn send_alerts(&self, group: &Group, expr: &str, alerts: &mut Alerts, at: i64) {
+        let timing = (group.interval, self.shared.resend_delay);
+        self.shared.notifier.send_due(alerts.values_mut(), at, timing, expr);
     }
 
-    /// Whether the cluster that the group is evaluated for has brought nothing recent, so that
-    /// its rules would find that all is gone.
-    fn waits(&self, group: &Group) -> bool {
-        let Some(Each { label, value }) = &group.key.each else { return false };
+    /// Returns whether evaluation is paused because the group's `for_each` cluster has no recent
+    /// samples. If the group were evaluated, its rules would treat all series of that cluster as
+    /// absent.
+    fn is_paused(&self, group: &Group) -> bool {
+        let Some(ForEachValue { label, value }) = &group.key.each else { return false };
         let cluster = (group.key.tenant.clone(), value.clone());
-        label == "cluster" && self.shared.waiting.read().contains(&cluster)
+        let paused = self.shared.paused_clusters.borrow();
+        label == "cluster" && paused.as_ref().is_some_and(|paused| paused.contains(&cluster))
     }
 }

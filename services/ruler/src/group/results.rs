@@ -1,4 +1,4 @@
-//! What the answers to a rule's expression become: samples, and alerts.
+//! Converts the query result of a rule to samples or alert conditions.
 
 use std::collections::BTreeMap;
 
@@ -8,77 +8,78 @@ use varve_promql::parse::parse_expr;
 use varve_promql::value::{InstantSample, Value};
 use varve_template::{Data, Template};
 
-use super::Running;
-use crate::alerts::{Alerts, Found};
-use crate::evaluate::{Sample, Scope};
+use super::GroupRunner;
 use crate::rules::{Rule, Templates};
+use crate::storage::Scope;
+use varve_alerting::alerts::{Alerts, Condition, Conditions};
+use varve_service::OutputSample;
 
-impl Running {
-    /// The alerts for which a condition holds.
-    pub(super) fn found(
+impl GroupRunner {
+    /// Returns one alert condition per sample, with label and annotation templates expanded.
+    pub(super) fn conditions(
         &self,
         scope: Scope<'_>,
         rule: &Rule,
         (labels, annotations): (&Templates, &Templates),
         samples: Vec<InstantSample>,
         at: i64,
-    ) -> Result<BTreeMap<Labels, Found>, Error> {
-        let ask = |text: &str| {
-            let mut expr =
-                parse_expr(text, &self.shared.storage.language()).map_err(|e| e.to_string())?;
+    ) -> Result<Conditions, Error> {
+        let run_query = |text: &str| {
+            let mut expr = parse_expr(text, &self.shared.storage.parse_options())
+                .map_err(|e| e.to_string())?;
             if let Some(each) = scope.each {
                 expr.add_matcher(&Matcher::equal(&each.label, &each.value));
             }
             let text = expr.to_string();
-            let answer = self.shared.storage.ask(scope, &text, at);
-            tokio::task::block_in_place(|| Handle::current().block_on(answer))
+            let result = self.shared.storage.query(scope, &text, at);
+            tokio::task::block_in_place(|| Handle::current().block_on(result))
                 .map_err(|e| e.to_string())
         };
-        let mut found = BTreeMap::new();
+        let mut conditions = BTreeMap::new();
         for sample in samples {
             let data = Data {
                 labels: &sample.labels,
                 external_labels: &self.shared.external_labels,
-                external_url: &self.shared.external_url,
+                external_url: self.shared.notifier.external_url(),
                 value: &sample.value,
                 now_ms: at,
-                query: &ask,
+                query: &run_query,
             };
             let expand = |template: &Template| {
                 template
                     .expand(&data)
                     .unwrap_or_else(|e| format!("<error expanding template: {e}>"))
             };
-            let mut own = sample.labels.builder();
-            own.remove(METRIC_NAME);
+            let mut alert_labels = sample.labels.builder();
+            alert_labels.remove(METRIC_NAME);
             for (name, template) in labels {
-                own.set(name, &expand(template));
+                alert_labels.set(name, &expand(template));
             }
-            own.set("alertname", &rule.name);
+            alert_labels.set("alertname", &rule.name);
             let annotations = annotations.iter().map(|(name, text)| (name.clone(), expand(text)));
             let value = match sample.value {
                 Value::Float(value) => scientific(value),
                 Value::Histogram(_) => scientific(0.0),
             };
-            let now = Found { annotations: annotations.collect(), value };
-            if found.insert(own.build(), now).is_some() {
+            let condition = Condition { annotations: annotations.collect(), value };
+            if conditions.insert(alert_labels.build(), condition).is_some() {
                 let text =
                     "vector contains metrics with the same labelset after applying alert labels";
                 return Err(Error::execution(text));
             }
         }
-        Ok(found)
+        Ok(conditions)
     }
 }
 
-/// The samples that a recording rule writes.
-pub(super) fn recorded(
+/// Returns the samples that a recording rule writes.
+pub(super) fn recording_samples(
     rule: &Rule,
     samples: Vec<InstantSample>,
     limit: usize,
-) -> Result<Vec<Sample>, Error> {
+) -> Result<Vec<OutputSample>, Error> {
     let mut seen = LabelSet::default();
-    let mut made = Vec::with_capacity(samples.len());
+    let mut output = Vec::with_capacity(samples.len());
     for sample in samples {
         let mut labels = sample.labels.builder();
         labels.set(METRIC_NAME, &rule.name);
@@ -90,20 +91,21 @@ pub(super) fn recorded(
             let text = "vector contains metrics with the same labelset after applying rule labels";
             return Err(Error::execution(text));
         }
-        made.push((labels, Some(sample.value)));
+        output.push((labels, Some(sample.value)));
     }
-    if limit > 0 && made.len() > limit {
-        let text = format!("exceeded limit of {limit} with {} series", made.len());
+    if limit > 0 && output.len() > limit {
+        let text = format!("exceeded limit of {limit} with {} series", output.len());
         return Err(Error::execution(text));
     }
-    Ok(made)
+    Ok(output)
 }
 
-/// The series `ALERTS` and `ALERTS_FOR_STATE` of what waits and fires.
-pub(super) fn states(rule: &Rule, alerts: &Alerts) -> Vec<Sample> {
+/// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of the active alerts.
+pub(super) fn alert_samples(rule: &Rule, alerts: &Alerts) -> Vec<OutputSample> {
     let mut samples = Vec::new();
     for alert in alerts.values().filter(|alert| alert.is_active()) {
-        // Prometheus writes a label whose template makes nothing as it stands in the rule.
+        // Start with the rule's unexpanded labels, as Prometheus does. A label whose template
+        // expands to an empty string therefore keeps the template text.
         let mut labels = Labels::empty().builder();
         for (name, value) in rule.labels.iter().map(|(n, v)| (&**n, &**v)).chain(&alert.labels) {
             labels.set(name, value);
@@ -118,7 +120,7 @@ pub(super) fn states(rule: &Rule, alerts: &Alerts) -> Vec<Sample> {
     samples
 }
 
-/// Go's `%e` with as many digits as needed: `1e+00`.
+/// Formats a value like Go's `%e` with the shortest exact precision, such as `1e+00`.
 fn scientific(value: f64) -> String {
     if !value.is_finite() {
         return varve_promql::number::general(value);

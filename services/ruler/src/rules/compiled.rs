@@ -1,4 +1,4 @@
-//! Groups that can be evaluated: expressions and templates are parsed.
+//! Rule groups with parsed expressions and templates, ready for evaluation.
 
 use std::collections::BTreeMap;
 
@@ -10,58 +10,59 @@ use varve_template::Template;
 
 use super::format::{GroupConfig, RuleConfig, Strategy, Text};
 use crate::Config;
-use crate::alerts::Durations;
-use crate::evaluate::Scope;
 use crate::schedule::Schedule;
+use crate::storage::Scope;
+use varve_alerting::alerts::Durations;
 
-/// What tells a group from all others.
+/// The unique identity of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
     pub(crate) tenant: TenantId,
-    /// The file, or the namespace of what was uploaded.
+    /// The path of the rule file, or the namespace of an uploaded group.
     pub(crate) file: String,
     pub(crate) name: String,
-    pub(crate) each: Option<Each>,
+    pub(crate) each: Option<ForEachValue>,
 }
 
-/// That a group is evaluated for one value of a label alone.
+/// The `for_each` label and the value to which a group is restricted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Each {
+pub(crate) struct ForEachValue {
     pub(crate) label: String,
     pub(crate) value: String,
 }
 
-/// A group of rules.
+/// A validated rule group.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) key: GroupKey,
     pub(crate) schedule: Schedule,
-    /// Milliseconds between two evaluations.
+    /// Evaluation interval, in milliseconds.
     pub(crate) interval: i64,
-    /// How long ago the samples are that an evaluation looks at, in milliseconds.
+    /// Query offset, in milliseconds.
     pub(crate) offset: i64,
     pub(crate) limit: usize,
     pub(crate) strategy: Strategy,
     pub(crate) rules: Vec<Rule>,
-    /// As it was written.
+    /// The definition from which the group was compiled.
     pub(crate) config: GroupConfig,
 }
 
-/// A rule.
+/// A validated recording or alerting rule.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
-    /// The metric that it records, or the alert's name.
+    /// The name of the recorded metric or of the alert.
     pub(crate) name: String,
-    /// What is evaluated, as Prometheus prints it.
+    /// The expression in Prometheus' canonical formatting, including any `for_each` matcher.
     pub(crate) expr: String,
-    /// The group's labels and its own, as written.
+    /// The labels of the group and of the rule, with templates unexpanded.
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) kind: Kind,
-    /// So many rules of its group, the first ones, may have made what it reads.
-    pub(crate) after: usize,
+    /// Number of rules at the start of the group that must be evaluated and written before this
+    /// rule, because it may read their output.
+    pub(crate) depends_on_first: usize,
 }
 
-/// Templates of labels or annotations by their names; of what is no template the text.
+/// Label or annotation templates by name. Plain text is a template without actions.
 pub(crate) type Templates = Vec<(String, Template)>;
 
 #[derive(Clone, Debug)]
@@ -71,13 +72,14 @@ pub(crate) enum Kind {
         durations: Durations,
         labels: Templates,
         annotations: Templates,
-        written: BTreeMap<String, String>,
+        raw_annotations: BTreeMap<String, String>,
     },
 }
 
 impl GroupKey {
-    /// It as one text, for hashing.
-    pub(crate) fn text(&self) -> String {
+    /// Returns the key as one string. The format must not change, because the hash of the string
+    /// determines which ruler owns the group and where its state is stored.
+    pub(crate) fn id(&self) -> String {
         let Self { tenant, file, name, each } = self;
         let each = each.as_ref().map(|each| format!("{}={}", each.label, each.value));
         format!("{tenant}\n{file}\n{name}\n{}", each.unwrap_or_default())
@@ -85,43 +87,43 @@ impl GroupKey {
 }
 
 impl Group {
-    /// Makes a group of what is written.
+    /// Compiles a group definition.
     ///
     /// # Errors
-    /// Names the rules that are wrong, and why.
+    /// Returns a message that lists every invalid rule with its error.
     pub(crate) fn new(
         key: GroupKey,
         config: &GroupConfig,
         settings: &Config,
-        language: &Options,
+        parse_options: &Options,
     ) -> Result<Self, String> {
         let GroupConfig { name, interval, query_offset, limit, labels, .. } = config;
         if name.is_empty() {
-            return Err("a group has no name".to_owned());
+            return Err("group name must not be empty".to_owned());
         }
-        let set = |own: Option<HumanDuration>, or: HumanDuration| own.unwrap_or(or).as_ms();
-        // An interval of 0 is none.
+        let ms_or = |value: Option<HumanDuration>, default| value.unwrap_or(default).as_ms();
+        // An interval of 0 selects the default.
         let interval = interval.filter(|interval| interval.as_ms() > 0);
-        let interval = set(interval, settings.evaluation_interval);
-        let phase = match &key.each {
+        let interval = ms_or(interval, settings.evaluation_interval);
+        let schedule_name = match &key.each {
             Some(each) => format!("{name}{{{}={}}}", each.label, each.value),
             None => name.clone(),
         };
         let mut rules: Vec<Rule> = Vec::with_capacity(config.rules.len());
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         for (i, rule) in config.rules.iter().enumerate() {
-            match Rule::new(rule, labels, key.each.as_ref(), language, &rules) {
+            match Rule::new(rule, labels, key.each.as_ref(), parse_options, &rules) {
                 Ok(rule) => rules.push(rule),
-                Err(error) => wrong.push(format!("group {name:?}, rule {}: {error}", i + 1)),
+                Err(error) => errors.push(format!("group {name:?}, rule {}: {error}", i + 1)),
             }
         }
-        if !wrong.is_empty() {
-            return Err(wrong.join("; "));
+        if !errors.is_empty() {
+            return Err(errors.join("; "));
         }
         Ok(Self {
-            schedule: Schedule::new(interval, &key.file, &phase),
+            schedule: Schedule::new(interval, &key.file, &schedule_name),
             interval,
-            offset: set(*query_offset, settings.query_offset),
+            offset: ms_or(*query_offset, settings.query_offset),
             limit: usize::try_from(*limit).unwrap_or(0),
             strategy: config.partial_response_strategy,
             rules,
@@ -130,7 +132,7 @@ impl Group {
         })
     }
 
-    /// Whose series its rules read.
+    /// Returns the scope in which the group's expressions are evaluated.
     pub(crate) fn scope(&self) -> Scope<'_> {
         let GroupKey { tenant, each, .. } = &self.key;
         Scope { tenant, strategy: self.strategy, each: each.as_ref() }
@@ -138,7 +140,7 @@ impl Group {
 }
 
 impl Kind {
-    /// Whether templates may ask the storage.
+    /// Returns whether a template of the rule may run a query.
     fn has_queries(&self) -> bool {
         match self {
             Self::Record => false,
@@ -152,82 +154,86 @@ impl Kind {
 impl Rule {
     fn new(
         config: &RuleConfig,
-        of_group: &BTreeMap<String, Text>,
-        each: Option<&Each>,
-        language: &Options,
-        before: &[Self],
+        group_labels: &BTreeMap<String, Text>,
+        each: Option<&ForEachValue>,
+        parse_options: &Options,
+        earlier: &[Self],
     ) -> Result<Self, String> {
         let name = match (config.record.is_empty(), config.alert.is_empty()) {
             (false, true) => &config.record,
             (true, false) => &config.alert,
             _ => return Err("one of 'record' and 'alert' must be set".to_owned()),
         };
-        let of_rule = |what: String| format!("{name:?}: {what}");
-        let mut expr = parse_expr(&config.expr, language)
-            .map_err(|e| of_rule(format!("could not parse expression: {e}")))?;
-        if let Some(Each { label, value }) = each {
+        let rule_error = |message: String| format!("{name:?}: {message}");
+        let mut expr = parse_expr(&config.expr, parse_options)
+            .map_err(|e| rule_error(format!("could not parse expression: {e}")))?;
+        if let Some(ForEachValue { label, value }) = each {
             expr.add_matcher(&Matcher::equal(label, value));
         }
-        let labels = of_group.iter().chain(&config.labels);
+        let labels = group_labels.iter().chain(&config.labels);
         let labels: BTreeMap<String, String> =
             labels.map(|(name, Text(value))| (name.clone(), value.clone())).collect();
         if labels.contains_key(METRIC_NAME) {
-            return Err(of_rule(format!("invalid label name: {METRIC_NAME}")));
+            return Err(rule_error(format!("invalid label name: {METRIC_NAME}")));
         }
-        Labels::from_pairs(&labels).map_err(|e| of_rule(e.to_string()))?;
+        Labels::from_pairs(&labels).map_err(|e| rule_error(e.to_string()))?;
         let kind = if config.alert.is_empty() {
             let extra = [
                 (!config.annotations.is_empty(), "annotations"),
-                (config.hold.is_some(), "for"),
+                (config.for_duration.is_some(), "for"),
                 (config.keep_firing_for.is_some(), "keep_firing_for"),
             ];
             if let Some((_, field)) = extra.iter().find(|(set, _)| *set) {
-                return Err(of_rule(format!("invalid field '{field}' in recording rule")));
+                return Err(rule_error(format!("invalid field '{field}' in recording rule")));
             }
             if name.contains(['{', '}']) {
-                return Err(of_rule("invalid recording rule name".to_owned()));
+                return Err(rule_error("invalid recording rule name".to_owned()));
             }
             Kind::Record
         } else {
             let template = |(name, text): (&String, &String)| {
                 let parsed = Template::parse(text);
-                Ok((name.clone(), parsed.map_err(|e| of_rule(format!("{name}: {e}")))?))
+                Ok((name.clone(), parsed.map_err(|e| rule_error(format!("{name}: {e}")))?))
             };
             let ms = |duration: Option<HumanDuration>| duration.map_or(0, HumanDuration::as_ms);
             let annotations = config.annotations.iter();
-            let written: BTreeMap<String, String> =
+            let raw_annotations: BTreeMap<String, String> =
                 annotations.map(|(name, Text(text))| (name.clone(), text.clone())).collect();
             Kind::Alert {
-                durations: Durations { hold: ms(config.hold), keep: ms(config.keep_firing_for) },
+                durations: Durations {
+                    for_ms: ms(config.for_duration),
+                    keep_firing_for_ms: ms(config.keep_firing_for),
+                },
                 labels: labels.iter().map(template).collect::<Result<_, String>>()?,
-                annotations: written.iter().map(template).collect::<Result<_, String>>()?,
-                written,
+                annotations: raw_annotations.iter().map(template).collect::<Result<_, String>>()?,
+                raw_annotations,
             }
         };
         let text = expr.to_string();
-        // Which series those read is not known before they do.
+        // The series that `info()` and template queries read are unknown until they run.
         let reads_any = text.contains("info(") || kind.has_queries();
-        let reads = |before: &Self| reads_any || before.is_read_by(&expr);
-        let after = before.iter().rposition(reads).map_or(0, |last| last + 1);
-        Ok(Self { name: name.clone(), expr: text, labels, kind, after })
+        let reads = |earlier: &Self| reads_any || earlier.is_read_by(&expr);
+        let depends_on_first = earlier.iter().rposition(reads).map_or(0, |last| last + 1);
+        Ok(Self { name: name.clone(), expr: text, labels, kind, depends_on_first })
     }
 
-    /// Whether an expression may read what the rule makes.
+    /// Returns whether `expr` may read this rule's output.
     fn is_read_by(&self, expr: &Expr) -> bool {
-        let own = [self.name.as_str()];
+        let recorded_name = [self.name.as_str()];
         let names = match self.kind {
-            Kind::Record => &own[..],
+            Kind::Record => &recorded_name[..],
             Kind::Alert { .. } => &["ALERTS", "ALERTS_FOR_STATE"],
         };
-        let takes = |selector: &VectorSelector, name: &str| {
-            let mut of_name = selector.matchers.iter().filter(|m| m.name() == METRIC_NAME);
-            of_name.all(|matcher| matcher.matches(name))
+        let selects = |selector: &VectorSelector, name: &str| {
+            let mut name_matchers = selector.matchers.iter().filter(|m| m.name() == METRIC_NAME);
+            name_matchers.all(|matcher| matcher.matches(name))
         };
         let selectors = expr.selectors();
-        names.iter().any(|name| selectors.iter().any(|selector| takes(selector, name)))
+        names.iter().any(|name| selectors.iter().any(|selector| selects(selector, name)))
     }
 
-    /// What it keeps its state by when its group is changed: its kind, name and labels.
+    /// Returns the rule's kind, name and labels. A rule keeps its state across changes of the group
+    /// as long as this identity is unchanged.
     pub(crate) fn identity(&self) -> String {
         let kind = if matches!(self.kind, Kind::Record) { "record" } else { "alert" };
         format!("{kind} {} {:?}", self.name, self.labels)
@@ -240,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_wait_for_those_whose_series_they_may_read() {
+    fn rules_depend_on_earlier_rules_whose_output_they_may_read() {
         let rules = [
             ("record: a", "up", 0),
             ("record: b:rate", "rate(x[5m])", 0),
@@ -262,8 +268,8 @@ mod tests {
         let tenant = TenantId::anonymous();
         let key = GroupKey { tenant, file: "f".into(), name: "n".into(), each: None };
         let group = Group::new(key, &file.groups[0], &Config::default(), &Options::all()).unwrap();
-        for ((rule, expr, after), made) in rules.iter().zip(&group.rules) {
-            assert_eq!(made.after, *after, "{rule}: {expr}");
+        for ((rule, expr, depends_on_first), compiled) in rules.iter().zip(&group.rules) {
+            assert_eq!(compiled.depends_on_first, *depends_on_first, "{rule}: {expr}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Groups of rule files.
+//! Reads rule groups from files.
 
 use std::path::{Path, PathBuf};
 
@@ -6,20 +6,20 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::format::{GroupConfig, RuleFile};
 
-/// A file of rules as it was read last.
+/// The result of the last read of a rule file.
 #[derive(Default)]
-pub(crate) struct KnownFile {
-    /// The hash of what it held.
+pub(crate) struct CachedFile {
+    /// The hash of the file's contents.
     hash: Option<u64>,
-    /// Its groups when it was last valid.
+    /// The groups of the last valid version.
     pub(crate) groups: Vec<GroupConfig>,
-    /// What is wrong with it now.
+    /// The error of the current version, if it is invalid or unreadable.
     pub(crate) error: Option<String>,
 }
 
-impl KnownFile {
-    /// Looks at the file again. It is parsed when its content has changed.
-    pub(crate) fn look(&mut self, path: &Path) {
+impl CachedFile {
+    /// Reads the file again, and parses it if its contents have changed.
+    pub(crate) fn refresh(&mut self, path: &Path) {
         let read = std::fs::read_to_string(path).map_err(|e| e.to_string());
         let hash = read.as_ref().ok().map(|text| xxh64(text.as_bytes(), 0));
         if hash.is_some() && hash == self.hash {
@@ -33,26 +33,28 @@ impl KnownFile {
     }
 }
 
-/// The files that a path means, in order: `*` in its last part stands for anything.
+/// Returns the sorted paths that match `pattern`. `*` in the file name matches any characters.
 pub(crate) fn paths(pattern: &Path) -> Vec<PathBuf> {
     let name = pattern.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if !name.contains('*') {
         return vec![pattern.to_owned()];
     }
-    let folder = pattern.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
-    // A folder that is not there yet has no files.
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let fits = |entry: &std::fs::DirEntry| {
-        let found = entry.file_name();
-        found.to_str().is_some_and(|found| !found.starts_with("..") && matches(name, found))
+    let dir = pattern.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = dir.unwrap_or(Path::new("."));
+    // A missing directory is treated as empty.
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let is_match = |entry: &std::fs::DirEntry| {
+        let file_name = entry.file_name();
+        file_name
+            .to_str()
+            .is_some_and(|file_name| !file_name.starts_with("..") && matches(name, file_name))
     };
-    let mut found: Vec<PathBuf> = entries.filter(fits).map(|entry| entry.path()).collect();
-    found.sort();
-    found
+    let mut paths: Vec<PathBuf> = entries.filter(is_match).map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
 }
 
-/// Whether a name is one of a pattern's.
+/// Returns whether `name` matches `pattern`, in which `*` matches any characters.
 fn matches(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut left) = name.strip_prefix(first) else { return false };
@@ -70,27 +72,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_keeps_its_groups_while_it_is_broken() {
+    fn invalid_file_keeps_its_last_valid_groups() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, mut file) = (dir.path().join("a.yml"), KnownFile::default());
-        let mut look = |text: &str| {
+        let (path, mut file) = (dir.path().join("a.yml"), CachedFile::default());
+        let mut refresh = |text: &str| {
             std::fs::write(&path, text).unwrap();
-            file.look(&path);
+            file.refresh(&path);
             let names: Vec<_> = file.groups.iter().map(|group| group.name.clone()).collect();
             (names.join(" "), file.error.is_some())
         };
-        assert_eq!(look("groups: [{name: a}]"), ("a".to_owned(), false));
-        assert_eq!(look("groups: ["), ("a".to_owned(), true));
-        assert_eq!(look("groups: ["), ("a".to_owned(), true));
-        assert_eq!(look("groups: [{name: b}]"), ("b".to_owned(), false));
+        assert_eq!(refresh("groups: [{name: a}]"), ("a".to_owned(), false));
+        assert_eq!(refresh("groups: ["), ("a".to_owned(), true));
+        assert_eq!(refresh("groups: ["), ("a".to_owned(), true));
+        assert_eq!(refresh("groups: [{name: b}]"), ("b".to_owned(), false));
         std::fs::remove_file(&path).unwrap();
-        file.look(&path);
+        file.refresh(&path);
         assert_eq!((file.groups.len(), file.error.is_some()), (1, true));
     }
 
     #[test]
-    fn a_star_stands_for_anything() {
-        for (pattern, name, fits) in [
+    fn wildcard_matches_any_characters() {
+        for (pattern, name, is_match) in [
             ("*.yml", "a.yml", true),
             ("*.yml", "a.yaml", false),
             ("k8s-*", "k8s-", true),
@@ -99,7 +101,7 @@ mod tests {
             ("a*a", "a", false),
             ("*", "", true),
         ] {
-            assert_eq!(matches(pattern, name), fits, "{pattern} {name}");
+            assert_eq!(matches(pattern, name), is_match, "{pattern} {name}");
         }
     }
 }

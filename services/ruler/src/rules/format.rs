@@ -1,4 +1,4 @@
-//! Rule files as Prometheus has them, and Thanos' `partial_response_strategy`.
+//! The Prometheus rule file format, extended with Thanos' `partial_response_strategy`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,14 +7,14 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use varve_runtime::config::HumanDuration;
 
-/// A rule file.
+/// The contents of a rule file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RuleFile {
     pub(crate) groups: Vec<GroupConfig>,
 }
 
-/// Rules that are evaluated one after the other.
+/// The definition of a group of rules that are evaluated in order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct GroupConfig {
@@ -24,7 +24,7 @@ pub(crate) struct GroupConfig {
     pub(crate) interval: Option<HumanDuration>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) query_offset: Option<HumanDuration>,
-    /// Most series or alerts of each rule; 0 and less = no limit.
+    /// Maximum number of series or alerts that each rule may produce. 0 or less means no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) limit: i64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -34,7 +34,7 @@ pub(crate) struct GroupConfig {
     pub(crate) rules: Vec<RuleConfig>,
 }
 
-/// What is done when another cluster does not answer.
+/// The behavior when a query result is incomplete, such as when a federated cluster is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Strategy {
@@ -42,7 +42,7 @@ pub(crate) enum Strategy {
     #[default]
     #[serde(alias = "ABORT")]
     Abort,
-    /// It goes on without that cluster's series.
+    /// The evaluation continues with the partial result.
     #[serde(alias = "WARN")]
     Warn,
 }
@@ -53,7 +53,7 @@ impl Strategy {
     }
 }
 
-/// A rule: one of `record` and `alert` is set.
+/// The definition of a rule. Exactly one of `record` and `alert` must be set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RuleConfig {
@@ -64,7 +64,7 @@ pub(crate) struct RuleConfig {
     #[serde(deserialize_with = "text")]
     pub(crate) expr: String,
     #[serde(rename = "for", skip_serializing_if = "Option::is_none")]
-    pub(crate) hold: Option<HumanDuration>,
+    pub(crate) for_duration: Option<HumanDuration>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) keep_firing_for: Option<HumanDuration>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -73,12 +73,12 @@ pub(crate) struct RuleConfig {
     pub(crate) annotations: BTreeMap<String, Text>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// A text, which YAML may take for a number or a truth: `severity: 1`.
+/// A string that also accepts YAML numbers and booleans, as in `severity: 1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Text(pub(crate) String);
 
@@ -89,12 +89,12 @@ impl<'de> Deserialize<'de> for Text {
 }
 
 fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    struct Any;
-    impl Visitor<'_> for Any {
+    struct ScalarVisitor;
+    impl Visitor<'_> for ScalarVisitor {
         type Value = String;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a text")
+            f.write_str("a string")
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<String, E> {
@@ -121,19 +121,21 @@ fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
             Ok(String::new())
         }
     }
-    from.deserialize_any(Any)
+    from.deserialize_any(ScalarVisitor)
 }
 
 impl RuleFile {
-    /// Reads a file. What its expressions and templates are is not looked at yet.
+    /// Parses a rule file, without validating its expressions and templates.
     ///
     /// # Errors
-    /// When it is none, or names a group twice.
+    /// Fails if the YAML is invalid or a group name is repeated.
     pub(crate) fn parse(yaml: &str) -> Result<Self, String> {
         let file: Self = varve_runtime::config::parse(yaml).map_err(|e| e.to_string())?;
         let mut seen = BTreeSet::new();
         match file.groups.iter().find(|group| !seen.insert(&group.name)) {
-            Some(twice) => Err(format!("group {:?} is repeated in the same file", twice.name)),
+            Some(duplicate) => {
+                Err(format!("group {:?} is repeated in the same file", duplicate.name))
+            }
             None => Ok(file),
         }
     }

@@ -1,12 +1,12 @@
-//! Which groups of rules there are: how they are written ([`format`]), what is evaluated
-//! ([`Group`]), and where they come from: files, and what is uploaded.
+//! Rule groups: their file format ([`format`]), their compiled form ([`Group`]), and their sources
+//! (files and uploads).
 
 mod compiled;
 mod files;
 mod format;
 mod stored;
 
-pub(crate) use compiled::{Each, Group, GroupKey, Kind, Rule, Templates};
-pub(crate) use files::{KnownFile, paths};
+pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
+pub(crate) use files::{CachedFile, paths};
 pub(crate) use format::{GroupConfig, Strategy};
-pub(crate) use stored::Stored;
+pub(crate) use stored::RuleStore;

@@ -1,4 +1,4 @@
-//! Groups that were uploaded: one object each in the bucket.
+//! Uploaded rule groups, each stored as one object in the bucket.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +10,35 @@ use varve_model::{Error, TenantId};
 
 use super::format::{GroupConfig, RuleFile};
 
-/// The most bytes of a group.
+/// Maximum size of a group's object.
 const MAX_BYTES: u64 = 4 << 20;
 
-/// Groups by tenant and namespace.
-pub(crate) type Uploaded = BTreeMap<(TenantId, String), Vec<GroupConfig>>;
+/// Uploaded groups by tenant and namespace.
+pub(crate) type UploadedGroups = BTreeMap<(TenantId, String), Vec<GroupConfig>>;
 
-/// The groups in the bucket.
-pub(crate) struct Stored {
+/// Reads and writes the uploaded groups in the bucket.
+pub(crate) struct RuleStore {
     bucket: Bucket,
-    /// What was read before, by path, with the time of its writing.
-    known: BTreeMap<String, (i64, String, GroupConfig)>,
+    /// The modification time, namespace and group of each object read so far, by path.
+    cache: BTreeMap<String, (i64, String, GroupConfig)>,
 }
 
-impl Stored {
+impl RuleStore {
     pub(crate) fn new(bucket: Bucket) -> Self {
-        Self { bucket, known: BTreeMap::new() }
+        Self { bucket, cache: BTreeMap::new() }
     }
 
-    /// Reads what has changed; returns all groups.
+    /// Returns all uploaded groups, reading only the objects that have changed. Invalid objects are
+    /// logged and skipped.
     ///
     /// # Errors
-    /// When the bucket cannot be read. An object that is no group is left out and logged.
-    pub(crate) async fn read(&mut self) -> Result<Uploaded, Error> {
+    /// Fails if the bucket cannot be read.
+    pub(crate) async fn read(&mut self) -> Result<UploadedGroups, Error> {
         let objects: Vec<_> = self.bucket.list(&paths::rules()).try_collect().await?;
-        self.known.retain(|path, _| objects.iter().any(|object| object.path.as_str() == path));
+        self.cache.retain(|path, _| objects.iter().any(|object| object.path.as_str() == path));
         for object in objects {
             let path = object.path.as_str().to_owned();
-            if self.known.get(&path).is_some_and(|(modified, ..)| *modified == object.modified_ms) {
+            if self.cache.get(&path).is_some_and(|(modified, ..)| *modified == object.modified_ms) {
                 continue;
             }
             let bytes = match self.bucket.get(&object.path, MAX_BYTES).await {
@@ -47,13 +48,19 @@ impl Stored {
             };
             match parse(&bytes) {
                 Ok((namespace, group)) => {
-                    self.known.insert(path, (object.modified_ms, namespace, group));
+                    self.cache.insert(path, (object.modified_ms, namespace, group));
                 }
-                Err(error) => tracing::error!(path, error, "an object is no group of rules"),
+                Err(error) => {
+                    tracing::error!(
+                        path,
+                        error,
+                        "failed to parse uploaded rule group, skipping it"
+                    );
+                }
             }
         }
-        let mut all = Uploaded::new();
-        for (path, (_, namespace, group)) in &self.known {
+        let mut all = UploadedGroups::new();
+        for (path, (_, namespace, group)) in &self.cache {
             if let Some(tenant) = paths::rules_tenant(path) {
                 all.entry((tenant, namespace.clone())).or_default().push(group.clone());
             }
@@ -61,7 +68,7 @@ impl Stored {
         Ok(all)
     }
 
-    /// Writes a group, over one of its name.
+    /// Writes a group, replacing any group of the same name in the namespace.
     pub(crate) async fn write(
         bucket: &Bucket,
         tenant: &TenantId,
@@ -75,7 +82,7 @@ impl Stored {
         Ok(bucket.put(&path(tenant, namespace, &group.name), Bytes::from(text)).await?)
     }
 
-    /// Deletes a group; one that is not there is no error.
+    /// Deletes a group. Deleting an unknown group succeeds.
     pub(crate) async fn delete(
         bucket: &Bucket,
         tenant: &TenantId,
@@ -90,12 +97,13 @@ fn path(tenant: &TenantId, namespace: &str, group: &str) -> ObjectPath {
     paths::rules().join(tenant.as_str()).join(namespace).join(group)
 }
 
-/// The namespace stands in the first line, as a path does not give it back.
+/// Parses a group's object. The first line is a comment with the namespace, which cannot be
+/// recovered from the path.
 fn parse(bytes: &[u8]) -> Result<(String, GroupConfig), String> {
     let text = str::from_utf8(bytes).map_err(|e| e.to_string())?;
     let first = text.lines().next().and_then(|line| line.strip_prefix("# "));
     let namespace = first.and_then(|json| serde_json::from_str(json).ok());
-    let namespace = namespace.ok_or("its first line names no namespace")?;
+    let namespace = namespace.ok_or("the first line does not contain a namespace")?;
     let mut groups = RuleFile::parse(text)?.groups;
-    Ok((namespace, groups.pop().ok_or("it has no group")?))
+    Ok((namespace, groups.pop().ok_or("the stored object contains no rule group")?))
 }

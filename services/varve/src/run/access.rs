@@ -1,4 +1,4 @@
-//! How the listeners of this process are encrypted, and who may call them.
+//! TLS and authentication for the listeners of this process.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use super::listen::Listeners;
 use crate::cli::Failure;
 use crate::config::Config;
 
-/// Both ends of what is encrypted; `None` = it is not.
-pub(super) struct Encryption {
-    /// The HTTP API.
+/// The TLS configuration of this process. `None` means plaintext.
+pub(super) struct TlsEndpoints {
+    /// TLS for the HTTP API.
     pub(super) http: Option<Acceptor>,
-    /// Calls of other processes.
+    /// TLS for incoming gRPC connections.
     pub(super) grpc: Option<Acceptor>,
-    /// Calls to them.
+    /// TLS for outgoing gRPC connections.
     pub(super) connector: Option<Connector>,
 }
 
-impl Encryption {
-    /// As the configuration says.
+impl TlsEndpoints {
+    /// Loads the configured certificates.
     ///
     /// # Errors
-    /// When there are no certificates where it says; names setting and file.
+    /// Fails if a certificate or key cannot be loaded. The message names the setting and the file.
     pub(super) fn new(config: &Config) -> Result<Self, Failure> {
         let web = config.server.web_config_file.as_deref();
         let http = web.map(WebConfig::acceptor).transpose();
@@ -31,27 +31,30 @@ impl Encryption {
         let rpc = |e: String| format!("rpc.tls: {e}");
         Ok(Self {
             http: http.map_err(|e| format!("server.web_config_file: {e}"))?.flatten(),
-            grpc: peers.is_on().then(|| peers.acceptor()).transpose().map_err(rpc)?,
-            connector: peers.is_on().then(|| peers.connector()).transpose().map_err(rpc)?,
+            grpc: peers.is_enabled().then(|| peers.acceptor()).transpose().map_err(rpc)?,
+            connector: peers.is_enabled().then(|| peers.connector()).transpose().map_err(rpc)?,
         })
     }
 }
 
-/// Who may call the HTTP API; `None` = everybody. While that is so the log warns where others
-/// than this machine reach it.
-pub(super) fn callers(
+/// Returns the authenticator of the HTTP API, or `None` if authentication is not configured.
+///
+/// Logs a warning for each non-loopback listener that accepts unauthenticated requests.
+pub(super) fn authenticator(
     config: &Config,
     listeners: &Listeners,
 ) -> Result<Option<Arc<Authenticator>>, Failure> {
-    let callers = Authenticator::new(config.server.web_config_file.clone(), config.auth.clone());
-    let callers = callers.map_err(|e| format!("auth: {e}"))?;
-    if callers.as_ref().is_none_or(|callers| !callers.asks()) {
+    let authenticator =
+        Authenticator::new(config.server.web_config_file.clone(), config.auth.clone());
+    let authenticator = authenticator.map_err(|e| format!("auth: {e}"))?;
+    if authenticator.as_ref().is_none_or(|auth| !auth.is_enabled()) {
         for listener in &listeners.http {
             let address = listener.local_addr()?;
             if !address.ip().is_loopback() {
-                tracing::warn!(%address, "whoever reaches the HTTP API may read, write and delete everything: see auth.users");
+                tracing::warn!(%address, "authentication is disabled: any client that reaches this address can read, \
+                     write and delete all data; configure auth.inline.users or auth.file");
             }
         }
     }
-    Ok(callers.map(Arc::new))
+    Ok(authenticator.map(Arc::new))
 }

@@ -1,5 +1,5 @@
-//! The process as operators see it: ready or not, its configuration; shipping,
-//! compacting and deleting by hand.
+//! The administrative interface of a process: readiness, configuration, cluster problems, and
+//! manual shipping, compaction and deletion.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,69 +8,78 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::task::JoinError;
-use varve_api::{Admin, Compacted, DeletionReceipt, Settings};
-use varve_bucket::Trouble;
+use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
 use varve_compactor::Compactor;
 use varve_distributor::Overrides;
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
-use varve_ruler::Ruler;
 use varve_runtime::Shutdown;
+use varve_service::{Admin, CompactionReport, DeletionReceipt, Settings};
 use varve_wire::v1::{ClusterProblem, ClusterStatus};
 
 use super::delete::{Ingesters, delete_series};
+use super::ruler::RulerServices;
 use crate::config::{Config, Role};
 
-/// The most deletions that are told of.
+/// Maximum number of deletion receipts returned.
 const MAX_RECEIPTS: usize = 1000;
 
-/// What the operating routes ask.
+/// The [`Admin`] implementation of this process. Its `OnceLock` fields are set during startup.
 pub(crate) struct ProcessAdmin {
     pub(crate) config: Config,
     pub(crate) overrides: watch::Receiver<Arc<Overrides>>,
-    /// Where the HTTP API listens.
+    /// The listen address of the HTTP API.
     pub(crate) listen: SocketAddr,
-    /// Once it is open.
+    /// Set once the cluster table is open.
     pub(crate) cluster: OnceLock<Cluster>,
-    /// Once this process has joined the cluster.
+    /// Set once this process has joined the cluster.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) ready: AtomicBool,
-    /// Once it is open.
+    /// Set once the bucket is open.
     pub(crate) catalog: OnceLock<Arc<Catalog>>,
-    /// Once it has started, where this process is one.
+    /// Set once the compactor has started, if this process has that role.
     pub(crate) compactor: OnceLock<Arc<Compactor>>,
-    /// The same of a ruler.
-    pub(crate) ruler: OnceLock<Ruler>,
-    /// The same of an ingester.
+    /// Set once the ruler has started, if this process has that role.
+    pub(crate) ruler: OnceLock<RulerServices>,
+    /// Set once the ingester has started, if this process has that role.
     pub(crate) ingester: OnceLock<Ingester>,
     pub(crate) shutdown: Shutdown,
 }
 
 #[async_trait]
 impl Admin for ProcessAdmin {
-    /// A process whose bucket is away stays ready: it takes writes, which its
-    /// disk keeps, and answers for recent time. Without traffic it would lose
-    /// what it can still take, and all its neighbours with it.
+    /// Checks readiness. A process stays ready while its bucket is unavailable, because it can
+    /// still store writes on its disk and serve recent data. All processes share the bucket, so
+    /// marking them unready would stop all traffic.
     async fn ready(&self) -> Result<Option<String>, String> {
         if !self.ready.load(Ordering::Acquire) {
-            let failure = self.shutdown.failure().map(|why| format!("this process stops: {why}"));
-            let waits = failure.or_else(|| self.cluster.get().and_then(Cluster::waits_for));
-            return Err(waits.unwrap_or_else(|| "roles are starting or stopping".to_owned()));
+            let failure = self
+                .shutdown
+                .failure()
+                .map(|cause| format!("this process is shutting down: {cause}"));
+            let reason =
+                failure.or_else(|| self.cluster.get().and_then(Cluster::not_joined_reason));
+            return Err(
+                reason.unwrap_or_else(|| "this process is starting or shutting down".to_owned())
+            );
         }
-        // So a rolling restart stops before a majority cannot be found.
-        if let Some(problem) = self.moved() {
-            return Err(format!("{}: {}", problem.what, problem.remedy));
+        // A stale address makes the process unready. This halts a rolling restart before it can
+        // cause a loss of quorum.
+        if let Some(problem) = self.stale_address_problem() {
+            return Err(format!("{}: {}", problem.summary, problem.remedy));
         }
         let bucket =
-            self.bucket_trouble().map(|bucket| format!("{}: {}", bucket.what, bucket.error));
-        Ok(bucket.or_else(|| self.ingester.get()?.disk_trouble()))
+            self.bucket_problem().map(|bucket| format!("{}: {}", bucket.summary, bucket.error));
+        Ok(bucket.or_else(|| self.ingester.get()?.disk_problem()))
     }
 
     fn config_yaml(&self) -> String {
-        self.config.to_public_yaml().unwrap_or_else(|e| format!("# cannot be shown: {e}"))
+        self.config
+            .to_public_yaml()
+            .unwrap_or_else(|e| format!("# failed to render the configuration: {e}"))
     }
 
     fn settings(&self, tenant: &TenantId) -> Settings {
@@ -83,7 +92,7 @@ impl Admin for ProcessAdmin {
             max_concurrent: querier.max_concurrent,
             max_samples: querier.max_samples,
             read_max_samples: querier.remote_read_max_samples,
-            read_frame: querier.remote_read_frame.0,
+            read_frame: querier.remote_read_frame_size.0,
             admin_api: self.config.server.admin_api,
             features: querier.features.clone().into(),
             data_dir: self.config.data_dir.to_string_lossy().into_owned(),
@@ -99,10 +108,10 @@ impl Admin for ProcessAdmin {
         &self,
         tenant: Option<TenantId>,
         force: bool,
-    ) -> Result<Vec<Compacted>, Error> {
+    ) -> Result<Vec<CompactionReport>, Error> {
         let compactor = self.compactor()?;
-        let done = self.unless_it_stops(compactor.compact(tenant, force)).await?;
-        Ok(done.into_iter().map(|(tenant, done)| told(&tenant, done)).collect())
+        let result = self.until_shutdown(compactor.compact(tenant, force)).await?;
+        Ok(result.into_iter().map(|(tenant, result)| compaction_report(&tenant, result)).collect())
     }
 
     async fn delete_series(
@@ -112,14 +121,15 @@ impl Admin for ProcessAdmin {
         range: TimeRange,
     ) -> Result<String, Error> {
         let (ingesters, catalog) = (self.ingesters()?, Arc::clone(self.catalog()?));
-        // What has begun comes to its end, though the client may go away.
+        // Run the deletion in its own task, so that it completes even if the client disconnects.
         let deleting = tokio::spawn(delete_series(ingesters, catalog, tenant, selectors, range));
-        let ended = |e: JoinError| Error::new(ErrorKind::Internal, format!("delete series: {e}"));
-        deleting.await.map_err(ended)?
+        let join_error =
+            |e: JoinError| Error::new(ErrorKind::Internal, format!("failed to delete series: {e}"));
+        deleting.await.map_err(join_error)?
     }
 
     async fn clean_tombstones(&self, tenant: TenantId) -> Result<(), Error> {
-        self.unless_it_stops(self.compactor()?.erase(&tenant)).await.map(drop)
+        self.until_shutdown(self.compactor()?.erase(&tenant)).await.map(drop)
     }
 
     async fn cluster(&self) -> Result<ClusterStatus, Error> {
@@ -141,117 +151,128 @@ impl Admin for ProcessAdmin {
 }
 
 impl ProcessAdmin {
-    /// What is wrong with this process, its disk and bucket, and what its ruler knows of.
+    /// Returns the current problems of this process, its disk, its bucket and its ruler.
     pub(super) fn problems(&self) -> Vec<ClusterProblem> {
-        let failure = self.shutdown.failure().map(|why| ClusterProblem {
-            what: format!("a process stops: {why}"),
-            hurts: "it takes no more writes; where partitions have replicas, others do".to_owned(),
-            remedy: "start it again; with an empty data folder it joins as a new node".to_owned(),
+        let failure = self.shutdown.failure().map(|cause| ClusterProblem {
+            summary: format!("a process is shutting down after a fatal error: {cause}"),
+            impact: "the process accepts no more writes; replicated partitions fail over to other \
+                 nodes"
+                .to_owned(),
+            remedy: "restart the process; if its data directory is empty, it joins as a new node"
+                .to_owned(),
         });
-        let trouble = self.bucket_trouble().map(|trouble| ClusterProblem {
-            what: trouble.what,
-            hurts: trouble.hurts.to_owned(),
-            remedy: format!("{}; it says: {}", trouble.remedy, trouble.error),
+        let bucket = self.bucket_problem().map(|problem| ClusterProblem {
+            summary: problem.summary,
+            impact: problem.impact.to_owned(),
+            remedy: format!("{}; last error: {}", problem.remedy, problem.error),
         });
-        let of_rules = self.ruler.get().map(Ruler::problems).unwrap_or_default();
-        let own = [failure, self.moved(), self.full_disk(), trouble];
-        own.into_iter().flatten().chain(of_rules).collect()
+        let rule_problems = self.ruler.get().map(RulerServices::problems).unwrap_or_default();
+        let own = [failure, self.stale_address_problem(), self.full_disk_problem(), bucket];
+        own.into_iter().flatten().chain(rule_problems).collect()
     }
 
-    fn moved(&self) -> Option<ClusterProblem> {
+    fn stale_address_problem(&self) -> Option<ClusterProblem> {
         let cluster = self.cluster.get()?;
         let (former, own) = (cluster.former_address()?, cluster.address());
         Some(ClusterProblem {
-            what: format!("other nodes look for {own} at {former}"),
-            hurts: "its replicas are missing".to_owned(),
-            remedy:
-                "they learn its address when the bucket answers; restart no other node until then"
-                    .to_owned(),
+            summary: format!(
+                "other nodes still use the old address {former} for the node at {own}"
+            ),
+            impact: "the replicas on this node are unreachable".to_owned(),
+            remedy: "the other nodes learn the new address when the bucket is available; do not \
+                 restart any other node until then"
+                .to_owned(),
         })
     }
 
-    fn full_disk(&self) -> Option<ClusterProblem> {
-        let why = self.ingester.get()?.disk_trouble()?;
+    fn full_disk_problem(&self) -> Option<ClusterProblem> {
+        let cause = self.ingester.get()?.disk_problem()?;
         Some(ClusterProblem {
-            what: format!("the disk of {} is full", self.cluster.get()?.address()),
-            hurts: "writes to the partitions that it leads are answered 503".to_owned(),
-            remedy: format!("make room in its data folder, or drain it; it says: {why}"),
+            summary: format!("the disk of {} is full", self.cluster.get()?.address()),
+            impact: "writes to the partitions that this node leads fail with 503".to_owned(),
+            remedy: format!(
+                "free space in the node's data directory, or drain the node; details: {cause}"
+            ),
         })
     }
 
-    fn bucket_trouble(&self) -> Option<Trouble> {
-        self.catalog.get()?.bucket().trouble()
+    fn bucket_problem(&self) -> Option<BucketProblem> {
+        self.catalog.get()?.bucket().problem()
     }
 
     fn ingesters(&self) -> Result<Ingesters, Error> {
-        let text = "this process has not joined its cluster yet";
+        let message = "this process has not joined the cluster yet";
         let topology =
-            self.topology.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?;
+            self.topology.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))?;
         let topology = Arc::clone(&topology.borrow());
         Ok(Ingesters { topology, pool: Arc::clone(&self.pool) })
     }
 
     fn cluster(&self) -> Result<&Cluster, Error> {
-        let text = "this process has not opened its bucket yet";
-        self.cluster.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, text))
+        let message = "this process has not opened its bucket yet";
+        self.cluster.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
     }
 
     fn catalog(&self) -> Result<&Arc<Catalog>, Error> {
-        let text = "this process has not opened its bucket yet";
-        self.catalog.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, text))
+        let message = "this process has not opened its bucket yet";
+        self.catalog.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
     }
 
     fn compactor(&self) -> Result<&Compactor, Error> {
         if !self.config.has(Role::Compactor) {
-            let text = "this process is no compactor (setting roles): ask one that is";
-            return Err(Error::new(ErrorKind::NotFound, text));
+            let message =
+                "this process does not have the compactor role; send the request to a compactor";
+            return Err(Error::new(ErrorKind::NotFound, message));
         }
-        let text = "the compactor of this process has not started yet";
+        let message = "the compactor of this process has not started yet";
         let compactor = self.compactor.get().map(|compactor| &**compactor);
-        compactor.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))
+        compactor.ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
     }
 
-    /// Does what may take long, as long as this process goes on.
-    async fn unless_it_stops<T>(
+    /// Runs `work` until it completes or shutdown is requested.
+    async fn until_shutdown<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         tokio::select! {
-            done = work => done,
+            result = work => result,
             () = self.shutdown.requested() => {
-                let text = "this process stops; what was compacted stays so";
-                Err(Error::new(ErrorKind::Unavailable, text))
+                let message = "this process is shutting down; completed compactions are not affected";
+                Err(Error::new(ErrorKind::Unavailable, message))
             }
         }
     }
 }
 
-/// What people are told of a deletion.
+/// Converts a catalog receipt to its API representation.
 fn receipt(of: Receipt) -> DeletionReceipt {
     let Deletion { selectors, range, .. } = of.deletion;
-    let selector = |matchers| format!("{{{}}}", texts(matchers).join(","));
+    let selector = |matchers| format!("{{{}}}", to_strings(matchers).join(","));
     DeletionReceipt {
         id: of.id.to_string(),
         selectors: selectors.into_iter().map(selector).collect(),
         times: (range.start.saturating_add(1), range.end),
-        deleted_ms: of.asked_ms,
+        deleted_ms: of.requested_ms,
         rewritten_ms: of.erased_ms,
-        erased_ms: of.gone_ms,
-        unreadable: texts(of.unreadable),
+        erased_ms: of.files_removed_ms,
+        unreadable: to_strings(of.unreadable),
     }
 }
 
-/// The same with ids as text.
-fn told(tenant: &TenantId, done: varve_compactor::Compacted) -> Compacted {
-    Compacted {
+/// Converts a compaction result to its API representation.
+fn compaction_report(
+    tenant: &TenantId,
+    result: varve_compactor::CompactionSummary,
+) -> CompactionReport {
+    CompactionReport {
         tenant: tenant.to_string(),
-        replaced: texts(done.replaced),
-        created: texts(done.created),
-        set_aside: done.set_aside.into_iter().map(|b| (b.id.to_string(), b.reason)).collect(),
-        expired: texts(done.expired),
+        replaced: to_strings(result.replaced),
+        created: to_strings(result.created),
+        quarantined: result.quarantined.into_iter().map(|b| (b.id.to_string(), b.reason)).collect(),
+        expired: to_strings(result.expired),
     }
 }
 
-fn texts(all: Vec<impl ToString>) -> Vec<String> {
+fn to_strings(all: Vec<impl ToString>) -> Vec<String> {
     all.iter().map(ToString::to_string).collect()
 }

@@ -1,5 +1,5 @@
-//! What `varve config check` finds in the files that the configuration names, each read as
-//! the roles read it.
+//! Validation of the files that the configuration references, for `varve config check`. Each file
+//! is loaded by the same code that the roles use.
 
 use prometheus::Registry;
 use varve_auth::{Authenticator, WebConfig};
@@ -8,51 +8,51 @@ use varve_promql::engine::EngineOptions;
 use varve_runtime::Files;
 
 use super::store_api;
-use crate::cli::Failure;
+use crate::cli::{Failure, print_warning};
 use crate::config::{Config, Role};
 
-/// Reads them all.
+/// Loads every file that `config` references.
 ///
 /// # Errors
-/// Everything that is wrong, a line each, with its file.
+/// Returns all errors, one per line, each with the path of its file.
 pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
-    varve_bucket::choose_tls();
-    // Some files are followed, which ends with this.
-    let wrong = tokio::runtime::Runtime::new()?.block_on(async { wrong(config) });
-    match wrong.as_slice() {
+    // Some loaders spawn file watchers, which need a runtime and stop when it is dropped.
+    let errors = tokio::runtime::Runtime::new()?.block_on(async { find_errors(config) });
+    match errors.as_slice() {
         [] => Ok(()),
         [one] => Err(one.as_str().into()),
         all => Err(format!("{} errors\n  {}", all.len(), all.join("\n  ")).into()),
     }
 }
 
-fn wrong(config: &Config) -> Vec<String> {
-    let mut wrong = Vec::new();
-    let mut note = |setting: &str, error: Option<String>| {
-        wrong.extend(error.map(|error| format!("{setting}: {error}")));
+fn find_errors(config: &Config) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut record = |setting: &str, error: Option<String>| {
+        errors.extend(error.map(|error| format!("{setting}: {error}")));
     };
-    note("limits", config.overrides(&mut Files::default()).err());
+    record("log.filter", varve_runtime::parse_log_filter(&config.log.filter).err());
+    record("limits", config.overrides(&mut Files::default(), print_warning).err());
     let web = config.server.web_config_file.as_deref();
-    let encrypted = web.map(WebConfig::acceptor).transpose().err();
-    let is_web_wrong = encrypted.is_some();
-    note("server.web_config_file", encrypted);
-    let web = config.server.web_config_file.clone().filter(|_| !is_web_wrong);
-    note("auth", Authenticator::new(web, config.auth.clone()).err());
+    let web_error = web.map(WebConfig::acceptor).transpose().err();
+    let is_web_invalid = web_error.is_some();
+    record("server.web_config_file", web_error);
+    let web = config.server.web_config_file.clone().filter(|_| !is_web_invalid);
+    record("auth", Authenticator::new(web, config.auth.clone()).err());
     let peers = &config.rpc.tls;
-    if peers.is_on() {
-        note("rpc.tls", peers.acceptor().and_then(|_| peers.connector()).err());
+    if peers.is_enabled() {
+        record("rpc.tls", peers.acceptor().and_then(|_| peers.connector()).err());
     }
     if config.has(Role::Querier) {
-        note("federation.store_api.tls_server_config", store_api::acceptor(config).err());
+        record("federation.store_api.tls_server_config", store_api::acceptor(config).err());
     }
     if config.has(Role::Querier) || config.has(Role::Ruler) {
         let federation = Federation::new(config.federation.clone(), &Registry::new());
-        wrong.extend(federation.err().map(|error| error.to_string()));
+        errors.extend(federation.err().map(|error| error.to_string()));
     }
     if config.has(Role::Ruler) {
         let mut options = EngineOptions::default();
         config.querier.features.apply(&mut options);
-        wrong.extend(varve_ruler::check(&config.ruler, &options.parse));
+        errors.extend(varve_ruler::check(&config.ruler, &options.parse));
     }
-    wrong
+    errors
 }

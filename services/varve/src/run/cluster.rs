@@ -1,4 +1,4 @@
-//! This process as a node of its cluster, and the metrics of that.
+//! Cluster membership of this process, and its metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topo
 use varve_disk::RealDisk;
 use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
-use super::table_store::ClusterFolder;
+use super::table_store::BucketTableStore;
 use crate::cli::Failure;
 use crate::config::Config;
 
-/// How often the cluster's problems are counted.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Interval between updates of `varve_cluster_problems`.
+const PROBLEM_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// This process as a node of the cluster that its bucket is.
+/// Creates this process's cluster node, backed by the cluster table in the bucket.
 pub(super) async fn open(
     config: &Config,
     address: Address,
@@ -32,7 +32,7 @@ pub(super) async fn open(
         cluster: config.cluster.clone(),
     };
     let deps = Deps {
-        store: Arc::new(ClusterFolder(bucket.clone())),
+        store: Arc::new(BucketTableStore(bucket.clone())),
         pool: Arc::clone(pool),
         disk: Arc::new(RealDisk),
         clock: Arc::clone(clock),
@@ -40,9 +40,9 @@ pub(super) async fn open(
     Ok(Cluster::open(node, deps).await?)
 }
 
-/// Takes part in the cluster until shutdown. A node that has left it, or must not be in
-/// it, stops its process.
-pub(super) async fn take_part(cluster: Cluster, token: ShutdownToken, process: Shutdown) {
+/// Runs the cluster membership protocol until shutdown. Stops the process if the node leaves the
+/// cluster or is not allowed to be a member.
+pub(super) async fn run_membership(cluster: Cluster, token: ShutdownToken, process: Shutdown) {
     match cluster.run(token).await {
         Ok(()) => {}
         Err(left @ ClusterError::Left(_)) => {
@@ -50,15 +50,14 @@ pub(super) async fn take_part(cluster: Cluster, token: ShutdownToken, process: S
             process.request();
         }
         Err(error) => {
-            tracing::error!(%error, "this process can be no node of its cluster");
+            tracing::error!(%error, "failed to join or remain in the cluster, shutting down");
             process.fail(error);
         }
     }
 }
 
-/// Shows what this process knows of the cluster: the version of its table, and how many problems
-/// there are.
-pub(super) fn show(
+/// Registers the cluster metrics and spawns the tasks that update them.
+pub(super) fn export_metrics(
     registry: &Registry,
     cluster: Cluster,
     mut topology: watch::Receiver<Arc<Topology>>,
@@ -68,15 +67,20 @@ pub(super) fn show(
         registry.register(Box::new(gauge.clone()))?;
         Ok(gauge)
     };
-    let help = "Version of the cluster table that this process follows.";
-    let version = gauge("varve_cluster_version", help)?;
-    let help = "Problems that varve cluster status tells of: all at the controller, else none.";
-    let problems = gauge("varve_cluster_problems", help)?;
+    let version = gauge(
+        "varve_cluster_version",
+        "Version of the cluster table that this process currently uses.",
+    )?;
+    let problems = gauge(
+        "varve_cluster_problems",
+        "Number of problems that `varve cluster status` reports. Only the controller counts \
+         problems; all other processes report 0.",
+    )?;
     tokio::spawn(async move {
         loop {
             let count = cluster.known_problems();
             problems.set(i64::try_from(count).unwrap_or(i64::MAX));
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(PROBLEM_POLL_INTERVAL).await;
         }
     });
     tokio::spawn(async move {

@@ -1,8 +1,7 @@
-//! Deleting series: what ingesters hold of them ships, the catalog says that it is
-//! deleted, and it leaves the ingesters' memory.
+//! Series deletion: ingesters ship the affected samples, the catalog records the deletion, and the
+//! ingesters then release the samples from memory.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use varve_bucket::Catalog;
@@ -11,43 +10,46 @@ use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::{convert, v1};
 
-/// All ingesters.
+/// A client for all ingesters of the cluster.
 pub(super) struct Ingesters {
     pub(super) topology: Arc<Topology>,
     pub(super) pool: Arc<Pool>,
 }
 
 impl Ingesters {
-    /// Ships everything that they hold, or what partitions hold that have some samples;
-    /// returns the ids of the blocks.
+    /// Ships the data of all partitions and returns the IDs of the new blocks. If `only` is set,
+    /// ships only the partitions that contain those samples.
     pub(super) async fn ship(&self, only: Option<v1::Samples>) -> Result<Vec<String>, Error> {
         let request = v1::ShipRequest { only };
-        let shipped = self.ask(|mut client| {
+        let shipped = self.call_all(|mut client| {
             let request = request.clone();
             async move { Ok(client.ship(request).await?.into_inner().blocks) }
         });
         Ok(shipped.await?.concat())
     }
 
-    /// Lets what has shipped leave memory where there are some samples.
+    /// Releases shipped data from the memory of the partitions that contain `samples`.
     async fn release(&self, samples: v1::Samples) -> Result<(), Error> {
         let request = v1::ReleaseRequest { samples: Some(samples) };
-        let released = self.ask(|mut client| {
+        let released = self.call_all(|mut client| {
             let request = request.clone();
             async move { client.release(request).await.map(drop) }
         });
         released.await.map(drop)
     }
 
-    /// Asks all of them at once.
-    async fn ask<T, F>(&self, call: impl Fn(IngestClient<Channel>) -> F) -> Result<Vec<T>, Error>
+    /// Calls all ingesters concurrently.
+    async fn call_all<T, F>(
+        &self,
+        call: impl Fn(IngestClient<Channel>) -> F,
+    ) -> Result<Vec<T>, Error>
     where
         F: Future<Output = Result<T, tonic::Status>>,
     {
         let call = &call;
         let calls = self.topology.ingesters().iter().map(|address| async move {
-            let failed = |what: &str| {
-                Error::new(ErrorKind::Unavailable, format!("ingester {address}: {what}"))
+            let failed = |cause: &str| {
+                Error::new(ErrorKind::Unavailable, format!("ingester {address}: {cause}"))
             };
             let channel = self.pool.channel(address).map_err(|e| failed(&e.to_string()))?;
             call(IngestClient::new(channel)).await.map_err(|status| failed(status.message()))
@@ -56,12 +58,11 @@ impl Ingesters {
     }
 }
 
-/// Deletes what there is of some series in a range of time; returns the id of the
-/// deletion.
+/// Deletes the samples of the matching series in `range` and returns the deletion's ID.
 ///
-/// What is on its way while this runs may be deleted or stay. What was acknowledged
-/// before is in blocks of older versions than the deletion's, and gone; what is
-/// appended afterwards is not in any of these.
+/// Samples acknowledged before the call are deleted, because they are in blocks older than the
+/// deletion. Samples appended after the call returns are kept. Writes that are in flight during the
+/// call may or may not be deleted.
 pub(super) async fn delete_series(
     ingesters: Ingesters,
     catalog: Arc<Catalog>,
@@ -79,9 +80,8 @@ pub(super) async fn delete_series(
     ingesters.ship(Some(samples.clone())).await?;
     let deleted = catalog.delete(&tenant, selectors, range).await?;
     ingesters.release(samples).await?;
-    // Until then queriers may take an older version for the newest one.
-    let fresh = u64::try_from(catalog.config().fresh_ms).unwrap_or(0);
-    tokio::time::sleep(Duration::from_millis(fresh)).await;
+    // Wait for cached catalog versions to expire, so that every querier sees the deletion.
+    tokio::time::sleep(catalog.config().max_staleness.0).await;
     tracing::info!(%tenant, id = %deleted.id, version = deleted.deletion.version, "deleted series");
     Ok(deleted.id.to_string())
 }

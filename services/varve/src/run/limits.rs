@@ -1,15 +1,15 @@
-//! The limits of tenants as roles other than the distributor ask for them.
+//! Adapters that expose per-tenant limits to the querier and the compactor.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use varve_api::QueryLimits;
-use varve_compactor::{Retention, Retentions};
+use varve_compactor::{Retention, RetentionSource};
 use varve_distributor::Overrides;
 use varve_model::TenantId;
 use varve_querier::CostLimits;
+use varve_service::QueryLimits;
 
-/// The limits in force.
+/// The per-tenant limits currently in effect.
 pub(crate) struct TenantLimits(pub(crate) watch::Receiver<Arc<Overrides>>);
 
 impl CostLimits for TenantLimits {
@@ -24,8 +24,8 @@ impl CostLimits for TenantLimits {
     }
 }
 
-impl Retentions for TenantLimits {
-    fn of(&self, tenant: &TenantId) -> Retention {
+impl RetentionSource for TenantLimits {
+    fn retention(&self, tenant: &TenantId) -> Retention {
         let overrides = self.0.borrow();
         let limits = overrides.tenant(tenant);
         let rules = limits.retention_rules.iter();
@@ -37,7 +37,7 @@ impl Retentions for TenantLimits {
             five_minutes: limits.rollup_5m_retention.as_ms(),
             hour: limits.rollup_1h_retention.as_ms(),
             rollups_after: limits.rollups_after.as_ms(),
-            dense_from: limits.rollups_5m_min_samples,
+            min_density: limits.rollups_5m_min_samples,
         }
     }
 }

@@ -1,13 +1,14 @@
-//! Where a process listens, and where others reach it.
+//! The listen addresses and the advertised address of a process.
 //!
-//! Unless somebody says so it listens on loopback; with a bucket that other machines
-//! share, also on the address by which it reaches that, since they are to find it.
+//! By default, a process listens on loopback. With a remote bucket, it also listens on the network
+//! interface used to connect to the bucket, so that other nodes can connect to it.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tokio::net::{TcpListener, UdpSocket};
 use varve_bucket::endpoint;
 use varve_cluster::Address;
+use varve_runtime::config::ListenAddress;
 
 use crate::cli::Failure;
 use crate::config::{Config, Role};
@@ -15,29 +16,29 @@ use crate::config::{Config, Role};
 const HTTP_PORT: u16 = 9009;
 const GRPC_PORT: u16 = 9095;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// Asked for the way out when the bucket has no endpoint of its own. Nothing is sent
-/// there (RFC 5737).
-const OUTSIDE: &str = "192.0.2.1:443";
+/// An address reserved for documentation (RFC 5737). It is used to find the default route if the
+/// bucket has no explicit endpoint. No packets are sent to it.
+const ROUTE_PROBE_ADDRESS: &str = "192.0.2.1:443";
 
-/// The sockets of a process.
+/// The bound sockets of a process.
 pub(super) struct Listeners {
     pub(super) http: Vec<TcpListener>,
     pub(super) grpc: TcpListener,
-    /// Where Thanos' querier asks, if anywhere.
+    /// The listener of the Thanos StoreAPI, if enabled.
     pub(super) store_api: Option<TcpListener>,
-    /// Where other processes reach its gRPC.
+    /// The gRPC address that is advertised to other processes.
     pub(super) address: Address,
 }
 
 impl Listeners {
-    /// Binds them all.
+    /// Binds all listeners.
     ///
     /// # Errors
-    /// When a port is in use; names the setting.
+    /// Fails if an address cannot be resolved or bound. The message names the setting.
     pub(super) async fn bind(config: &Config) -> Result<Self, Failure> {
         let own = own_address(config).await;
-        let http = match config.server.http_listen {
-            Some(address) => vec![address],
+        let http = match &config.server.http_listen {
+            Some(address) => vec![resolve("server.http_listen", address)?],
             None if own == LOOPBACK => vec![(LOOPBACK, HTTP_PORT).into()],
             None => vec![(LOOPBACK, HTTP_PORT).into(), (own, HTTP_PORT).into()],
         };
@@ -45,25 +46,30 @@ impl Listeners {
         for address in http {
             listeners.push(bind("server.http_listen", address).await?);
         }
-        let grpc = match config.server.grpc_listen {
-            Some(address) => bind("server.grpc_listen", address).await?,
-            // Others learn the port from the cluster table, so any will do.
+        let grpc = match &config.server.grpc_listen {
+            Some(address) => {
+                bind("server.grpc_listen", resolve("server.grpc_listen", address)?).await?
+            }
+            // Other processes read the port from the cluster table, so any port works.
             None => match TcpListener::bind((own, GRPC_PORT)).await {
                 Ok(listener) => listener,
                 Err(_) => bind("server.grpc_listen", (own, 0).into()).await?,
             },
         };
-        let mut reached = grpc.local_addr()?;
-        if reached.ip().is_unspecified() {
-            reached.set_ip(own);
+        let mut advertised = grpc.local_addr()?;
+        if advertised.ip().is_unspecified() {
+            advertised.set_ip(own);
         }
-        let address = match config.server.advertise.as_str() {
-            "" => reached.to_string().parse()?,
-            advertise => advertise.parse().map_err(|e| format!("server.advertise: {e}"))?,
+        let address = match config.server.advertise_address.as_str() {
+            "" => advertised.to_string().parse()?,
+            advertise => {
+                advertise.parse().map_err(|e| format!("invalid server.advertise_address: {e}"))?
+            }
         };
-        let store_api = match config.federation.store_api.listen {
+        let store_api = match &config.federation.store_api.listen {
             Some(address) if config.has(Role::Querier) => {
-                Some(bind("federation.store_api.listen", address).await?)
+                let setting = "federation.store_api.listen";
+                Some(bind(setting, resolve(setting, address)?).await?)
             }
             _ => None,
         };
@@ -72,14 +78,14 @@ impl Listeners {
 }
 
 impl Listeners {
-    /// The first address of the HTTP API.
+    /// Returns the address of the first HTTP listener.
     pub(super) fn http_address(&self) -> Result<SocketAddr, Failure> {
-        Ok(self.http.first().ok_or("the HTTP API listens nowhere")?.local_addr()?)
+        Ok(self.http.first().ok_or("the HTTP API has no listener")?.local_addr()?)
     }
 }
 
-/// The address by which this process reaches its bucket; loopback when that is a
-/// folder, or nothing outside can be reached.
+/// Returns the local IP address that is used to reach the bucket. Returns loopback if the bucket is
+/// local or there is no route to it.
 async fn own_address(config: &Config) -> IpAddr {
     let url = config.bucket_url();
     let local = !url.contains("://") || url.starts_with("file:") || url.starts_with("memory:");
@@ -87,17 +93,17 @@ async fn own_address(config: &Config) -> IpAddr {
         return LOOPBACK;
     }
     let server = endpoint(&url, &config.bucket.client).and_then(|url| host_and_port(&url));
-    way_to(server.as_deref().unwrap_or(OUTSIDE)).await.unwrap_or(LOOPBACK)
+    source_address(server.as_deref().unwrap_or(ROUTE_PROBE_ADDRESS)).await.unwrap_or(LOOPBACK)
 }
 
-/// The address that packets to a server have as their sender. Sends none.
-async fn way_to(server: &str) -> std::io::Result<IpAddr> {
+/// Returns the source address of the route to `server`, without sending any packets.
+async fn source_address(server: &str) -> std::io::Result<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     socket.connect(server).await?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// `minio:9000` of `http://minio:9000/path`.
+/// Extracts the host and port of a URL, such as `minio:9000` from `http://minio:9000/path`.
 fn host_and_port(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let authority = rest.split(['/', '?']).next()?;
@@ -107,7 +113,12 @@ fn host_and_port(url: &str) -> Option<String> {
     Some(if has_port { host.to_owned() } else { format!("{host}:{port}") })
 }
 
+/// Resolves a listen address. Blocking is harmless here, because no other task is running yet.
+fn resolve(setting: &str, address: &ListenAddress) -> Result<SocketAddr, Failure> {
+    address.resolve().map_err(|e| format!("failed to resolve {address} ({setting}): {e}").into())
+}
+
 async fn bind(setting: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     let bound = TcpListener::bind(address).await;
-    bound.map_err(|e| format!("listen on {address} ({setting}): {e}").into())
+    bound.map_err(|e| format!("failed to listen on {address} ({setting}): {e}").into())
 }

@@ -1,9 +1,10 @@
-//! Running roles: bind, join the cluster, build from the bottom up, serve, and stop in order.
+//! The server lifecycle: bind the listeners, join the cluster, start the roles, serve requests, and
+//! shut down in stages.
 //!
 //! ```text
-//! stage 0  HTTP and gRPC stop taking requests, those in flight finish
-//! stage 1  ingesters seal (and ship, when told to); compactor and limits end
-//! stage 2  the file cache is written to disk; the cluster is told no more
+//! stage 0  HTTP and gRPC stop accepting requests; in-flight requests finish
+//! stage 1  ingesters seal (and ship, if configured); the compactor stops
+//! stage 2  the file cache is flushed to disk; cluster reporting stops
 //! ```
 
 mod access;
@@ -14,6 +15,7 @@ mod delete;
 mod limits;
 mod listen;
 mod roles;
+mod ruler;
 mod store;
 mod store_api;
 mod table_store;
@@ -27,35 +29,41 @@ use tokio::sync::watch;
 use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
 use varve_disk::{Disk, RealDisk};
+use varve_runtime::config::Settings;
 use varve_runtime::{
-    Clock, Shutdown, SystemClock, configure_failpoints_from_env, follow_files, init_tracing,
+    Clock, Shutdown, SystemClock, configure_failpoints_from_env, init_tracing, watch_files,
 };
 
 use crate::cli::{Failure, RunFlags};
 use crate::config::{Config, Role};
-use access::{Encryption, callers};
+use access::{TlsEndpoints, authenticator};
 use admin::ProcessAdmin;
 pub(crate) use check::check_files;
 use listen::Listeners;
 
-/// Listeners stop first.
+/// The first shutdown stage: listeners.
 const STAGE_LISTENERS: u8 = 0;
-/// Then what they fed.
+/// The second shutdown stage: the roles behind the listeners.
 const STAGE_ROLES: u8 = 1;
-/// Then what roles stand on.
+/// The last shutdown stage: caches and cluster membership, which the roles depend on.
 const STAGE_CACHES: u8 = 2;
 
-/// Runs the configured roles until a signal, or a fatal error, stops them.
+/// Runs the configured roles until a signal or a fatal error stops them.
 pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
-    let config = flags.config()?;
+    let Settings { value: config, warnings } = flags.load_config()?;
     init_tracing(&config.log.filter, config.log.format)?;
+    warnings.iter().for_each(|warning| log_warning(warning));
     configure_failpoints_from_env()?;
     crate::allocator::runtime()?.block_on(serve(config))
 }
 
-/// What every role is built from.
-struct Base {
-    /// Where people find the HTTP API, as links in alerts have it.
+fn log_warning(warning: &str) {
+    tracing::warn!("{warning}");
+}
+
+/// The dependencies that all roles share.
+struct SharedDeps {
+    /// The base URL of the HTTP API, used for links in alerts.
     url: String,
     config: Config,
     clock: Arc<dyn Clock>,
@@ -70,27 +78,27 @@ struct Base {
 }
 
 async fn serve(config: Config) -> Result<(), Failure> {
-    varve_bucket::choose_tls();
     let files = crate::files::raise_limit();
     let (http_connections, grpc_connections) = crate::files::connections(files);
-    // Bind before anything else: a port in use is found at once.
+    // Bind first, so that a port conflict is detected immediately.
     let listeners = Listeners::bind(&config).await?;
 
-    tokio::spawn(crate::allocator::rounds());
+    tokio::spawn(crate::allocator::collect_periodically());
     let registry = Registry::new();
     registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let shutdown = Shutdown::new();
     let local = Arc::new(LocalNetwork::new());
-    let encryption = Encryption::new(&config)?;
+    let encryption = TlsEndpoints::new(&config)?;
     let pool = Pool::new(config.rpc.clone(), Arc::clone(&local));
     let pool = Arc::new(pool.encrypted(encryption.connector));
 
-    let behind = roles::Behind::new(&config);
+    let slots = roles::ServiceSlots::new(&config);
     let http_address = listeners.http_address()?;
-    let of = config.clone();
-    let overrides = follow_files("limits", move |files| of.overrides(files))?;
-    let callers = callers(&config, &listeners)?;
+    let limits_config = config.clone();
+    let overrides =
+        watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
+    let authenticator = authenticator(&config, &listeners)?;
     let admin = Arc::new(ProcessAdmin {
         config: config.clone(),
         listen: http_address,
@@ -106,10 +114,12 @@ async fn serve(config: Config) -> Result<(), Failure> {
         shutdown: shutdown.clone(),
     });
     let router = varve_api::router(varve_api::Services {
-        writer: behind.writer.clone(),
-        querier: behind.querier.clone(),
-        rules: behind.rules.clone(),
-        admin: Arc::clone(&admin) as Arc<dyn varve_api::Admin>,
+        writer: slots.writer.clone(),
+        querier: slots.querier.clone(),
+        rules: slots.rules.clone(),
+        pushes: slots.pushes.clone(),
+        senders: slots.senders.clone(),
+        admin: Arc::clone(&admin) as Arc<dyn varve_service::Admin>,
         registry: registry.clone(),
         clock: Arc::clone(&clock),
         build: varve_api::BuildInfo {
@@ -119,7 +129,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
         process: process_info()?,
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
-        callers,
+        authenticator,
         path_prefix: config.server.path_prefix.clone(),
     })?;
     let is_encrypted = encryption.http.is_some();
@@ -127,16 +137,16 @@ async fn serve(config: Config) -> Result<(), Failure> {
         let token = shutdown.register(STAGE_LISTENERS, "http");
         let router = router.clone();
         let connections = (Arc::clone(&http_connections), encryption.http.clone());
-        tracing::info!(address = %listener.local_addr()?, "http listens");
+        tracing::info!(address = %listener.local_addr()?, "HTTP API is listening");
         let max_age = config.server.max_connection_age.0;
         tokio::spawn(async move {
             varve_api::serve(listener, router, connections, max_age, token.token()).await;
         });
     }
 
-    RealDisk
-        .create_dir_all(&config.data_dir)
-        .map_err(|e| format!("create data folder {}: {e}", config.data_dir.display()))?;
+    RealDisk.create_dir_all(&config.data_dir).map_err(|e| {
+        format!("failed to create data directory {}: {e}", config.data_dir.display())
+    })?;
     let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &registry)?;
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
     tokio::spawn(bucket.clone().watch(writes));
@@ -148,40 +158,42 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let _ = admin.cluster.set(cluster.clone());
     let process = Arc::clone(&admin);
     cluster.set_problems(move || process.problems());
-    // The same routes on both networks: one code path for one process and many.
+    // Serve the same routes over TCP and in memory, so that single-process and distributed
+    // deployments share one code path.
     let routes = cluster.routes();
-    tracing::info!(address = %listeners.grpc.local_addr()?, "grpc listens");
-    for (name, served) in [("grpc", Some(listeners.grpc)), ("grpc-local", None)] {
+    tracing::info!(address = %listeners.grpc.local_addr()?, "gRPC server is listening");
+    for (name, tcp_listener) in [("grpc", Some(listeners.grpc)), ("grpc-local", None)] {
         let token = shutdown.register(STAGE_LISTENERS, name);
         let (routes, local, shutdown) = (routes.clone(), Arc::clone(&local), shutdown.clone());
         let connections = (Arc::clone(&grpc_connections), encryption.grpc.clone());
         tokio::spawn(async move {
-            let ended = match served {
+            let result = match tcp_listener {
                 Some(listener) => serve_tcp(listener, routes, connections, token).await,
                 None => serve_local(local, routes, token).await,
             };
-            if let Err(error) = ended {
-                tracing::error!(%error, name, "grpc ends");
-                shutdown.fail(format!("{name} ends: {error}"));
+            if let Err(error) = result {
+                tracing::error!(%error, name, "gRPC server failed");
+                shutdown.fail(format!("{name} server failed: {error}"));
             }
         });
     }
     let token = shutdown.register(STAGE_CACHES, "cluster");
-    tokio::spawn(cluster::take_part(cluster.clone(), token, shutdown.clone()));
-    // Process 1 of a container gets no signal that it does not ask for.
+    tokio::spawn(cluster::run_membership(cluster.clone(), token, shutdown.clone()));
+    // Install the handlers before waiting: PID 1 in a container ignores signals that have no
+    // handler.
     let mut signal = pin!(stop_signal()?);
     let topology = tokio::select! {
         joined = cluster.joined() => joined?,
         name = &mut signal => {
-            tracing::info!(signal = name, "stopping before it has joined");
+            tracing::info!(signal = name, "stopping before joining the cluster");
             return Ok(());
         }
     };
     let _ = admin.topology.set(topology.clone());
-    cluster::show(&registry, cluster.clone(), topology.clone())?;
+    cluster::export_metrics(&registry, cluster.clone(), topology.clone())?;
 
     let timeout = config.server.shutdown_timeout.0;
-    let base = Base {
+    let shared = SharedDeps {
         url: format!("{}://{http_address}", if is_encrypted { "https" } else { "http" }),
         config,
         clock,
@@ -194,41 +206,41 @@ async fn serve(config: Config) -> Result<(), Failure> {
         catalog,
         overrides,
     };
-    let started = roles::start(&base, &behind, &admin).await?;
+    let started = roles::start(&shared, &slots, &admin).await?;
     routes.complete(started.routes);
-    let querier = behind.querier.and_then(|querier| querier.get().cloned());
-    let rules = behind.rules.and_then(|rules| rules.get().cloned());
+    let querier = slots.querier.and_then(|querier| querier.get().cloned());
+    let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
-        store_api::start(listener, roles, grpc_connections, &base)?;
+        store_api::start(listener, roles, grpc_connections, &shared)?;
     }
     admin.ready.store(true, Ordering::Release);
-    tracing::info!(roles = ?base.config.roles, bucket = base.bucket.url(), files, "ready");
+    tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");
 
     tokio::select! {
         name = signal => tracing::info!(signal = name, "stopping"),
-        () = base.shutdown.requested() => tracing::info!("stopping by itself"),
+        () = shared.shutdown.requested() => tracing::info!("stopping after an internal shutdown request"),
     }
     admin.ready.store(false, Ordering::Release);
-    if let Some(why) = base.shutdown.failure() {
-        base.cluster.fail(why).await;
+    if let Some(cause) = shared.shutdown.failure() {
+        shared.cluster.fail(cause).await;
     }
     if let Some(ingester) = &started.ingester {
-        // While others still reach it.
+        // Transfer leadership while other nodes can still reach this one.
         ingester.abdicate().await;
     }
-    let pending = base.shutdown.run(timeout).await;
+    let pending = shared.shutdown.run(timeout).await;
     if !pending.is_empty() {
         return Err(format!(
-            "still busy after {timeout:?} (setting server.shutdown_timeout): {}",
+            "failed to stop within {timeout:?} (server.shutdown_timeout); still running: {}",
             pending.join(", ")
         )
         .into());
     }
-    if let Some(why) = base.shutdown.failure() {
-        return Err(why.into());
+    if let Some(cause) = shared.shutdown.failure() {
+        return Err(cause.into());
     }
     if started.ingester.is_some_and(|ingester| ingester.held().replicas.is_empty()) {
-        base.cluster.stopped_empty().await;
+        shared.cluster.stopped_empty().await;
     }
     tracing::info!("stopped");
     Ok(())
@@ -237,13 +249,13 @@ async fn serve(config: Config) -> Result<(), Failure> {
 fn process_info() -> Result<varve_api::ProcessInfo, Failure> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     Ok(varve_api::ProcessInfo {
-        folder: std::env::current_dir()?.to_string_lossy().into_owned(),
+        working_dir: std::env::current_dir()?.to_string_lossy().into_owned(),
         host: host.trim().to_owned(),
         cores: std::thread::available_parallelism().map_or(1, usize::from),
     })
 }
 
-/// Waits for SIGTERM or SIGINT.
+/// Installs signal handlers and returns a future that resolves on SIGTERM or SIGINT.
 fn stop_signal() -> Result<impl Future<Output = &'static str>, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;

@@ -1,5 +1,5 @@
-//! `Store` of a process that is both ingester and store-gateway: a request
-//! that names blocks is the gateway's, any other the ingester's.
+//! Dispatch of the gRPC `Store` service. Requests that list blocks go to the store-gateway, and all
+//! others go to the ingester.
 
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -10,22 +10,26 @@ use varve_store_rpc::in_process::{InProcessSource, PartStream};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
 
-/// The sources of series within this process.
+/// The series sources in this process.
 #[derive(Clone, Default)]
 pub(super) struct Stores {
     pub(super) heads: Option<Ingester>,
     pub(super) blocks: Option<Gateway>,
 }
 
-/// Hands a call of a trait to the role that its scope is for.
+/// Dispatches a trait method call to the role that serves the request's scope.
 macro_rules! dispatch {
     ($self:ident, $call:path, $request:ident, $scope:expr) => {{
-        let of_blocks = $scope.as_ref().is_some_and(|s| !s.blocks.is_empty());
-        match (of_blocks, &$self.blocks, &$self.heads) {
+        let reads_blocks = $scope.as_ref().is_some_and(|s| !s.blocks.is_empty());
+        match (reads_blocks, &$self.blocks, &$self.heads) {
             (true, Some(gateway), _) => $call(gateway, $request).await,
             (false, _, Some(ingester)) => $call(ingester, $request).await,
-            (true, None, _) => Err(Status::unimplemented("this process is no store-gateway")),
-            (false, _, None) => Err(Status::unimplemented("this process is no ingester")),
+            (true, None, _) => {
+                Err(Status::unimplemented("this process does not have the store-gateway role"))
+            }
+            (false, _, None) => {
+                Err(Status::unimplemented("this process does not have the ingester role"))
+            }
         }
     }};
 }
@@ -56,7 +60,7 @@ impl Store for Stores {
     ) -> Result<Response<v1::ReplicasResponse>, Status> {
         match &self.heads {
             Some(ingester) => Store::replicas(ingester, request).await,
-            None => Err(Status::unimplemented("this process is no ingester")),
+            None => Err(Status::unimplemented("this process does not have the ingester role")),
         }
     }
 

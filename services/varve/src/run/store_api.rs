@@ -1,47 +1,48 @@
-//! The listener of Thanos' queriers.
+//! The listener for the Thanos StoreAPI.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use varve_api::{Querier, Rules};
 use varve_cluster::serve_tcp;
 use varve_runtime::Connections;
+use varve_service::{Querier, Rules};
 use varve_thanos_api::Endpoint;
 use varve_tls::Acceptor;
 
-use super::{Base, STAGE_LISTENERS};
+use super::{STAGE_LISTENERS, SharedDeps};
 use crate::cli::Failure;
 use crate::config::Config;
 
-/// How it is encrypted; `None` = it is not.
+/// Returns the TLS acceptor of the StoreAPI, or `None` if TLS is disabled.
 ///
 /// # Errors
-/// When there are no certificates.
+/// Fails if the certificates cannot be loaded.
 pub(super) fn acceptor(config: &Config) -> Result<Option<Acceptor>, String> {
     let tls = config.federation.store_api.tls_server_config.clone();
-    let tls = tls.is_on().then(|| Acceptor::new(Path::new(""), &["h2"], move |_| Ok(tls.clone())));
+    let tls =
+        tls.is_enabled().then(|| Acceptor::new(Path::new(""), &["h2"], move |_| Ok(tls.clone())));
     tls.transpose()
 }
 
-/// Answers them from a querier until the process stops.
+/// Serves the StoreAPI in a background task until shutdown.
 pub(super) fn start(
     listener: TcpListener,
     (querier, rules): (Arc<dyn Querier>, Arc<dyn Rules>),
     connections: Arc<Connections>,
-    base: &Base,
+    shared: &SharedDeps,
 ) -> Result<(), Failure> {
-    let endpoint = Endpoint::new(querier, rules, &base.config.federation)?;
-    let tls = acceptor(&base.config);
+    let endpoint = Endpoint::new(querier, rules, &shared.config.federation)?;
+    let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
-    let token = base.shutdown.register(STAGE_LISTENERS, "store-api");
-    let shutdown = base.shutdown.clone();
-    tracing::info!(address = %listener.local_addr()?, "the store API listens");
+    let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");
+    let shutdown = shared.shutdown.clone();
+    tracing::info!(address = %listener.local_addr()?, "Thanos StoreAPI is listening");
     tokio::spawn(async move {
         if let Err(error) = serve_tcp(listener, endpoint.routes(), (connections, tls), token).await
         {
-            tracing::error!(%error, "the store API ends");
-            shutdown.fail(format!("the store API ends: {error}"));
+            tracing::error!(%error, "Thanos StoreAPI server failed");
+            shutdown.fail(format!("Thanos StoreAPI server failed: {error}"));
         }
     });
     Ok(())

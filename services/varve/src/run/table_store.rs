@@ -1,4 +1,4 @@
-//! The cluster table's place in the bucket.
+//! Storage of the cluster table in the bucket.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,14 +8,14 @@ use varve_bucket::{Bucket, PutOutcome};
 use varve_cluster::TableStore;
 use varve_model::Error;
 
-/// The most bytes of one of its objects: a table of many thousand nodes.
+/// Maximum size of one object, enough for a table with many thousands of nodes.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// The folder of the bucket that holds the cluster table.
-pub(super) struct ClusterFolder(pub(super) Bucket);
+/// A [`TableStore`] backed by the cluster directory of the bucket.
+pub(super) struct BucketTableStore(pub(super) Bucket);
 
 #[async_trait]
-impl TableStore for ClusterFolder {
+impl TableStore for BucketTableStore {
     async fn names(&self) -> Result<Vec<String>, Error> {
         let objects = self.0.list(&paths::cluster());
         let names = objects.map_ok(|object| object.path.file_name().to_owned());
@@ -36,9 +36,9 @@ impl TableStore for ClusterFolder {
     }
 
     async fn is_blank(&self) -> Result<bool, Error> {
-        let root = self.0.list_folder(&paths::root()).await?;
-        let is_tenant = |folder: &String| paths::tenant_of(folder).is_some();
-        Ok(root.objects.is_empty() && !root.folders.iter().any(is_tenant))
+        let root = self.0.list_dir(&paths::root()).await?;
+        let is_tenant = |dir: &String| paths::tenant_of(dir).is_some();
+        Ok(root.objects.is_empty() && !root.dirs.iter().any(is_tenant))
     }
 
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {

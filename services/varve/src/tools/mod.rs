@@ -1,38 +1,45 @@
-//! Tools for stored data: commands that end by themselves.
+//! Flags and wiring of `varve tools`. The commands are implemented in `varve-migrate`.
 
 mod compare;
 mod export;
-mod fetch;
 mod import;
-mod rebuild;
+
+use std::sync::Arc;
 
 use clap::Subcommand;
+use prometheus::Registry;
+use varve_bucket::{Bucket, Catalog};
+use varve_migrate::commands::{Context, rebuild_catalogs};
+use varve_model::{Matcher, TenantId};
+use varve_promql::parse::{Options, parse_metric_selector};
+use varve_runtime::SystemClock;
 
-use crate::cli::{Failure, RunFlags};
+use crate::cli::{Failure, RunFlags, print};
+use crate::config::Config;
 
-/// `varve tools …`
+/// Subcommands of `varve tools`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ToolsCommand {
-    /// Take history from blocks of Prometheus, Thanos, Mimir or Cortex, or from a
-    /// Prometheus that runs. Killed and started again, it goes on.
+    /// Import data from Prometheus, Thanos, Mimir or Cortex blocks, or from a running
+    /// Prometheus server. An interrupted import resumes when it is run again.
     Import(import::ImportFlags),
-    /// Write history as blocks that Prometheus opens and Thanos takes.
+    /// Export data as TSDB blocks that Prometheus and Thanos can read.
     Export(export::ExportFlags),
-    /// Ask two servers all that dashboards ask, and list where their answers differ.
+    /// Run the queries of Grafana dashboards on two servers and list the differences.
     Compare(compare::CompareFlags),
-    /// Work on the bucket.
+    /// Maintain the bucket.
     Bucket {
         #[command(subcommand)]
         command: BucketCommand,
     },
 }
 
-/// `varve tools bucket …`
+/// Subcommands of `varve tools bucket`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BucketCommand {
-    /// Make the catalog anew from the blocks in the bucket.
+    /// Rebuild the catalog from the blocks in the bucket.
     RebuildCatalog {
-        /// Tenants to rebuild, separated by commas; all when none is given.
+        /// Comma-separated tenants to rebuild [default: all tenants].
         #[arg(long, value_delimiter = ',')]
         tenants: Vec<String>,
         #[command(flatten)]
@@ -41,15 +48,38 @@ pub(crate) enum BucketCommand {
 }
 
 impl ToolsCommand {
-    /// Does what was asked.
+    /// Runs the command to completion.
     pub(crate) fn execute(self) -> Result<(), Failure> {
+        let runtime = tokio::runtime::Runtime::new()?;
         match self {
-            Self::Import(flags) => import::run(flags),
-            Self::Export(flags) => export::run(flags),
-            Self::Compare(flags) => compare::run(flags),
+            Self::Import(flags) => runtime.block_on(import::run(flags)),
+            Self::Export(flags) => runtime.block_on(export::run(flags)),
+            Self::Compare(flags) => runtime.block_on(compare::run(flags)),
             Self::Bucket { command: BucketCommand::RebuildCatalog { tenants, flags } } => {
-                rebuild::run(&flags.config()?, &tenants)
+                runtime.block_on(rebuild(&flags.config()?, &tenants))
             }
         }
     }
+}
+
+async fn rebuild(config: &Config, tenants: &[String]) -> Result<(), Failure> {
+    let tenants = tenants.iter().map(|name| TenantId::new(name)).collect::<Result<_, _>>()?;
+    rebuild_catalogs(context(config)?, tenants).await
+}
+
+/// Opens the configured bucket and its catalog.
+fn context(config: &Config) -> Result<Context, Failure> {
+    let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &Registry::new())?;
+    Ok(Context {
+        catalog: Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?,
+        bucket_client: config.bucket.client.clone(),
+        data_dir: config.data_dir.clone(),
+        print,
+    })
+}
+
+/// Parses the value of `--match`.
+fn parse_selector(selector: &str) -> Result<Vec<Matcher>, Failure> {
+    parse_metric_selector(selector, &Options::default())
+        .map_err(|error| format!("invalid --match {selector:?}: {error}").into())
 }

@@ -1,5 +1,5 @@
 {{- $spec := .Values.prometheus.prometheusSpec }}
-{{- /* kube-prometheus-stack has one level more here than the Operator. */}}
+{{- /* kube-prometheus-stack nests this value one level deeper than the Operator does. */}}
 {{- with $spec.thanos }}
 {{- $_ := set . "objectStorageConfig" .objectStorageConfig.existingSecret }}
 {{- end }}

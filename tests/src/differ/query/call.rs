@@ -1,33 +1,38 @@
-//! Calls: arguments by the types of the function's table, and by name where
-//! only some make sense.
+//! Generates function calls. Arguments follow the types in the function table, with special cases
+//! for functions that accept only certain values.
 
 use varve_promql::ast::ValueType;
 use varve_promql::functions::{self, Function};
 
-use super::{Generator, Piece, Want};
+use super::{Fragment, Generator, MetricKind};
 
 impl Generator {
-    /// A call that returns an instant vector.
-    pub(super) fn vector_call(&mut self, depth: u32, want: Option<Want>) -> Piece {
+    /// Generates a call that returns an instant vector.
+    pub(super) fn vector_call(&mut self, depth: u32, metric_kind: Option<MetricKind>) -> Fragment {
         let function = self.function(ValueType::Vector);
-        Piece::atom(self.call(function, depth, want))
+        Fragment::atom(self.call(function, depth, metric_kind))
     }
 
-    /// A call that returns a scalar.
-    pub(super) fn scalar_call(&mut self, depth: u32) -> Piece {
+    /// Generates a call that returns a scalar.
+    pub(super) fn scalar_call(&mut self, depth: u32) -> Fragment {
         let function = self.function(ValueType::Scalar);
-        Piece::atom(self.call(function, depth, None))
+        Fragment::atom(self.call(function, depth, None))
     }
 
     fn function(&mut self, returns: ValueType) -> &'static Function {
-        let fits = |f: &&Function| {
+        let is_candidate = |f: &&Function| {
             f.returns == returns && (self.options.experimental_functions || !f.experimental)
         };
-        let all: Vec<&Function> = functions::all().iter().filter(fits).collect();
+        let all: Vec<&Function> = functions::all().iter().filter(is_candidate).collect();
         self.random.choose(&all)
     }
 
-    fn call(&mut self, function: &'static Function, depth: u32, want: Option<Want>) -> String {
+    fn call(
+        &mut self,
+        function: &'static Function,
+        depth: u32,
+        metric_kind: Option<MetricKind>,
+    ) -> String {
         let mut types = function.args.to_vec();
         match function.variadic {
             0 => {}
@@ -36,32 +41,34 @@ impl Generator {
                     types.pop();
                 }
             }
-            // The last stands up to so many times; the judge allows any number for -1.
+            // The last argument can repeat up to `n` times. For -1, the oracle allows any number.
             n => {
-                let most = if n < 0 { 3 } else { n as usize };
+                let max_repeats = if n < 0 { 3 } else { n as usize };
                 let last = types.pop();
-                let times = self.random.below(most.min(4) + 1);
-                types.extend(std::iter::repeat_n(last, times).flatten());
+                let repeats = self.random.below(max_repeats.min(4) + 1);
+                types.extend(std::iter::repeat_n(last, repeats).flatten());
             }
         }
-        let want = Self::wanted(function.name, self.random.percent(70)).or(want);
+        let metric_kind =
+            Self::preferred_kind(function.name, self.random.percent(70)).or(metric_kind);
         let args: Vec<String> = types
             .iter()
             .enumerate()
-            .map(|(i, kind)| self.argument(function.name, i, *kind, depth - 1, want))
+            .map(|(i, kind)| self.argument(function.name, i, *kind, depth - 1, metric_kind))
             .collect();
         format!("{}({})", function.name, args.join(", "))
     }
 
-    /// What the vectors of a function should hold; `usual` most of the time.
-    fn wanted(function: &str, usual: bool) -> Option<Want> {
+    /// Returns the kind of metric that suits the vector arguments of `function`. `usual` selects
+    /// the most common kind.
+    fn preferred_kind(function: &str, usual: bool) -> Option<MetricKind> {
         match function {
             "histogram_quantile" | "histogram_fraction" | "histogram_quantiles" if !usual => {
-                Some(Want::Bucket)
+                Some(MetricKind::Bucket)
             }
-            name if name.starts_with("histogram_") => Some(Want::Histogram),
-            "rate" | "increase" | "irate" | "resets" if usual => Some(Want::Counter),
-            "info" => Some(Want::Float),
+            name if name.starts_with("histogram_") => Some(MetricKind::Histogram),
+            "rate" | "increase" | "irate" | "resets" if usual => Some(MetricKind::Counter),
+            "info" => Some(MetricKind::Float),
             _ => None,
         }
     }
@@ -72,24 +79,24 @@ impl Generator {
         position: usize,
         kind: ValueType,
         depth: u32,
-        want: Option<Want>,
+        metric_kind: Option<MetricKind>,
     ) -> String {
-        // Of `timestamp(x @ t offset d)` Prometheus forgets the offset, but not
-        // the samples that it reads for it (docs/gaps).
-        let times = matches!(function, "timestamp" | "start_timestamp");
-        let shifts = std::mem::replace(&mut self.one_shift, times);
-        let text = self.argument_of(function, position, kind, depth, want);
-        self.one_shift = shifts;
+        // In `timestamp(x @ t offset d)`, Prometheus applies the offset when it reads samples but
+        // ignores it during evaluation (docs/reference/known-limitations.md).
+        let reads_timestamps = matches!(function, "timestamp" | "start_timestamp");
+        let previous = std::mem::replace(&mut self.single_time_modifier, reads_timestamps);
+        let text = self.typed_argument(function, position, kind, depth, metric_kind);
+        self.single_time_modifier = previous;
         text
     }
 
-    fn argument_of(
+    fn typed_argument(
         &mut self,
         function: &str,
         position: usize,
         kind: ValueType,
         depth: u32,
-        want: Option<Want>,
+        metric_kind: Option<MetricKind>,
     ) -> String {
         match kind {
             ValueType::Vector if function == "info" && position == 1 => self.info_selector(),
@@ -97,16 +104,16 @@ impl Generator {
                 if matches!(function, "timestamp" | "absent" | "start_timestamp")
                     && self.random.percent(60) =>
             {
-                self.selector(want)
+                self.selector(metric_kind)
             }
-            ValueType::Vector => self.vector(depth, want).text,
+            ValueType::Vector => self.vector(depth, metric_kind).text,
             ValueType::Matrix => {
                 let extended: &[&str] = match function {
                     "rate" | "increase" | "delta" => &["anchored", "smoothed"],
                     "changes" | "resets" => &["anchored"],
                     _ => &[],
                 };
-                self.matrix(depth, want, extended)
+                self.matrix(depth, metric_kind, extended)
             }
             ValueType::Scalar => self.scalar_argument(function, depth),
             ValueType::String => self.string_argument(function, position),

@@ -1,14 +1,15 @@
-//! Random queries of the whole language over the data of a seed.
+//! Generates random queries that cover all of PromQL, for the data of one seed.
 //!
-//! A typed grammar: each production knows what it gives (scalar, instant
-//! vector, range vector) and asks its operands for what fits, so that nearly
-//! all queries are valid and most have an answer. Functions come from
-//! [`varve_promql::functions`]'s table, aggregations and operators from the
-//! syntax tree's lists: what is added to the language is asked from then on.
+//! The grammar is typed. Each production has a result type (scalar, instant vector or range vector)
+//! and generates operands of suitable types. As a result, nearly all queries are valid and most
+//! return data.
+//!
+//! Functions come from the table in [`varve_promql::functions`], and aggregations and operators
+//! come from the lists in the AST. New ones are therefore covered automatically.
 
-mod broken;
 mod call;
 mod expr;
+mod mutate;
 mod selector;
 
 use varve_promql::ast::{Expr, ExprKind};
@@ -17,29 +18,29 @@ use varve_promql::parse::Options;
 use super::data::Data;
 use super::random::Random;
 
-/// A query and when it is asked for.
+/// A PromQL query and its evaluation times.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// The expression.
+    /// The PromQL expression.
     pub text: String,
-    /// First step in milliseconds; the only one of an instant query.
+    /// The first evaluation time in milliseconds, and the only one for an instant query.
     pub start: i64,
-    /// Last step at most, in milliseconds.
+    /// The inclusive end of the query range, in milliseconds.
     pub end: i64,
-    /// Milliseconds between steps; 0 for an instant query.
+    /// The step in milliseconds, or 0 for an instant query.
     pub step: i64,
-    /// How far back an instant selector looks, in milliseconds, when not as by default.
+    /// The lookback delta in milliseconds, or `None` for the default.
     pub lookback: Option<i64>,
 }
 
 impl Query {
-    /// The query of this number over the data of a seed.
+    /// Generates the query with the given number for a seed's data.
     pub fn random(data: &Data, seed: u64, number: u64, options: &Options) -> Self {
         let random = Random::new(seed, 1000 + number);
         let mut g = Generator {
             random,
-            one_shift: false,
-            unpinned: false,
+            single_time_modifier: false,
+            at_disabled: false,
             options: options.clone(),
             start: data.start,
             end: data.end,
@@ -53,20 +54,20 @@ impl Query {
             2 => g.vector(depth, None).text,
             _ => g.string(),
         };
-        let text = if g.random.percent(6) { g.noise(&text) } else { text };
+        let text = if g.random.percent(6) { g.vary_whitespace(&text) } else { text };
         let (start, end, step) = g.times(instant);
         let lookback = g.random.percent(5).then(|| g.random.choose(&[1, 30_000, 600_000]));
         Self { text, start, end, step, lookback }
     }
 
-    /// A query with mistakes, most likely refused.
+    /// Generates a query with random mistakes, which is usually invalid.
     pub fn broken(data: &Data, seed: u64, number: u64, options: &Options) -> Self {
-        let whole = Self::random(data, seed, number, options);
+        let valid = Self::random(data, seed, number, options);
         let mut random = Random::new(seed, 2_000_000 + number);
-        Self { text: broken::broken(&mut random, &whole.text), ..whole }
+        Self { text: mutate::mutate(&mut random, &valid.text), ..valid }
     }
 
-    /// The path and the parameters by which the API is asked for it.
+    /// Returns the HTTP API path and parameters for this query.
     pub fn request(&self) -> (&'static str, Vec<(&'static str, String)>) {
         let seconds = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
         let mut params = vec![("query", self.text.clone())];
@@ -86,67 +87,67 @@ impl Query {
     }
 }
 
-/// How tightly a piece of text binds.
+/// The precedence class of a fragment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Binding {
-    /// Selectors, calls, numbers, what stands in parentheses.
+enum Precedence {
+    /// A selector, call, number or parenthesized expression.
     Atom,
-    /// `-x`, `a + b`
-    Loose,
+    /// An operator expression, such as `-x` or `a + b`.
+    Operator,
 }
 
-/// A piece of a query.
+/// The text of a generated subexpression.
 #[derive(Clone, Debug)]
-struct Piece {
+struct Fragment {
     text: String,
-    binding: Binding,
+    precedence: Precedence,
 }
 
-impl Piece {
+impl Fragment {
     fn atom(text: impl Into<String>) -> Self {
-        Self { text: text.into(), binding: Binding::Atom }
+        Self { text: text.into(), precedence: Precedence::Atom }
     }
 
-    fn loose(text: impl Into<String>) -> Self {
-        Self { text: text.into(), binding: Binding::Loose }
+    fn operator(text: impl Into<String>) -> Self {
+        Self { text: text.into(), precedence: Precedence::Operator }
     }
 
-    /// In parentheses unless it is an atom.
-    fn closed(self) -> String {
-        if self.binding == Binding::Atom { self.text } else { format!("({})", self.text) }
+    /// Returns the text, in parentheses unless it is an atom.
+    fn parenthesized(self) -> String {
+        if self.precedence == Precedence::Atom { self.text } else { format!("({})", self.text) }
     }
 }
 
-/// What an expression should hold.
+/// The kind of metric that an expression should select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Want {
+enum MetricKind {
     Float,
     Counter,
     Histogram,
-    /// Classic buckets.
+    /// Buckets of classic histograms.
     Bucket,
     Mixed,
 }
 
 struct Generator {
     random: Random,
-    /// A selector gets `offset` or `@`, not both.
-    one_shift: bool,
-    /// Nothing gets an `@`: this is within a parameter of an aggregation.
-    unpinned: bool,
+    /// Whether selectors may have `offset` or `@`, but not both.
+    single_time_modifier: bool,
+    /// Whether `@` is disabled, as it is inside an aggregation parameter.
+    at_disabled: bool,
     options: Options,
     start: i64,
     end: i64,
 }
 
 impl Generator {
-    /// A time at which there are data, or nearly so.
+    /// Picks a timestamp within the data's time range or shortly after it.
     fn time(&mut self) -> i64 {
         let time = self.random.between(self.start + 120_000, self.end + 200_000);
         if self.random.percent(60) { time / 15_000 * 15_000 } else { time }
     }
 
-    /// Start, end and step.
+    /// Picks the start, end and step of a query.
     fn times(&mut self, instant: bool) -> (i64, i64, i64) {
         let start = self.time();
         if instant {
@@ -158,8 +159,8 @@ impl Generator {
         (start, start + step * steps + self.random.between(0, step), step)
     }
 
-    /// The same query with other white space, and comments.
-    fn noise(&mut self, text: &str) -> String {
+    /// Randomizes the whitespace in a query and inserts comments.
+    fn vary_whitespace(&mut self, text: &str) -> String {
         let (mut out, mut quote, mut escaped) = (String::new(), None, false);
         for c in text.chars() {
             match quote {
@@ -184,8 +185,8 @@ impl Generator {
     }
 }
 
-/// The expressions within one, itself last; each as often as it stands there.
-pub fn parts(expr: &Expr) -> Vec<&Expr> {
+/// Returns all subexpressions of `expr` in post-order, including duplicates and `expr` itself.
+pub fn subexpressions(expr: &Expr) -> Vec<&Expr> {
     let mut all = Vec::new();
     collect(expr, &mut all);
     all
@@ -213,28 +214,28 @@ fn collect<'a>(expr: &'a Expr, all: &mut Vec<&'a Expr>) {
 #[cfg(test)]
 mod tests {
     use varve_promql::parse::parse_expr;
-    use varve_promql::print::{pretty, same};
+    use varve_promql::print::{equivalent, pretty};
 
     use super::*;
 
     #[test]
-    fn queries_are_valid_and_what_is_printed_parses_to_the_same_tree() {
-        let (mut refused, total) = (0, 20_000);
+    fn generated_queries_parse_and_round_trip_through_the_printer() {
+        let (mut invalid, total) = (0, 20_000);
         for (options, seed) in [(Options::all(), 1), (Options::default(), 2)] {
             let data = Data::new(seed);
             for number in 0..total / 2 {
                 let text = Query::random(&data, seed, number, &options).text;
                 let Ok(expr) = parse_expr(&text, &options) else {
-                    refused += 1;
+                    invalid += 1;
                     continue;
                 };
                 for printed in [expr.to_string(), pretty(&expr)] {
-                    let again = parse_expr(&printed, &options);
-                    let again = again.unwrap_or_else(|e| panic!("{text}\n{printed}\n{e}"));
-                    assert!(same(&again, &expr), "{text}\n{printed}");
+                    let reparsed = parse_expr(&printed, &options);
+                    let reparsed = reparsed.unwrap_or_else(|e| panic!("{text}\n{printed}\n{e}"));
+                    assert!(equivalent(&reparsed, &expr), "{text}\n{printed}");
                 }
             }
         }
-        assert!(refused * 200 < total, "{refused} of {total} queries are not valid");
+        assert!(invalid * 200 < total, "{invalid} of {total} queries are invalid");
     }
 }

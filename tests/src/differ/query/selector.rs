@@ -1,6 +1,6 @@
-//! Selectors, their matchers and modifiers, durations, subqueries.
+//! Generates selectors, matchers, modifiers, durations and subqueries.
 
-use super::{Generator, Piece, Want};
+use super::{Fragment, Generator, MetricKind};
 
 const FLOATS: [&str; 4] = ["fuzz_gauge", "fuzz_small", "fuzz_sparse", "fuzz.utf8/é"];
 const HISTOGRAMS: [&str; 7] = [
@@ -12,8 +12,8 @@ const HISTOGRAMS: [&str; 7] = [
     "fuzz_custom_float",
     "fuzz_custom_gauge",
 ];
-/// Label and matcher; most take something of each metric. The last is for
-/// selectors without a name of their own.
+/// Matchers, most of which match some series of every metric. The last one is only for selectors
+/// that have no metric name outside the braces.
 const MATCHERS: [&str; 16] = [
     "a=\"0\"",
     "a!=\"0\"",
@@ -34,38 +34,38 @@ const MATCHERS: [&str; 16] = [
 ];
 
 impl Generator {
-    fn metric(&mut self, want: Want) -> &'static str {
-        match want {
-            Want::Float => self.random.pick(&FLOATS),
-            Want::Counter => "fuzz_requests_total",
-            Want::Histogram => self.random.pick(&HISTOGRAMS),
-            Want::Bucket => "fuzz_latency_bucket",
-            Want::Mixed => self.random.pick(&["fuzz_mixed", "fuzz_mixed", "build_info"]),
+    fn metric(&mut self, metric_kind: MetricKind) -> &'static str {
+        match metric_kind {
+            MetricKind::Float => self.random.pick(&FLOATS),
+            MetricKind::Counter => "fuzz_requests_total",
+            MetricKind::Histogram => self.random.pick(&HISTOGRAMS),
+            MetricKind::Bucket => "fuzz_latency_bucket",
+            MetricKind::Mixed => self.random.pick(&["fuzz_mixed", "fuzz_mixed", "build_info"]),
         }
     }
 
-    fn want(&mut self, want: Option<Want>) -> Want {
-        want.unwrap_or_else(|| match self.random.weighted(&[40, 20, 25, 5, 10]) {
-            0 => Want::Float,
-            1 => Want::Counter,
-            2 => Want::Histogram,
-            3 => Want::Bucket,
-            _ => Want::Mixed,
+    fn kind_or_random(&mut self, metric_kind: Option<MetricKind>) -> MetricKind {
+        metric_kind.unwrap_or_else(|| match self.random.weighted(&[40, 20, 25, 5, 10]) {
+            0 => MetricKind::Float,
+            1 => MetricKind::Counter,
+            2 => MetricKind::Histogram,
+            3 => MetricKind::Bucket,
+            _ => MetricKind::Mixed,
         })
     }
 
-    /// Name and matchers.
-    pub(super) fn bare_selector(&mut self, want: Option<Want>) -> String {
-        let want = self.want(want);
+    /// Generates a selector with a metric name and matchers, but no modifiers.
+    pub(super) fn bare_selector(&mut self, metric_kind: Option<MetricKind>) -> String {
+        let metric_kind = self.kind_or_random(metric_kind);
         if self.random.percent(5) {
-            let names = match want {
-                Want::Histogram => "fuzz_(native|custom)",
-                Want::Mixed => "fuzz_(mixed|small|native)",
+            let names = match metric_kind {
+                MetricKind::Histogram => "fuzz_(native|custom)",
+                MetricKind::Mixed => "fuzz_(mixed|small|native)",
                 _ => "fuzz_(gauge|small)",
             };
             return format!("{{__name__=~\"{names}\"{}}}", self.matchers(", ", &MATCHERS));
         }
-        let name = self.metric(want);
+        let name = self.metric(metric_kind);
         let named = &MATCHERS[..MATCHERS.len() - 1];
         if name.contains('.') {
             return format!("{{\"{name}\"{}}}", self.matchers(", ", named));
@@ -77,11 +77,11 @@ impl Generator {
         }
     }
 
-    /// Some of these matchers, the first after `before`.
-    fn matchers(&mut self, before: &str, all: &[&str]) -> String {
+    /// Generates up to two matchers from `all`. The first is preceded by `prefix`.
+    fn matchers(&mut self, prefix: &str, all: &[&str]) -> String {
         let mut out = String::new();
         for _ in 0..self.random.weighted(&[3, 6, 1]) {
-            out.push_str(if out.is_empty() { before } else { "," });
+            out.push_str(if out.is_empty() { prefix } else { "," });
             out.push_str(self.random.pick(all));
         }
         if !out.is_empty() && self.random.percent(5) {
@@ -90,19 +90,25 @@ impl Generator {
         out
     }
 
-    /// An instant selector.
-    pub(super) fn selector(&mut self, want: Option<Want>) -> String {
-        let selector = self.bare_selector(want);
+    /// Generates an instant vector selector.
+    pub(super) fn selector(&mut self, metric_kind: Option<MetricKind>) -> String {
+        let selector = self.bare_selector(metric_kind);
         let extended = self.random.percent(6);
-        self.modified(selector, if extended { Some("smoothed") } else { None })
+        self.add_modifiers(selector, if extended { Some("smoothed") } else { None })
     }
 
-    /// A range vector. `extended` are the modifiers that may stand on it.
-    pub(super) fn matrix(&mut self, depth: u32, want: Option<Want>, extended: &[&str]) -> String {
+    /// Generates a range vector. `extended` lists the modifiers (`anchored`, `smoothed`) that are
+    /// valid in this position.
+    pub(super) fn matrix(
+        &mut self,
+        depth: u32,
+        metric_kind: Option<MetricKind>,
+        extended: &[&str],
+    ) -> String {
         if depth > 1 && self.random.percent(30) {
-            return self.subquery(depth - 1, want);
+            return self.subquery(depth - 1, metric_kind);
         }
-        let selector = format!("{}[{}]", self.bare_selector(want), self.range());
+        let selector = format!("{}[{}]", self.bare_selector(metric_kind), self.range());
         let modifier = if !extended.is_empty() && self.random.percent(35) {
             Some(self.random.pick(extended))
         } else if self.random.percent(1) {
@@ -110,32 +116,32 @@ impl Generator {
         } else {
             None
         };
-        self.modified(selector, modifier)
+        self.add_modifiers(selector, modifier)
     }
 
-    fn subquery(&mut self, depth: u32, want: Option<Want>) -> String {
+    fn subquery(&mut self, depth: u32, metric_kind: Option<MetricKind>) -> String {
         let inner = match self.random.percent(8) {
-            true => Piece::atom(format!("vector({})", self.scalar(depth).text)),
-            false => self.vector(depth, want),
+            true => Fragment::atom(format!("vector({})", self.scalar(depth).text)),
+            false => self.vector(depth, metric_kind),
         };
         let step = if self.random.percent(80) { self.subquery_step() } else { String::new() };
-        let text = format!("{}[{}:{step}]", inner.closed(), self.range());
-        self.modified(text, None)
+        let text = format!("{}[{}:{step}]", inner.parenthesized(), self.range());
+        self.add_modifiers(text, None)
     }
 
     fn subquery_step(&mut self) -> String {
         let plain = self.random.pick(&["15s", "30s", "1m", "47s", "90", "2m"]);
-        self.computed(plain)
+        self.duration_expr(plain)
     }
 
-    /// How far back a range goes.
+    /// Generates the duration of a range selector or subquery.
     fn range(&mut self) -> String {
         let plain = self.random.pick(&["1m", "2m", "5m", "5m", "10m", "90s", "3m30s", "250", "1h"]);
-        self.computed(plain)
+        self.duration_expr(plain)
     }
 
-    /// A duration as it is, or as part of an expression.
-    fn computed(&mut self, plain: &str) -> String {
+    /// Returns `plain`, or occasionally a duration expression that contains it.
+    fn duration_expr(&mut self, plain: &str) -> String {
         if !self.random.percent(12) {
             return plain.to_owned();
         }
@@ -152,14 +158,14 @@ impl Generator {
         }
     }
 
-    /// With `offset`, `@` and what else is given, in any order.
-    fn modified(&mut self, text: String, extended: Option<&str>) -> String {
+    /// Appends the `extended` modifier and random `offset` and `@` modifiers, in random order.
+    fn add_modifiers(&mut self, text: String, extended: Option<&str>) -> String {
         let mut all: Vec<String> = extended.map(str::to_owned).into_iter().collect();
         let offset = self.random.percent(12);
         if offset {
             all.push(format!("offset {}", self.offset()));
         }
-        if self.random.percent(8) && !(offset && self.one_shift) && !self.unpinned {
+        if self.random.percent(8) && !(offset && self.single_time_modifier) && !self.at_disabled {
             all.push(format!("@ {}", self.at()));
         }
         self.random.shuffle(&mut all);
@@ -170,7 +176,7 @@ impl Generator {
         let sign = if self.random.percent(25) { "-" } else { "" };
         let plain = self.random.pick(&["30s", "1m", "5m", "10m", "45", "1m30s", "0"]);
         if self.random.percent(12) {
-            let inner = self.computed(plain);
+            let inner = self.duration_expr(plain);
             return format!("{sign}({inner})");
         }
         format!("{sign}{plain}")

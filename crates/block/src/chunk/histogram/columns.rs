@@ -1,51 +1,51 @@
-//! The numbering of a layout's bucket columns. Encoder and decoder number the
-//! columns alike, from the layouts alone.
+//! Assigns histogram buckets to columns. The encoder and decoder derive the same numbering from the
+//! layouts alone.
 //!
-//! Layouts of one schema (or of the same custom bounds) and one kind of counts
-//! share the column of a bucket index. A side whose spans do not name its
-//! counts one by one has columns of its own.
+//! Layouts with the same schema, custom bounds and count type share one column per bucket index. A
+//! side (positive or negative) whose spans do not match its counts gets separate columns.
 
 use std::collections::HashMap;
 
 use super::layout::{self, Layout, Side};
 
-/// The columns of a layout's buckets, in bucket order.
+/// The column number of each bucket of a layout, in bucket order.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     pub(super) positive: Vec<u32>,
     pub(super) negative: Vec<u32>,
 }
 
-/// The columns of a frame.
+/// The bucket columns of a frame.
 #[derive(Debug)]
 pub(super) struct Columns {
-    /// For each layout.
+    /// The column numbers for each layout.
     pub(super) slots: Vec<Slots>,
-    /// For each column, whether it holds float counts.
+    /// Whether each column holds float counts.
     pub(super) float: Vec<bool>,
 }
 
-/// What buckets must have in common to be the same ones.
+/// The properties that buckets must share to use the same column.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Space<'a> {
+struct BucketSpace<'a> {
     float: bool,
     schema: i32,
     bounds: &'a [u64],
     negative: bool,
-    /// The layout, if the side is not regular.
+    /// The layout number, set only if the spans of this side do not match its counts. Such a side
+    /// does not share columns with other layouts.
     own: Option<usize>,
 }
 
 impl Columns {
-    /// Numbers the columns of a frame with these layouts.
-    pub(super) fn of(layouts: &[Layout]) -> Self {
-        let mut spaces: HashMap<Space<'_>, HashMap<i64, u32>> = HashMap::new();
+    /// Assigns the columns for a frame with the given layouts.
+    pub(super) fn from_layouts(layouts: &[Layout]) -> Self {
+        let mut spaces: HashMap<BucketSpace<'_>, HashMap<i64, u32>> = HashMap::new();
         let mut float = Vec::new();
         let mut slots = Vec::with_capacity(layouts.len());
         for (number, layout) in layouts.iter().enumerate() {
             let mut assign = |side: &Side, negative: bool| -> Vec<u32> {
                 let regular = side.regular();
-                let space = Space {
+                let space = BucketSpace {
                     float: layout.float,
                     schema: layout.schema,
                     bounds: &layout.bounds,

@@ -1,24 +1,26 @@
-//! Frames into histograms.
+//! The histogram column decoder.
 
 use std::sync::Arc;
 
 use varve_model::{Counts, Histogram, ResetHint};
 
 use super::columns::Columns;
-use super::layout::{Layout, Uses};
+use super::layout::{Layout, LayoutRuns};
 use super::{MAX_CELLS, MAX_FRAME};
 use crate::chunk::bits::Cursor;
 use crate::chunk::kernels::Kernels;
 use crate::chunk::{ChunkError, MAX_CHUNK_SAMPLES, floats, ints, kind_error, runs};
 
-/// Appends the histograms of a column to `out`. Hints are `Unknown` for the
-/// first and wherever the encoder could not tell, else what it found. After
-/// an error `out` may hold some of them.
+/// Decodes a column of histograms and appends them to `out`. On error, `out` may contain partial
+/// output.
+///
+/// Counter reset hints are the ones that the encoder computed. The hint is `Unknown` for the first
+/// histogram and wherever the encoder could not compare two samples.
 pub fn decode_histograms(bytes: &[u8], out: &mut Vec<Arc<Histogram>>) -> Result<(), ChunkError> {
     let mut from = Cursor::new(bytes);
-    let kind = from.opening()?;
+    let kind = from.read_header()?;
     if kind != 0 {
-        return Err(kind_error("kind of histograms", kind));
+        return Err(kind_error("histogram column kind", kind));
     }
     let count = from.count("sample count", MAX_CHUNK_SAMPLES)?;
     let mut left = count;
@@ -39,9 +41,10 @@ fn decode_frame(
     first: bool,
     out: &mut Vec<Arc<Histogram>>,
 ) -> Result<(), ChunkError> {
-    // The counts and bounds of a lone histogram take bytes of their own.
+    // A frame with a single histogram may exceed `MAX_CELLS`. The input length bounds its size
+    // instead.
     let limit = if count == 1 { MAX_CELLS + from.len() } else { MAX_CELLS };
-    let (layouts, used) = layouts(from, count, limit)?;
+    let (layouts, layout_runs) = layouts(from, count, limit)?;
     let mut hints = vec![ResetHint::NotCounterReset; count];
     if first {
         hints[0] = ResetHint::Unknown;
@@ -52,26 +55,26 @@ fn decode_frame(
     })?;
     let sums = floats::decode_inner(from, count)?;
 
-    let columns = Columns::of(&layouts);
+    let columns = Columns::from_layouts(&layouts);
     let mut lens = vec![0usize; columns.float.len()];
-    let (mut of_ints, mut of_floats) = (0, 0);
-    for &(number, len) in &used {
-        *(if layouts[number].float { &mut of_floats } else { &mut of_ints }) += len;
+    let (mut int_samples, mut float_samples) = (0, 0);
+    for &(number, len) in &layout_runs {
+        *(if layouts[number].float { &mut float_samples } else { &mut int_samples }) += len;
         let slots = &columns.slots[number];
         for slot in slots.positive.iter().chain(&slots.negative) {
             lens[*slot as usize] += len;
         }
     }
-    let mut counts = Numbers::decode(from, of_ints, of_floats)?;
-    let mut zeros = Numbers::decode(from, of_ints, of_floats)?;
+    let mut counts = ColumnValues::decode(from, int_samples, float_samples)?;
+    let mut zeros = ColumnValues::decode(from, int_samples, float_samples)?;
     let mut buckets = Vec::with_capacity(lens.len());
     for (float, len) in columns.float.iter().zip(lens) {
         let (ints, floats) = if *float { (0, len) } else { (len, 0) };
-        buckets.push(Numbers::decode(from, ints, floats)?);
+        buckets.push(ColumnValues::decode(from, ints, floats)?);
     }
 
     out.reserve(count);
-    let layout_of = used.iter().flat_map(|&(layout, len)| std::iter::repeat_n(layout, len));
+    let layout_of = layout_runs.iter().flat_map(|&(layout, len)| std::iter::repeat_n(layout, len));
     for ((number, sum), hint) in layout_of.zip(sums).zip(hints) {
         let (layout, slots) = (&layouts[number], &columns.slots[number]);
         let counts = if layout.float {
@@ -103,13 +106,13 @@ fn decode_frame(
     Ok(())
 }
 
-/// Reads the table of layouts and the runs of (layout, length), and checks
-/// that what they claim stays within `limit` cells.
+/// Reads the layout table and the (layout, length) runs of a frame. Fails if the decoded histograms
+/// would take more than `limit` eight-byte cells of memory.
 fn layouts(
     from: &mut Cursor<'_>,
     count: usize,
     limit: usize,
-) -> Result<(Vec<Layout>, Uses), ChunkError> {
+) -> Result<(Vec<Layout>, LayoutRuns), ChunkError> {
     let number = from.count("layouts", count)?;
     let mut layouts = Vec::new();
     let mut left = limit;
@@ -118,28 +121,28 @@ fn layouts(
         left -= layout.cells();
         layouts.push(layout);
     }
-    let mut used = Uses::new();
+    let mut layout_runs = LayoutRuns::new();
     let (mut samples, mut cells) = (count, 0usize);
     while samples > 0 {
         let layout = from.varint("layout number")?;
-        let Some(found) = usize::try_from(layout).ok().and_then(|i| layouts.get(i)) else {
+        let Some(definition) = usize::try_from(layout).ok().and_then(|i| layouts.get(i)) else {
             return Err(ChunkError::Field { field: "layout number", value: layout });
         };
-        let len = from.count("length of a layout's run", samples)?;
+        let len = from.count("layout run length", samples)?;
         if len == 0 {
-            return Err(ChunkError::Field { field: "length of a layout's run", value: 0 });
+            return Err(ChunkError::Field { field: "layout run length", value: 0 });
         }
         samples -= len;
-        cells = cells.saturating_add(found.cells().saturating_mul(len));
-        used.push((layout as usize, len));
+        cells = cells.saturating_add(definition.cells().saturating_mul(len));
+        layout_runs.push((layout as usize, len));
     }
     if cells > limit {
         return Err(ChunkError::TooMany { claimed: cells as u64, limit: limit as u64 });
     }
-    Ok((layouts, used))
+    Ok((layouts, layout_runs))
 }
 
-/// Reads a hint that is not taken for granted.
+/// Reads an explicitly stored reset hint.
 fn hint(from: &mut Cursor<'_>) -> Result<u64, ChunkError> {
     match from.byte("reset hint")? {
         hint if hint == ResetHint::Unknown as u8 || hint == ResetHint::CounterReset as u8 => {
@@ -149,13 +152,13 @@ fn hint(from: &mut Cursor<'_>) -> Result<u64, ChunkError> {
     }
 }
 
-/// The numbers of a column, taken one by one.
-struct Numbers {
+/// The decoded values of one column, consumed in order.
+struct ColumnValues {
     ints: std::vec::IntoIter<i64>,
     floats: std::vec::IntoIter<f64>,
 }
 
-impl Numbers {
+impl ColumnValues {
     fn decode(from: &mut Cursor<'_>, ints: usize, floats: usize) -> Result<Self, ChunkError> {
         let ints = ints::decode_vec(Kernels::best(), from, ints)?.into_iter();
         let floats =
@@ -164,10 +167,10 @@ impl Numbers {
     }
 
     fn int(&mut self) -> u64 {
-        self.ints.next().expect("a column is as long as its layouts are used") as u64
+        self.ints.next().expect("column length was computed from the layout runs") as u64
     }
 
     fn float(&mut self) -> f64 {
-        self.floats.next().expect("a column is as long as its layouts are used")
+        self.floats.next().expect("column length was computed from the layout runs")
     }
 }

@@ -1,4 +1,4 @@
-//! Histograms into frames.
+//! The histogram column encoder.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,23 +6,24 @@ use std::sync::Arc;
 use varve_model::{Counts, Histogram, ResetHint};
 
 use super::columns::Columns;
-use super::layout::{self, Layout, Uses};
+use super::layout::{self, Layout, LayoutRuns};
 use super::{MAX_CELLS, MAX_FRAME, resets};
-use crate::chunk::bits::opening;
+use crate::chunk::bits::header_byte;
 use crate::chunk::runs::{self, Run};
 use crate::chunk::{check_len, floats, ints};
 use varve_model::varint::put_varint;
 
-/// Appends a column of histograms, bit exact but for the reset hints: of a
-/// hint it is kept whether the histogram is a gauge, and for counters what a
-/// comparison with the one before says.
+/// Encodes a column of histograms and appends it to `out`.
+///
+/// Everything except the reset hints round-trips bit for bit. Gauge hints are preserved. For
+/// counters, the hint is derived by comparing each histogram with the previous one.
 ///
 /// # Panics
 ///
-/// With more than [`MAX_CHUNK_SAMPLES`](crate::chunk::MAX_CHUNK_SAMPLES).
+/// Panics if there are more than [`MAX_CHUNK_SAMPLES`](crate::chunk::MAX_CHUNK_SAMPLES) histograms.
 pub fn encode_histograms(values: &[Arc<Histogram>], out: &mut Vec<u8>) {
     check_len(values.len());
-    out.push(opening(0));
+    out.push(header_byte(0));
     put_varint(out, values.len() as u64);
     let mut left = values;
     let mut before = None;
@@ -34,7 +35,7 @@ pub fn encode_histograms(values: &[Arc<Histogram>], out: &mut Vec<u8>) {
     }
 }
 
-/// How many of `values` go into the next frame, at least one.
+/// Returns how many of `values` fit in the next frame, at least one.
 fn frame_len(values: &[Arc<Histogram>]) -> usize {
     let mut cells = 0;
     let fits = |h: &&Arc<Histogram>| {
@@ -48,29 +49,30 @@ fn frame_len(values: &[Arc<Histogram>]) -> usize {
 
 fn encode_frame(before: Option<&Histogram>, frame: &[Arc<Histogram>], out: &mut Vec<u8>) {
     put_varint(out, frame.len() as u64);
-    let (layouts, used) = layouts(frame);
+    let (layouts, layout_runs) = layouts(frame);
     put_varint(out, layouts.len() as u64);
     for layout in &layouts {
         layout.encode(out);
     }
-    for &(layout, len) in &used {
+    for &(layout, len) in &layout_runs {
         put_varint(out, layout as u64);
         put_varint(out, len as u64);
     }
-    runs::encode(&verdicts(before, frame), out, |out, hint| out.push(hint as u8));
+    runs::encode(&explicit_hints(before, frame), out, |out, hint| out.push(hint as u8));
     let sums: Vec<f64> = frame.iter().map(|h| h.sum).collect();
     floats::encode_inner(&sums, out);
 
-    let columns = Columns::of(&layouts);
-    let mut counts = Numbers::default();
-    let mut zeros = Numbers::default();
-    let mut buckets: Vec<Numbers> = columns.float.iter().map(|_| Numbers::default()).collect();
-    let layout_of = used.iter().flat_map(|&(layout, len)| std::iter::repeat_n(layout, len));
+    let columns = Columns::from_layouts(&layouts);
+    let mut counts = ColumnValues::default();
+    let mut zeros = ColumnValues::default();
+    let mut buckets: Vec<ColumnValues> =
+        columns.float.iter().map(|_| ColumnValues::default()).collect();
+    let layout_of = layout_runs.iter().flat_map(|&(layout, len)| std::iter::repeat_n(layout, len));
     for (h, layout) in frame.iter().zip(layout_of) {
         let slots = &columns.slots[layout];
         match &h.counts {
             Counts::Int { count, zero, positive, negative } => {
-                // The count is the sum of all buckets in nearly every histogram.
+                // The count almost always equals the sum of the buckets, so store the difference.
                 let sum = positive.iter().chain(negative).fold(*zero, |a, b| a.wrapping_add(*b));
                 counts.ints.push(count.wrapping_sub(sum) as i64);
                 zeros.ints.push(*zero as i64);
@@ -100,14 +102,15 @@ fn encode_frame(before: Option<&Histogram>, frame: &[Arc<Histogram>], out: &mut 
     }
 }
 
-/// The numbers of a column, of one kind or, for counts and zero buckets, of both.
+/// The values of one column. Only the count and zero bucket columns can hold both integers and
+/// floats.
 #[derive(Default)]
-struct Numbers {
+struct ColumnValues {
     ints: Vec<i64>,
     floats: Vec<f64>,
 }
 
-impl Numbers {
+impl ColumnValues {
     fn encode(&self, out: &mut Vec<u8>) {
         ints::encode(&self.ints, out);
         if !self.floats.is_empty() {
@@ -116,44 +119,44 @@ impl Numbers {
     }
 }
 
-/// The layouts in use, and runs of (layout, length).
-fn layouts(frame: &[Arc<Histogram>]) -> (Vec<Layout>, Uses) {
+/// Returns the distinct layouts of a frame and its (layout, length) runs.
+fn layouts(frame: &[Arc<Histogram>]) -> (Vec<Layout>, LayoutRuns) {
     let mut layouts: Vec<Layout> = Vec::new();
-    let mut known: HashMap<Layout, usize> = HashMap::new();
-    let mut used = Uses::new();
+    let mut numbers: HashMap<Layout, usize> = HashMap::new();
+    let mut layout_runs = LayoutRuns::new();
     for h in frame {
-        if let Some((layout, len)) = used.last_mut()
-            && layouts[*layout].fits(h)
+        if let Some((layout, len)) = layout_runs.last_mut()
+            && layouts[*layout].matches(h)
         {
             *len += 1;
             continue;
         }
-        let layout = Layout::of(h);
-        let number = *known.entry(layout).or_insert_with_key(|layout| {
+        let layout = Layout::from_histogram(h);
+        let number = *numbers.entry(layout).or_insert_with_key(|layout| {
             layouts.push(layout.clone());
             layouts.len() - 1
         });
-        used.push((number, 1));
+        layout_runs.push((number, 1));
     }
-    (layouts, used)
+    (layouts, layout_runs)
 }
 
-/// The runs of hints that are not what a reader takes for granted: that the
-/// first counter of a chunk is unknown and all others have not been reset.
-fn verdicts(before: Option<&Histogram>, frame: &[Arc<Histogram>]) -> Vec<Run> {
-    let mut found = Vec::new();
+/// Returns the runs of reset hints that differ from the decoder's default. The default is `Unknown`
+/// for the first counter of a chunk and `NotCounterReset` for the rest.
+fn explicit_hints(before: Option<&Histogram>, frame: &[Arc<Histogram>]) -> Vec<Run> {
+    let mut explicit = Vec::new();
     let mut last = before;
     for (i, h) in frame.iter().enumerate() {
-        let hint = resets::verdict(last, h);
-        let granted = match last {
+        let hint = resets::reset_hint(last, h);
+        let implicit = match last {
             _ if hint == ResetHint::Gauge => ResetHint::Gauge,
             None => ResetHint::Unknown,
             Some(_) => ResetHint::NotCounterReset,
         };
-        if hint != granted {
-            runs::push(&mut found, i, hint as u64);
+        if hint != implicit {
+            runs::push(&mut explicit, i, hint as u64);
         }
         last = Some(h);
     }
-    found
+    explicit
 }

@@ -1,5 +1,5 @@
-//! A layout: all of a histogram but its numbers. Histograms of a series share
-//! one for long.
+//! Histogram layouts: everything about a histogram except its counts and sum. Consecutive
+//! histograms of a series usually share one layout.
 
 use varve_model::{Counts, Histogram, ResetHint, Span};
 
@@ -11,29 +11,32 @@ use varve_model::varint::{put_varint, put_zigzag};
 const FLOAT: u8 = 1;
 const GAUGE: u8 = 2;
 const BOUNDS: u8 = 4;
-/// The lengths of the counts are not those of the spans and follow.
+/// The flag set if the number of bucket counts differs from the number that the spans imply, and is
+/// therefore stored explicitly.
 const LENGTHS: u8 = 8;
-/// The zero threshold is neither of the two below and follows.
+/// The flag set if the zero threshold is neither 0 nor 2^-128, and is therefore stored explicitly.
 const THRESHOLD: u8 = 16;
-/// The zero threshold is 2^-128, what client libraries use.
-const USUAL_THRESHOLD: u8 = 32;
-/// The custom bounds are too many to be coded, and follow as they are.
+/// The flag set if the zero threshold is 2^-128, the default of the Prometheus client libraries.
+const DEFAULT_THRESHOLD: u8 = 32;
+/// The flag set if there are too many custom bounds to compress, so they are stored as raw 64-bit
+/// words.
 const PLAIN_BOUNDS: u8 = 64;
 
-/// The most custom bounds that are coded: coded ones can take no room at all.
-const MAX_CODED_BOUNDS: usize = 1 << 16;
+/// The maximum number of compressed custom bounds. Compressed bounds can take almost no bytes, so
+/// the input length does not limit their number.
+const MAX_COMPRESSED_BOUNDS: usize = 1 << 16;
 
-/// 2^-128.
-const USUAL: u64 = 0x37f0_0000_0000_0000;
+/// The bits of 2^-128.
+const DEFAULT_THRESHOLD_BITS: u64 = 0x37f0_0000_0000_0000;
 
-/// One side's buckets: which there are, and how many counts were sent.
+/// The positive or negative side of a histogram layout: its spans and its number of bucket counts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Side {
     pub(super) spans: Vec<Span>,
     pub(super) len: usize,
 }
 
-/// All of a histogram but its numbers; floats as their bits.
+/// Everything about a histogram except its counts and sum. Floats are stored as bits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Layout {
     pub(super) float: bool,
@@ -45,15 +48,15 @@ pub(super) struct Layout {
     pub(super) negative: Side,
 }
 
-/// Runs of samples of one layout: its number, and how many samples.
-pub(super) type Uses = Vec<(usize, usize)>;
+/// Runs of samples with the same layout, as (layout number, sample count).
+pub(super) type LayoutRuns = Vec<(usize, usize)>;
 
-/// How much room a histogram takes, in numbers of eight bytes.
+/// Returns the memory usage of a decoded histogram in eight-byte cells.
 pub(super) fn cells(spans: usize, bounds: usize, counts: usize) -> usize {
     24usize.saturating_add(spans).saturating_add(bounds).saturating_add(counts)
 }
 
-/// The numbers of counts of a histogram, positive and negative.
+/// Returns the numbers of positive and negative bucket counts.
 pub(super) fn lens(h: &Histogram) -> (usize, usize) {
     match &h.counts {
         Counts::Int { positive, negative, .. } => (positive.len(), negative.len()),
@@ -61,19 +64,19 @@ pub(super) fn lens(h: &Histogram) -> (usize, usize) {
     }
 }
 
-/// The number of buckets that spans name, if they name each once and in order.
-pub(super) fn named(spans: &[Span]) -> Option<usize> {
-    let mut named = 0usize;
+/// Returns the number of buckets covered by `spans`, or `None` if they overlap or are out of order.
+pub(super) fn bucket_count(spans: &[Span]) -> Option<usize> {
+    let mut bucket_count = 0usize;
     for (i, span) in spans.iter().enumerate() {
         if i > 0 && span.offset < 0 {
             return None;
         }
-        named = named.checked_add(span.length as usize)?;
+        bucket_count = bucket_count.checked_add(span.length as usize)?;
     }
-    Some(named)
+    Some(bucket_count)
 }
 
-/// The index of each bucket that spans name.
+/// Returns the bucket indices covered by `spans`.
 pub(super) fn indexes(spans: &[Span]) -> impl Iterator<Item = i64> + '_ {
     let mut at = 0i64;
     spans.iter().flat_map(move |span| {
@@ -84,15 +87,14 @@ pub(super) fn indexes(spans: &[Span]) -> impl Iterator<Item = i64> + '_ {
 }
 
 impl Side {
-    /// Whether the spans name each count once and in order.
+    /// Returns whether the spans are ordered and cover exactly one bucket per count.
     pub(super) fn regular(&self) -> bool {
-        named(&self.spans) == Some(self.len)
+        bucket_count(&self.spans) == Some(self.len)
     }
 }
 
 impl Layout {
-    /// The layout of a histogram.
-    pub(super) fn of(h: &Histogram) -> Self {
+    pub(super) fn from_histogram(h: &Histogram) -> Self {
         let (positive, negative) = lens(h);
         Self {
             float: matches!(h.counts, Counts::Float { .. }),
@@ -105,8 +107,8 @@ impl Layout {
         }
     }
 
-    /// Whether a histogram has this layout.
-    pub(super) fn fits(&self, h: &Histogram) -> bool {
+    /// Returns whether `h` has this layout.
+    pub(super) fn matches(&self, h: &Histogram) -> bool {
         (self.positive.len, self.negative.len) == lens(h)
             && self.float == matches!(h.counts, Counts::Float { .. })
             && self.gauge == (h.reset_hint == ResetHint::Gauge)
@@ -118,7 +120,7 @@ impl Layout {
             && self.bounds.iter().zip(&h.custom_bounds).all(|(a, b)| *a == b.to_bits())
     }
 
-    /// How many numbers a histogram of this layout takes.
+    /// Returns the memory usage of one histogram with this layout, in eight-byte cells.
     pub(super) fn cells(&self) -> usize {
         let spans = self.positive.spans.len() + self.negative.spans.len();
         cells(spans, self.bounds.len(), self.positive.len.saturating_add(self.negative.len))
@@ -133,9 +135,9 @@ impl Layout {
             (self.gauge, GAUGE),
             (!self.bounds.is_empty(), BOUNDS),
             (lengths, LENGTHS),
-            (self.threshold != 0 && self.threshold != USUAL, THRESHOLD),
-            (self.threshold == USUAL, USUAL_THRESHOLD),
-            (self.bounds.len() > MAX_CODED_BOUNDS, PLAIN_BOUNDS),
+            (self.threshold != 0 && self.threshold != DEFAULT_THRESHOLD_BITS, THRESHOLD),
+            (self.threshold == DEFAULT_THRESHOLD_BITS, DEFAULT_THRESHOLD),
+            (self.bounds.len() > MAX_COMPRESSED_BOUNDS, PLAIN_BOUNDS),
         ] {
             flags |= if set { flag } else { 0 };
         }
@@ -165,16 +167,17 @@ impl Layout {
         }
     }
 
-    /// Reads a layout of at most `limit` cells.
+    /// Decodes a layout. Fails if a histogram with this layout would take more than `limit`
+    /// eight-byte cells of memory.
     pub(super) fn decode(from: &mut Cursor<'_>, limit: usize) -> Result<Self, ChunkError> {
         let flags = from.byte("layout")?;
         if flags >= 128 {
-            return Err(ChunkError::Field { field: "layout flags", value: flags.into() });
+            return Err(ChunkError::Field { field: "layout flags field", value: flags.into() });
         }
         let schema = narrow("schema", from.signed("schema")?)?;
-        let threshold = match flags & (THRESHOLD | USUAL_THRESHOLD) {
+        let threshold = match flags & (THRESHOLD | DEFAULT_THRESHOLD) {
             0 => 0,
-            USUAL_THRESHOLD => USUAL,
+            DEFAULT_THRESHOLD => DEFAULT_THRESHOLD_BITS,
             _ => from.word("zero threshold")?,
         };
         let positive = Side::decode(from, flags & LENGTHS != 0)?;
@@ -186,7 +189,7 @@ impl Layout {
                 bounds.push(from.word("custom bound")?);
             }
         } else if flags & BOUNDS != 0 {
-            let count = from.count("custom bounds", MAX_CODED_BOUNDS)?;
+            let count = from.count("custom bounds", MAX_COMPRESSED_BOUNDS)?;
             bounds = floats::decode_inner(from, count)?.iter().map(|b| b.to_bits()).collect();
         }
         let (float, gauge) = (flags & FLOAT != 0, flags & GAUGE != 0);
@@ -201,7 +204,7 @@ impl Layout {
 
 impl Side {
     fn decode(from: &mut Cursor<'_>, length: bool) -> Result<Self, ChunkError> {
-        // A span takes two bytes at least.
+        // A span takes at least two bytes.
         let count = from.count("spans", from.len() / 2)?;
         let mut side = Self { spans: Vec::with_capacity(count), len: 0 };
         for _ in 0..count {
@@ -213,9 +216,9 @@ impl Side {
         }
         side.len = match length {
             true => from.count("counts", usize::MAX)?,
-            false => named(&side.spans).unwrap_or(usize::MAX),
+            false => bucket_count(&side.spans).unwrap_or(usize::MAX),
         };
-        // Each is in a column of its own, which takes two bytes at least.
+        // Each bucket has its own column, which takes at least two bytes.
         if side.len > from.len() / 2 {
             let (claimed, limit) = (side.len as u64, from.len() as u64 / 2);
             return Err(ChunkError::TooMany { claimed, limit });
@@ -224,7 +227,7 @@ impl Side {
     }
 }
 
-/// A signed number of 32 bits.
+/// Converts a decoded value to `i32`, failing if it is out of range.
 fn narrow(field: &'static str, value: i64) -> Result<i32, ChunkError> {
     i32::try_from(value).map_err(|_| ChunkError::Field { field, value: value as u64 })
 }

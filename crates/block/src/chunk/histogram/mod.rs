@@ -1,12 +1,11 @@
-//! The column of native histograms: layouts once, then every bucket as a
-//! column of its own over time.
+//! The native histogram column codec. Each layout is stored once, and each bucket is stored as its
+//! own column over time.
 //!
-//! A column is a sequence of frames, each of at most 4096 histograms and about
-//! a million numbers. A frame holds a table of the [`layout`]s in use, runs of
-//! samples with one layout, verdicts on counter [`resets`], and then columns:
-//! sums, counts, zero buckets, and one for each bucket, shared by all layouts
-//! that have the bucket, so that a histogram that grows a bucket goes on with
-//! the columns that it had.
+//! The encoding is a sequence of frames, each with at most 4096 histograms and about a million
+//! values. A frame holds a table of [`layout`]s, runs of samples that share a layout, and hints
+//! about counter [`resets`]. Columns follow for sums, counts, zero buckets and each bucket. Layouts
+//! share the columns of their common buckets, so a histogram that gains a bucket continues its
+//! existing columns.
 
 mod columns;
 mod decode;
@@ -16,11 +15,12 @@ mod resets;
 
 pub use decode::decode_histograms;
 pub use encode::encode_histograms;
-pub(crate) use resets::verdict;
+pub(crate) use resets::reset_hint;
 
-/// The most histograms of a frame.
+/// The maximum number of histograms in a frame.
 const MAX_FRAME: usize = 4096;
-/// The most [`layout::cells`] of a frame of more than one histogram.
+/// The maximum decoded size of a frame, in eight-byte [`layout::cells`]. A frame with a single
+/// histogram may be larger.
 const MAX_CELLS: usize = 1 << 20;
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
-//! Detection of counter resets between two histograms, by the rules by which
-//! Prometheus appends to a histogram chunk.
+//! Counter reset detection, following the rules of Prometheus' histogram chunk appender.
 //!
-//! Where those rules start a new chunk without a verdict (after a stale
-//! marker, a change of schema, of the zero threshold or of the kind of counts)
-//! the verdict is that it is unknown, and the reader compares.
+//! Prometheus starts a new chunk without a hint after a stale marker, or when the schema, zero
+//! threshold or count type changes. In those cases the hint is `Unknown`, and readers compare the
+//! samples themselves.
 
 use varve_model::{Histogram, ResetHint};
 
-/// The hint that readers of `h` get, `before` being the sample before it.
-pub(crate) fn verdict(before: Option<&Histogram>, h: &Histogram) -> ResetHint {
+/// Returns the reset hint for `h`, given the previous sample `before`.
+pub(crate) fn reset_hint(before: Option<&Histogram>, h: &Histogram) -> ResetHint {
     if h.reset_hint == ResetHint::Gauge {
         return ResetHint::Gauge;
     }
@@ -19,7 +18,7 @@ pub(crate) fn verdict(before: Option<&Histogram>, h: &Histogram) -> ResetHint {
     if h.reset_hint == ResetHint::CounterReset {
         return ResetHint::CounterReset;
     }
-    match h.fell_since(before) {
+    match h.decreased_since(before) {
         None => ResetHint::Unknown,
         Some(true) => ResetHint::CounterReset,
         Some(false) => ResetHint::NotCounterReset,

@@ -1,4 +1,4 @@
-//! Histograms: round trips, sizes, and what becomes of reset hints.
+//! Tests for histogram round trips, encoded sizes and reset hints.
 
 use proptest::prelude::*;
 use varve_model::Span;
@@ -8,13 +8,14 @@ use crate::chunk::ChunkError;
 use std::sync::Arc;
 use varve_model::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, stale_nan};
 
-/// Encodes and decodes; checks all but the hints; returns length and hints.
+/// Checks that everything except counter reset hints round-trips. Returns the encoded length and
+/// the decoded hints.
 fn check(values: &[Histogram]) -> (usize, Vec<ResetHint>) {
     let values: Vec<Arc<Histogram>> = values.iter().cloned().map(Arc::new).collect();
     let mut bytes = Vec::new();
     encode_histograms(&values, &mut bytes);
     let mut decoded = Vec::new();
-    decode_histograms(&bytes, &mut decoded).expect("a chunk just encoded decodes");
+    decode_histograms(&bytes, &mut decoded).expect("decode the encoded column");
     assert_eq!(decoded.len(), values.len());
     for (d, v) in decoded.iter().zip(&values) {
         assert_eq!(d.reset_hint == ResetHint::Gauge, v.reset_hint == ResetHint::Gauge);
@@ -28,7 +29,7 @@ fn spans(list: &[(i32, u32)]) -> Vec<Span> {
     list.iter().map(|&(offset, length)| Span { offset, length }).collect()
 }
 
-/// A counter with buckets at 0, 1, 2, … holding these counts.
+/// Builds a counter histogram with the given counts in buckets 0, 1, 2 and so on.
 fn counter(positive: &[u64]) -> Histogram {
     Histogram {
         schema: 3,
@@ -51,7 +52,7 @@ fn stale() -> Histogram {
     Histogram { sum: stale_nan(), ..counter(&[]) }
 }
 
-/// A latency histogram of `buckets` buckets, scraped `n` times.
+/// Builds `n` scrapes of a latency histogram with `buckets` buckets.
 fn latencies(n: u64, buckets: u64) -> Vec<Histogram> {
     (0..n)
         .map(|i| counter(&(0..buckets).map(|b| i * (b * b % 11) + b).collect::<Vec<_>>()))
@@ -64,7 +65,7 @@ fn any_span() -> impl Strategy<Value = Span> {
     (offset, length).prop_map(|(offset, length)| Span { offset, length })
 }
 
-/// Histograms that need not make sense.
+/// Generates arbitrary histograms, including invalid ones.
 fn any_histogram() -> impl Strategy<Value = Histogram> {
     let float = || {
         prop_oneof![
@@ -125,7 +126,8 @@ fn any_histogram() -> impl Strategy<Value = Histogram> {
     )
 }
 
-/// Runs of histograms, so that layouts stay and come back.
+/// Generates a column made of runs of identical histograms, so that layouts repeat both
+/// consecutively and later in the column.
 fn any_column() -> impl Strategy<Value = Vec<Histogram>> {
     let kinds = prop::collection::vec(any_histogram(), 1..4);
     let runs = prop::collection::vec((any::<prop::sample::Index>(), 1usize..6), 0..12);
@@ -141,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_an_error_or_harmless(
+    fn truncation_fails_and_corruption_does_not_panic(
         values in any_column(),
         at in any::<prop::sample::Index>(),
         with in 1u8..,
@@ -159,14 +161,14 @@ proptest! {
 }
 
 #[test]
-fn many_samples_take_several_frames() {
+fn large_columns_round_trip_across_frames() {
     check(&latencies(2 * MAX_FRAME as u64 + 5, 3));
     check(&latencies(3, MAX_CELLS as u64 / 3));
     check(&latencies(1, MAX_CELLS as u64 + 7));
 }
 
 #[test]
-fn histograms_are_small() {
+fn regular_histograms_encode_compactly() {
     let (len, _) = check(&latencies(480, 20));
     assert!(len <= 300, "480 regular histograms take {len} bytes");
     let (len, _) = check(&latencies(1, 20));
@@ -181,7 +183,7 @@ fn histograms_are_small() {
 }
 
 #[test]
-fn custom_bounds_and_floats() {
+fn custom_bounds_and_float_counts_round_trip() {
     let custom = |i: u64| Histogram {
         schema: CUSTOM_BUCKETS_SCHEMA,
         zero_threshold: 0.0,
@@ -196,7 +198,7 @@ fn custom_bounds_and_floats() {
 }
 
 #[test]
-fn hints_say_what_a_comparison_says() {
+fn reset_hints_are_derived_from_the_previous_sample() {
     use ResetHint::{CounterReset, Gauge, NotCounterReset, Unknown};
     let hinted = |reset_hint, counts: &[u64]| Histogram { reset_hint, ..counter(counts) };
     let a = counter(&[1, 2]);
@@ -206,22 +208,26 @@ fn hints_say_what_a_comparison_says() {
             vec![a.clone(), counter(&[1, 3]), counter(&[2, 3])],
             vec![Unknown, NotCounterReset, NotCounterReset],
         ),
-        ("the count falls", vec![a.clone(), counter(&[0, 2])], vec![Unknown, CounterReset]),
-        ("a bucket falls", vec![a.clone(), counter(&[0, 9])], vec![Unknown, CounterReset]),
-        ("a bucket comes", vec![a.clone(), counter(&[1, 2, 3])], vec![Unknown, NotCounterReset]),
-        ("a bucket goes", vec![counter(&[1, 2, 3]), counter(&[9, 9])], vec![Unknown, CounterReset]),
+        ("count decreases", vec![a.clone(), counter(&[0, 2])], vec![Unknown, CounterReset]),
+        ("bucket decreases", vec![a.clone(), counter(&[0, 9])], vec![Unknown, CounterReset]),
+        ("bucket appears", vec![a.clone(), counter(&[1, 2, 3])], vec![Unknown, NotCounterReset]),
         (
-            "an empty bucket goes",
+            "bucket disappears",
+            vec![counter(&[1, 2, 3]), counter(&[9, 9])],
+            vec![Unknown, CounterReset],
+        ),
+        (
+            "empty bucket disappears",
             vec![counter(&[1, 2, 0]), counter(&[9, 9])],
             vec![Unknown, NotCounterReset],
         ),
         (
-            "stale between",
+            "stale marker in between",
             vec![a.clone(), stale(), a.clone(), a.clone()],
             vec![Unknown, Unknown, Unknown, NotCounterReset],
         ),
         (
-            "another schema",
+            "schema changes",
             vec![a.clone(), Histogram { schema: 2, ..counter(&[3, 3]) }],
             vec![Unknown, Unknown],
         ),
@@ -237,12 +243,12 @@ fn hints_say_what_a_comparison_says() {
             vec![Gauge, Gauge, Unknown, NotCounterReset],
         ),
         (
-            "a sender's reset",
+            "sender's reset hint is kept",
             vec![a.clone(), hinted(CounterReset, &[1, 3])],
             vec![Unknown, CounterReset],
         ),
         (
-            "a sender's claim",
+            "sender's wrong no-reset hint is corrected",
             vec![a, hinted(NotCounterReset, &[0, 2])],
             vec![Unknown, CounterReset],
         ),
@@ -253,7 +259,7 @@ fn hints_say_what_a_comparison_says() {
 }
 
 #[test]
-fn claims_beyond_the_bytes_are_refused() {
+fn invalid_counts_and_flags_are_rejected() {
     let check = |bytes: &[u8], message: &str| {
         let error = decode_histograms(bytes, &mut Vec::new()).expect_err(message);
         assert_eq!(error.to_string(), message);
@@ -261,9 +267,9 @@ fn claims_beyond_the_bytes_are_refused() {
     // One span of four billion buckets.
     check(
         &[0x10, 1, 1, 1, 0, 6, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f, 0],
-        "chunk claims 4294967295 samples, at most 0 are possible",
+        "chunk declares a count of 4294967295, the maximum is 0",
     );
-    check(&[0x10, 1, 0], "chunk has the frame 0, which is not valid");
-    check(&[0x10, 1, 1, 1, 0x80], "chunk has the layout flags 128, which is not valid");
+    check(&[0x10, 1, 0], "chunk has an invalid frame: 0");
+    check(&[0x10, 1, 1, 1, 0x80], "chunk has an invalid layout flags field: 128");
     assert_eq!(decode_histograms(&[0x10, 9], &mut Vec::new()), Err(ChunkError::Truncated("frame")));
 }

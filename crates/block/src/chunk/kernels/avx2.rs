@@ -1,9 +1,8 @@
-//! The loops with 256-bit vectors: four integers or floats at a time, eight a
-//! round.
+//! AVX2 implementations of the decoding loops (kernels). A vector holds four 64-bit values. Each
+//! loop iteration, called a *round*, processes eight values.
 //!
-//! `kernel!` proves that the machine has the instructions, so that intrinsics
-//! are safe to call; functions of this module that it calls are compiled with the
-//! same features.
+//! The `Avx2` token of `kernel!` proves that the CPU has the instructions, so the intrinsics are
+//! safe to call. Helper functions in this module are compiled with the same target features.
 
 use std::arch::x86_64::*;
 
@@ -13,32 +12,32 @@ use fearless_simd::{Avx2, f64x4, i32x8, i64x4, kernel, u8x16, u8x32, u32x8, u64x
 use super::super::pack::{self, BLOCK};
 use super::{NarrowSlope, Scale, plain};
 
-/// The widest values that [`unpack`] takes: four of them, from any half byte
-/// on, lie in 16 bytes.
-pub(super) const WIDEST: u32 = 31;
-/// Integers of a round.
+/// The maximum bit width for [`unpack`]. Four such values fit in 16 bytes, starting at any
+/// half-byte offset.
+pub(super) const MAX_WIDTH: u32 = 31;
+/// The number of integers processed per round.
 const ROUND: usize = 8;
-/// Bytes that a round looks at, of which 16 and 16 that begin half a round later
-/// are its own.
-const REACH: usize = 32;
+/// The number of input bytes that must be readable to unpack one round. A round loads 16 bytes from
+/// the start of its packed values and 16 bytes from their midpoint.
+const ROUND_BYTES: usize = 32;
 
-/// How rounds of one width are taken apart, each half of four values.
-struct Wide {
-    /// The eight bytes from where a value begins, for each value.
+/// The tables for unpacking one bit width into 64-bit lanes, for each half of a round.
+struct WideTables {
+    /// For each value, the indices of the eight bytes that start with its first byte.
     shuffle: [[u8; 32]; 2],
-    /// At which of their bits it begins.
+    /// For each value, its bit offset within those bytes.
     shift: [[u64; 4]; 2],
 }
 
-/// For each width; 0 is not used.
-static WIDE: [Wide; WIDEST as usize + 1] = {
-    let mut widths = [const { Wide { shuffle: [[0x80; 32]; 2], shift: [[0; 4]; 2] } }; 32];
+/// The 64-bit unpacking tables, indexed by bit width. Entry 0 is unused.
+static WIDE_TABLES: [WideTables; MAX_WIDTH as usize + 1] = {
+    let mut widths = [const { WideTables { shuffle: [[0x80; 32]; 2], shift: [[0; 4]; 2] } }; 32];
     let mut width = 1;
-    while width <= WIDEST as usize {
+    while width <= MAX_WIDTH as usize {
         let mut value = 0;
         while value < ROUND {
             let (half, lane) = (value / 4, value % 4);
-            // From the byte that the half begins in.
+            // The bit offset relative to the first byte of this half.
             let bit = value * width - 8 * (half * width / 2);
             widths[width].shift[half][lane] = (bit % 8) as u64;
             let mut byte = 0;
@@ -53,15 +52,15 @@ static WIDE: [Wide; WIDEST as usize + 1] = {
     widths
 };
 
-/// The same for narrow values, of 32 bits each.
-struct Narrow {
+/// The tables for unpacking one bit width into 32-bit lanes.
+struct NarrowTables {
     shuffle: [u8; 32],
     shift: [u32; ROUND],
 }
 
-/// For each width; 0 is not used.
-static WIDTHS: [Narrow; super::NARROW as usize + 1] = {
-    let mut widths = [const { Narrow { shuffle: [0x80; 32], shift: [0; 8] } }; 26];
+/// The 32-bit unpacking tables, indexed by bit width. Entry 0 is unused.
+static NARROW_TABLES: [NarrowTables; super::NARROW as usize + 1] = {
+    let mut widths = [const { NarrowTables { shuffle: [0x80; 32], shift: [0; 8] } }; 26];
     let mut width = 1;
     while width <= super::NARROW as usize {
         let mut value = 0;
@@ -81,7 +80,7 @@ static WIDTHS: [Narrow; super::NARROW as usize + 1] = {
 };
 
 kernel! {
-    /// See [`super::Kernels::unpack_narrow`]; widths from 1 to [`super::NARROW`].
+    /// Implements [`super::Kernels::unpack_narrow`] for widths from 1 to [`super::NARROW`].
     pub(super) fn unpack_narrow(
         avx2: Avx2,
         bytes: &[u8],
@@ -90,8 +89,8 @@ kernel! {
         reference: i32,
         block: &mut [i32; BLOCK],
     ) {
-        let width = (width as usize).min(WIDTHS.len() - 1);
-        let Narrow { shuffle, shift } = &WIDTHS[width];
+        let width = (width as usize).min(NARROW_TABLES.len() - 1);
+        let NarrowTables { shuffle, shift } = &NARROW_TABLES[width];
         let shuffle: __m256i = u8x32::simd_from(avx2, *shuffle).into();
         let shift: __m256i = u32x8::simd_from(avx2, *shift).into();
         let mask = _mm256_set1_epi32(pack::mask(width as u32) as i32);
@@ -106,15 +105,15 @@ kernel! {
         let rounds = &mut block.as_chunks_mut::<ROUND>().0[..len.div_ceil(ROUND)];
         let whole = whole_rounds(bytes, width).min(rounds.len());
         let (whole, rest) = rounds.split_at_mut(whole);
-        let mut copy = [0; 2 * REACH];
+        let mut copy = [0; 2 * ROUND_BYTES];
         if !rest.is_empty() {
-            // Fewer than REACH bytes are left.
+            // Fewer than `ROUND_BYTES` bytes remain, so read from a padded copy.
             let left = &bytes[whole.len() * width..];
             copy[..left.len()].copy_from_slice(left);
         }
         for (mut from, rounds) in [(bytes, whole), (copy.as_slice(), rest)] {
             for out in rounds {
-                let Some(window) = from.first_chunk::<REACH>() else { break };
+                let Some(window) = from.first_chunk::<ROUND_BYTES>() else { break };
                 let (low, high) = (&window[..16], &window[half..half + 16]);
                 let low: __m128i = u8x16::from_slice(avx2, low).into();
                 let high: __m128i = u8x16::from_slice(avx2, high).into();
@@ -126,15 +125,15 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::sums_narrow`]. Sums of four are made first, by steps
-    /// that do not wait for what came before the round.
+    /// Implements [`super::Kernels::sums_narrow`]. Each group of four is summed first,
+    /// independently of the carry from the previous round.
     pub(super) fn sums_narrow(avx2: Avx2, block: &mut [i32; BLOCK], len: usize) {
         let mut carry = _mm256_setzero_si256();
         for round in &mut block.as_chunks_mut::<ROUND>().0[..len.div_ceil(ROUND)] {
             let x: __m256i = i32x8::simd_from(avx2, *round).into();
             let x = _mm256_add_epi32(x, _mm256_slli_si256::<4>(x));
             let x = _mm256_add_epi32(x, _mm256_slli_si256::<8>(x));
-            // All of the lower four, all of the upper four; and crossed.
+            // Broadcast the total of each 128-bit half, then swap the halves.
             let fours = _mm256_shuffle_epi32::<0b1111_1111>(x);
             let crossed = _mm256_permute4x64_epi64::<0b0100_1110>(fours);
             let above = _mm256_blend_epi32::<0b1111_0000>(_mm256_setzero_si256(), crossed);
@@ -146,7 +145,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::line_narrow`].
+    /// Implements [`super::Kernels::line_narrow`].
     pub(super) fn line_narrow(
         avx2: Avx2,
         block: &mut [i32; BLOCK],
@@ -158,7 +157,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::floats_narrow`].
+    /// Implements [`super::Kernels::floats_narrow`].
     pub(super) fn floats_narrow(
         avx2: Avx2,
         block: &[i32; BLOCK],
@@ -172,7 +171,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::decimals_narrow`].
+    /// Implements [`super::Kernels::decimals_narrow`].
     pub(super) fn decimals_narrow(
         avx2: Avx2,
         block: &[i32; BLOCK],
@@ -187,7 +186,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::unpack`]; widths from 1 to [`WIDEST`].
+    /// Implements [`super::Kernels::unpack`] for widths from 1 to [`MAX_WIDTH`].
     pub(super) fn unpack(
         avx2: Avx2,
         bytes: &[u8],
@@ -196,9 +195,9 @@ kernel! {
         reference: i64,
         block: &mut [i64; BLOCK],
     ) {
-        let width = (width as usize).min(WIDE.len() - 1);
+        let width = (width as usize).min(WIDE_TABLES.len() - 1);
         let half = width / 2;
-        let Wide { shuffle, shift } = &WIDE[width];
+        let WideTables { shuffle, shift } = &WIDE_TABLES[width];
         let shuffle: [__m256i; 2] = shuffle.map(|s| u8x32::simd_from(avx2, s).into());
         let shift: [__m256i; 2] = shift.map(|s| u64x4::simd_from(avx2, s).into());
         let mask = _mm256_set1_epi64x(pack::mask(width as u32) as i64);
@@ -211,15 +210,15 @@ kernel! {
         let rounds = &mut block.as_chunks_mut::<ROUND>().0[..len.div_ceil(ROUND)];
         let whole = whole_rounds(bytes, width).min(rounds.len());
         let (whole, rest) = rounds.split_at_mut(whole);
-        let mut copy = [0; 2 * REACH];
+        let mut copy = [0; 2 * ROUND_BYTES];
         if !rest.is_empty() {
-            // Fewer than REACH bytes are left.
+            // Fewer than `ROUND_BYTES` bytes remain, so read from a padded copy.
             let left = &bytes[whole.len() * width..];
             copy[..left.len()].copy_from_slice(left);
         }
         for (mut from, rounds) in [(bytes, whole), (copy.as_slice(), rest)] {
             for out in rounds {
-                let Some(window) = from.first_chunk::<REACH>() else { break };
+                let Some(window) = from.first_chunk::<ROUND_BYTES>() else { break };
                 let (low, high) = (&window[..16], &window[half..half + 16]);
                 let low: __m128i = u8x16::from_slice(avx2, low).into();
                 let high: __m128i = u8x16::from_slice(avx2, high).into();
@@ -231,8 +230,8 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::sums`]. Pairs are summed first, then four pairs by
-    /// two steps that do not wait for what came before the round.
+    /// Implements [`super::Kernels::sums`]. It sums pairs and then combines the four pairs in two
+    /// steps, independently of the carry from the previous round.
     pub(super) fn sums(avx2: Avx2, block: &mut [i64; BLOCK], len: usize, before: i64) -> i64 {
         if len == 0 {
             return before;
@@ -240,14 +239,14 @@ kernel! {
         let mut carry = _mm256_set1_epi64x(before);
         for round in &mut block.as_chunks_mut::<ROUND>().0[..len.div_ceil(ROUND)] {
             let (a, b) = load(avx2, round);
-            // Values 0 4 2 6 and 1 5 3 7, so that pairs lie 0 2 1 3.
+            // The lanes hold values 0 4 2 6 and 1 5 3 7, so the pairs are in the order 0 2 1 3.
             let (even, odd) = (_mm256_unpacklo_epi64(a, b), _mm256_unpackhi_epi64(a, b));
             let pairs = _mm256_add_epi64(even, odd);
             let crossed = _mm256_permute4x64_epi64::<0b0100_1110>(pairs);
-            // Pairs 0+1 and 2+3, twice.
+            // The sums of pairs 0+1 and 2+3, each in two lanes.
             let fours = _mm256_add_epi64(pairs, crossed);
             let eight = _mm256_add_epi64(fours, _mm256_shuffle_epi32::<0b0100_1110>(fours));
-            // What lies before each pair: nothing, 0+1, 0 and 0+1+2.
+            // The sum of the pairs before each pair: none, 0+1, 0 and 0+1+2.
             let above = _mm256_blend_epi32::<0b1111_0000>(_mm256_setzero_si256(), crossed);
             let within = _mm256_add_epi64(_mm256_slli_si256::<8>(fours), above);
             let base = _mm256_add_epi64(carry, within);
@@ -261,7 +260,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::scale`].
+    /// Implements [`super::Kernels::scale`].
     pub(super) fn scale(
         avx2: Avx2,
         block: &mut [i64; BLOCK],
@@ -274,14 +273,14 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::line`].
+    /// Implements [`super::Kernels::line`].
     pub(super) fn line(avx2: Avx2, block: &mut [i64; BLOCK], len: usize, slope: i64, index: i64) {
         plain::line(block, len, slope, index);
     }
 }
 
 kernel! {
-    /// See [`super::Kernels::floats`].
+    /// Implements [`super::Kernels::floats`].
     pub(super) fn floats(avx2: Avx2, block: &[i64; BLOCK], out: &mut [f64]) {
         let (rounds, rest) = out.as_chunks_mut::<4>();
         let (ints, last) = block[..4 * rounds.len() + rest.len()].as_chunks::<4>();
@@ -296,7 +295,7 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::decimals`]; [`super::scale`] tells why it is exact.
+    /// Implements [`super::Kernels::decimals`]. [`super::scale`] proves that the result is exact.
     pub(super) fn decimals(avx2: Avx2, block: &[i64; BLOCK], scale: Scale, out: &mut [f64]) {
         let (rounds, rest) = out.as_chunks_mut::<4>();
         let (ints, last) = block[..4 * rounds.len() + rest.len()].as_chunks::<4>();
@@ -315,47 +314,49 @@ kernel! {
 }
 
 kernel! {
-    /// See [`super::Kernels::ordered`].
+    /// Implements [`super::Kernels::ordered`].
     pub(super) fn ordered(avx2: Avx2, block: &[i64; BLOCK], out: &mut [f64]) {
         plain::ordered(block, out);
     }
 }
 
 kernel! {
-    /// See [`super::Kernels::nudge`].
-    pub(super) fn nudge(avx2: Avx2, block: &[i64; BLOCK], floats: &mut [f64]) {
-        plain::nudge(block, floats);
+    /// Implements [`super::Kernels::adjust_ulps`].
+    pub(super) fn adjust_ulps(avx2: Avx2, block: &[i64; BLOCK], floats: &mut [f64]) {
+        plain::adjust_ulps(block, floats);
     }
 }
 
-/// How many rounds are unpacked from `bytes` without reading behind them.
+/// Returns the number of rounds that can be unpacked without reading past the end of `bytes`.
 #[inline]
 fn whole_rounds(bytes: &[u8], width: usize) -> usize {
-    bytes.len().checked_sub(REACH).map_or(0, |left| left as u32 / width as u32 + 1) as usize
+    bytes.len().checked_sub(ROUND_BYTES).map_or(0, |left| left as u32 / width as u32 + 1) as usize
 }
 
 #[target_feature(enable = "avx2")]
 #[inline]
 fn load(avx2: Avx2, from: &[i64; ROUND]) -> (__m256i, __m256i) {
-    let [a, b] = from.as_chunks::<4>().0 else { unreachable!("eight are twice four") };
+    let [a, b] = from.as_chunks::<4>().0 else { unreachable!("a round has two vectors") };
     (i64x4::simd_from(avx2, *a).into(), i64x4::simd_from(avx2, *b).into())
 }
 
 #[target_feature(enable = "avx2")]
 #[inline]
 fn store(avx2: Avx2, a: __m256i, b: __m256i, out: &mut [i64; ROUND]) {
-    let [low, high] = out.as_chunks_mut::<4>().0 else { unreachable!("eight are twice four") };
+    let [low, high] = out.as_chunks_mut::<4>().0 else { unreachable!("a round has two vectors") };
     *low = i64x4::simd_from(avx2, a).into();
     *high = i64x4::simd_from(avx2, b).into();
 }
 
-/// Integers as floats, rounded to nearest: the high 16 bits and the low 48 each
-/// become a float by standing in the fraction of one, exactly, and are summed up
-/// with one rounding (a known trick of SSE2, here for signed numbers).
+/// Converts `i64` lanes to the nearest `f64`.
+///
+/// The high 16 bits and the low 48 bits are each placed exactly in the mantissa of a magic
+/// constant, then added with a single rounding. This is a well-known SSE2 technique, adapted to
+/// signed integers.
 #[target_feature(enable = "avx2,fma")]
 #[inline]
 fn float(i: __m256i) -> __m256d {
-    /// 3 × 2^67: its unit in the last place is 2^16, that of bit 32 so 2^48.
+    /// 3 × 2^67. Its unit in the last place is 2^16, so mantissa bit 32 has the weight 2^48.
     const HIGH: f64 = 442_721_857_769_029_238_784.0;
     /// 2^52, whose unit in the last place is 1.
     const LOW: f64 = 4_503_599_627_370_496.0;

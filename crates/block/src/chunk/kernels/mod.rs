@@ -1,10 +1,9 @@
-//! The loops over one block, each in two versions: [`plain`] for every
-//! machine, and `avx2` for x86-64 with AVX2 and FMA, chosen at run time.
+//! The inner decoding loops over one block. Each has a portable version ([`plain`]) and an `avx2`
+//! version for x86-64 with AVX2 and FMA, selected at run time.
 //!
-//! Both give the same bits; tests compare them. A block is always an array of
-//! [`BLOCK`] integers of which the first `len` count: loops may go on to the end
-//! of a group of eight, what lies behind `len` has no meaning. *Narrow* blocks
-//! have 32 bits an integer.
+//! Both versions produce identical bits, which tests verify. A block is an array of [`BLOCK`]
+//! integers, of which the first `len` are valid. Kernels may process up to the next multiple of
+//! eight, so entries past `len` are unspecified. *Narrow* blocks hold 32-bit integers.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -17,30 +16,30 @@ pub(super) use scale::{MAX_EXPONENT, POWERS, Scale};
 
 use super::pack::{self, BLOCK};
 
-/// Which version of the loops is taken.
+/// A handle that dispatches to the portable or the AVX2 kernels.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kernels {
-    /// A proof that this machine has AVX2 and FMA.
+    /// A token proving that the CPU supports AVX2 and FMA.
     #[cfg(target_arch = "x86_64")]
     avx2: Option<fearless_simd::Avx2>,
 }
 
-/// The most bits of values that [`Kernels::unpack_narrow`] unpacks.
+/// The maximum bit width supported by [`Kernels::unpack_narrow`].
 pub(super) const NARROW: u32 = 25;
 
-/// The slope of a line that [`Kernels::line_narrow`] adds, in 2^-20.
+/// The fixed-point slope of the line added by [`Kernels::line_narrow`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NarrowSlope {
-    /// Its whole part, rounded down,
+    /// The integer part of the slope, rounded down.
     pub(super) whole: i32,
-    /// and the rest.
-    pub(super) part: u32,
-    /// What the line has beyond a whole number at the first integer.
-    pub(super) from: u32,
+    /// The fractional part of the slope, in units of 2^-20.
+    pub(super) fraction: u32,
+    /// The fractional part of the predicted value for the first integer, in units of 2^-20.
+    pub(super) initial_fraction: u32,
 }
 
-/// Calls the version for this machine.
-macro_rules! either {
+/// Calls the AVX2 kernel if it is available, and the portable one otherwise.
+macro_rules! dispatch {
     ($self:ident, $name:ident($($argument:expr),*)) => {{
         #[cfg(target_arch = "x86_64")]
         if let Some(avx2) = $self.avx2 {
@@ -51,7 +50,7 @@ macro_rules! either {
 }
 
 impl Kernels {
-    /// The fastest version that this machine has.
+    /// Returns the fastest kernels that this CPU supports.
     #[inline]
     pub(super) fn best() -> Self {
         Self {
@@ -60,7 +59,7 @@ impl Kernels {
         }
     }
 
-    /// The version for every machine.
+    /// Returns the portable kernels.
     #[cfg(test)]
     pub(super) fn plain() -> Self {
         Self {
@@ -69,8 +68,8 @@ impl Kernels {
         }
     }
 
-    /// Unpacks `len` values of `width` bits and adds `reference` to each. Of
-    /// `bytes` the first [`pack::packed_len`] are theirs; more may follow.
+    /// Unpacks `len` values of `width` bits and adds `reference` to each. The values occupy the
+    /// first [`pack::packed_len`] bytes of `bytes`, which may be longer.
     #[inline]
     pub(super) fn unpack(
         self,
@@ -81,13 +80,13 @@ impl Kernels {
         block: &mut [i64; BLOCK],
     ) {
         #[cfg(target_arch = "x86_64")]
-        if let (Some(avx2), 1..=avx2::WIDEST) = (self.avx2, width) {
+        if let (Some(avx2), 1..=avx2::MAX_WIDTH) = (self.avx2, width) {
             return avx2::unpack(avx2, bytes, len, width, reference, block);
         }
         pack::unpack(&bytes[..pack::packed_len(len, width)], len, width, reference, block);
     }
 
-    /// As [`unpack`](Self::unpack) for values of at most [`NARROW`] bits.
+    /// Unpacks like [`unpack`](Self::unpack), for values of at most [`NARROW`] bits.
     #[inline]
     pub(super) fn unpack_narrow(
         self,
@@ -112,21 +111,21 @@ impl Kernels {
         }
     }
 
-    /// Replaces each integer by the sum of all up to it.
+    /// Computes prefix sums in place.
     #[inline]
     pub(super) fn sums_narrow(self, block: &mut [i32; BLOCK], len: usize) {
-        either!(self, sums_narrow(block, len));
+        dispatch!(self, sums_narrow(block, len));
     }
 
-    /// Adds a line that begins with a whole number and `slope.from`, its
-    /// heights rounded down, to the integers.
+    /// Adds a linear prediction, rounded down, to each integer. The prediction starts at
+    /// `slope.initial_fraction` and grows by the slope for each integer.
     #[inline]
     pub(super) fn line_narrow(self, block: &mut [i32; BLOCK], len: usize, slope: NarrowSlope) {
-        either!(self, line_narrow(block, len, slope));
+        dispatch!(self, line_narrow(block, len, slope));
     }
 
-    /// Appends `base + factor × i` for each integer. No result, and no product,
-    /// may be beyond ±2^53: then all are exact.
+    /// Appends `base + factor × i` for each integer `i`. All products and results must be within
+    /// ±2^53, which makes them exact.
     #[inline]
     pub(super) fn floats_narrow(
         self,
@@ -136,10 +135,10 @@ impl Kernels {
         factor: f64,
         out: &mut Vec<f64>,
     ) {
-        either!(self, floats_narrow(block, len, base, factor, out));
+        dispatch!(self, floats_narrow(block, len, base, factor, out));
     }
 
-    /// Appends the same, divided by a power of ten.
+    /// Appends `base + factor × i`, divided by a power of ten, for each integer `i`.
     #[inline]
     pub(super) fn decimals_narrow(
         self,
@@ -150,50 +149,49 @@ impl Kernels {
         scale: Scale,
         out: &mut Vec<f64>,
     ) {
-        either!(self, decimals_narrow(block, len, base, factor, scale, out));
+        dispatch!(self, decimals_narrow(block, len, base, factor, scale, out));
     }
 
-    /// Replaces each integer by the sum of `before` and all up to it; returns
-    /// the last of them, `before` if there are none.
+    /// Computes prefix sums in place, starting from `before`. Returns the last sum, or `before` if
+    /// `len` is 0.
     #[inline]
     pub(super) fn sums(self, block: &mut [i64; BLOCK], len: usize, before: i64) -> i64 {
-        either!(self, sums(block, len, before))
+        dispatch!(self, sums(block, len, before))
     }
 
     /// Multiplies each integer by `factor` and adds `offset`.
     #[inline]
     pub(super) fn scale(self, block: &mut [i64; BLOCK], len: usize, factor: i64, offset: i64) {
-        either!(self, scale(block, len, factor, offset));
+        dispatch!(self, scale(block, len, factor, offset));
     }
 
-    /// Adds a line to the integers: `slope × i / 2^20`, rounded down, where `i`
-    /// is `index` for the first of them.
+    /// Adds `slope × i / 2^20`, rounded down, to each integer. `i` starts at `index`.
     #[inline]
     pub(super) fn line(self, block: &mut [i64; BLOCK], len: usize, slope: i64, index: i64) {
-        either!(self, line(block, len, slope, index));
+        dispatch!(self, line(block, len, slope, index));
     }
 
-    /// The floats that the integers are, rounded to the nearest.
+    /// Converts the integers to the nearest floats.
     #[inline]
     pub(super) fn floats(self, block: &[i64; BLOCK], out: &mut [f64]) {
-        either!(self, floats(block, out));
+        dispatch!(self, floats(block, out));
     }
 
-    /// The floats that the integers are, divided by a power of ten.
+    /// Converts the integers to floats and divides them by a power of ten.
     #[inline]
     pub(super) fn decimals(self, block: &[i64; BLOCK], scale: Scale, out: &mut [f64]) {
-        either!(self, decimals(block, scale, out));
+        dispatch!(self, decimals(block, scale, out));
     }
 
-    /// The floats whose bits, in the order of floats, are the integers.
+    /// Converts order-preserving integers back to the floats that they encode.
     #[inline]
     pub(super) fn ordered(self, block: &[i64; BLOCK], out: &mut [f64]) {
-        either!(self, ordered(block, out));
+        dispatch!(self, ordered(block, out));
     }
 
-    /// Moves each float by as many units in the last place as its integer says.
+    /// Adjusts each float by the corresponding integer, in units in the last place.
     #[inline]
-    pub(super) fn nudge(self, block: &[i64; BLOCK], floats: &mut [f64]) {
-        either!(self, nudge(block, floats));
+    pub(super) fn adjust_ulps(self, block: &[i64; BLOCK], floats: &mut [f64]) {
+        dispatch!(self, adjust_ulps(block, floats));
     }
 }

@@ -1,5 +1,5 @@
-//! The loops for every machine. Those that the compiler vectorises well are
-//! inlined into the kernels of others, where it has wider vectors.
+//! Portable implementations of the decoding loops (kernels). The loops that vectorize well are also
+//! inlined into the AVX2 kernels, where the compiler can use wider vectors.
 
 use super::super::pack::BLOCK;
 use super::super::{choose, decimal};
@@ -16,7 +16,7 @@ pub(super) fn sums(block: &mut [i64; BLOCK], len: usize, before: i64) -> i64 {
 
 #[inline(always)]
 pub(super) fn scale(block: &mut [i64; BLOCK], len: usize, factor: i64, offset: i64) {
-    // Vector units multiply 32 bits by 32 bits.
+    // SIMD multiplication takes 32-bit operands, so a small factor is faster.
     let short = factor as u64 & 0xffff_ffff;
     let block = &mut block[..len];
     if factor as u64 == short {
@@ -45,8 +45,10 @@ pub(super) fn floats(block: &[i64; BLOCK], out: &mut [f64]) {
     }
 }
 
-/// Converting and dividing are loops apart, as vector units divide two numbers
-/// at a time and convert one.
+/// Converts the integers to floats and divides them by a power of ten.
+///
+/// The two steps use separate loops, because baseline SIMD can divide two values at a time but
+/// convert only one.
 pub(super) fn decimals(block: &[i64; BLOCK], scale: Scale, out: &mut [f64]) {
     floats(block, out);
     for out in out {
@@ -62,7 +64,7 @@ pub(super) fn ordered(block: &[i64; BLOCK], out: &mut [f64]) {
 }
 
 #[inline(always)]
-pub(super) fn nudge(block: &[i64; BLOCK], floats: &mut [f64]) {
+pub(super) fn adjust_ulps(block: &[i64; BLOCK], floats: &mut [f64]) {
     for (float, i) in floats.iter_mut().zip(block) {
         *float = decimal::from_ordered(decimal::ordered(*float).wrapping_add(*i));
     }
@@ -78,10 +80,10 @@ pub(super) fn sums_narrow(block: &mut [i32; BLOCK], len: usize) {
 
 #[inline(always)]
 pub(super) fn line_narrow(block: &mut [i32; BLOCK], len: usize, slope: NarrowSlope) {
-    let NarrowSlope { whole, part, from } = slope;
+    let NarrowSlope { whole, fraction, initial_fraction } = slope;
     for (at, i) in (0u32..).zip(&mut block[..len]) {
-        let beyond = from.wrapping_add(part.wrapping_mul(at)) >> choose::SLOPE_BITS;
-        *i = i.wrapping_add(whole.wrapping_mul(at as i32)).wrapping_add(beyond as i32);
+        let carry = initial_fraction.wrapping_add(fraction.wrapping_mul(at)) >> choose::SLOPE_BITS;
+        *i = i.wrapping_add(whole.wrapping_mul(at as i32)).wrapping_add(carry as i32);
     }
 }
 
@@ -106,13 +108,13 @@ pub(super) fn decimals_narrow(
     append(block, len, out, |i| (base + factor * f64::from(i)) / scale.power);
 }
 
-/// Appends what `float` makes of the first `len` integers.
+/// Appends `float(i)` for each of the first `len` integers.
 #[inline(always)]
 fn append(block: &[i32; BLOCK], len: usize, out: &mut Vec<f64>, float: impl Fn(i32) -> f64) {
     out.extend(block[..len].iter().map(|i| float(*i)));
 }
 
-/// [`floats_narrow`] where multiplication and addition are one instruction.
+/// Implements [`floats_narrow`] with fused multiply-add.
 #[inline(always)]
 pub(super) fn floats_fused(
     block: &[i32; BLOCK],
@@ -124,7 +126,8 @@ pub(super) fn floats_fused(
     append(block, len, out, |i| f64::from(i).mul_add(factor, base));
 }
 
-/// [`decimals_narrow`] likewise; [`scale`](super::scale) tells why it is exact.
+/// Implements [`decimals_narrow`] with fused multiply-add. [`scale`](super::scale) proves that the
+/// result is exact.
 #[inline(always)]
 pub(super) fn decimals_fused(
     block: &[i32; BLOCK],

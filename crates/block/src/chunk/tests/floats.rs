@@ -1,8 +1,8 @@
-//! Floats of every form.
+//! Tests for the float column codec.
 
 use super::*;
 
-/// Decimals, accumulated sums, bits, specials, and mixes of them.
+/// Generates decimals, accumulated sums and arbitrary bits, mixed with special values.
 fn values() -> impl Strategy<Value = Vec<f64>> {
     let special = || {
         prop::sample::select(vec![
@@ -63,7 +63,7 @@ proptest! {
 }
 
 #[test]
-fn plain_data_is_small() {
+fn regular_values_encode_compactly() {
     let cases: [(&str, Vec<f64>, usize); 9] = [
         ("nothing", vec![], 2),
         ("one", vec![1.0], 5),
@@ -72,11 +72,15 @@ fn plain_data_is_small() {
         ("a constant NaN", vec![f64::NAN; 480], 10),
         ("a line", (0..480).map(|i| f64::from(i * 15)).collect(), 8),
         (
-            "40 of a counter",
+            "40 counter samples",
             (0..40).map(|i| f64::from(1_000_000 + i * 150 + i * i % 61)).collect(),
             50,
         ),
-        ("bytes in pages", (0..480).map(|i| f64::from((i * i % 15) * 4096)).collect(), 4 * 60 + 30),
+        (
+            "multiples of the page size",
+            (0..480).map(|i| f64::from((i * i % 15) * 4096)).collect(),
+            4 * 60 + 30,
+        ),
         (
             "sums",
             {
@@ -91,14 +95,14 @@ fn plain_data_is_small() {
             480 * 6 / 8 + 60,
         ),
     ];
-    for (name, values, most) in cases {
+    for (name, values, max_len) in cases {
         let len = check_floats(&values);
-        assert!(len <= most, "{name}: {len} bytes, at most {most} are expected");
+        assert!(len <= max_len, "{name}: {len} bytes, expected at most {max_len}");
     }
 }
 
 #[test]
-fn a_stale_marker_costs_a_few_bytes() {
+fn stale_marker_adds_at_most_8_bytes() {
     let mut values: Vec<f64> = (0..480).map(|i| f64::from(i * 300 + i * i % 7)).collect();
     let before = check_floats(&values);
     values[479] = varve_model::stale_nan();
@@ -106,7 +110,7 @@ fn a_stale_marker_costs_a_few_bytes() {
 }
 
 #[test]
-fn a_reset_costs_a_few_bytes() {
+fn counter_reset_adds_at_most_12_bytes() {
     let counter = |i: i32| f64::from(5_000_000 + i * 100 + i * i % 7);
     let mut values: Vec<f64> = (0..480).map(counter).collect();
     let before = check_floats(&values);
@@ -117,11 +121,11 @@ fn a_reset_costs_a_few_bytes() {
 }
 
 #[test]
-fn bytes_are_those_of_the_format_page() {
+fn encoding_matches_the_documented_examples() {
     let check = |values: &[f64], expected: &[u8]| {
         let mut bytes = Vec::new();
         encode_floats(values, &mut bytes);
-        assert_eq!(bytes, expected, "docs/formats/chunk.md says otherwise");
+        assert_eq!(bytes, expected, "encoding differs from the example in docs/formats/chunk.md");
     };
     check(
         &[10.0, 12.0, 15.0, 15.0, 900.0, varve_model::stale_nan()],

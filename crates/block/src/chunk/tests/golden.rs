@@ -1,10 +1,10 @@
-//! Kept bytes: `testdata/chunk/<case>.bin` and, beside it, what it decodes to.
+//! Golden file tests. `testdata/chunk/<case>.bin` holds the encoded bytes, and `<case>.txt` the
+//! decoded values.
 //!
-//! Fails when bytes that were written once no longer decode to the same, and
-//! when the encoder writes other bytes than before. The second may be meant:
-//! then `VARVE_BLESS=1 cargo test -p varve-block golden` writes the files anew,
-//! the change is told in docs/formats/chunk.md, and the old files are kept
-//! under another name as long as readers must understand them.
+//! The tests fail if the golden bytes decode differently or if the encoder's output changes. For an
+//! intended encoder change, run `VARVE_BLESS=1 cargo test -p varve-block golden` to regenerate the
+//! files, and document it in `docs/formats/chunk.md`. Keep the old files under another name for as
+//! long as readers must support them.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -18,8 +18,8 @@ fn file(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/chunk").join(name)
 }
 
-/// Compares the encoder's bytes with those kept, and what those decode to,
-/// one line a sample, with the text kept.
+/// Compares the encoder's output with the golden bytes, and the decoded golden bytes with the
+/// golden text (one line per sample).
 fn check(case: &str, encoded: &[u8], decode: impl Fn(&[u8]) -> Vec<String>) {
     let (bin, txt) = (file(&format!("{case}.bin")), file(&format!("{case}.txt")));
     let lines = |bytes: &[u8]| {
@@ -29,13 +29,13 @@ fn check(case: &str, encoded: &[u8], decode: impl Fn(&[u8]) -> Vec<String>) {
         })
     };
     if std::env::var_os("VARVE_BLESS").is_some() {
-        std::fs::write(&bin, encoded).expect("testdata can be written");
-        std::fs::write(&txt, lines(encoded)).expect("testdata can be written");
+        std::fs::write(&bin, encoded).expect("write golden bytes");
+        std::fs::write(&txt, lines(encoded)).expect("write golden text");
     }
-    let kept = std::fs::read(&bin).expect("the bytes of a case are kept");
-    let expected = std::fs::read_to_string(&txt).expect("the values of a case are kept");
-    assert_eq!(lines(&kept), expected, "{case}: kept bytes decode to other values");
-    assert_eq!(encoded, kept, "{case}: the encoder writes other bytes than it did");
+    let golden = std::fs::read(&bin).expect("read golden bytes");
+    let expected = std::fs::read_to_string(&txt).expect("read golden text");
+    assert_eq!(lines(&golden), expected, "{case}: golden bytes decode to different values");
+    assert_eq!(encoded, golden, "{case}: encoder output differs from the golden bytes");
 }
 
 fn check_golden_times(case: &str, times: &[i64]) {
@@ -69,25 +69,25 @@ fn check_golden_histograms(case: &str, values: &[Histogram]) {
     });
 }
 
-/// A number that looks random, 0 to `below`.
+/// Returns a deterministic pseudo-random number in `0..below`.
 fn noise(i: i64, below: i64) -> i64 {
     (((i as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as i64) % below
 }
 
 #[test]
-fn times() {
+fn timestamps_match_golden_files() {
     let grid = |i: i64| 1_700_000_000_000 + 15_000 * i;
     check_golden_times("times-none", &[]);
     check_golden_times("times-grid", &(0..300).map(grid).collect::<Vec<_>>());
     let jitter = |i| grid(i) + noise(i, 30);
     check_golden_times("times-jitter", &(0..300).map(jitter).collect::<Vec<_>>());
     check_golden_times("times-wild", &[i64::MIN, i64::MAX, 0, -1, 1 << 40, i64::MIN]);
-    // Steps that grow by one: differences of differences.
+    // Steadily growing steps, which favor delta-of-delta encoding.
     check_golden_times("times-squares", &(0..300).map(|i| i * i * i / 9).collect::<Vec<_>>());
 }
 
 #[test]
-fn floats() {
+fn floats_match_golden_files() {
     let column = |f: &dyn Fn(i64) -> f64| (0..300).map(f).collect::<Vec<_>>();
     check_golden_floats("floats-constant", &column(&|_| 1.5));
     let counter = |i| (1_000_000 + 150 * i + noise(i, 60)) as f64;
@@ -111,7 +111,7 @@ fn floats() {
 }
 
 #[test]
-fn starts() {
+fn start_timestamps_match_golden_files() {
     let times: Vec<i64> = (0..100).map(|i| 1_700_000_000_000 + 15_000 * i).collect();
     for (case, starts) in [
         ("starts-cumulative", times.iter().map(|t| if *t % 7 < 3 { 0 } else { 9 }).collect()),
@@ -128,7 +128,7 @@ fn starts() {
 }
 
 #[test]
-fn histograms() {
+fn histograms_match_golden_files() {
     let growing = |i: i64| {
         let n = 5 + i / 20;
         let positive: Vec<u64> = (0..n).map(|b| (i * (b + 1) + noise(b, 9)) as u64).collect();

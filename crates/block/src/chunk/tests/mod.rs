@@ -1,7 +1,7 @@
-//! The promises of the codec: round trips bit by bit, decoders that neither
-//! panic nor allocate beyond reason, and small chunks for plain data.
+//! Tests for the codec's guarantees: bit-exact round trips, no panics or excessive allocation when
+//! decoding, and compact encodings of regular data.
 
-mod damage;
+mod corruption;
 mod floats;
 mod golden;
 mod times;
@@ -10,12 +10,13 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Encodes, decodes behind a value that is there already, and returns the length.
+/// Checks that floats round-trip when they are decoded into a non-empty vector. Returns the encoded
+/// length.
 fn check_floats(values: &[f64]) -> usize {
     let mut bytes = Vec::new();
     encode_floats(values, &mut bytes);
     let mut decoded = vec![7.5];
-    decode_floats(&bytes, &mut decoded).expect("a chunk just encoded decodes");
+    decode_floats(&bytes, &mut decoded).expect("decode the encoded column");
     let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
     assert_eq!(decoded[0], 7.5);
     assert_eq!(bits(&decoded[1..]), bits(values));
@@ -26,7 +27,7 @@ fn check_times(times: &[i64]) -> usize {
     let mut bytes = Vec::new();
     encode_times(times, &mut bytes);
     let mut decoded = vec![7];
-    decode_times(&bytes, &mut decoded).expect("a chunk just encoded decodes");
+    decode_times(&bytes, &mut decoded).expect("decode the encoded column");
     assert_eq!(decoded[0], 7);
     assert_eq!(&decoded[1..], times);
     bytes.len()
@@ -36,12 +37,12 @@ fn check_starts(starts: &[i64], times: &[i64]) -> usize {
     let mut bytes = Vec::new();
     encode_starts(starts, times, &mut bytes);
     let mut decoded = Vec::new();
-    decode_starts(&bytes, times, &mut decoded).expect("a chunk just encoded decodes");
+    decode_starts(&bytes, times, &mut decoded).expect("decode the encoded column");
     assert_eq!(decoded, starts);
     bytes.len()
 }
 
-/// Integers of all magnitudes and of many shapes over time.
+/// Generates integer sequences with a variety of magnitudes and patterns.
 fn integers() -> impl Strategy<Value = Vec<i64>> {
     let magnitude = || (0u32..64, any::<i64>()).prop_map(|(shift, v)| v >> shift);
     prop_oneof![
@@ -57,7 +58,7 @@ fn integers() -> impl Strategy<Value = Vec<i64>> {
                 jitter.iter().enumerate().map(at).collect()
             }
         ),
-        // Sums of small steps with rare big ones, times a factor.
+        // Cumulative sums of small steps and rare large ones, multiplied by a factor.
         (magnitude(), 1i64..5000, prop::collection::vec((-3i64..50, 0u8..60), 0..400)).prop_map(
             |(first, factor, steps)| {
                 let mut at = first;

@@ -1,15 +1,15 @@
-//! Times and start timestamps.
+//! Tests for the timestamp and start timestamp column codecs.
 
 use super::*;
 
 proptest! {
     #[test]
-    fn times_round_trip(times in integers()) {
+    fn timestamps_round_trip(times in integers()) {
         check_times(&times);
     }
 
     #[test]
-    fn starts_round_trip(times in integers(), seed in integers(), relative in 0usize..4) {
+    fn start_timestamps_round_trip(times in integers(), seed in integers(), relative in 0usize..4) {
         let starts: Vec<i64> = times
             .iter()
             .enumerate()
@@ -26,7 +26,7 @@ proptest! {
 }
 
 #[test]
-fn times_are_small() {
+fn regular_timestamps_encode_compactly() {
     let now = 1_700_000_000_000;
     let grid: Vec<i64> = (0..480).map(|i| now + i * 15_000).collect();
     assert!(check_times(&grid) <= 14);
@@ -42,7 +42,7 @@ fn times_are_small() {
 }
 
 #[test]
-fn edges() {
+fn extreme_timestamps_round_trip() {
     for times in [
         vec![],
         vec![0],
@@ -58,7 +58,7 @@ fn edges() {
 }
 
 #[test]
-fn starts_are_small() {
+fn regular_start_timestamps_encode_compactly() {
     let times: Vec<i64> = (0..480).map(|i| 1_700_000_000_000 + i * 15_000).collect();
     assert_eq!(check_starts(&[], &times), 0);
     let cumulative = vec![1_699_999_999_000; 480];
@@ -74,7 +74,7 @@ fn starts_are_small() {
 }
 
 #[test]
-fn starts_have_the_length_of_the_times() {
+fn decode_starts_rejects_a_length_mismatch() {
     let mut bytes = Vec::new();
     encode_starts(&[1, 2, 3], &[4, 5, 6], &mut bytes);
     let error = decode_starts(&bytes, &[4, 5], &mut Vec::new());
@@ -82,20 +82,21 @@ fn starts_have_the_length_of_the_times() {
 }
 
 #[test]
-fn times_that_were_decoded_before_are_the_same() {
-    // More columns than are remembered, each met again soon and late.
+fn cached_timestamps_equal_the_originals() {
+    // Use more columns than the cache holds, and decode each column again both immediately and much
+    // later.
     let column = |n: i64| -> Vec<i64> { (0..100 + n % 7).map(|i| i * 1000 + i * i * n).collect() };
     for n in (0..600).flat_map(|n| [n, n, n / 2, n / 40]) {
         let (times, mut bytes) = (column(n), Vec::new());
         encode_times(&times, &mut bytes);
         let mut decoded = vec![-1];
-        decode_increasing_times(&bytes, &mut decoded).expect("a chunk just encoded decodes");
+        decode_increasing_times(&bytes, &mut decoded).expect("decode the encoded column");
         assert_eq!(decoded[1..], times, "{n}");
     }
 }
 
 #[test]
-fn times_that_do_not_increase_are_refused_each_time() {
+fn non_increasing_timestamps_are_rejected_on_every_decode() {
     let mut bytes = Vec::new();
     encode_times(&[1, 3, 3, 4], &mut bytes);
     for _ in 0..2 {

@@ -1,5 +1,4 @@
-//! What the tests of blocks share: series to write, and a naive answer to
-//! compare a reader's with.
+//! Shared helpers for block tests: input series, and a naive reference implementation of queries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use varve_model::{
     ResetHint, Series, Span, TenantId, TimeRange, WINDOW_MS,
 };
 
-/// A series to write, and what must come back.
+/// A series to write, which is also the expected result of reading it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Input {
     pub(crate) labels: Labels,
@@ -28,7 +27,7 @@ pub(crate) fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).expect("valid labels")
 }
 
-/// A series of floats at `times`.
+/// Builds a series with float samples at `times`.
 pub(crate) fn floats(labels: Labels, times: &[i64], value: impl Fn(i64) -> f64) -> Input {
     let mut floats = FloatSamples::default();
     for t in times {
@@ -61,18 +60,19 @@ pub(crate) fn spec(range: TimeRange) -> BlockSpec {
     spec
 }
 
-/// Writes the series, in block order, as one block.
+/// Sorts the series in block order and writes them as one block.
 pub(crate) fn write(dir: &Path, range: TimeRange, inputs: &mut [Input]) -> FinishedBlock {
     write_as(dir, range, inputs, Layout::default())
 }
 
-/// Pages and row groups so small that few series have many, and all files.
+/// A layout with tiny pages and row groups, so that even a few series span many of them. Blocks
+/// with this layout always have `labels.parquet`.
 pub(crate) const SMALL: Layout = Layout {
     row_group_rows: 7,
     page_rows: 2,
     page_bytes: 300,
     dictionary_bytes: 12,
-    labels_from: 0,
+    min_series_for_labels_file: 0,
 };
 
 pub(crate) fn write_as(
@@ -109,8 +109,8 @@ pub(crate) fn select(
     Ok(batches.into_iter().flatten().collect())
 }
 
-/// The samples of `range` that a reader answers with, series without left out.
-pub(crate) fn answer(
+/// Reads and decodes the matching samples in `range`, omitting empty series.
+pub(crate) fn query(
     reader: &BlockReader,
     matchers: &[Matcher],
     range: TimeRange,
@@ -124,7 +124,7 @@ pub(crate) fn answer(
     Ok(out)
 }
 
-/// The same, from the input.
+/// Computes the expected result of [`query`] directly from the input.
 pub(crate) fn naive(inputs: &[Input], matchers: &[Matcher], range: TimeRange) -> Vec<Series> {
     let mut out = Vec::new();
     for input in inputs.iter().filter(|i| matches(&i.labels, matchers)) {
@@ -146,7 +146,7 @@ pub(crate) fn matches(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|m| m.matches(labels.get(m.name())))
 }
 
-/// Reset hints are what the reader derives, so they are not compared.
+/// Clears reset hints before a comparison, because the reader derives them.
 pub(crate) fn without_hints(mut series: Vec<Series>) -> Vec<Series> {
     for h in series.iter_mut().flat_map(|s| &mut s.histograms.values) {
         Arc::make_mut(h).reset_hint = ResetHint::Unknown;

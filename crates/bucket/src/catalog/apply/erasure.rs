@@ -1,5 +1,5 @@
-//! What a change does about deletions: one more is in force, blocks turn out to be
-//! clean of some, and those that concern no block any more are listed no more.
+//! Applies the deletion-related parts of a change: adding a deletion, marking blocks as clean, and
+//! dropping deletions that no longer affect any block.
 
 use std::collections::HashSet;
 
@@ -9,47 +9,51 @@ use varve_model::{Deletion, TimeRange, window_end};
 
 use super::Draft;
 use crate::catalog::error::Result;
-use crate::catalog::{BlockKey, Change, Clean, ListedDeletion, deletions};
+use crate::catalog::{BlockKey, Change, CleanBlocks, ListedDeletion, deletions};
 
-/// What there is to do about deletions.
+/// The deletion-related updates that a change makes.
 #[derive(Default)]
 pub(super) struct Erasure {
     new: Option<ListedDeletion>,
-    /// Listed blocks and the version up to which they are clean.
+    /// Blocks to mark as clean. Each block is paired with a catalog version: no deletion up to that
+    /// version affects the block.
     cleaned: Vec<(BlockKey, u64)>,
-    /// Deletions that concern no block any more.
-    over: HashSet<Ulid>,
+    /// Deletions that no longer affect any block.
+    finished: HashSet<Ulid>,
 }
 
 impl Erasure {
     pub(super) fn is_empty(&self) -> bool {
-        self.new.is_none() && self.cleaned.is_empty() && self.over.is_empty()
+        self.new.is_none() && self.cleaned.is_empty() && self.finished.is_empty()
     }
 }
 
 impl Draft {
-    /// Finds out what a change does about deletions. Changes nothing.
+    /// Computes the deletion-related updates of a change without applying them.
     pub(super) async fn plan_erasure(&mut self, change: &Change) -> Result<Erasure> {
         let mut erasure = Erasure::default();
-        if let Some(asked) = &change.delete {
-            deletions::check_room(self.base.tenant(), &self.deletions, &asked.deletion)?;
-            let deletion = Deletion { version: self.base.version() + 1, ..asked.deletion.clone() };
-            erasure.new = Some(ListedDeletion { deletion, ..*asked });
+        if let Some(requested) = &change.delete {
+            deletions::check_limits(self.base.tenant(), &self.deletions, &requested.deletion)?;
+            let deletion =
+                Deletion { version: self.base.version() + 1, ..requested.deletion.clone() };
+            erasure.new = Some(ListedDeletion { deletion, ..*requested });
         }
         if let Some(clean) = &change.clean {
             for block in &clean.blocks {
                 let listed = self.listed(block.id, block.range_end).await?;
-                if listed.is_some_and(|entry| entry.seen.max(entry.clean) < clean.version) {
+                if listed.is_some_and(|entry| {
+                    entry.source_version.max(entry.clean_version) < clean.version
+                }) {
                     erasure.cleaned.push((*block, clean.version));
                 }
             }
-            erasure.over = self.over(clean).await?;
+            erasure.finished = self.finished_deletions(clean).await?;
         }
         Ok(erasure)
     }
 
-    /// The deletions that take nothing from any block once some are clean.
-    async fn over(&self, clean: &Clean) -> Result<HashSet<Ulid>> {
+    /// Returns the deletions that affect no block once the blocks in `clean` are marked as clean.
+    async fn finished_deletions(&self, clean: &CleanBlocks) -> Result<HashSet<Ulid>> {
         let is_old = |listed: &&ListedDeletion| listed.deletion.version <= clean.version;
         let mut old: Vec<&ListedDeletion> = self.deletions.iter().filter(is_old).collect();
         let start = old.iter().map(|listed| listed.deletion.range.start).min();
@@ -61,7 +65,7 @@ impl Draft {
         let clean: HashSet<Ulid> = clean.blocks.iter().map(|block| block.id).collect();
         let all = of_base.iter().filter(is_same).chain(changed);
         let all: Vec<&BlockEntry> = all.filter(|block| !clean.contains(&block.id)).collect();
-        old.retain(|listed| !all.iter().any(|block| block.may_lose(&listed.deletion)));
+        old.retain(|listed| !all.iter().any(|block| block.may_be_affected_by(&listed.deletion)));
         Ok(old.into_iter().map(|listed| listed.id).collect())
     }
 
@@ -69,10 +73,10 @@ impl Draft {
         for (block, version) in erasure.cleaned {
             let window = self.window(window_end(block.range_end)).await?;
             let found = window.all.blocks.iter_mut().filter(|listed| listed.id == block.id);
-            found.for_each(|listed| listed.clean = version);
+            found.for_each(|listed| listed.clean_version = version);
             window.rewritten = true;
         }
-        self.deletions.retain(|listed| !erasure.over.contains(&listed.id));
+        self.deletions.retain(|listed| !erasure.finished.contains(&listed.id));
         self.deletions.extend(erasure.new);
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Applying changes to a version in memory, and writing what differs.
+//! Applies changes to a catalog version in memory and writes the changed leaves.
 //!
-//! A window that differs gets a new leaf. Where races are lost that would cost
-//! each loser a leaf for nothing, and each winner the time to write it: there
-//! what is shipped goes into the manifest itself, as fresh entries, until a
-//! commit writes the window's leaf again or there are too many of them.
+//! Normally each changed window gets a new leaf. Under contention, writing leaves is wasteful: the
+//! leaves of every losing committer are discarded, and the extra write slows down the winner.
+//! Shipped blocks are therefore stored in the manifest itself, as *fresh* entries. Fresh entries
+//! move to a leaf when a later commit writes leaves, or when there are too many of them.
 
 mod erasure;
 
@@ -23,49 +23,49 @@ use super::tenant::Inner;
 use super::{Cause, Change, ListedDeletion};
 use crate::paths;
 
-/// Leaves written at once.
+/// Maximum number of concurrent leaf writes.
 const WRITES_IN_FLIGHT: usize = 16;
 
-/// The most fresh entries and cuts that a manifest has.
+/// Maximum total number of fresh block entries and cut keys in a manifest.
 const MAX_FRESH: usize = 1024;
 
-/// Where a commit puts what it adds.
+/// Where a commit stores the entries that it adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// Into the leaves of the windows.
+    /// Entries are stored in the leaves of their windows.
     Leaves,
-    /// Into the manifest, as far as it takes it.
+    /// Entries are stored in the manifest itself (as *fresh* entries), if they fit.
     Manifest,
 }
 
-/// What applying a change found.
+/// The outcome of applying a change to a draft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Applied {
-    /// The draft has it now.
-    Now,
-    /// The base has it already.
-    Already,
+pub(crate) enum ApplyOutcome {
+    /// The change was applied to the draft.
+    Applied,
+    /// The base version already contains the change.
+    AlreadyApplied,
 }
 
-/// A version in the making.
+/// The next catalog version, while it is being built in memory.
 pub(crate) struct Draft {
     base: Arc<Snapshot>,
-    /// Windows that have been looked at.
+    /// The windows that have been loaded, by window end.
     windows: BTreeMap<i64, Window>,
     causes: Vec<Cause>,
-    /// See [`Manifest::raw_horizon`].
+    /// The raw horizon of the new version. See [`Manifest::raw_horizon`].
     raw_horizon: Option<i64>,
-    /// See [`Manifest::deletions`].
+    /// The active deletions of the new version. See [`Manifest::deletions`].
     deletions: Vec<ListedDeletion>,
 }
 
-/// A window of a version in the making.
+/// The state of one window in a draft.
 struct Window {
-    /// All that it has now.
+    /// All current entries and cuts.
     all: Leaf,
-    /// What the base does not have of it.
+    /// The entries and cuts that are not in the base version.
     added: Leaf,
-    /// Whether it lacks something that the base has, or has it otherwise.
+    /// Whether an entry of the base version was removed or modified.
     rewritten: bool,
 }
 
@@ -80,9 +80,9 @@ impl Window {
         self.rewritten = true;
     }
 
-    fn set_aside(&mut self, id: Ulid, reason: &str) {
+    fn quarantine(&mut self, id: Ulid, reason: &str) {
         let all = self.all.blocks.iter_mut().filter(|b| b.id == id);
-        all.for_each(|b| b.set_aside = Some(reason.to_owned()));
+        all.for_each(|b| b.quarantine_reason = Some(reason.to_owned()));
         self.rewritten = true;
     }
 }
@@ -94,7 +94,7 @@ impl Draft {
         Self { base, windows: BTreeMap::new(), causes: Vec::new(), raw_horizon, deletions }
     }
 
-    /// The version that it is made from.
+    /// Returns the version that the draft is based on.
     pub(super) fn base(&self) -> &Snapshot {
         &self.base
     }
@@ -109,24 +109,24 @@ impl Draft {
         })
     }
 
-    /// The entry of a block whose range ends there, if it is listed.
+    /// Returns the entry of block `id`, whose range ends at `range_end`, if the block is listed.
     async fn listed(&mut self, id: Ulid, range_end: i64) -> Result<Option<&BlockEntry>> {
         let blocks = &self.window(window_end(range_end)).await?.all.blocks;
         let at = blocks.binary_search_by_key(&id, |b| b.id).ok();
         Ok(at.and_then(|at| blocks.get(at)))
     }
 
-    /// Applies all of a change, or nothing of it. `admit` has the last word on
-    /// each added block.
+    /// Applies a change completely or not at all. `admit` is called for each added block and can
+    /// reject the change.
     pub(crate) async fn apply(
         &mut self,
         change: &Change,
         admit: impl Fn(&BlockEntry) -> Result<()>,
-    ) -> Result<Applied> {
+    ) -> Result<ApplyOutcome> {
         if let Cause::Ship(cut) = change.cause {
             let window = self.window(cut.window_end).await?;
             if window.all.cuts.binary_search(&cut).is_ok() {
-                return Ok(Applied::Already);
+                return Ok(ApplyOutcome::AlreadyApplied);
             }
         }
         let mut listed = 0;
@@ -134,55 +134,62 @@ impl Draft {
             listed += usize::from(self.listed(entry.id, entry.range.end).await?.is_some());
         }
         if listed > 0 && listed == change.add.len() {
-            return Ok(Applied::Already);
+            return Ok(ApplyOutcome::AlreadyApplied);
         }
         if listed > 0 {
-            let detail = format!("{listed} of {} added blocks are listed", change.add.len());
+            let detail = format!(
+                "{listed} of the {} added blocks are already in the catalog",
+                change.add.len()
+            );
             return Err(CatalogError::Invalid(detail));
         }
         let (mut present, mut newest) = (Vec::new(), None);
         for removed in &change.remove {
             if let Some(entry) = self.listed(removed.id, removed.range_end).await? {
-                newest = newest.max(Some(entry.born));
+                newest = newest.max(Some(entry.data_version));
                 present.push(*removed);
             } else if !change.add.is_empty() {
                 let version = self.base.version();
                 return Err(CatalogError::BlockGone { id: removed.id, version });
             }
         }
-        for block in &change.given {
+        for block in &change.required {
             if self.listed(block.id, block.range_end).await?.is_none() {
                 let version = self.base.version();
                 return Err(CatalogError::BlockGone { id: block.id, version });
             }
         }
         let mut damaged = Vec::new();
-        for block in &change.set_aside {
+        for block in &change.quarantine {
             let listed = self.listed(block.id, block.range_end).await?;
-            if listed.is_some_and(|entry| entry.set_aside.is_none()) {
+            if listed.is_some_and(|entry| entry.quarantine_reason.is_none()) {
                 damaged.push(block);
             }
         }
         let erasure = self.plan_erasure(change).await?;
         let is_empty = change.add.is_empty() && present.is_empty() && damaged.is_empty();
         if is_empty && erasure.is_empty() && change.raw_horizon <= self.raw_horizon {
-            return Ok(Applied::Already);
+            return Ok(ApplyOutcome::AlreadyApplied);
         }
         change.add.iter().try_for_each(admit)?;
-        self.check_apart(change).await?;
+        self.check_rollup_overlap(change).await?;
         for removed in present {
             self.window(window_end(removed.range_end)).await?.remove(removed.id);
         }
         for block in damaged {
             let window = self.window(window_end(block.range_end)).await?;
-            window.set_aside(block.id, &block.reason);
+            window.quarantine(block.id, &block.reason);
         }
         self.erase(erasure).await?;
-        // What replaces others has no newer data than they, but may lack some of theirs:
-        // then it says itself since when.
-        let born = newest.unwrap_or(self.base.version() + 1);
+        // A replacement block inherits the highest `data_version` of the blocks that it replaces,
+        // because it contains no newer data. If the replacement omits some of their samples, its
+        // entry already has a later `data_version`, which is kept.
+        let data_version = newest.unwrap_or(self.base.version() + 1);
         for entry in &change.add {
-            let blocks = vec![BlockEntry { born: born.max(entry.born), ..entry.clone() }];
+            let blocks = vec![BlockEntry {
+                data_version: data_version.max(entry.data_version),
+                ..entry.clone()
+            }];
             self.insert(Leaf { blocks, ..Leaf::empty(window_end(entry.range.end)) }).await?;
         }
         if let Cause::Ship(cut) = change.cause {
@@ -190,10 +197,10 @@ impl Draft {
         }
         self.raw_horizon = self.raw_horizon.max(change.raw_horizon);
         self.causes.push(change.cause);
-        Ok(Applied::Now)
+        Ok(ApplyOutcome::Applied)
     }
 
-    /// Adds what is not there.
+    /// Merges the block entries and cuts of `new` into its window, skipping duplicates.
     async fn insert(&mut self, new: Leaf) -> Result<()> {
         let window = self.window(new.window_end).await?;
         window.all.merge(&new);
@@ -201,7 +208,8 @@ impl Draft {
         Ok(())
     }
 
-    /// The fresh entries of the version, if all that changes can be some.
+    /// Returns the new version's fresh entries, or `None` if the changes cannot all be stored as
+    /// fresh entries.
     fn as_fresh(&self) -> Option<Vec<Leaf>> {
         let mut fresh: BTreeMap<i64, Leaf> =
             self.base.manifest().fresh.iter().map(|leaf| (leaf.window_end, leaf.clone())).collect();
@@ -215,8 +223,7 @@ impl Draft {
         (all <= MAX_FRESH).then(|| fresh.into_values().collect())
     }
 
-    /// All windows that are to be written as leaves: those that have changed and
-    /// those that have fresh entries.
+    /// Returns the leaves to write: one for each window that changed or has fresh entries.
     async fn into_leaves(mut self) -> Result<Vec<Leaf>> {
         let base = self.base.clone();
         for fresh in &base.manifest().fresh {
@@ -230,22 +237,22 @@ impl Draft {
     }
 }
 
-/// A manifest that may be written. The leaves that it needs are in the bucket.
-pub(crate) struct Written {
+/// A manifest that is ready to be written. All leaves that it references are in the bucket.
+pub(crate) struct PreparedManifest {
     pub(crate) manifest: Manifest,
-    /// How many requests behind one another it took.
+    /// Number of sequential round trips that preparing the manifest took.
     pub(crate) requests: u32,
 }
 
 impl Inner {
-    /// Makes a manifest of a draft, and writes the leaves that it calls for.
-    /// They are durable when this returns; nothing names them yet.
+    /// Builds the manifest for a draft and writes its new leaves. The leaves are durable on return,
+    /// but no committed version references them yet.
     pub(crate) async fn write_draft(
         &self,
         draft: Draft,
-        place: Destination,
+        destination: Destination,
         token: Ulid,
-    ) -> Result<Written> {
+    ) -> Result<PreparedManifest> {
         let (base, now_ms) = (draft.base.clone(), self.clock.now_ms());
         let mut manifest = Manifest {
             version: base.version() + 1,
@@ -262,7 +269,7 @@ impl Inner {
         {
             self.put_raw_horizon(base.tenant(), horizon).await?;
         }
-        let fresh = match place {
+        let fresh = match destination {
             Destination::Manifest => draft.as_fresh(),
             Destination::Leaves => None,
         };
@@ -287,12 +294,12 @@ impl Inner {
             self.leaves.remember(base.tenant(), &reference, Arc::new(leaf));
             written.push((reference, bytes));
         }
-        // A leaf without blocks only remembers cuts, and those not for ever.
-        let oldest = now_ms.saturating_sub(self.config.cut_memory_ms);
+        // A leaf without blocks only records committed cuts, and expires after the dedup window.
+        let oldest = now_ms.saturating_sub(self.config.commit_dedup_window.as_ms());
         refs.retain(|l| l.blocks > 0 || l.changed_ms > oldest);
         self.put_leaves(base.tenant(), &written).await?;
         let requests = u32::from(!written.is_empty());
-        Ok(Written { manifest, requests })
+        Ok(PreparedManifest { manifest, requests })
     }
 
     async fn put_leaves(

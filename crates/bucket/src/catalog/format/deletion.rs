@@ -1,22 +1,22 @@
-//! The form that a deletion has in a manifest.
+//! The representation of a deletion in a manifest.
 
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::{Deletion, MatchOp, Matcher, TimeRange};
 
-/// A deletion that is in force: some blocks still hold its samples.
+/// An active deletion: some blocks may still hold its samples.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Stored", into = "Stored")]
+#[serde(try_from = "StoredDeletion", into = "StoredDeletion")]
 pub struct ListedDeletion {
-    /// Its identity, and the name of its object.
+    /// The deletion's ID, which is also the name of its record in the bucket.
     pub id: Ulid,
-    /// What is deleted.
+    /// The samples to delete.
     pub deletion: Deletion,
 }
 
-/// The JSON of a deletion.
+/// The JSON form of a deletion.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredDeletion {
     name: String,
     start: i64,
     end: i64,
@@ -24,10 +24,10 @@ struct Stored {
     selectors: Vec<Vec<StoredMatcher>>,
 }
 
-/// A label's name, an operator as it is written, and a value or pattern.
+/// A matcher as label name, PromQL operator, and value or pattern.
 type StoredMatcher = (String, String, String);
 
-impl From<ListedDeletion> for Stored {
+impl From<ListedDeletion> for StoredDeletion {
     fn from(listed: ListedDeletion) -> Self {
         let Deletion { version, selectors, range } = listed.deletion;
         let matcher =
@@ -42,17 +42,19 @@ impl From<ListedDeletion> for Stored {
     }
 }
 
-impl TryFrom<Stored> for ListedDeletion {
+impl TryFrom<StoredDeletion> for ListedDeletion {
     type Error = String;
 
-    fn try_from(stored: Stored) -> Result<Self, String> {
-        let Stored { name, start, end, version, selectors } = stored;
-        let id = Ulid::from_string(&name).map_err(|e| format!("deletion {name:?}: {e}"))?;
+    fn try_from(stored: StoredDeletion) -> Result<Self, String> {
+        let StoredDeletion { name, start, end, version, selectors } = stored;
+        let id =
+            Ulid::from_string(&name).map_err(|e| format!("invalid deletion ID {name:?}: {e}"))?;
         let matcher = |(label, op, value): StoredMatcher| {
             let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
             let known = all.into_iter().find(|o| o.as_str() == op);
             let known = known.ok_or_else(|| format!("deletion {name}: unknown operator {op:?}"))?;
-            Matcher::new(known, &label, &value).map_err(|e| format!("deletion {name}: {e}"))
+            Matcher::new(known, &label, &value)
+                .map_err(|e| format!("invalid matcher in deletion {name}: {e}"))
         };
         let selector = |all: Vec<StoredMatcher>| all.into_iter().map(matcher).collect();
         let selectors = selectors.into_iter().map(selector).collect::<Result<_, String>>()?;

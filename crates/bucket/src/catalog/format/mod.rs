@@ -1,8 +1,8 @@
-//! The bytes of manifests, leaves, floor and hint: JSON, versioned; that of
-//! manifests and leaves in a zstd frame.
+//! The encoding of manifests, leaves, floor objects and the hint. All are versioned JSON, and
+//! manifests and leaves are also compressed with zstd.
 //!
-//! `docs/formats/catalog.md` draws them. What cannot be parsed, contradicts
-//! its own name, or is of a newer format is an error, never a guess.
+//! `docs/formats/catalog.md` describes the formats. Decoding fails if an object cannot be parsed,
+//! does not match its name, or has a newer format.
 
 mod deletion;
 
@@ -21,16 +21,17 @@ use super::error::{CatalogError, Result};
 use super::{Cause, CutKey};
 use crate::paths::{self, ObjectPath};
 
-/// The format written, and the newest one read. Format 2 had entries that did
-/// not say when they were born or whether they are set aside, format 1 also
-/// manifests and leaves without the zstd frame, and no fresh entries.
+/// The catalog format version that this build writes, which is also the newest that it can read.
+///
+/// Block entries in format 2 have no data version (`born`) and no quarantine reason. Format 1 also
+/// lacks zstd compression and fresh entries.
 pub(crate) const FORMAT: u32 = 3;
-/// The most bytes a manifest, leaf, floor or hint may have, as JSON too.
+/// Maximum size of a manifest, leaf, floor object or hint, both before and after decompression.
 pub(crate) const MAX_BYTES: u64 = 256 << 20;
 
-/// How every zstd frame begins; no JSON does.
+/// The first bytes of every zstd frame. No JSON document starts with them.
 const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
-/// Level of zstd: a leaf of 480 blocks takes a few milliseconds.
+/// The zstd compression level. A leaf of 480 blocks compresses in a few milliseconds.
 const ZSTD_LEVEL: i32 = 3;
 
 /// The content of `catalog/<version>.json`.
@@ -39,43 +40,43 @@ pub(crate) struct Manifest {
     pub(crate) format: u32,
     pub(crate) tenant: String,
     pub(crate) version: u64,
-    /// Unique to the attempt that wrote it.
+    /// Unique ID of the commit attempt that wrote this manifest.
     pub(crate) token: String,
-    /// When it was written, by the writer's clock.
+    /// The time when the manifest was written, according to the writer's clock.
     pub(crate) created_ms: i64,
-    /// Why, one for each change that this version made.
+    /// The cause of each change in this version.
     pub(crate) causes: Vec<Cause>,
-    /// In order of `window_end`, each window once.
+    /// One leaf per window, sorted by `window_end`.
     pub(crate) leaves: Vec<LeafRef>,
-    /// Entries and cuts that have been added to windows since their leaves were
-    /// written, in order of `window_end`, each window once.
+    /// The *fresh* block entries and cuts, which were added after their window's leaf was written.
+    /// Holds one element per window, sorted by `window_end`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) fresh: Vec<Leaf>,
-    /// Up to when raw samples have expired and rollups alone answer, in milliseconds
+    /// The time up to which raw samples have expired and only rollups are read, in milliseconds
     /// since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) raw_horizon: Option<i64>,
-    /// Those of which some blocks still hold samples, in the order of their versions.
+    /// The active deletions, whose samples may still be in some block, sorted by version.
     #[serde(rename = "masks", default)]
     pub(crate) deletions: Vec<ListedDeletion>,
 }
 
-/// Where the entries of one window are.
+/// A manifest's reference to the leaf that holds the block entries of one window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeafRef {
-    /// End of the window: blocks whose range ends in it are in this leaf.
+    /// End of the window. The leaf lists the blocks whose range ends in this window.
     pub window_end: i64,
-    /// The leaf's file name. It holds the hash of its content, so equal names
-    /// mean equal entries: results may be cached by it.
+    /// The leaf's file name. It includes the content hash, so equal names imply equal entries and
+    /// the name can be used as a cache key.
     pub name: String,
     /// Size in bytes.
     pub size: u64,
     /// Number of blocks.
     pub blocks: u64,
-    /// The earliest (exclusive) start of a block's range; equal to
-    /// `window_end` without blocks.
+    /// The earliest (exclusive) start of any block's range. Equal to `window_end` if the leaf has
+    /// no blocks.
     pub start: i64,
-    /// When it was last changed, in milliseconds since the epoch.
+    /// The time when the leaf was written, in milliseconds since the epoch.
     pub changed_ms: i64,
 }
 
@@ -84,10 +85,9 @@ pub struct LeafRef {
 pub(crate) struct Leaf {
     pub(crate) format: u32,
     pub(crate) window_end: i64,
-    /// In order of id.
+    /// The block entries, sorted by ID.
     pub(crate) blocks: Vec<BlockEntry>,
-    /// Cuts that have been committed, also those whose blocks were replaced.
-    /// In order.
+    /// The committed cuts, sorted, including cuts whose blocks were replaced.
     #[serde(default)]
     pub(crate) cuts: Vec<CutKey>,
 }
@@ -96,11 +96,12 @@ pub(crate) struct Leaf {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FloorObject {
     pub(crate) format: u32,
-    /// Versions up to this one are collected.
+    /// The highest garbage collected version.
     pub(crate) version: u64,
-    /// A version that its writer had found in the bucket.
+    /// A catalog version that was known to exist when this object was written.
     #[serde(default)]
-    pub(crate) seen: u64,
+    #[serde(rename = "seen")]
+    pub(crate) observed_version: u64,
     pub(crate) token: String,
     pub(crate) created_ms: i64,
 }
@@ -118,7 +119,7 @@ impl Leaf {
         Self { format: FORMAT, window_end, blocks: Vec::new(), cuts: Vec::new() }
     }
 
-    /// Takes in what `other` has and this one has not.
+    /// Adds the entries and cuts of `other` that this leaf does not have.
     pub(crate) fn merge(&mut self, other: &Self) {
         for entry in &other.blocks {
             if let Err(at) = self.blocks.binary_search_by_key(&entry.id, |b| b.id) {
@@ -132,12 +133,12 @@ impl Leaf {
         }
     }
 
-    /// How much a leaf holds: entries and cuts.
+    /// Returns the total number of entries and cuts.
     pub(crate) fn len(&self) -> usize {
         self.blocks.len() + self.cuts.len()
     }
 
-    /// The leaf's bytes and its reference, as written by attempt `id`.
+    /// Encodes the leaf for commit attempt `id`. Returns its reference and its bytes.
     pub(crate) fn encode(&self, id: Ulid, now_ms: i64) -> Result<(LeafRef, Bytes)> {
         let bytes = pack(self)?;
         let start = self.blocks.iter().map(|b| b.range.start).min().unwrap_or(self.window_end);
@@ -152,17 +153,17 @@ impl Leaf {
         Ok((reference, bytes))
     }
 
-    /// Parses a leaf and checks that it is the one that its name promises.
+    /// Decodes a leaf and verifies that it matches `reference`.
     pub(crate) fn decode(path: &ObjectPath, reference: &LeafRef, bytes: &[u8]) -> Result<Self> {
         let hash = paths::parse_leaf_name(&reference.name).map(|(_, hash)| hash);
         if hash != Some(xxh3_128(bytes)) {
-            return Err(corrupt(path, "its content does not have the hash of its name"));
+            return Err(corrupt(path, "the content does not match the hash in the file name"));
         }
         let mut leaf: Self = decode(path, bytes)?;
-        // What is made of it is written in today's format.
+        // Leaves derived from this one are written in the current format.
         leaf.format = FORMAT;
         if leaf.window_end != reference.window_end || leaf.blocks.len() as u64 != reference.blocks {
-            return Err(corrupt(path, "it is not the leaf that the manifest describes"));
+            return Err(corrupt(path, "the leaf does not match its description in the manifest"));
         }
         Ok(leaf)
     }
@@ -183,28 +184,33 @@ impl Manifest {
         manifest.format = FORMAT;
         if manifest.tenant != tenant || manifest.version != version {
             let (t, v) = (&manifest.tenant, manifest.version);
-            return Err(corrupt(path, format!("it says that it is version {v} of tenant {t:?}")));
+            return Err(corrupt(
+                path,
+                format!(
+                    "the manifest does not match its path: it contains version {v} of tenant {t:?}"
+                ),
+            ));
         }
         if !manifest.leaves.is_sorted_by(|a, b| a.window_end < b.window_end) {
-            return Err(corrupt(path, "its leaves are not in order"));
+            return Err(corrupt(path, "the leaves are not in order"));
         }
         let in_order =
             |fresh: &Leaf| fresh.blocks.is_sorted_by(|a, b| a.id < b.id) && fresh.cuts.is_sorted();
         if !manifest.fresh.is_sorted_by(|a, b| a.window_end < b.window_end)
             || !manifest.fresh.iter().all(in_order)
         {
-            return Err(corrupt(path, "its fresh entries are not in order"));
+            return Err(corrupt(path, "the fresh entries are not in order"));
         }
         Ok(manifest)
     }
 
-    /// Where the entries of a window are, when it has a leaf.
+    /// Returns the reference to a window's leaf, if the window has one.
     pub(crate) fn leaf_of(&self, window: i64) -> Option<&LeafRef> {
         let at = self.leaves.binary_search_by_key(&window, |l| l.window_end).ok()?;
         self.leaves.get(at)
     }
 
-    /// What has been added to a window since its leaf was written.
+    /// Returns the entries that were added to a window since its leaf was written.
     pub(crate) fn fresh_of(&self, window: i64) -> Option<&Leaf> {
         let at = self.fresh.binary_search_by_key(&window, |l| l.window_end).ok()?;
         self.fresh.get(at)
@@ -214,20 +220,22 @@ impl Manifest {
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes> {
     serde_json::to_vec(value)
         .map(Bytes::from)
-        .map_err(|e| CatalogError::Invalid(format!("it has no JSON form: {e}")))
+        .map_err(|e| CatalogError::Invalid(format!("failed to encode JSON: {e}")))
 }
 
-/// JSON in a zstd frame with a checksum.
+/// Encodes `value` as JSON in a zstd frame with a checksum.
 pub(crate) fn pack<T: Serialize>(value: &T) -> Result<Bytes> {
     let json = encode(value)?;
     let packed = zstd::bulk::Compressor::new(ZSTD_LEVEL).and_then(|mut zstd| {
         zstd.include_checksum(true)?;
         zstd.compress(&json)
     });
-    packed.map(Bytes::from).map_err(|e| CatalogError::Invalid(format!("it has no zstd form: {e}")))
+    packed
+        .map(Bytes::from)
+        .map_err(|e| CatalogError::Invalid(format!("failed to compress with zstd: {e}")))
 }
 
-/// The JSON in a frame; what is not a frame is taken for JSON.
+/// Decompresses a zstd frame. Any other input is assumed to be plain JSON and returned unchanged.
 fn unpack<'a>(path: &ObjectPath, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>> {
     if !bytes.starts_with(&ZSTD_MAGIC) {
         return Ok(Cow::Borrowed(bytes));
@@ -236,12 +244,15 @@ fn unpack<'a>(path: &ObjectPath, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>> {
     let mut json = Vec::new();
     let read = frame.take(MAX_BYTES + 1).read_to_end(&mut json).map_err(|e| corrupt(path, e))?;
     if read as u64 > MAX_BYTES {
-        return Err(corrupt(path, format!("more than {MAX_BYTES} bytes in its zstd frame")));
+        return Err(corrupt(
+            path,
+            format!("the object decompresses to more than {MAX_BYTES} bytes"),
+        ));
     }
     Ok(Cow::Owned(json))
 }
 
-/// Parses JSON whose `format` is known, in a zstd frame or not.
+/// Decodes plain or zstd-compressed JSON, after checking that its `format` is supported.
 pub(crate) fn decode<T: DeserializeOwned>(path: &ObjectPath, bytes: &[u8]) -> Result<T> {
     #[derive(Deserialize)]
     struct Format {

@@ -1,4 +1,4 @@
-//! Catalog objects: golden bytes, and whatever else a bucket may hold.
+//! Tests for the catalog encoding: golden files and malformed input.
 
 use proptest::prelude::*;
 use varve_model::{Deletion, MatchOp, Matcher, TenantId, TimeRange};
@@ -36,7 +36,7 @@ fn manifest(windows: &[i64]) -> Manifest {
     }
 }
 
-/// The JSON of `manifest(&[10])`.
+/// Returns the JSON of `manifest(&[10])` in the given format.
 fn json(format: u32) -> String {
     let rest = concat!(
         r#""tenant":"anonymous","version":7,"token":"t","created_ms":-8,"#,
@@ -48,10 +48,10 @@ fn json(format: u32) -> String {
     format!(r#"{{"format":{format},{rest}"#)
 }
 
-/// What was written once stays readable: format 1 was plain JSON, these frames
-/// of formats 2 and 3 were written when those were new.
+/// Manifests of formats 1 to 3 can be decoded. Format 1 is plain JSON. The golden files for formats
+/// 2 and 3 were written by the builds that introduced those formats.
 #[test]
-fn golden() {
+fn manifests_of_all_formats_decode() {
     let check = |bytes: &[u8]| {
         let read = Manifest::decode(&path(), "anonymous", 7, bytes).unwrap();
         assert_eq!(read, manifest(&[10]));
@@ -66,23 +66,23 @@ fn golden() {
 const GOLDEN_2: &[u8] = include_bytes!("../../../testdata/manifest-2.json.zst");
 const GOLDEN_3: &[u8] = include_bytes!("../../../testdata/manifest-3.json.zst");
 
-/// An entry of an earlier format does not say when it was born: before any
-/// rollup, which is what 0 means.
+/// Entries of older formats have no `data_version`. It defaults to 0, which means "before any
+/// rollup".
 #[test]
-fn entries_of_earlier_formats_are_the_oldest() {
+fn data_version_defaults_to_zero_in_older_formats() {
     let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
         "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
         "sources":[],"term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":0,
         "samples":0,"min_name":"","max_name":"","files":{}}"#;
     let entry: BlockEntry = serde_json::from_str(json).unwrap();
-    assert_eq!((entry.born, &entry.set_aside), (0, &None));
-    let entry = BlockEntry { born: 7, set_aside: Some("why".to_owned()), ..entry };
+    assert_eq!((entry.data_version, &entry.quarantine_reason), (0, &None));
+    let entry = BlockEntry { data_version: 7, quarantine_reason: Some("why".to_owned()), ..entry };
     let json = serde_json::to_string(&entry).unwrap();
     assert!(json.contains(r#""born":7,"set_aside":"why""#), "{json}");
 }
 
 #[test]
-fn many_entries_take_few_bytes() {
+fn large_manifest_compresses_tenfold() {
     let manifest = manifest(&Vec::from_iter(0..500));
     let (json, packed) = (encode(&manifest).unwrap(), manifest.encode().unwrap());
     assert!(packed.len() * 10 < json.len(), "{} of {} bytes", packed.len(), json.len());
@@ -90,7 +90,7 @@ fn many_entries_take_few_bytes() {
 }
 
 #[test]
-fn a_newer_format_is_named() {
+fn newer_format_is_rejected_with_its_version() {
     let found = Manifest { format: FORMAT + 1, ..manifest(&[]) };
     for bytes in [encode(&found).unwrap(), found.encode().unwrap()] {
         let error = Manifest::decode(&path(), "anonymous", 7, &bytes).unwrap_err();
@@ -99,7 +99,7 @@ fn a_newer_format_is_named() {
 }
 
 #[test]
-fn golden_with_fresh_entries() {
+fn fresh_entries_match_golden_json() {
     let cuts = vec![CutKey { partition: 1, window_end: 2, cut: 3 }];
     let fresh = vec![Leaf { cuts, ..Leaf::empty(9) }];
     let manifest = Manifest { causes: Vec::new(), fresh, ..manifest(&[]) };
@@ -114,7 +114,7 @@ fn golden_with_fresh_entries() {
 }
 
 #[test]
-fn golden_with_a_deletion() {
+fn deletion_matches_golden_json() {
     let selectors = vec![vec![
         Matcher::equal("job", "a"),
         Matcher::new(MatchOp::NotRegex, "env", "x|y.*").unwrap(),
@@ -136,7 +136,7 @@ fn golden_with_a_deletion() {
 }
 
 #[test]
-fn contradictions_are_refused() {
+fn inconsistent_objects_are_rejected() {
     let check = |manifest: &Manifest, tenant: &str, version: u64, expected: &str| {
         let bytes = manifest.encode().unwrap();
         let error = Manifest::decode(&path(), tenant, version, &bytes).unwrap_err().to_string();
@@ -160,7 +160,7 @@ fn contradictions_are_refused() {
 
 proptest! {
     #[test]
-    fn foreign_bytes_are_errors(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_fail_to_decode(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let reference = manifest(&[1]).leaves[0].clone();
         prop_assert!(Manifest::decode(&path(), "anonymous", 7, &bytes).is_err());
         prop_assert!(Leaf::decode(&path(), &reference, &bytes).is_err());
@@ -177,7 +177,7 @@ proptest! {
             bytes[at] = byte;
             let read = Manifest::decode(&path(), "anonymous", 7, &bytes);
             if whole.starts_with(&ZSTD_MAGIC) {
-                // A frame has a checksum, but a bit or two that mean nothing.
+                // The checksum covers the content, but a few bits of the frame header are ignored.
                 prop_assert!(read.is_err() || read.unwrap() == manifest, "byte {at} is {byte}");
             }
             bytes.truncate(at);

@@ -1,5 +1,5 @@
-//! What the bucket's tests share: small blocks whose files are in the bucket.
-#![allow(missing_docs, unreachable_pub, reason = "this is the tests' own")]
+//! Helpers shared by the bucket tests, mainly for uploading small blocks.
+#![allow(missing_docs, unreachable_pub, reason = "test helpers are not a public API")]
 
 pub mod process;
 pub mod stores;
@@ -15,11 +15,12 @@ use ulid::Ulid;
 use varve_block::{BLOCK_JSON, BLOCK_VERSION, BlockCounts, BlockEntry, BlockMeta, FileMeta};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, Metrics, paths};
 use varve_model::{TenantId, TimeRange, WINDOW_MS};
+use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ManualClock};
 
 pub const HOUR_MS: i64 = 3_600_000;
 pub const MINUTE_MS: i64 = 60_000;
-/// Where manual clocks begin: a window's end.
+/// The initial time of the manual test clocks, aligned to a window boundary.
 pub const START_MS: i64 = 222_222 * WINDOW_MS;
 
 pub fn tenant() -> TenantId {
@@ -30,9 +31,14 @@ pub fn clock() -> Arc<ManualClock> {
     Arc::new(ManualClock::new(START_MS))
 }
 
-/// Patient enough for a slow machine, with hardly any pause.
+/// Returns bucket settings with almost no backoff. The timeout keeps its default, so that tests
+/// pass on slow machines.
 pub fn bucket_config() -> BucketConfig {
-    BucketConfig { retry_pause_ms: 1, retry_max_pause_ms: 5, ..BucketConfig::default() }
+    BucketConfig {
+        min_backoff: HumanDuration::from_millis(1),
+        max_backoff: HumanDuration::from_millis(5),
+        ..BucketConfig::default()
+    }
 }
 
 pub fn over(store: Arc<dyn ObjectStore>) -> Bucket {
@@ -43,14 +49,14 @@ pub fn catalog(bucket: &Bucket, clock: &Arc<ManualClock>) -> Catalog {
     Catalog::open(bucket.clone(), clock.clone(), CatalogConfig::default()).unwrap()
 }
 
-/// An id as a builder makes it at `now_ms`.
+/// Returns a new block ID with the timestamp `now_ms`.
 pub fn new_id(now_ms: i64) -> Ulid {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let next = NEXT.fetch_add(1, Ordering::Relaxed);
     Ulid::from_parts(now_ms as u64, u128::from(next))
 }
 
-/// The description of a block with two tiny files.
+/// Returns the metadata of a block with two tiny files.
 pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
     let file = |size| FileMeta { size, crc32c: 0, footer_len: 4, footer_crc32c: 0 };
     BlockMeta {
@@ -74,8 +80,8 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
         min_name: "a".to_owned(),
         max_name: "b".to_owned(),
         digests: None,
-        seen: 0,
-        clean: 0,
+        source_version: 0,
+        clean_version: 0,
         files: BTreeMap::from([
             ("samples.parquet".to_owned(), file(11)),
             ("series.parquet".to_owned(), file(7)),
@@ -83,7 +89,7 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
     }
 }
 
-/// Puts the files of a block into the bucket, `block.json` last.
+/// Uploads the files of a block, `block.json` last.
 pub async fn upload(bucket: &Bucket, meta: &BlockMeta) -> BlockEntry {
     for (name, file) in &meta.files {
         let path = paths::block_file(&tenant(), meta.id, name);
@@ -105,7 +111,7 @@ pub async fn shipment(bucket: &Bucket, clock: &ManualClock, cut: CutKey) -> Chan
     Change::ship(cut, vec![entry])
 }
 
-/// The ids of every block in the newest version, read without any memory.
+/// Returns the sorted IDs of all blocks in the newest version, read with a cold cache.
 pub async fn listed(bucket: &Bucket, clock: &Arc<ManualClock>) -> Vec<Ulid> {
     let fresh = catalog(bucket, clock);
     let snapshot = fresh.refresh(&tenant()).await.unwrap();

@@ -1,5 +1,5 @@
-//! Committers that are processes of their own: this test program once more,
-//! told by its standard input what to commit and where to stand still.
+//! Committers that run as child processes. The child is this test binary, and its standard input
+//! specifies the block to commit and the failpoint at which to pause.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -13,85 +13,88 @@ use serde::{Deserialize, Serialize};
 use varve_block::BlockEntry;
 use varve_bucket::CutKey;
 
-/// How long a process may take for one step.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// What a process says begins with it; all else is the test harness.
-const MARK: &str = "committer: ";
+/// Timeout for one step of the child process.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Prefix of the child's messages. All other output comes from the test harness.
+const MESSAGE_PREFIX: &str = "committer: ";
 
-/// What a process is to do.
+/// The instructions for a child process.
 #[derive(Serialize, Deserialize)]
-pub struct Order {
+pub struct ChildConfig {
     pub url: String,
     pub options: BTreeMap<String, String>,
     pub clock: PathBuf,
-    pub place: String,
+    pub failpoint: String,
     pub block: BlockEntry,
     pub key: CutKey,
 }
 
-/// The starter's side of a process; it is ended when dropped.
+/// The parent's handle to a child process. The child is killed on drop.
 pub struct Process {
     child: Child,
     stdin: ChildStdin,
-    said: Receiver<String>,
+    messages: Receiver<String>,
 }
 
 impl Process {
-    /// Starts the ignored test `stopped::committer` of this program.
-    pub fn start(order: &Order) -> Self {
+    /// Starts the ignored `committer` test of this binary as a child process.
+    pub fn start(instructions: &ChildConfig) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "stopped::committer", "--ignored", "--nocapture"])
+            .args(["--exact", "paused_commits::subprocess::committer", "--ignored", "--nocapture"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let mut stdin = child.stdin.take().unwrap();
-        writeln!(stdin, "{}", serde_json::to_string(order).unwrap()).unwrap();
-        let (sender, said) = channel();
+        writeln!(stdin, "{}", serde_json::to_string(instructions).unwrap()).unwrap();
+        let (sender, messages) = channel();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
-                if let Some((_, said)) = line.split_once(MARK) {
-                    let _ = sender.send(said.to_owned());
+                if let Some((_, message)) = line.split_once(MESSAGE_PREFIX) {
+                    let _ = sender.send(message.to_owned());
                 }
             }
         });
-        Self { child, stdin, said }
+        Self { child, stdin, messages }
     }
 
-    fn hear(&self) -> String {
-        self.said.recv_timeout(PATIENCE).expect("the committer says something in time")
+    fn receive(&self) -> String {
+        self.messages
+            .recv_timeout(STEP_TIMEOUT)
+            .expect("the committer sends a message before the timeout")
     }
 
     pub fn wait_at_gate(&mut self) {
-        assert_eq!(self.hear(), "here");
+        assert_eq!(self.receive(), "here");
     }
 
-    /// Stops it, and lets it go on as soon as it is continued.
+    /// Stops the child with SIGSTOP and releases its failpoint, so that it proceeds as soon as it
+    /// is resumed.
     pub fn stop(&mut self) {
         self.signal("STOP");
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + STEP_TIMEOUT;
         while !self.is_stopped() {
-            assert!(Instant::now() < until, "it does not stop");
+            assert!(Instant::now() < until, "the committer did not stop");
             std::thread::yield_now();
         }
-        writeln!(self.stdin, "go on").unwrap();
+        writeln!(self.stdin, "continue").unwrap();
     }
 
     pub fn is_stopped(&self) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
-        // The state follows the name, which is in brackets.
+        // The state follows the process name, which is in parentheses.
         stat.rsplit(')').next().unwrap().trim_start().starts_with('T')
     }
 
-    pub fn go_on(&mut self) {
+    pub fn resume(&mut self) {
         self.signal("CONT");
     }
 
-    /// The version that it has committed.
-    pub fn answer(&mut self) -> u64 {
-        let said = self.hear();
-        let version = said.strip_prefix("committed ").unwrap_or_else(|| panic!("{said}"));
+    /// Waits for the child to exit and returns the version that it committed.
+    pub fn committed_version(&mut self) -> u64 {
+        let message = self.receive();
+        let version = message.strip_prefix("committed ").unwrap_or_else(|| panic!("{message}"));
         assert!(self.child.wait().unwrap().success());
         version.parse().unwrap()
     }
@@ -109,27 +112,27 @@ impl Drop for Process {
     }
 }
 
-/// In the process: its order; `None` when nobody has one.
-pub fn order() -> Option<Order> {
+/// Reads the child's instructions from standard input. Returns `None` if there are none.
+pub fn instructions() -> Option<ChildConfig> {
     let mut line = String::new();
     std::io::stdin().read_line(&mut line).unwrap();
     serde_json::from_str(&line).ok()
 }
 
-/// In the process: says something to its starter.
-#[expect(clippy::print_stdout, reason = "its starter listens")]
-pub fn say(text: &str) {
-    println!("\n{MARK}{text}");
+/// Sends a message from the child to its parent.
+#[expect(clippy::print_stdout, reason = "the parent process reads standard output")]
+pub fn send_to_parent(text: &str) {
+    println!("\n{MESSAGE_PREFIX}{text}");
     std::io::stdout().flush().unwrap();
 }
 
-/// In the process: makes the first commit that comes to `place` say so, and
-/// wait for a line.
-pub fn stand_still_at(place: &str) {
-    static BEEN: AtomicBool = AtomicBool::new(false);
-    varve_runtime::fail::cfg_callback(place, || {
-        if !BEEN.swap(true, Ordering::SeqCst) {
-            say("here");
+/// Makes the child's first commit that reaches `failpoint` notify the parent and wait for a line on
+/// standard input.
+pub fn pause_at(failpoint: &str) {
+    static REACHED: AtomicBool = AtomicBool::new(false);
+    varve_runtime::fail::cfg_callback(failpoint, || {
+        if !REACHED.swap(true, Ordering::SeqCst) {
+            send_to_parent("here");
             std::io::stdin().read_line(&mut String::new()).unwrap();
         }
     })

@@ -1,26 +1,27 @@
-//! The stores that several processes can share, each started and described by
-//! the URL and the options with which any process opens it.
+//! Object stores that several processes can share. Each is described by the URL and options that
+//! open it.
 
 use std::collections::BTreeMap;
 
 use varve_bucket::{Bucket, BucketConfig, Metrics};
+use varve_runtime::config::ByteSize;
 use varve_testkit::{FakeGcs, servers};
 
-/// A running store. What it needs to run ends when it is dropped.
+/// A running object store. Its server or temporary directory is cleaned up on drop.
 pub struct Shared {
     pub url: String,
     pub options: BTreeMap<String, String>,
-    _needs: Box<dyn std::any::Any + Send>,
+    _guard: Box<dyn std::any::Any + Send>,
 }
 
 impl Shared {
     fn new(
         url: &str,
         options: impl IntoIterator<Item = (&'static str, String)>,
-        needs: impl std::any::Any + Send,
+        guard: impl std::any::Any + Send,
     ) -> Self {
         let options = options.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-        Self { url: url.to_owned(), options, _needs: Box::new(needs) }
+        Self { url: url.to_owned(), options, _guard: Box::new(guard) }
     }
 
     pub fn open(&self) -> Bucket {
@@ -29,11 +30,11 @@ impl Shared {
 
     pub fn local() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let url = format!("file://{}/new/folder", dir.path().display());
+        let url = format!("file://{}/new/dir", dir.path().display());
         Self::new(&url, [], dir)
     }
 
-    /// `None` when moto is not installed.
+    /// Starts an S3 emulator. Returns `None` if moto is not installed.
     pub fn s3() -> Option<Self> {
         let server = servers::moto("testbucket")?.unwrap();
         let options = [
@@ -46,7 +47,7 @@ impl Shared {
         Some(Self::new("s3://testbucket/some/prefix", options, server))
     }
 
-    /// `None` when azurite is not installed.
+    /// Starts an Azure emulator. Returns `None` if azurite is not installed.
     pub fn azure() -> Option<Self> {
         let server = servers::azurite("testcontainer")?.unwrap();
         let endpoint = format!("{}/{}", server.url(), servers::AZURITE_ACCOUNT);
@@ -70,6 +71,6 @@ impl Shared {
 }
 
 pub fn open(url: &str, options: BTreeMap<String, String>) -> Bucket {
-    let config = BucketConfig { options, part_bytes: 5 << 20, ..super::bucket_config() };
+    let config = BucketConfig { options, part_size: ByteSize(5 << 20), ..super::bucket_config() };
     Bucket::open_with(url, &config, Metrics::default()).unwrap()
 }

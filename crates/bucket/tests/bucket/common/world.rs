@@ -1,10 +1,9 @@
-//! A world of processes on one bucket, and a model of what must be there.
+//! A simulation of several processes on one bucket, and a model of the expected bucket content.
 //!
-//! Committers build, ship, merge, expire and delete; they fall asleep before their
-//! manifest, after it, and after the floor was read; they wake, or die.
-//! Collectors run at any time, several at once, sleep before they raise the
-//! floor and in the middle of their deletions, wake, or die. Clocks differ.
-//! [`World::check`] compares the bucket with the model.
+//! Committers build, ship, merge, expire and delete. They can pause before creating their manifest,
+//! after creating it, or after reading the floor, and then resume or crash. Garbage collectors run
+//! at any time, also concurrently. They can pause before raising the floor or while deleting, and
+//! then resume or crash. Clocks are skewed. [`World::check`] compares the bucket with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use tokio::task::JoinHandle;
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::{Cause, ListedDeletion, Pin, gc};
-use varve_bucket::{Bucket, Catalog, CatalogError, Change, Committed, CutKey, Snapshot, paths};
+use varve_bucket::{Bucket, Catalog, CatalogError, Change, CommitOutcome, CutKey, Snapshot, paths};
 use varve_model::{Deletion, Matcher, TimeRange};
 use varve_runtime::{Clock, ManualClock};
 use varve_testkit::{FaultyStore, Gate};
@@ -25,24 +24,24 @@ use varve_testkit::{FaultyStore, Gate};
 use super::{HOUR_MS, MINUTE_MS, START_MS, catalog, cut, meta, new_id, over, tenant, upload};
 
 pub const PROCESSES: usize = 3;
-/// How far clocks differ from the true one in a world as it is promised:
-/// between any two less than grace − pin.
+/// The skew of each process's clock. It is within the supported bound: any two clocks differ by
+/// less than `deletion_delay` − `max_pin_duration`.
 pub const SKEW_MS: [i64; PROCESSES] = [-20 * MINUTE_MS, 0, 20 * MINUTE_MS];
 const GRACE_MS: i64 = HOUR_MS;
 const ORPHAN_MS: i64 = 24 * HOUR_MS;
 
-/// Where a committer falls asleep.
+/// A point at which a committer pauses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
-pub enum Bed {
+pub enum CommitPoint {
     BeforeManifest,
     AfterManifest,
-    /// Before the marks, or the hint when there are none.
+    /// After reading the floor and before the next write, which is a block mark or the hint.
     AfterFloor,
 }
 
-/// What a collector sleeps before.
+/// The operation before which a garbage collector pauses.
 #[derive(Clone, Copy, Debug)]
-pub enum Nap {
+pub enum GcPoint {
     Raise,
     Manifests,
     Blocks,
@@ -50,95 +49,102 @@ pub enum Nap {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
-    /// A block is built and uploaded, to be committed later or never.
+    /// A process builds and uploads a block, which may be committed later.
     Build(usize),
-    /// The oldest block that waits is committed by a process.
+    /// A process commits the oldest uncommitted block.
     Ship(usize),
-    ShipAsleep(usize, Bed),
-    /// Two live blocks are merged by a process.
+    ShipAndPause(usize, CommitPoint),
+    /// A process merges two live blocks.
     Merge(usize),
-    MergeAsleep(usize, Bed),
-    /// The first live block is dropped.
+    MergeAndPause(usize, CommitPoint),
+    /// A process removes the first live block.
     Expire(usize),
-    ExpireAsleep(usize, Bed),
-    /// The samples of a window are deleted.
+    ExpireAndPause(usize, CommitPoint),
+    /// A process deletes the samples of a window.
     Delete(usize, i64),
-    DeleteAsleep(usize, i64, Bed),
-    /// A block that has deleted samples is written anew without them. When none has, or
-    /// the process is the first one, the others are said to be clean.
+    DeleteAndPause(usize, i64, CommitPoint),
+    /// A process rewrites a block without its deleted samples. If no block contains deleted
+    /// samples, it marks the unaffected blocks as clean instead. Process 0 always marks blocks as
+    /// clean.
     Erase(usize),
-    EraseAsleep(usize, Bed),
-    /// A committer goes on.
-    Wake(usize),
-    /// A committer goes on to the next place and sleeps again.
-    Doze(usize),
-    /// A committer ends where it is. What it shipped is built again.
-    Die(usize),
+    EraseAndPause(usize, CommitPoint),
+    /// A paused committer runs to completion.
+    Resume(usize),
+    /// A paused committer runs to the next pause point.
+    ResumeToNextPause(usize),
+    /// A paused committer crashes. If it was shipping a block, the block is built again.
+    Crash(usize),
     /// A reader pins the newest version.
     Pin(usize),
     Collect(usize),
-    CollectAsleep(usize, Nap),
-    WakeCollector(usize),
-    CollectorDies(usize),
-    Pass(i64),
+    CollectAndPause(usize, GcPoint),
+    ResumeCollector(usize),
+    CrashCollector(usize),
+    AdvanceTime(i64),
 }
 
-/// Any step; collections and commits are the most frequent ones.
+/// Generates a random step. Commits and garbage collection are the most frequent.
 pub fn step() -> impl Strategy<Value = Step> {
     let by = 0..PROCESSES;
-    let bed = prop::sample::select(vec![Bed::BeforeManifest, Bed::AfterManifest, Bed::AfterFloor]);
-    let nap = prop::sample::select(vec![Nap::Raise, Nap::Manifests, Nap::Blocks]);
+    let point = prop::sample::select(vec![
+        CommitPoint::BeforeManifest,
+        CommitPoint::AfterManifest,
+        CommitPoint::AfterFloor,
+    ]);
+    let gc_point = prop::sample::select(vec![GcPoint::Raise, GcPoint::Manifests, GcPoint::Blocks]);
     let (which, window) = (0..4usize, 0..4i64);
     prop_oneof![
         6 => by.clone().prop_map(Step::Build),
         8 => by.clone().prop_map(Step::Ship),
-        2 => (by.clone(), bed.clone()).prop_map(|(by, bed)| Step::ShipAsleep(by, bed)),
+        2 => (by.clone(), point.clone()).prop_map(|(by, point)| Step::ShipAndPause(by, point)),
         4 => by.clone().prop_map(Step::Merge),
-        2 => (by.clone(), bed.clone()).prop_map(|(by, bed)| Step::MergeAsleep(by, bed)),
+        2 => (by.clone(), point.clone()).prop_map(|(by, point)| Step::MergeAndPause(by, point)),
         2 => by.clone().prop_map(Step::Expire),
-        1 => (by.clone(), bed.clone()).prop_map(|(by, bed)| Step::ExpireAsleep(by, bed)),
+        1 => (by.clone(), point.clone()).prop_map(|(by, point)| Step::ExpireAndPause(by, point)),
         4 => (by.clone(), window.clone()).prop_map(|(by, window)| Step::Delete(by, window)),
-        1 => (by.clone(), window, bed.clone())
-            .prop_map(|(by, window, bed)| Step::DeleteAsleep(by, window, bed)),
+        1 => (by.clone(), window, point.clone())
+            .prop_map(|(by, window, point)| Step::DeleteAndPause(by, window, point)),
         4 => by.clone().prop_map(Step::Erase),
-        2 => (by.clone(), bed).prop_map(|(by, bed)| Step::EraseAsleep(by, bed)),
-        4 => which.clone().prop_map(Step::Wake),
-        2 => which.clone().prop_map(Step::Doze),
-        1 => which.clone().prop_map(Step::Die),
+        2 => (by.clone(), point).prop_map(|(by, point)| Step::EraseAndPause(by, point)),
+        4 => which.clone().prop_map(Step::Resume),
+        2 => which.clone().prop_map(Step::ResumeToNextPause),
+        1 => which.clone().prop_map(Step::Crash),
         4 => by.clone().prop_map(Step::Pin),
         6 => by.clone().prop_map(Step::Collect),
-        2 => (by, nap).prop_map(|(by, nap)| Step::CollectAsleep(by, nap)),
-        2 => which.clone().prop_map(Step::WakeCollector),
-        1 => which.prop_map(Step::CollectorDies),
-        6 => (1..30i64).prop_map(|m| Step::Pass(m * MINUTE_MS)),
-        5 => (1..13i64).prop_map(|h| Step::Pass(h * HOUR_MS)),
-        1 => Just(Step::Pass(19 * HOUR_MS)),
-        1 => Just(Step::Pass(25 * HOUR_MS)),
+        2 => (by, gc_point).prop_map(|(by, gc_point)| Step::CollectAndPause(by, gc_point)),
+        2 => which.clone().prop_map(Step::ResumeCollector),
+        1 => which.prop_map(Step::CrashCollector),
+        6 => (1..30i64).prop_map(|m| Step::AdvanceTime(m * MINUTE_MS)),
+        5 => (1..13i64).prop_map(|h| Step::AdvanceTime(h * HOUR_MS)),
+        1 => Just(Step::AdvanceTime(19 * HOUR_MS)),
+        1 => Just(Step::AdvanceTime(25 * HOUR_MS)),
     ]
 }
 
-struct Sleeper {
+struct PausedCommitter {
     change: Change,
     store: FaultyStore,
     gate: Gate,
-    bed: Bed,
-    /// Its change has been seen in the newest version.
+    point: CommitPoint,
+    /// Whether the change has been observed in the newest version.
     landed: bool,
-    task: JoinHandle<Result<Committed, CatalogError>>,
+    task: JoinHandle<Result<CommitOutcome, CatalogError>>,
 }
 
 struct Collector {
     gate: Gate,
-    task: JoinHandle<Result<gc::Report, CatalogError>>,
+    task: JoinHandle<Result<gc::GcReport, CatalogError>>,
 }
 
-/// A block that nobody needs any more.
+/// A block that is no longer needed.
 #[derive(Clone, Copy)]
-struct Dead {
-    /// How many complete collections, a grace period apart, it has outlived.
+struct DeadBlock {
+    /// Number of complete garbage collection runs, a grace period apart, that the block has
+    /// survived.
     runs: u32,
     last_ms: i64,
-    /// Collections slept or died since: only its age counts.
+    /// Whether a garbage collection run has paused or crashed since the block became unneeded. If
+    /// so, the block is only guaranteed to be deleted once it is old enough to be an orphan.
     disturbed: bool,
 }
 
@@ -151,22 +157,22 @@ pub struct World {
     next_cut: u64,
     waiting: Vec<(CutKey, BlockEntry)>,
     pub live: BTreeMap<Ulid, BlockEntry>,
-    /// The cuts whose samples a block holds.
+    /// For each block, the cuts whose samples it holds.
     contents: BTreeMap<Ulid, BTreeSet<CutKey>>,
     committed: BTreeSet<CutKey>,
-    /// The cuts whose samples are to be read.
+    /// The cuts whose samples must be readable.
     pub kept: BTreeSet<CutKey>,
-    /// Those of which the commit and a deletion crossed: it may concern them or not.
-    pub crossed: BTreeSet<CutKey>,
-    /// What each deletion took.
+    /// Cuts whose commit raced with a deletion, so they may or may not be deleted.
+    pub ambiguous: BTreeSet<CutKey>,
+    /// The cuts that each deletion removed.
     deleted: BTreeMap<Ulid, BTreeSet<CutKey>>,
-    /// Cuts that a commit removed which nobody was told of.
-    pub hushed: BTreeSet<CutKey>,
-    dead: BTreeMap<Ulid, Dead>,
-    sleepers: Vec<Sleeper>,
+    /// Cuts removed by a commit that was never acknowledged.
+    pub unacked_removals: BTreeSet<CutKey>,
+    dead: BTreeMap<Ulid, DeadBlock>,
+    paused_committers: Vec<PausedCommitter>,
     collectors: Vec<Collector>,
-    /// Gates that never open.
-    graves: Vec<Gate>,
+    /// The gates at which crashed tasks are blocked. They are never opened.
+    crashed_gates: Vec<Gate>,
     pins: Vec<(Pin, BTreeSet<Ulid>)>,
 }
 
@@ -189,13 +195,13 @@ impl World {
             contents: BTreeMap::new(),
             committed: BTreeSet::new(),
             kept: BTreeSet::new(),
-            crossed: BTreeSet::new(),
+            ambiguous: BTreeSet::new(),
             deleted: BTreeMap::new(),
-            hushed: BTreeSet::new(),
+            unacked_removals: BTreeSet::new(),
             dead: BTreeMap::new(),
-            sleepers: Vec::new(),
+            paused_committers: Vec::new(),
             collectors: Vec::new(),
-            graves: Vec::new(),
+            crashed_gates: Vec::new(),
             pins: Vec::new(),
         }
     }
@@ -213,9 +219,9 @@ impl World {
                     self.commit(by, change).await;
                 }
             }
-            Step::ShipAsleep(by, bed) => {
+            Step::ShipAndPause(by, point) => {
                 if let Some(change) = self.ship() {
-                    self.fall_asleep(by, change, bed).await;
+                    self.commit_and_pause(by, change, point).await;
                 }
             }
             Step::Merge(by) => {
@@ -223,9 +229,9 @@ impl World {
                     self.commit(by, change).await;
                 }
             }
-            Step::MergeAsleep(by, bed) => {
+            Step::MergeAndPause(by, point) => {
                 if let Some(change) = self.merge(by).await {
-                    self.fall_asleep(by, change, bed).await;
+                    self.commit_and_pause(by, change, point).await;
                 }
             }
             Step::Expire(by) => {
@@ -233,42 +239,42 @@ impl World {
                     self.commit(by, change).await;
                 }
             }
-            Step::ExpireAsleep(by, bed) => {
+            Step::ExpireAndPause(by, point) => {
                 if let Some(change) = self.expire() {
-                    self.fall_asleep(by, change, bed).await;
+                    self.commit_and_pause(by, change, point).await;
                 }
             }
             Step::Delete(by, window) => self.commit(by, self.delete(by, window)).await,
-            Step::DeleteAsleep(by, window, bed) => {
-                self.fall_asleep(by, self.delete(by, window), bed).await;
+            Step::DeleteAndPause(by, window, point) => {
+                self.commit_and_pause(by, self.delete(by, window), point).await;
             }
             Step::Erase(by) => {
                 if let Some(change) = self.erase(by).await {
                     self.commit(by, change).await;
                 }
             }
-            Step::EraseAsleep(by, bed) => {
+            Step::EraseAndPause(by, point) => {
                 if let Some(change) = self.erase(by).await {
-                    self.fall_asleep(by, change, bed).await;
+                    self.commit_and_pause(by, change, point).await;
                 }
             }
-            Step::Wake(which) => {
-                if let Some(sleeper) = take(&mut self.sleepers, which) {
-                    self.wake(sleeper).await;
+            Step::Resume(which) => {
+                if let Some(committer) = take(&mut self.paused_committers, which) {
+                    self.resume(committer).await;
                 }
             }
-            Step::Doze(which) => {
-                if let Some(sleeper) = take(&mut self.sleepers, which) {
-                    let bed = match sleeper.bed {
-                        Bed::BeforeManifest => Bed::AfterManifest,
-                        _ => Bed::AfterFloor,
+            Step::ResumeToNextPause(which) => {
+                if let Some(committer) = take(&mut self.paused_committers, which) {
+                    let point = match committer.point {
+                        CommitPoint::BeforeManifest => CommitPoint::AfterManifest,
+                        _ => CommitPoint::AfterFloor,
                     };
-                    self.go_to(sleeper, bed).await;
+                    self.run_until(committer, point).await;
                 }
             }
-            Step::Die(which) => {
-                if let Some(sleeper) = take(&mut self.sleepers, which) {
-                    self.die(sleeper).await;
+            Step::Crash(which) => {
+                if let Some(committer) = take(&mut self.paused_committers, which) {
+                    self.crash(committer).await;
                 }
             }
             Step::Pin(by) => {
@@ -280,8 +286,8 @@ impl World {
                 gc::collect(&self.processes[by], &tenant()).await.unwrap();
                 self.collected().await;
             }
-            Step::CollectAsleep(by, nap) => self.collect_asleep(by, nap).await,
-            Step::WakeCollector(which) => {
+            Step::CollectAndPause(by, gc_point) => self.collect_and_pause(by, gc_point).await,
+            Step::ResumeCollector(which) => {
                 if let Some(collector) = take(&mut self.collectors, which) {
                     collector.gate.open();
                     match collector.task.await.unwrap() {
@@ -290,13 +296,13 @@ impl World {
                     }
                 }
             }
-            Step::CollectorDies(which) => {
+            Step::CrashCollector(which) => {
                 if let Some(collector) = take(&mut self.collectors, which) {
-                    self.graves.push(collector.gate);
+                    self.crashed_gates.push(collector.gate);
                     self.disturb();
                 }
             }
-            Step::Pass(ms) => {
+            Step::AdvanceTime(ms) => {
                 let by = Duration::from_millis(ms as u64);
                 self.clock.advance(by);
                 self.clocks.iter().for_each(|clock| clock.advance(by));
@@ -308,21 +314,22 @@ impl World {
         self.processes[by].refresh(&tenant()).await.unwrap()
     }
 
-    /// What is to be read of a block's cuts.
-    fn left(&self, block: &BlockEntry, of: &Snapshot) -> BTreeSet<CutKey> {
-        let applied = of.deletions().iter().filter(|listed| block.may_lose(&listed.deletion));
+    /// Returns the block's cuts that remain readable after applying the snapshot's deletions.
+    fn remaining_cuts(&self, block: &BlockEntry, of: &Snapshot) -> BTreeSet<CutKey> {
+        let applied =
+            of.deletions().iter().filter(|listed| block.may_be_affected_by(&listed.deletion));
         let ranges: Vec<TimeRange> = applied.map(|listed| listed.deletion.range).collect();
         let is_left = |cut: &&CutKey| !ranges.iter().any(|range| range.contains(cut.window_end));
         self.contents[&block.id].iter().filter(is_left).copied().collect()
     }
 
-    /// All cuts that are to be read, each once.
+    /// Returns all readable cuts, and asserts that no cut is in two blocks.
     pub async fn readable(&self) -> BTreeSet<CutKey> {
         let newest = self.fresh().refresh(&tenant()).await.unwrap();
         let mut readable = BTreeSet::new();
         for block in newest.all_blocks().await.unwrap() {
-            for cut in self.left(&block, &newest) {
-                assert!(readable.insert(cut), "{cut:?} is held twice");
+            for cut in self.remaining_cuts(&block, &newest) {
+                assert!(readable.insert(cut), "{cut:?} is in two blocks");
             }
         }
         readable
@@ -331,7 +338,7 @@ impl World {
     async fn build(&mut self, by: usize, key: CutKey, sources: &[BlockEntry]) -> BlockEntry {
         let newest = self.newest(by).await;
         let mut meta = meta(new_id(self.clocks[by].now_ms()), key);
-        meta.seen = newest.version();
+        meta.source_version = newest.version();
         if !sources.is_empty() {
             let start = sources.iter().map(|b| b.range.start).min().unwrap();
             let end = sources.iter().map(|b| b.range.end).max().unwrap();
@@ -343,7 +350,7 @@ impl World {
         meta.sources = all.collect();
         let contents = match sources {
             [] => BTreeSet::from([key]),
-            some => some.iter().flat_map(|b| self.left(b, &newest)).collect(),
+            some => some.iter().flat_map(|b| self.remaining_cuts(b, &newest)).collect(),
         };
         self.contents.insert(meta.id, contents);
         upload(&self.bucket, &meta).await
@@ -367,7 +374,7 @@ impl World {
         let mut merged = vec![self.build(by, cut(0, 0, 0), &sources).await];
         let mut all = self.contents[&merged[0].id].clone();
         if all.len() % 2 == 1 {
-            // One that grows too large becomes two, which divide the contents.
+            // Sometimes split the output into two blocks, as compaction does for large ones.
             let second = self.build(by, cut(0, 0, 0), &sources).await;
             let middle = *all.iter().nth(all.len() / 2).unwrap();
             let rest = all.split_off(&middle);
@@ -392,11 +399,12 @@ impl World {
     async fn erase(&mut self, by: usize) -> Option<Change> {
         let newest = self.newest(by).await;
         let mut blocks = newest.all_blocks().await.unwrap();
-        blocks.retain(|b| newest.deletions().iter().any(|d| b.may_lose(&d.deletion)));
-        let is_clean = |b: &BlockEntry| self.left(b, &newest).len() == self.contents[&b.id].len();
+        blocks.retain(|b| newest.deletions().iter().any(|d| b.may_be_affected_by(&d.deletion)));
+        let is_clean =
+            |b: &BlockEntry| self.remaining_cuts(b, &newest).len() == self.contents[&b.id].len();
         let (clean, dirty): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_clean);
         if let Some(block) = dirty.first().filter(|_| by > 0) {
-            let is_left = !self.left(block, &newest).is_empty();
+            let is_left = !self.remaining_cuts(block, &newest).is_empty();
             let source = std::slice::from_ref(block);
             let made =
                 if is_left { vec![self.build(by, cut(0, 0, 0), source).await] } else { vec![] };
@@ -407,13 +415,13 @@ impl World {
 
     async fn commit(&mut self, by: usize, change: Change) {
         let result = self.processes[by].commit(&tenant(), change.clone()).await;
-        self.note(change, result, false);
+        self.record_result(change, result, false);
     }
 
     fn apply(&mut self, change: &Change) {
         for removed in &change.remove {
             if self.live.remove(&removed.id).is_some() {
-                self.bury(removed.id);
+                self.mark_dead(removed.id);
             }
             if change.cause == Cause::Retention {
                 self.kept.retain(|cut| !self.contents[&removed.id].contains(cut));
@@ -427,46 +435,52 @@ impl World {
             assert!(self.committed.insert(key), "{key:?} was committed twice");
             self.kept.insert(key);
         }
-        if let Some(asked) = &change.delete {
-            let concerns = |cut: &CutKey| asked.deletion.range.contains(cut.window_end);
-            self.crossed.extend(self.uncommitted().into_iter().filter(concerns));
+        if let Some(requested) = &change.delete {
+            let concerns = |cut: &CutKey| requested.deletion.range.contains(cut.window_end);
+            self.ambiguous.extend(self.uncommitted().into_iter().filter(concerns));
             let taken: BTreeSet<CutKey> = self.kept.iter().copied().filter(concerns).collect();
             self.kept.retain(|cut| !taken.contains(cut));
-            self.deleted.insert(asked.id, taken);
+            self.deleted.insert(requested.id, taken);
         }
     }
 
-    /// The block is not needed from now on.
-    fn bury(&mut self, id: Ulid) {
+    /// Records that a block is no longer needed.
+    fn mark_dead(&mut self, id: Ulid) {
         let disturbed = !self.collectors.is_empty();
-        self.dead.insert(id, Dead { runs: 0, last_ms: i64::MIN, disturbed });
+        self.dead.insert(id, DeadBlock { runs: 0, last_ms: i64::MIN, disturbed });
     }
 
     fn disturb(&mut self) {
         self.dead.values_mut().for_each(|dead| dead.disturbed = true);
     }
 
-    /// Takes in what a commit was told. `landed` = its change had been seen.
-    fn note(&mut self, change: Change, result: Result<Committed, CatalogError>, landed: bool) {
-        // Its marks may have come when what they are about had been deleted:
-        // such a folder of marks goes as an orphan.
+    /// Updates the model with a commit's result. `landed` is true if the change was already
+    /// observed in the catalog.
+    fn record_result(
+        &mut self,
+        change: Change,
+        result: Result<CommitOutcome, CatalogError>,
+        landed: bool,
+    ) {
+        // The marks may have been written after their block was deleted. A directory that contains
+        // only marks is deleted as an orphan.
         let blocks = change.remove.iter().map(|r| r.id).chain(change.add.iter().map(|b| b.id));
         for id in blocks {
             self.dead.entry(id).and_modify(|dead| dead.disturbed = true);
         }
         match result {
-            Ok(Committed::Now { .. }) if !landed => self.apply(&change),
-            Ok(Committed::Now { .. }) => {}
-            Ok(Committed::Already { .. }) => {
+            Ok(CommitOutcome::Applied { .. }) if !landed => self.apply(&change),
+            Ok(CommitOutcome::Applied { .. }) => {}
+            Ok(CommitOutcome::AlreadyApplied { .. }) => {
                 let known = match change.cause {
                     Cause::Ship(key) => self.committed.contains(&key),
-                    // What is gone needs not be removed.
+                    // Removing already removed blocks is a no-op.
                     _ => change.add.is_empty(),
                 };
                 assert!(landed || known, "{change:?} was not committed before");
                 self.forget(&change);
             }
-            // All of these say for certain that nothing has changed.
+            // Each of these errors guarantees that the catalog did not change.
             Err(
                 CatalogError::BlockTooOld { .. }
                 | CatalogError::BlockGone { .. }
@@ -477,19 +491,19 @@ impl World {
         }
     }
 
-    /// Blocks that will not be committed any more are dead.
+    /// Marks the blocks of a change that will never be committed as dead.
     fn forget(&mut self, change: &Change) {
         for entry in &change.add {
             if !self.live.contains_key(&entry.id) && !self.dead.contains_key(&entry.id) {
-                self.bury(entry.id);
+                self.mark_dead(entry.id);
                 self.dead.entry(entry.id).and_modify(|dead| dead.disturbed = true);
             }
         }
     }
 
-    async fn fall_asleep(&mut self, by: usize, change: Change, bed: Bed) {
-        // In a process of its own: it must not hold up the queue of one that
-        // stays awake.
+    async fn commit_and_pause(&mut self, by: usize, change: Change, point: CommitPoint) {
+        // Use a separate catalog, so that the paused commit does not block the queue of a running
+        // process.
         let store = FaultyStore::new(self.inner.clone());
         let own = catalog(&over(Arc::new(store.clone())), &self.clocks[by]);
         own.refresh(&tenant()).await.unwrap();
@@ -500,88 +514,90 @@ impl World {
         };
         tokio::select! {
             () = gate.arrived() => {
-                let here = Bed::BeforeManifest;
-                let sleeper = Sleeper { change, store, gate, bed: here, landed: false, task };
-                Box::pin(self.go_to(sleeper, bed)).await;
+                let here = CommitPoint::BeforeManifest;
+                let committer = PausedCommitter { change, store, gate, point: here, landed: false, task };
+                Box::pin(self.run_until(committer, point)).await;
             }
-            // It was refused before it came to a manifest.
-            result = &mut task => self.note(change, result.unwrap(), false),
+            // The change was rejected before a manifest was written.
+            result = &mut task => self.record_result(change, result.unwrap(), false),
         }
     }
 
-    /// Lets a committer go on until `bed`, if it comes there.
-    async fn go_to(&mut self, mut sleeper: Sleeper, bed: Bed) {
-        while sleeper.bed < bed {
-            let (next, at) = match sleeper.bed {
-                Bed::BeforeManifest => (Bed::AfterManifest, "get team-a/catalog/floor/"),
-                _ => (Bed::AfterFloor, "put team-a/"),
+    /// Runs a paused committer until it reaches `point` or finishes.
+    async fn run_until(&mut self, mut committer: PausedCommitter, point: CommitPoint) {
+        while committer.point < point {
+            let (next, at) = match committer.point {
+                CommitPoint::BeforeManifest => {
+                    (CommitPoint::AfterManifest, "get team-a/catalog/floor/")
+                }
+                _ => (CommitPoint::AfterFloor, "put team-a/"),
             };
-            let mut gate = sleeper.store.hold_call(at);
-            sleeper.gate.open();
+            let mut gate = committer.store.hold_call(at);
+            committer.gate.open();
             let arrived = tokio::select! {
                 () = gate.arrived() => true,
-                result = &mut sleeper.task => {
-                    let landed = sleeper.landed;
-                    self.note(sleeper.change.clone(), result.unwrap(), landed);
+                result = &mut committer.task => {
+                    let landed = committer.landed;
+                    self.record_result(committer.change.clone(), result.unwrap(), landed);
                     false
                 }
             };
             if !arrived {
                 return;
             }
-            sleeper.gate = gate;
-            sleeper.bed = next;
-            self.look(&mut sleeper).await;
+            committer.gate = gate;
+            committer.point = next;
+            self.observe(&mut committer).await;
         }
-        self.sleepers.push(sleeper);
+        self.paused_committers.push(committer);
     }
 
-    /// Finds out whether a committer's change is in the newest version.
-    async fn look(&mut self, sleeper: &mut Sleeper) {
+    /// Applies a paused committer's change to the model if it appears in the newest version.
+    async fn observe(&mut self, committer: &mut PausedCommitter) {
         let newest = self.fresh().refresh(&tenant()).await.unwrap();
-        let asked = sleeper.change.delete.as_ref().map(|asked| asked.id);
-        let is_deleted = newest.deletions().iter().any(|listed| Some(listed.id) == asked);
+        let requested = committer.change.delete.as_ref().map(|requested| requested.id);
+        let is_deleted = newest.deletions().iter().any(|listed| Some(listed.id) == requested);
         let differs = self.listed(&self.fresh()).await != self.expected();
-        if !sleeper.landed && (is_deleted || differs) {
-            sleeper.landed = true;
-            self.apply(&sleeper.change.clone());
+        if !committer.landed && (is_deleted || differs) {
+            committer.landed = true;
+            self.apply(&committer.change.clone());
         }
     }
 
-    async fn wake(&mut self, sleeper: Sleeper) {
-        sleeper.gate.open();
-        let result = sleeper.task.await.unwrap();
-        self.note(sleeper.change, result, sleeper.landed);
+    async fn resume(&mut self, committer: PausedCommitter) {
+        committer.gate.open();
+        let result = committer.task.await.unwrap();
+        self.record_result(committer.change, result, committer.landed);
     }
 
-    async fn die(&mut self, sleeper: Sleeper) {
-        self.graves.push(sleeper.gate);
-        let change = sleeper.change;
-        if sleeper.landed {
-            // What it removed may have no mark, and what replaced it neither.
+    async fn crash(&mut self, committer: PausedCommitter) {
+        self.crashed_gates.push(committer.gate);
+        let change = committer.change;
+        if committer.landed {
+            // The removed blocks and their replacements may have no marks.
             for removed in change.remove.iter().filter(|_| change.cause == Cause::Retention) {
-                self.hushed.extend(&self.contents[&removed.id]);
+                self.unacked_removals.extend(&self.contents[&removed.id]);
             }
-            if let Some(asked) = &change.delete {
-                self.hushed.extend(&self.deleted[&asked.id]);
+            if let Some(requested) = &change.delete {
+                self.unacked_removals.extend(&self.deleted[&requested.id]);
             }
             return;
         }
         self.forget(&change);
         if let Cause::Ship(key) = change.cause {
-            // A new leader has the samples still.
+            // A new partition leader still has the samples and builds the block again.
             let entry = self.build(0, key, &[]).await;
             self.waiting.push((key, entry));
         }
     }
 
-    async fn collect_asleep(&mut self, by: usize, nap: Nap) {
+    async fn collect_and_pause(&mut self, by: usize, gc_point: GcPoint) {
         let store = FaultyStore::new(self.inner.clone());
         let own = catalog(&over(Arc::new(store.clone())), &self.clocks[by]);
-        let mut gate = store.hold_call(match nap {
-            Nap::Raise => "put team-a/catalog/floor/",
-            Nap::Manifests => "delete team-a/catalog/",
-            Nap::Blocks => "delete team-a/blocks/",
+        let mut gate = store.hold_call(match gc_point {
+            GcPoint::Raise => "put team-a/catalog/floor/",
+            GcPoint::Manifests => "delete team-a/catalog/",
+            GcPoint::Blocks => "delete team-a/blocks/",
         });
         let mut task = tokio::spawn(async move { gc::collect(&own, &tenant()).await });
         let finished = tokio::select! {
@@ -599,39 +615,42 @@ impl World {
         }
     }
 
-    /// After a complete collection: what had its time must be gone.
+    /// Asserts, after a complete garbage collection run, that every overdue block was deleted.
     async fn collected(&mut self) {
         let now = self.clock.now_ms();
         let skew = SKEW_MS[2] - SKEW_MS[0];
         if self.fresh().refresh(&tenant()).await.unwrap().version() == 0 {
-            // Blocks of a tenant without a catalog stay (C-9).
+            // The blocks of a tenant without a catalog are never deleted (C-9).
             return;
         }
-        let there = self.folders().await;
+        let there = self.block_dirs().await;
         for (id, dead) in &mut self.dead {
             if now.saturating_sub(dead.last_ms) >= GRACE_MS + skew {
                 (dead.runs, dead.last_ms) = (dead.runs + 1, now);
             }
-            // The first run puts down that it was replaced, the second may
-            // have to wait for what an earlier one has put down.
+            // Allow several runs. The first run only records that the block was replaced. A later
+            // run may have to wait until an earlier run's floor object is a grace period old.
             let replaced = dead.runs > 3 && !dead.disturbed;
             let age = now - id.timestamp_ms() as i64;
             let orphan = dead.runs > 3 && age >= ORPHAN_MS + skew;
             let left = there.contains(&id.to_string());
-            assert!(!(left && (replaced || orphan)), "{id} is dead and stays, age {age} ms");
+            assert!(
+                !(left && (replaced || orphan)),
+                "dead block {id} was not deleted, age {age} ms"
+            );
         }
         for receipt in self.fresh().receipts(&tenant(), usize::MAX).await.unwrap() {
-            let (gone, taken) = (receipt.gone_ms.is_some(), &self.deleted[&receipt.id]);
+            let (gone, taken) = (receipt.files_removed_ms.is_some(), &self.deleted[&receipt.id]);
             for (id, contents) in self.contents.iter().filter(|_| gone) {
                 let left = there.contains(&id.to_string()) && !contents.is_disjoint(taken);
-                assert!(!left, "{id} has samples that {receipt:?} says are gone");
+                assert!(!left, "block {id} holds samples that {receipt:?} reports as gone");
             }
         }
     }
 
-    async fn folders(&self) -> BTreeSet<String> {
-        let folder = self.bucket.list_folder(&paths::blocks(&tenant())).await.unwrap();
-        folder.folders.into_iter().collect()
+    async fn block_dirs(&self) -> BTreeSet<String> {
+        let listing = self.bucket.list_dir(&paths::blocks(&tenant())).await.unwrap();
+        listing.dirs.into_iter().collect()
     }
 
     pub fn fresh(&self) -> Catalog {
@@ -650,15 +669,15 @@ impl World {
         ids
     }
 
-    /// The bucket is as the model says.
+    /// Asserts that the bucket matches the model.
     pub async fn check(&self) {
         for process in [&self.processes[0], &self.fresh()] {
             assert_eq!(self.listed(process).await, self.expected());
         }
-        let differs = |cut: &&CutKey| !self.crossed.contains(cut);
+        let differs = |cut: &&CutKey| !self.ambiguous.contains(cut);
         let readable = self.readable().await;
         let differ: Vec<_> = readable.symmetric_difference(&self.kept).filter(differs).collect();
-        assert!(differ.is_empty(), "{differ:?} are readable or not, and should not be so");
+        assert!(differ.is_empty(), "readability of {differ:?} differs from the model");
         let files = self.bucket.list(&paths::blocks(&tenant())).map_ok(|o| o.path);
         let files: BTreeSet<_> = files.try_collect().await.unwrap();
         let is_whole = |id: Ulid| {
@@ -671,7 +690,11 @@ impl World {
         let now = self.clock.now_ms();
         for (_, entry) in &self.waiting {
             let age = now - entry.id.timestamp_ms() as i64;
-            assert!(age >= 11 * HOUR_MS || is_whole(entry.id), "block {} under way", entry.id);
+            assert!(
+                age >= 11 * HOUR_MS || is_whole(entry.id),
+                "uncommitted block {} lost files",
+                entry.id
+            );
         }
         for (pin, ids) in &self.pins {
             let Ok(snapshot) = pin.snapshot() else { continue };
@@ -683,24 +706,24 @@ impl World {
         }
     }
 
-    /// Lets everybody finish.
-    pub async fn settle(&mut self) {
+    /// Runs all paused committers and collectors to completion.
+    pub async fn resume_all(&mut self) {
         while !self.collectors.is_empty() {
-            self.run(Step::WakeCollector(0)).await;
+            self.run(Step::ResumeCollector(0)).await;
         }
-        while !self.sleepers.is_empty() {
-            self.run(Step::Wake(0)).await;
+        while !self.paused_committers.is_empty() {
+            self.run(Step::Resume(0)).await;
         }
         self.check().await;
     }
 
-    /// Lets everything finish; then only what is live may be left.
+    /// Completes all pending work, then asserts that only live objects remain.
     pub async fn finish(&mut self) {
-        self.settle().await;
+        self.resume_all().await;
         let mut rounds = 0;
         while let Some(change) = self.erase(1).await {
             rounds += 1;
-            assert!(rounds < 100, "deletions stay in force: {change:?}");
+            assert!(rounds < 100, "deletions are still active: {change:?}");
             self.commit(1, change).await;
             self.check().await;
         }
@@ -708,19 +731,19 @@ impl World {
             self.run(Step::Build(0)).await;
             let (key, entry) = self.waiting.pop().unwrap();
             self.commit(0, Change::ship(key, vec![entry])).await;
-            self.run(Step::Pass(26 * HOUR_MS)).await;
+            self.run(Step::AdvanceTime(26 * HOUR_MS)).await;
             self.run(Step::Collect(1)).await;
         }
-        // Nobody commits any more: what the last commit replaced goes too.
+        // Even without further commits, the objects replaced by the last commit are deleted.
         for _ in 0..2 {
-            self.run(Step::Pass(2 * HOUR_MS)).await;
+            self.run(Step::AdvanceTime(2 * HOUR_MS)).await;
             self.run(Step::Collect(1)).await;
         }
         self.check().await;
         let live: BTreeSet<String> = self.live.keys().map(ToString::to_string).collect();
-        assert_eq!(self.folders().await, live);
+        assert_eq!(self.block_dirs().await, live);
         let receipts = self.fresh().receipts(&tenant(), usize::MAX).await.unwrap();
-        assert!(receipts.iter().all(|receipt| receipt.gone_ms.is_some()), "{receipts:?}");
+        assert!(receipts.iter().all(|receipt| receipt.files_removed_ms.is_some()), "{receipts:?}");
         let all: Vec<_> = self.bucket.list(&paths::catalog(&tenant())).try_collect().await.unwrap();
         let count = |part: &str| all.iter().filter(|o| o.path.as_str().contains(part)).count();
         assert_eq!(count("catalog/0000"), 1, "manifests: {all:?}");
@@ -729,25 +752,25 @@ impl World {
         assert!(count("/leaf/") <= 4, "leaves: {all:?}");
     }
 
-    /// Cuts that were uploaded and never committed.
+    /// Returns the cuts that were uploaded but never committed.
     pub fn uncommitted(&self) -> BTreeSet<CutKey> {
         let all = self.contents.values().flatten();
         all.filter(|cut| !self.committed.contains(cut)).copied().collect()
     }
 
-    /// All processes end where they are.
+    /// Crashes all paused committers and collectors.
     pub async fn end(&mut self) {
-        while !self.sleepers.is_empty() {
-            self.run(Step::Die(0)).await;
+        while !self.paused_committers.is_empty() {
+            self.run(Step::Crash(0)).await;
         }
         while !self.collectors.is_empty() {
-            self.run(Step::CollectorDies(0)).await;
+            self.run(Step::CrashCollector(0)).await;
         }
         (self.waiting, self.pins) = (Vec::new(), Vec::new());
     }
 
-    /// Other processes begin, with what the bucket lists.
-    pub async fn begin_anew(&mut self) {
+    /// Starts new processes and resets the model to the catalog's current content.
+    pub async fn restart(&mut self) {
         self.processes = self.clocks.iter().map(|clock| catalog(&self.bucket, clock)).collect();
         self.dead = BTreeMap::new();
         let newest = self.fresh().refresh(&tenant()).await.unwrap();
@@ -757,7 +780,7 @@ impl World {
     }
 }
 
-/// Any one of a list, if there is one.
+/// Removes and returns the element at `which` modulo the length, unless the list is empty.
 fn take<T>(list: &mut Vec<T>, which: usize) -> Option<T> {
     if list.is_empty() { None } else { Some(list.remove(which % list.len())) }
 }

@@ -1,7 +1,7 @@
-//! The classes of characters that have names.
+//! Named character classes: Perl, POSIX and Unicode.
 
-/// The ASCII ranges of `\d`, `\s`, `\w` and the POSIX classes.
-pub(super) fn ranges_of(name: &str) -> Option<&'static [(char, char)]> {
+/// Returns the ASCII ranges of `\d`, `\s`, `\w` or a POSIX class.
+pub(super) fn ascii_ranges(name: &str) -> Option<&'static [(char, char)]> {
     Some(match name {
         "d" | "digit" => &[('0', '9')],
         "s" => &[('\t', '\n'), ('\u{c}', '\r'), (' ', ' ')],
@@ -22,43 +22,44 @@ pub(super) fn ranges_of(name: &str) -> Option<&'static [(char, char)]> {
     })
 }
 
-/// How the names in `\p{…}` are read.
+/// How Unicode class names in `\p{…}` are looked up.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::matcher) enum Names {
-    /// As written here: so do Prometheus' matchers.
+pub(in crate::matcher) enum ClassNames {
+    /// Names must match exactly, as in Prometheus' label matchers.
     Exact,
-    /// In any case, without regard to `_`, `-` and spaces, categories by their
-    /// long names, too: so does Go since 1.25, and with it `label_replace`.
+    /// Case, `_`, `-` and spaces are ignored, and long category names are accepted. Go 1.25 and
+    /// later behave this way, and so does `label_replace`.
     Loose,
 }
 
-/// The class of a name in `\p{…}` in the syntax of the `regex` crate, which knows
-/// more of them. Go has `Any`, categories and scripts.
-pub(super) fn unicode(name: &str, names: Names) -> Option<String> {
-    let find =
-        |known: &'static str, same: &dyn Fn(&str) -> bool| known.split(' ').find(|k| same(k));
-    if name == "Any" || find(CATEGORIES, &|known| known == name).is_some() {
+/// Translates a `\p{…}` class name to the syntax of the `regex` crate. That crate supports more
+/// classes than Go, which has only `Any`, categories and scripts.
+pub(super) fn unicode(name: &str, names: ClassNames) -> Option<String> {
+    let find = |candidate: &'static str, same: &dyn Fn(&str) -> bool| {
+        candidate.split(' ').find(|k| same(k))
+    };
+    if name == "Any" || find(CATEGORIES, &|candidate| candidate == name).is_some() {
         return Some(format!("gc={name}"));
     }
-    if names == Names::Exact {
-        return find(SCRIPTS, &|known| known == name).map(|script| format!("sc={script}"));
+    if names == ClassNames::Exact {
+        return find(SCRIPTS, &|candidate| candidate == name).map(|script| format!("sc={script}"));
     }
-    let plain = |name: &str| name.replace([' ', '_', '-'], "").to_ascii_lowercase();
-    let wanted = plain(name);
-    if let Some(script) = find(SCRIPTS, &|known| plain(known) == wanted) {
+    let normalize = |name: &str| name.replace([' ', '_', '-'], "").to_ascii_lowercase();
+    let normalized = normalize(name);
+    if let Some(script) = find(SCRIPTS, &|candidate| normalize(candidate) == normalized) {
         return Some(format!("sc={script}"));
     }
-    let class = format!("gc={wanted}");
-    let is_word = !wanted.is_empty() && wanted.bytes().all(|b| b.is_ascii_alphabetic());
+    let class = format!("gc={normalized}");
+    let is_word = !normalized.is_empty() && normalized.bytes().all(|b| b.is_ascii_alphabetic());
     (is_word && regex_syntax::parse(&format!("\\p{{{class}}}")).is_ok()).then_some(class)
 }
 
-/// Those of Go's `unicode.Categories` but `Cs`, halves of surrogate pairs.
+/// The keys of Go's `unicode.Categories`, except `Cs` (surrogates).
 const CATEGORIES: &str = "\
     C Cc Cf Cn Co L LC Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm \
     So Z Zl Zp Zs";
 
-/// Those of Go's `unicode.Scripts`, of Unicode 15.0.
+/// The keys of Go's `unicode.Scripts`, as of Unicode 15.0.
 const SCRIPTS: &str = "\
     Adlam Ahom Anatolian_Hieroglyphs Arabic Armenian Avestan Balinese Bamum Bassa_Vah Batak \
     Bengali Bhaiksuki Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
@@ -84,9 +85,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_class_has_its_characters() {
+    fn every_unicode_class_is_supported_by_the_regex_crate() {
         for name in CATEGORIES.split(' ').chain(SCRIPTS.split(' ')) {
-            let class = unicode(name, Names::Exact).expect(name);
+            let class = unicode(name, ClassNames::Exact).expect(name);
             assert!(regex_syntax::parse(&format!("\\p{{{class}}}")).is_ok(), "{name}");
         }
         assert_eq!((CATEGORIES.split(' ').count(), SCRIPTS.split(' ').count()), (37, 163));

@@ -1,30 +1,35 @@
-//! Go's regular expressions (RE2) in the syntax of the `regex` crate.
+//! Translates Go (RE2) regular expressions to the syntax of the `regex` crate.
 //!
-//! The two differ: Go's `\d \s \w \b` are ASCII, it has `\Q…\E`, octal
-//! escapes, `\_`, `[[]` and a literal `{`; it refuses `a**`, repetition beyond
-//! 1000, `(?x)`, `\u0041`; and the crate has operators within classes (`&&`).
-//! A group's name comes out as `_name`, or as `_name[1]` where it is the second
-//! of that name.
-//! Source: the syntax page of Go's regexp/syntax and its error texts.
+//! The syntaxes differ in these ways:
+//!
+//! * In Go, `\d`, `\s`, `\w` and `\b` are ASCII-only.
+//! * Go supports `\Q…\E`, octal escapes, `\_`, `[[]` and a literal `{`.
+//! * Go rejects `a**`, repetition counts above 1000, `(?x)` and `\u0041`.
+//! * The `regex` crate has operators such as `&&` inside classes.
+//!
+//! A named group is renamed to `_name`, a second group with the same name to `_name[1]`, and so on.
+//!
+//! Based on the documentation and error messages of Go's `regexp/syntax` package.
 
 mod classes;
 
 use std::collections::HashMap;
 use std::fmt::Write;
 
-pub(super) use classes::Names;
-use classes::ranges_of;
+pub(super) use classes::ClassNames;
+use classes::ascii_ranges;
 
-/// The greatest count in a repetition.
+/// The maximum repetition count.
 const MAX_REPEAT: u32 = 1000;
 
-/// How deep groups may nest. Go's limit is that of its tree, in which captures,
-/// sequences and repetitions are levels.
+/// The maximum nesting depth of groups. Go instead limits the height of its syntax tree, where
+/// captures, concatenations and repetitions each add a level.
 pub(super) const MAX_NESTING: usize = 1000;
 
-/// Translates a pattern. `Err` is Go's text of what is wrong, without the
-/// leading `error parsing regexp: `.
-pub(super) fn translate(pattern: &str, names: Names) -> Result<String, String> {
+/// Translates a Go pattern to the syntax of the `regex` crate.
+///
+/// On failure, returns Go's error message without the `error parsing regexp: ` prefix.
+pub(super) fn translate(pattern: &str, names: ClassNames) -> Result<String, String> {
     let mut t = Translator {
         pattern,
         class_names: names,
@@ -44,28 +49,29 @@ pub(super) fn translate(pattern: &str, names: Names) -> Result<String, String> {
 
 struct Translator<'a> {
     pattern: &'a str,
-    class_names: Names,
+    class_names: ClassNames,
     pos: usize,
     out: String,
-    /// Whether a repetition would have something to repeat.
+    /// Whether a repetition operator at this position would have an operand.
     has_operand: bool,
-    /// Where what would be repeated ends in `out`.
+    /// The offset in `out` at which the last operand ends.
     operand_end: usize,
     open_groups: usize,
-    /// How often a group had each name.
+    /// The number of groups seen with each name.
     names: HashMap<&'a str, usize>,
-    /// How many times counted repetitions within the last operand repeat in all.
+    /// The product of the nested repetition counts in the last operand.
     repeats: u64,
-    /// The same of the operands before it, for each open group.
+    /// For each open group, the maximum of `repeats` over its earlier operands.
     group_repeats: Vec<u64>,
-    /// Whether no `:]` follows any more: it is looked for in vain only once.
+    /// Whether a search has shown that the rest of the pattern contains no `:]`, and thus no POSIX
+    /// class name. This avoids repeating the search.
     no_more_names: bool,
 }
 
-type Done<T> = Result<T, String>;
+type ParseResult<T> = Result<T, String>;
 
-fn fail<T>(code: &str, what: &str) -> Done<T> {
-    Err(format!("{code}: `{what}`"))
+fn fail<T>(code: &str, fragment: &str) -> ParseResult<T> {
+    Err(format!("{code}: `{fragment}`"))
 }
 
 impl<'a> Translator<'a> {
@@ -89,8 +95,8 @@ impl<'a> Translator<'a> {
         hit
     }
 
-    fn run(&mut self) -> Done<()> {
-        // Where the repetition that was read last begins.
+    fn run(&mut self) -> ParseResult<()> {
+        // The start of the previous token, if it was a repetition operator.
         let mut last_repeat = None;
         while let Some(c) = self.peek() {
             let start = self.pos;
@@ -158,33 +164,34 @@ impl<'a> Translator<'a> {
         self.has_operand = true;
     }
 
-    /// Ends a repetition whose operator has been read.
-    fn repeat(&mut self, start: usize, last: Option<usize>) -> Done<()> {
+    /// Emits a repetition whose operator has just been read.
+    fn repeat(&mut self, start: usize, last: Option<usize>) -> ParseResult<()> {
         self.eat("?");
         if let Some(last) = last {
-            let what = &self.pattern[last..self.pos];
-            return fail("invalid nested repetition operator", what);
+            let fragment = &self.pattern[last..self.pos];
+            return fail("invalid nested repetition operator", fragment);
         }
-        let what = &self.pattern[start..self.pos];
+        let fragment = &self.pattern[start..self.pos];
         if !self.has_operand {
-            return fail("missing argument to repetition operator", what);
+            return fail("missing argument to repetition operator", fragment);
         }
-        // Flags may stand between: `a(?i)*` repeats `a`.
-        self.out.insert_str(self.operand_end, what);
+        // Flags may come between operand and operator: `a(?i)*` repeats `a`.
+        self.out.insert_str(self.operand_end, fragment);
         Ok(())
     }
 
-    /// The operand that was the last one is one of its group's from now on.
+    /// Starts a new operand, after adding the previous operand's repetition count to the maximum of
+    /// its group.
     fn next_operand(&mut self) {
-        if let Some(most) = self.group_repeats.last_mut() {
-            *most = self.repeats.max(*most);
+        if let Some(max) = self.group_repeats.last_mut() {
+            *max = self.repeats.max(*max);
         }
         self.repeats = 0;
     }
 
-    /// Counts what a counted repetition repeats; Go refuses more than a
-    /// thousand times in all.
-    fn multiply(&mut self, low: u32, high: Option<u32>, start: usize) -> Done<()> {
+    /// Applies a counted repetition to `repeats`. Go rejects nested counts whose product exceeds
+    /// 1000.
+    fn multiply(&mut self, low: u32, high: Option<u32>, start: usize) -> ParseResult<()> {
         let times = u64::from(high.unwrap_or(low));
         self.repeats = match (times, high) {
             (0, Some(_)) => 0,
@@ -197,8 +204,9 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// Reads `{n}`, `{n,}` or `{n,m}`: the bounds, or `None` when it is none of them.
-    fn counted(&mut self, start: usize) -> Done<Option<(u32, Option<u32>)>> {
+    /// Parses `{n}`, `{n,}` or `{n,m}` and returns the bounds. Returns `None` if the opening brace
+    /// does not start a counted repetition.
+    fn counted(&mut self, start: usize) -> ParseResult<Option<(u32, Option<u32>)>> {
         let body = &self.rest()[1..];
         let end = body.find(|c: char| c != ',' && !c.is_ascii_digit()).unwrap_or(body.len());
         if !body[end..].starts_with('}') {
@@ -222,15 +230,15 @@ impl<'a> Translator<'a> {
             None => None,
         };
         self.pos += end + 2;
-        let most = high.unwrap_or(low);
-        if low > MAX_REPEAT || most > MAX_REPEAT || low > most {
+        let max = high.unwrap_or(low);
+        if low > MAX_REPEAT || max > MAX_REPEAT || low > max {
             return fail("invalid repeat count", &self.pattern[start..self.pos]);
         }
         Ok(Some((low, high)))
     }
 
-    /// `(`, `(?:`, `(?P<name>`, `(?flags)`, `(?flags:`
-    fn group(&mut self) -> Done<()> {
+    /// Translates `(`, `(?:`, `(?P<name>`, `(?flags)` or `(?flags:`.
+    fn group(&mut self) -> ParseResult<()> {
         let start = self.pos;
         self.pos += 1;
         if !self.eat("?") {
@@ -246,7 +254,7 @@ impl<'a> Translator<'a> {
             if name.is_empty() || !name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) {
                 return fail("invalid named capture", &self.pattern[start..self.pos]);
             }
-            // The crate takes no digit in front, and no name twice.
+            // The `regex` crate rejects duplicate names and names that start with a digit.
             let before = self.names.entry(name).or_default();
             let _ = match *before {
                 // Writing to a String cannot fail.
@@ -270,21 +278,21 @@ impl<'a> Translator<'a> {
                     if end == ':' {
                         return self.open();
                     }
-                    // `(?)` is nothing at all; the crate refuses it.
+                    // `(?)` has no effect in Go, but the `regex` crate rejects it.
                     if &self.pattern[start..self.pos] == "(?)" {
                         self.out.truncate(self.out.len() - 3);
                     }
                     return Ok(());
                 }
                 _ => {
-                    let what = &self.pattern[start..self.pos];
-                    return fail("invalid or unsupported Perl syntax", what);
+                    let fragment = &self.pattern[start..self.pos];
+                    return fail("invalid or unsupported Perl syntax", fragment);
                 }
             }
         }
     }
 
-    fn open(&mut self) -> Done<()> {
+    fn open(&mut self) -> ParseResult<()> {
         self.next_operand();
         self.group_repeats.push(0);
         self.open_groups += 1;
@@ -295,8 +303,8 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// A backslash outside of a class.
-    fn escape(&mut self) -> Done<()> {
+    /// Translates an escape sequence outside a character class.
+    fn escape(&mut self) -> ParseResult<()> {
         let start = self.pos;
         let after = self.rest()[1..].chars().next();
         match after {
@@ -347,13 +355,13 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// The members of `\d` and its kin, to stand within brackets.
+    /// Emits a Perl class such as `\d` for use inside brackets.
     fn perl_class(&mut self, name: char) {
-        let ranges = ranges_of(name.to_ascii_lowercase().encode_utf8(&mut [0; 4]));
-        self.named(ranges.unwrap_or_default(), name.is_ascii_uppercase());
+        let ranges = ascii_ranges(name.to_ascii_lowercase().encode_utf8(&mut [0; 4]));
+        self.emit_class(ranges.unwrap_or_default(), name.is_ascii_uppercase());
     }
 
-    fn named(&mut self, ranges: &[(char, char)], negated: bool) {
+    fn emit_class(&mut self, ranges: &[(char, char)], negated: bool) {
         self.out.push_str(if negated { "[^" } else { "[" });
         for (low, high) in ranges {
             self.range(*low, *high);
@@ -369,8 +377,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// `\pN`, `\p{Greek}`, `\P{^Greek}`
-    fn unicode_class(&mut self) -> Done<()> {
+    /// Translates a Unicode class such as `\pN`, `\p{Greek}` or `\P{^Greek}`.
+    fn unicode_class(&mut self) -> ParseResult<()> {
         let start = self.pos;
         let mut negated = self.rest().starts_with("\\P");
         self.pos += 2;
@@ -398,8 +406,8 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// A backslash that stands for one character.
-    fn escaped_char(&mut self) -> Done<char> {
+    /// Parses an escape sequence that represents a single character.
+    fn escaped_char(&mut self) -> ParseResult<char> {
         let start = self.pos;
         self.pos += 1;
         let Some(c) = self.bump() else {
@@ -409,7 +417,7 @@ impl<'a> Translator<'a> {
         let octal = |c: Option<char>| c.filter(|c| ('0'..='7').contains(c));
         match c {
             '0'..='7' => {
-                // One digit other than zero would be a reference to a group.
+                // A single non-zero digit would be a backreference, which is not supported.
                 if c != '0' && octal(self.peek()).is_none() {
                     return bad(self);
                 }
@@ -425,7 +433,7 @@ impl<'a> Translator<'a> {
                 let mut code = 0;
                 if self.eat("{") {
                     let from = self.pos;
-                    // Go complains where it cannot go on.
+                    // Go reports the error at the first invalid character.
                     while !self.eat("}") {
                         let Some(digit) = self.bump() else { return bad(self) };
                         let Some(digit) = digit.to_digit(16) else { return bad(self) };
@@ -459,8 +467,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// `[…]`
-    fn class(&mut self) -> Done<()> {
+    /// Translates a bracketed character class.
+    fn class(&mut self) -> ParseResult<()> {
         let start = self.pos;
         self.pos += 1;
         self.out.push('[');
@@ -482,13 +490,13 @@ impl<'a> Translator<'a> {
                 && let Some(end) = self.name_end()
             {
                 let name = &self.rest()[2..2 + end];
-                let what = &self.rest()[..end + 4];
+                let fragment = &self.rest()[..end + 4];
                 self.pos += end + 4;
                 let (negated, name) =
                     name.strip_prefix('^').map_or((false, name), |rest| (true, rest));
-                match ranges_of(name).filter(|_| name.len() > 1) {
-                    Some(ranges) => self.named(ranges, negated),
-                    None => return fail("invalid character class range", what),
+                match ascii_ranges(name).filter(|_| name.len() > 1) {
+                    Some(ranges) => self.emit_class(ranges, negated),
+                    None => return fail("invalid character class range", fragment),
                 }
                 continue;
             }
@@ -518,14 +526,14 @@ impl<'a> Translator<'a> {
                 low
             };
             if high < low {
-                let what = &self.pattern[from..self.pos];
-                return fail("invalid character class range", what);
+                let fragment = &self.pattern[from..self.pos];
+                return fail("invalid character class range", fragment);
             }
             self.range(low, high);
         }
     }
 
-    /// Where the name behind `[:` ends, when it ends at all.
+    /// Returns the length of the POSIX class name after `[:`, or `None` if no `:]` follows.
     fn name_end(&mut self) -> Option<usize> {
         if !self.no_more_names {
             let end = self.rest()[2..].find(":]");
@@ -535,7 +543,7 @@ impl<'a> Translator<'a> {
         None
     }
 
-    fn class_char(&mut self, class: usize) -> Done<char> {
+    fn class_char(&mut self, class: usize) -> ParseResult<char> {
         match self.peek() {
             None => fail("missing closing ]", &self.pattern[class..]),
             Some('\\') => self.escaped_char(),

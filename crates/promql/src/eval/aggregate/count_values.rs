@@ -1,4 +1,4 @@
-//! `count_values`: a series for each value, which becomes a label.
+//! The `count_values` aggregation, which returns one series per distinct sample value.
 
 use std::collections::HashMap;
 
@@ -6,11 +6,11 @@ use varve_model::{Error, Labels};
 
 use super::super::context::Context;
 use super::super::row::{Batch, Cell, Row, is_absent};
-use super::super::stream::gather;
+use super::super::stream::collect_batch;
 use super::groups::group_labels;
 use crate::plan::{Aggregation, Node, Op};
 
-/// How often each value occurs in each group.
+/// Counts the occurrences of each value in each group.
 pub(super) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
@@ -18,7 +18,7 @@ pub(super) async fn aggregate(
 ) -> Result<Batch, Error> {
     let label = match a.param.as_ref().map(|p| &p.op) {
         Some(Op::String(s)) => String::from_utf8_lossy(s).into_owned(),
-        _ => return Err(Error::invalid("count_values needs a label name")),
+        _ => return Err(Error::invalid("count_values requires a label name")),
     };
     let mut grouping = a.grouping.clone();
     if !a.without {
@@ -26,13 +26,14 @@ pub(super) async fn aggregate(
         grouping.sort();
     }
     let steps = node.grid.steps;
-    let Batch { rows, hold: _hold } = gather(ctx, super::super::vector(ctx, &a.arg)).await?;
+    let Batch { rows, guard: _guard } =
+        collect_batch(ctx, super::super::vector(ctx, &a.arg)).await?;
     let mut index: HashMap<Labels, usize> = HashMap::new();
     let mut out: Vec<Row> = Vec::new();
-    let mut hold = ctx.hold(0, 0)?;
+    let mut guard = ctx.reserve(0, 0)?;
     for row in &rows {
         ctx.check()?;
-        // A series often keeps its value: its group is looked up when that changes.
+        // Values often repeat across steps, so only look up the group when the value changes.
         let mut last: Option<(u64, usize)> = None;
         for step in 0..steps {
             let (bits, text) = match row.cell(step) {
@@ -40,23 +41,23 @@ pub(super) async fn aggregate(
                 Cell::Float(v) => (Some(v.to_bits()), None),
                 Cell::Histogram(h) => (None, Some(super::super::histogram::text(h)?)),
             };
-            let known = last.filter(|(b, _)| bits == Some(*b)).map(|(_, i)| i);
-            let i = match known {
+            let cached = last.filter(|(b, _)| bits == Some(*b)).map(|(_, i)| i);
+            let i = match cached {
                 Some(i) => i,
                 None => {
                     let text = text.unwrap_or_else(|| {
                         crate::number::fixed(f64::from_bits(bits.unwrap_or_default()))
                     });
-                    let valued = row.labels.builder().set(&label, &text).build();
-                    let labels = counted(a, &grouping, &valued);
+                    let labels_with_value = row.labels.builder().set(&label, &text).build();
+                    let labels = output_labels(a, &grouping, &labels_with_value);
                     *index.entry(labels).or_insert_with_key(|labels| {
                         out.push(Row::empty(labels.clone(), steps));
                         out.len() - 1
                     })
                 }
             };
-            if i == out.len() - 1 && known.is_none() {
-                hold.merge(ctx.hold(out[i].memory() / 4, 0)?);
+            if i == out.len() - 1 && cached.is_none() {
+                guard.merge(ctx.reserve(out[i].memory() / 4, 0)?);
             }
             last = bits.map(|b| (b, i));
             let count = &mut out[i].floats[step];
@@ -66,10 +67,10 @@ pub(super) async fn aggregate(
     ctx.batch(out)
 }
 
-/// The labels of a group, the value's among them.
-fn counted(a: &Aggregation, grouping: &[String], valued: &Labels) -> Labels {
+/// Returns the labels of the output group, including the label that holds the value.
+fn output_labels(a: &Aggregation, grouping: &[String], labels_with_value: &Labels) -> Labels {
     match a.without {
-        true => group_labels(a, valued),
-        false => valued.filter(|name| grouping.iter().any(|g| g == name)),
+        true => group_labels(a, labels_with_value),
+        false => labels_with_value.filter(|name| grouping.iter().any(|g| g == name)),
     }
 }

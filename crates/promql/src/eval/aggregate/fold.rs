@@ -1,4 +1,4 @@
-//! Aggregations as folds: a state a step and group, rows taken in one by one.
+//! Aggregations implemented as folds, which add one row at a time to a state per group and step.
 
 use varve_model::{Error, Labels};
 
@@ -8,43 +8,43 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::number::NAN;
 
-/// An aggregation of one row after the other.
+/// An aggregation that consumes one row at a time.
 pub(super) trait Fold: Sync {
-    /// The state of one group: something a step.
+    /// The state of one group, covering all steps.
     type State: Send;
 
-    /// A state before the first row.
+    /// Returns the initial state of a group.
     fn start(&self, steps: usize) -> Self::State;
 
-    /// Takes a row in.
+    /// Adds a row to the state of its group.
     fn add(&self, scope: &Scope<'_>, state: &mut Self::State, row: &Row) -> Result<(), Error>;
 
-    /// Writes the results to a row.
+    /// Writes the result of a group to `row`.
     fn finish(&self, scope: &Scope<'_>, state: Self::State, row: &mut Row) -> Result<(), Error>;
 
-    /// About how many bytes a state takes.
+    /// Returns the approximate size of a group's state, in bytes.
     fn memory(steps: usize) -> usize {
         steps * 32
     }
 }
 
-/// What a fold knows besides its rows.
+/// The context that a fold is evaluated in.
 pub(super) struct Scope<'a> {
     pub(super) ctx: &'a Context<'a>,
-    /// Where what is aggregated stands.
+    /// Position of the aggregated expression in the query.
     pub(super) span: Span,
     pub(super) steps: usize,
 }
 
 impl Scope<'_> {
-    /// Says that histograms are left out.
+    /// Adds an annotation that reports that the aggregation ignored histograms.
     pub(super) fn ignored(&self, aggregation: &str) {
         let annotation = Annotation::histogram_ignored_in_aggregation(aggregation, self.span);
         self.ctx.annotate(annotation);
     }
 }
 
-/// The states of all groups.
+/// The fold states of all groups.
 pub(super) struct Folds<'a, F: Fold> {
     fold: &'a F,
     scope: Scope<'a>,
@@ -56,7 +56,7 @@ impl<'a, F: Fold> Folds<'a, F> {
         Self { fold, scope: Scope { ctx, span, steps }, states: Vec::new() }
     }
 
-    /// Takes a row in; a group's number is at most that of groups so far.
+    /// Adds a row to a group. `group` must be an existing index or the next unused one.
     pub(super) fn add(&mut self, group: usize, row: &Row) -> Result<(), Error> {
         if group == self.states.len() {
             self.states.push(self.fold.start(self.scope.steps));
@@ -64,7 +64,7 @@ impl<'a, F: Fold> Folds<'a, F> {
         self.fold.add(&self.scope, &mut self.states[group], row)
     }
 
-    /// One row a group.
+    /// Returns one result row per group.
     pub(super) fn finish(self, labels: Vec<(Labels, bool)>) -> Result<Vec<Row>, Error> {
         let mut rows = Vec::with_capacity(labels.len());
         for ((labels, drop_name), state) in labels.into_iter().zip(self.states) {
@@ -78,7 +78,7 @@ impl<'a, F: Fold> Folds<'a, F> {
     }
 }
 
-/// `count`
+/// The `count` aggregation.
 pub(super) struct Count;
 
 impl Fold for Count {
@@ -103,7 +103,7 @@ impl Fold for Count {
     }
 }
 
-/// `group`
+/// The `group` aggregation.
 pub(super) struct Present;
 
 impl Fold for Present {
@@ -128,7 +128,7 @@ impl Fold for Present {
     }
 }
 
-/// `min` and `max`; NaN only when there is nothing else.
+/// The `min` and `max` aggregations. The result is only NaN if all values are NaN.
 pub(super) struct Extreme {
     pub(super) max: bool,
 }
@@ -145,7 +145,8 @@ impl Fold for Extreme {
             scope.ignored(if self.max { "max" } else { "min" });
         }
         for (best, v) in state.iter_mut().zip(&row.floats).filter(|(_, v)| !is_absent(**v)) {
-            // An absent best is NaN, too.
+            // The marker for an empty cell is a NaN, so the `is_nan` check also detects the first
+            // value.
             let better = if self.max { *best < *v } else { *best > *v };
             if better || best.is_nan() {
                 *best = *v;
@@ -160,12 +161,12 @@ impl Fold for Extreme {
     }
 }
 
-/// `stddev` and `stdvar`, by Welford's method.
+/// The `stddev` and `stdvar` aggregations, using Welford's algorithm.
 pub(super) struct Variance {
     pub(super) root: bool,
 }
 
-/// Count, mean and sum of squared distances.
+/// The count, the mean and the sum of squared deviations from the mean.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Moments {
     count: f64,

@@ -1,4 +1,4 @@
-//! The groups of an aggregation.
+//! Assignment of series to aggregation groups.
 
 use std::future::ready;
 
@@ -9,35 +9,35 @@ use super::super::row::Row;
 use crate::order::sorted;
 use crate::plan::Aggregation;
 
-/// The groups seen so far.
+/// The aggregation groups found so far.
 pub(super) struct Groups<'a> {
     aggregation: &'a Aggregation,
     index: LabelMap<usize>,
-    /// The labels of the group that is looked for.
-    wanted: Vec<u8>,
+    /// Reusable buffer for the encoded labels of the group being looked up.
+    key_buffer: Vec<u8>,
     groups: Vec<Group>,
 }
 
 struct Group {
     labels: Labels,
-    /// The last step at which it has a sample.
+    /// The last step at which the group has a sample.
     last: Option<usize>,
-    /// Whether a series that has a sample at that step wants its name dropped:
-    /// as in Prometheus, the last step decides.
+    /// Whether the group's metric name is marked for removal. As in Prometheus, this is true if any
+    /// series with a sample at the `last` step is marked.
     drop_name: bool,
 }
 
 impl<'a> Groups<'a> {
     pub(super) fn new(aggregation: &'a Aggregation) -> Self {
-        Self { aggregation, index: LabelMap::default(), wanted: Vec::new(), groups: Vec::new() }
+        Self { aggregation, index: LabelMap::default(), key_buffer: Vec::new(), groups: Vec::new() }
     }
 
-    /// The group of a row, and whether it is a new one.
+    /// Returns the index of a row's group, and whether the group was newly created.
     pub(super) fn of(&mut self, row: &Row) -> (usize, bool) {
-        self.wanted.clear();
-        group_labels_into(self.aggregation, &row.labels, &mut self.wanted);
+        self.key_buffer.clear();
+        group_labels_into(self.aggregation, &row.labels, &mut self.key_buffer);
         let next = self.groups.len();
-        let at = match self.index.get(self.wanted.as_slice()) {
+        let at = match self.index.get(self.key_buffer.as_slice()) {
             Some(at) => *at,
             None => {
                 let labels = group_labels(self.aggregation, &row.labels);
@@ -55,25 +55,27 @@ impl<'a> Groups<'a> {
         (at, at == next)
     }
 
-    /// How many groups there are.
+    /// Returns the number of groups.
     pub(super) fn len(&self) -> usize {
         self.groups.len()
     }
 
-    /// The labels of the groups, and whether their names are to be dropped.
+    /// Returns the labels and the `drop_name` flag of each group.
     pub(super) fn into_labels(self) -> Vec<(Labels, bool)> {
         self.groups.into_iter().map(|g| (g.labels, g.drop_name)).collect()
     }
 }
 
-/// Of each group the series that is first by its labels. Where series come in any order,
-/// groups stand by these as they would had the series been sorted.
+/// The smallest label set of any series in each group.
+///
+/// If series arrive unordered, sorting the groups by these labels gives the order that sorted input
+/// would have produced.
 #[derive(Default)]
-pub(super) struct Firsts(Vec<Labels>);
+pub(super) struct MinLabels(Vec<Labels>);
 
-impl Firsts {
-    /// Takes a series in; a group's number is at most that of groups so far.
-    pub(super) fn note(&mut self, group: usize, series: &Labels) {
+impl MinLabels {
+    /// Records a series of a group. `group` must be an existing index or the next unused one.
+    pub(super) fn record(&mut self, group: usize, series: &Labels) {
         match self.0.get_mut(group) {
             Some(first) if *series < *first => first.clone_from(series),
             Some(_) => {}
@@ -81,7 +83,7 @@ impl Firsts {
         }
     }
 
-    /// Sorts the rows of the groups.
+    /// Sorts the result rows by the smallest label set of their group.
     pub(super) async fn sort(self, ctx: &Context<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
         let rows: Vec<(Labels, Row)> = self.0.into_iter().zip(rows).collect();
         let rows = sorted(rows, |a, b| a.0.cmp(&b.0), || ready(ctx.check())).await?;
@@ -89,19 +91,19 @@ impl Firsts {
     }
 }
 
-/// The labels of the group that a series belongs to.
+/// Returns the labels of the group that a series belongs to.
 pub(super) fn group_labels(a: &Aggregation, labels: &Labels) -> Labels {
-    labels.filter(|name| is_of_group(a, name))
+    labels.filter(|name| is_grouping_label(a, name))
 }
 
-/// Appends the encoding of these labels.
+/// Appends the encoded labels of a series' group to `out`.
 fn group_labels_into(a: &Aggregation, labels: &Labels, out: &mut Vec<u8>) {
     if a.without || !a.grouping.is_empty() {
-        labels.filter_into(|name| is_of_group(a, name), out);
+        labels.filter_into(|name| is_grouping_label(a, name), out);
     }
 }
 
-fn is_of_group(a: &Aggregation, name: &str) -> bool {
+fn is_grouping_label(a: &Aggregation, name: &str) -> bool {
     let named = a.grouping.binary_search_by(|g| g.as_str().cmp(name)).is_ok();
     if a.without { !is_metadata_label(name) && !named } else { named }
 }

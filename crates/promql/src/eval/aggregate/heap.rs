@@ -1,53 +1,53 @@
-//! The `k` largest or smallest of some values.
+//! Selection of the `k` largest or smallest values.
 //!
-//! Which of equal values remain, and in which order, is that of Prometheus: it
-//! keeps a binary heap of `k` elements with the worst on top, as Go's
-//! container/heap does, and replaces the top only by what is better.
+//! Ties are broken and ordered exactly as in Prometheus. Prometheus keeps `k` elements in a binary
+//! heap from Go's container/heap, with the worst element at the root. The root is only replaced by
+//! a strictly better value.
 
-/// So many elements Go sorts by insertion.
-const DOZEN: usize = 12;
+/// Maximum length for which Go uses insertion sort.
+const MAX_INSERTION_SORT_LEN: usize = 12;
 
-/// A value and whose it is.
+/// A value and the index of its row.
 type Entry = (f64, usize);
 
-/// The best values seen so far.
-pub(super) struct Best {
+/// A heap of the best `k` values pushed so far.
+pub(super) struct TopK {
     entries: Vec<Entry>,
     k: usize,
-    /// The largest rather than the smallest.
+    /// Whether the best values are the largest rather than the smallest.
     top: bool,
 }
 
-impl Best {
-    /// No values; `k` is at least 1.
+impl TopK {
+    /// Creates an empty heap. `k` must be at least 1.
     pub(super) fn new(k: usize, top: bool) -> Self {
         Self { entries: Vec::new(), k, top }
     }
 
-    /// Whether `a` is worse than `b`. NaN is worse than all, itself included.
-    fn worse(&self, a: f64, b: f64) -> bool {
+    /// Returns whether `a` is worse than `b`. NaN is worse than every value, including NaN.
+    fn is_worse(&self, a: f64, b: f64) -> bool {
         a.is_nan() || if self.top { a < b } else { a > b }
     }
 
-    /// Takes a value in.
-    pub(super) fn push(&mut self, value: f64, whose: usize) {
+    /// Adds a value if it is among the best `k` so far.
+    pub(super) fn push(&mut self, value: f64, row: usize) {
         if self.entries.len() < self.k {
-            self.entries.push((value, whose));
-            self.rise(self.entries.len() - 1);
+            self.entries.push((value, row));
+            self.sift_up(self.entries.len() - 1);
             return;
         }
         let worst = self.entries[0].0;
         let better = if self.top { worst < value } else { worst > value };
         if better || worst.is_nan() && !value.is_nan() {
-            self.entries[0] = (value, whose);
-            self.sink(0);
+            self.entries[0] = (value, row);
+            self.sift_down(0);
         }
     }
 
-    fn rise(&mut self, mut at: usize) {
+    fn sift_up(&mut self, mut at: usize) {
         while at > 0 {
             let parent = (at - 1) / 2;
-            if !self.worse(self.entries[at].0, self.entries[parent].0) {
+            if !self.is_worse(self.entries[at].0, self.entries[parent].0) {
                 break;
             }
             self.entries.swap(at, parent);
@@ -55,16 +55,16 @@ impl Best {
         }
     }
 
-    fn sink(&mut self, mut at: usize) {
+    fn sift_down(&mut self, mut at: usize) {
         let n = self.entries.len();
         loop {
             let (left, right) = (2 * at + 1, 2 * at + 2);
             if left >= n {
                 break;
             }
-            let second = right < n && self.worse(self.entries[right].0, self.entries[left].0);
+            let second = right < n && self.is_worse(self.entries[right].0, self.entries[left].0);
             let child = if second { right } else { left };
-            if !self.worse(self.entries[child].0, self.entries[at].0) {
+            if !self.is_worse(self.entries[child].0, self.entries[at].0) {
                 break;
             }
             self.entries.swap(at, child);
@@ -72,14 +72,14 @@ impl Best {
         }
     }
 
-    /// Whose the values are, as they lie in the heap.
+    /// Returns the row indexes in heap order.
     pub(super) fn into_heap(self) -> Vec<usize> {
-        self.entries.into_iter().map(|(_, whose)| whose).collect()
+        self.entries.into_iter().map(|(_, row)| row).collect()
     }
 
-    /// Whose the best values are, best first.
+    /// Returns the row indexes, best value first.
     pub(super) fn into_sorted(mut self) -> Vec<usize> {
-        if self.entries.len() > DOZEN {
+        if self.entries.len() > MAX_INSERTION_SORT_LEN {
             let order = |a: f64, b: f64| match self.top {
                 true => b.partial_cmp(&a).unwrap_or(a.is_nan().cmp(&b.is_nan())),
                 false => a.partial_cmp(&b).unwrap_or(a.is_nan().cmp(&b.is_nan())),
@@ -89,7 +89,7 @@ impl Best {
         }
         for i in 1..self.entries.len() {
             let mut j = i;
-            while j > 0 && self.worse(self.entries[j - 1].0, self.entries[j].0) {
+            while j > 0 && self.is_worse(self.entries[j - 1].0, self.entries[j].0) {
                 self.entries.swap(j - 1, j);
                 j -= 1;
             }
@@ -103,13 +103,13 @@ mod tests {
     use super::*;
 
     fn best(values: &[f64], k: usize, top: bool) -> Vec<usize> {
-        let mut best = Best::new(k, top);
+        let mut best = TopK::new(k, top);
         values.iter().enumerate().for_each(|(i, v)| best.push(*v, i));
         best.into_sorted()
     }
 
     #[test]
-    fn the_best_remain_and_of_equal_ones_those_of_a_heap() {
+    fn top_k_breaks_ties_like_prometheus() {
         let nan = f64::NAN;
         for (values, k, top, want) in [
             (&[1.0, 3.0, 2.0][..], 2, true, &[1, 2][..]),
@@ -117,7 +117,7 @@ mod tests {
             (&[nan, 1.0, nan], 2, true, &[1, 0]),
             (&[nan, 1.0, 0.0, 5.0], 2, false, &[2, 1]),
             (&[1.0, 1.0, 1.0], 2, true, &[0, 1]),
-            // The first of two equal worst ones is on top, and goes.
+            // If two values tie for worst, the first is at the root and is evicted.
             (&[1.0, 1.0, 2.0], 2, true, &[2, 1]),
             (&[2.0, 1.0, 1.0, 3.0], 3, true, &[3, 0, 2]),
         ] {

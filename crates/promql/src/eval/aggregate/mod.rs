@@ -1,5 +1,5 @@
-//! Aggregations: series are mapped to groups once, then whole rows are added
-//! to the accumulators of their group.
+//! Aggregation operators. Each series is assigned to its group once, and then its whole row is
+//! added to the group's accumulator.
 
 mod count_values;
 mod fold;
@@ -13,13 +13,14 @@ use futures::StreamExt;
 use varve_model::Error;
 
 use self::fold::{Fold, Folds};
-use self::groups::{Firsts, Groups};
+use self::groups::{Groups, MinLabels};
 use super::context::Context;
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
 
-/// Evaluates an aggregation, by `op` in place of its own operator.
+/// Evaluates the aggregation `a` with the operator `op`, which may differ from the operator in the
+/// query.
 pub(crate) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
@@ -44,7 +45,7 @@ pub(crate) async fn aggregate(
     }
 }
 
-/// Aggregates results that the same aggregation has over different series.
+/// Combines the partial results of an aggregation that was evaluated over disjoint sets of series.
 pub(crate) async fn aggregate_results(
     ctx: &Context<'_>,
     node: &Node,
@@ -52,12 +53,12 @@ pub(crate) async fn aggregate_results(
     rows: Vec<Row>,
 ) -> Result<Batch, Error> {
     match op {
-        // So many here and so many there are a sum.
+        // Partial counts are combined by summing them.
         AggregateOp::Sum | AggregateOp::Count => fold_rows(ctx, node, a, &sum::SUM, &rows),
         AggregateOp::Group => fold_rows(ctx, node, a, &fold::Present, &rows),
         AggregateOp::Min => fold_rows(ctx, node, a, &fold::Extreme { max: false }, &rows),
         AggregateOp::Max => fold_rows(ctx, node, a, &fold::Extreme { max: true }, &rows),
-        _ => select::remaining(ctx, node, a, ctx.batch(rows)?).await,
+        _ => select::select_from_rows(ctx, node, a, ctx.batch(rows)?).await,
     }
 }
 
@@ -77,7 +78,7 @@ fn fold_rows<F: Fold>(
     ctx.batch(rows)
 }
 
-/// The aggregations that take one row after the other in.
+/// Evaluates an aggregation that consumes one row at a time.
 async fn fold<F: Fold>(
     ctx: &Context<'_>,
     node: &Node,
@@ -87,8 +88,8 @@ async fn fold<F: Fold>(
     let steps = node.grid.steps;
     let mut groups = Groups::new(a);
     let mut folds = Folds::new(ctx, fold, steps, a.arg.span);
-    let mut hold = ctx.hold(0, 0)?;
-    let mut firsts = ctx.counted.contains(&a.arg.part).then(Firsts::default);
+    let mut guard = ctx.reserve(0, 0)?;
+    let mut min_labels = ctx.unordered_selectors.contains(&a.arg.id).then(MinLabels::default);
     let mut stream = super::vector(ctx, &a.arg);
     while let Some(batch) = stream.next().await {
         let batch = batch?;
@@ -96,16 +97,16 @@ async fn fold<F: Fold>(
             ctx.check()?;
             let (group, new) = groups.of(row);
             if new {
-                hold.merge(ctx.hold(F::memory(steps) + row.labels.memory(), 0)?);
-                hold.assign(node.part);
+                guard.merge(ctx.reserve(F::memory(steps) + row.labels.memory(), 0)?);
+                guard.assign(node.id);
             }
-            firsts.iter_mut().for_each(|firsts| firsts.note(group, &row.labels));
+            min_labels.iter_mut().for_each(|min_labels| min_labels.record(group, &row.labels));
             folds.add(group, row)?;
         }
     }
     let rows = folds.finish(groups.into_labels())?;
-    match firsts {
-        Some(firsts) => ctx.batch(firsts.sort(ctx, rows).await?),
+    match min_labels {
+        Some(min_labels) => ctx.batch(min_labels.sort(ctx, rows).await?),
         None => ctx.batch(rows),
     }
 }

@@ -1,28 +1,29 @@
-//! `quantile`: all values of a group at a step are needed at once.
+//! The `quantile` aggregation, which needs all values of a group at the same time.
 
 use super::super::context::Context;
 use super::super::number;
 use super::super::row::{Batch, Row, is_absent};
 use super::super::scalar::scalar;
-use super::super::stream::gather;
+use super::super::stream::collect_batch;
 use super::groups::Groups;
 use crate::annotations::Annotation;
 use crate::plan::{Aggregation, Node};
 use varve_model::Error;
 
-/// The quantile of each group.
+/// Computes the quantile of each group at each step.
 pub(super) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
     a: &Aggregation,
 ) -> Result<Batch, Error> {
     let Some(param) = &a.param else {
-        return Err(Error::invalid("quantile needs a parameter"));
+        return Err(Error::invalid("quantile requires a parameter"));
     };
     let q = scalar(ctx, param).await?;
-    let Batch { rows, hold: _hold } = gather(ctx, super::super::vector(ctx, &a.arg)).await?;
-    for wrong in super::select::outliers(q.values(), 0.0, 1.0) {
-        ctx.annotate(Annotation::invalid_quantile(wrong, param.span).by(node.span));
+    let Batch { rows, guard: _guard } =
+        collect_batch(ctx, super::super::vector(ctx, &a.arg)).await?;
+    for invalid in super::select::outliers(q.values(), 0.0, 1.0) {
+        ctx.annotate(Annotation::invalid_quantile(invalid, param.span).emitted_by(node.span));
     }
     let mut groups = Groups::new(a);
     let mut members: Vec<Vec<usize>> = Vec::new();
@@ -37,7 +38,7 @@ pub(super) async fn aggregate(
         }
     }
     let steps = node.grid.steps;
-    let _room = ctx.room(groups.len(), steps)?;
+    let _cells_guard = ctx.reserve_cells(groups.len(), steps)?;
     let mut out = Vec::with_capacity(groups.len());
     let mut scratch = Vec::new();
     for ((labels, drop_name), members) in groups.into_labels().into_iter().zip(members) {

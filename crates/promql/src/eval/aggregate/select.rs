@@ -1,37 +1,37 @@
-//! topk, bottomk, limitk, limit_ratio: series stay what they are, but only
-//! some of each group remain at each step.
+//! The `topk`, `bottomk`, `limitk` and `limit_ratio` aggregations, which select some series of each
+//! group at each step and keep their labels.
 
 use super::super::context::Context;
 use super::super::row::{Batch, Row, is_absent};
 use super::super::scalar::{Scalars, scalar};
-use super::super::stream::gather;
+use super::super::stream::collect_batch;
 use super::groups::Groups;
-use super::heap::Best;
+use super::heap::TopK;
 use crate::annotations::Annotation;
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
 use varve_model::Error;
 
-/// The rows that remain, best first in an instant query.
+/// Returns the selected rows. In an instant query, the best row of each group comes first.
 pub(super) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
     a: &Aggregation,
 ) -> Result<Batch, Error> {
     let param = parameter(a)?;
-    // Its errors come first.
+    // Evaluate the parameter first, so that its errors take precedence.
     let params = scalar(ctx, param).await?;
-    let all = gather(ctx, super::super::vector(ctx, &a.arg)).await?;
+    let all = collect_batch(ctx, super::super::vector(ctx, &a.arg)).await?;
     choose(ctx, node, a, (param, &params), all)
 }
 
 fn parameter(a: &Aggregation) -> Result<&Node, Error> {
-    let missing = || Error::invalid(format!("{} needs a parameter", a.op.as_str()));
+    let missing = || Error::invalid(format!("{} requires a parameter", a.op.as_str()));
     a.param.as_ref().ok_or_else(missing)
 }
 
-/// Those of these rows that remain.
-pub(super) async fn remaining(
+/// Applies the selection to rows that have already been evaluated.
+pub(super) async fn select_from_rows(
     ctx: &Context<'_>,
     node: &Node,
     a: &Aggregation,
@@ -47,7 +47,7 @@ fn choose(
     node: &Node,
     a: &Aggregation,
     (param, params): (&Node, &Scalars),
-    Batch { rows, hold }: Batch,
+    Batch { rows, guard }: Batch,
 ) -> Result<Batch, Error> {
     let ratio = a.op == AggregateOp::LimitRatio;
     if ratio {
@@ -57,9 +57,9 @@ fn choose(
         if params.values().iter().any(|r| r.is_nan()) {
             return Err(Error::execution("Ratio value is NaN"));
         }
-        for wrong in outliers(params.values(), -1.0, 1.0) {
-            let text = Annotation::invalid_ratio(wrong, wrong.clamp(-1.0, 1.0), param.span);
-            ctx.annotate(text.by(node.span));
+        for invalid in outliers(params.values(), -1.0, 1.0) {
+            let text = Annotation::invalid_ratio(invalid, invalid.clamp(-1.0, 1.0), param.span);
+            ctx.annotate(text.emitted_by(node.span));
         }
     } else if !check_counts(params.values())? {
         return ctx.batch(Vec::new());
@@ -76,7 +76,7 @@ fn choose(
             offsets.push(row.labels.hash64() as f64 / u64::MAX as f64);
         }
     }
-    let mut kept = Kept { order: Vec::new(), out: rows.iter().map(|_| None).collect() };
+    let mut selected = SelectedRows { order: Vec::new(), out: rows.iter().map(|_| None).collect() };
     for members in &members {
         for step in 0..node.grid.steps {
             ctx.check()?;
@@ -84,27 +84,29 @@ fn choose(
             let k = param.min(rows.len() as f64) as usize;
             let present = members.iter().copied().filter(|i| rows[*i].has(step));
             let chosen = match a.op {
-                AggregateOp::LimitRatio => {
-                    heaped(&rows, step, present.filter(|i| within(offsets[*i], param)))
-                }
+                AggregateOp::LimitRatio => in_heap_order(
+                    &rows,
+                    step,
+                    present.filter(|i| is_within_ratio(offsets[*i], param)),
+                ),
                 _ if param < 1.0 => continue,
-                AggregateOp::Limitk => heaped(&rows, step, present.take(k)),
+                AggregateOp::Limitk => in_heap_order(&rows, step, present.take(k)),
                 op => best(ctx, node, &rows, members, op == AggregateOp::Topk, step, k),
             };
-            chosen.into_iter().for_each(|i| kept.keep(&rows, i, step));
+            chosen.into_iter().for_each(|i| selected.keep(&rows, i, step));
         }
     }
-    drop(hold);
-    ctx.batch(kept.into_rows())
+    drop(guard);
+    ctx.batch(selected.into_rows())
 }
 
-/// The samples that remain, rows in the order in which they were first kept.
-struct Kept {
+/// The selected samples, with rows in the order in which they were first selected.
+struct SelectedRows {
     order: Vec<usize>,
     out: Vec<Option<Row>>,
 }
 
-impl Kept {
+impl SelectedRows {
     fn keep(&mut self, rows: &[Row], i: usize, step: usize) {
         let source = &rows[i];
         let row = self.out[i].get_or_insert_with(|| {
@@ -121,7 +123,7 @@ impl Kept {
     }
 }
 
-/// Whether any count asks for a sample.
+/// Validates the values of `k` and returns whether any of them is at least 1.
 fn check_counts(counts: &[f64]) -> Result<bool, Error> {
     let max = counts.iter().copied().fold(f64::NEG_INFINITY, super::super::number::max);
     let min = counts.iter().copied().fold(f64::INFINITY, super::super::number::min);
@@ -143,8 +145,11 @@ fn check_counts(counts: &[f64]) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// The values that are told when some lie outside of bounds: the largest and
-/// the smallest, and NaN, which as in Go hides all of these but infinities.
+/// Returns the values to warn about: NaN, the largest value if it is above `max`, and the smallest
+/// value if it is below `min`.
+///
+/// As in Go, if any value is NaN, the largest and smallest values are only returned if they are
+/// infinite.
 pub(super) fn outliers(values: &[f64], min: f64, max: f64) -> Vec<f64> {
     let nan = values.iter().copied().find(|v| v.is_nan());
     let high = values.iter().copied().reduce(super::super::number::max).filter(|v| *v > max);
@@ -152,7 +157,7 @@ pub(super) fn outliers(values: &[f64], min: f64, max: f64) -> Vec<f64> {
     [nan, high, low].into_iter().flatten().collect()
 }
 
-/// The `k` members with the largest (or smallest) values, best first.
+/// Returns the `k` members with the largest (or smallest) values, best first.
 fn best(
     ctx: &Context<'_>,
     node: &Node,
@@ -166,17 +171,19 @@ fn best(
         let name = if top { "topk" } else { "bottomk" };
         ctx.annotate(Annotation::histogram_ignored_in_aggregation(name, node.span));
     }
-    let mut best = Best::new(k, top);
+    let mut best = TopK::new(k, top);
     for i in members.iter().filter(|i| !is_absent(rows[**i].floats[step])) {
         best.push(rows[*i].floats[step], *i);
     }
     best.into_sorted()
 }
 
-/// Some rows in the order in which Prometheus leaves them: that of a heap with
-/// the smallest value on top, though nothing is chosen by it. A histogram has 0.
-fn heaped(rows: &[Row], step: usize, chosen: impl Iterator<Item = usize>) -> Vec<usize> {
-    let mut heap = Best::new(usize::MAX, true);
+/// Returns the given rows in the order in which Prometheus returns them.
+///
+/// Prometheus pushes the rows onto a min-heap, even for operators that do not select by value. A
+/// histogram is ordered as the value 0.
+fn in_heap_order(rows: &[Row], step: usize, chosen: impl Iterator<Item = usize>) -> Vec<usize> {
+    let mut heap = TopK::new(usize::MAX, true);
     for i in chosen {
         let value = rows[i].floats[step];
         heap.push(if is_absent(value) { 0.0 } else { value }, i);
@@ -184,8 +191,9 @@ fn heaped(rows: &[Row], step: usize, chosen: impl Iterator<Item = usize>) -> Vec
     heap.into_heap()
 }
 
-/// Whether a series whose hash lies so far from 0 to 1 is within the ratio.
-fn within(offset: f64, ratio: f64) -> bool {
+/// Returns whether `limit_ratio` selects a series. `offset` is the hash of its labels, scaled to
+/// the range 0 to 1.
+fn is_within_ratio(offset: f64, ratio: f64) -> bool {
     let ratio = ratio.clamp(-1.0, 1.0);
     if ratio >= 0.0 { offset < ratio } else { offset >= 1.0 + ratio }
 }
@@ -195,12 +203,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nan_hides_other_outliers_but_infinities() {
+    fn nan_hides_finite_outliers() {
         assert_eq!(outliers(&[0.5, 11.0, -2.0], 0.0, 1.0), [11.0, -2.0]);
         assert_eq!(outliers(&[0.5, 1.0], 0.0, 1.0), [0.0; 0]);
-        let told = outliers(&[11.0, f64::NAN, -2.0], 0.0, 1.0);
-        assert!(told.len() == 1 && told[0].is_nan());
-        let told = outliers(&[f64::INFINITY, f64::NAN, -2.0], 0.0, 1.0);
-        assert!(told.len() == 2 && told[0].is_nan() && told[1] == f64::INFINITY);
+        let reported = outliers(&[11.0, f64::NAN, -2.0], 0.0, 1.0);
+        assert!(reported.len() == 1 && reported[0].is_nan());
+        let reported = outliers(&[f64::INFINITY, f64::NAN, -2.0], 0.0, 1.0);
+        assert!(reported.len() == 2 && reported[0].is_nan() && reported[1] == f64::INFINITY);
     }
 }

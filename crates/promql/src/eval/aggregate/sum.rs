@@ -1,35 +1,35 @@
-//! `sum` and `avg`, of floats or of histograms; a group that has both at a
-//! step has no result there.
+//! The `sum` and `avg` aggregations over floats or histograms. A group has no result at a step
+//! where it contains both.
 
 use std::marker::PhantomData;
 use varve_model::Error;
 
 use super::super::histogram::aggregate::Total as Histograms;
-use super::super::kahan::{Mean, Running, Sum};
+use super::super::kahan::{Accumulator, Mean, Sum};
 use super::super::row::{Row, is_absent};
 use super::fold::{Fold, Scope};
 use crate::annotations::Annotation;
 
-/// `sum` or `avg`: what floats come to, and whether histograms are divided by
-/// their number.
+/// The fold for `sum` and `avg`. `R` accumulates the floats, and `mean` selects whether histograms
+/// are averaged.
 pub(super) struct Total<R> {
     mean: bool,
     floats: PhantomData<R>,
 }
 
-/// `sum`
+/// The `sum` aggregation.
 pub(super) const SUM: Total<Sum> = Total { mean: false, floats: PhantomData };
-/// `avg`
+/// The `avg` aggregation.
 pub(super) const AVG: Total<Mean> = Total { mean: true, floats: PhantomData };
 
-/// A group at each step.
+/// The accumulators of one group, one per step.
 pub(super) struct State<R> {
     floats: Vec<Option<R>>,
-    /// A cell a step, when there is any histogram.
+    /// One accumulator per step. Only allocated once the group has a histogram.
     histograms: Option<Vec<Option<Box<Histograms>>>>,
 }
 
-impl<R: Running> Fold for Total<R> {
+impl<R: Accumulator> Fold for Total<R> {
     type State = State<R>;
 
     fn start(&self, steps: usize) -> State<R> {
@@ -42,7 +42,7 @@ impl<R: Running> Fold for Total<R> {
 
     fn add(&self, scope: &Scope<'_>, state: &mut State<R>, row: &Row) -> Result<(), Error> {
         let State { floats, histograms: totals } = state;
-        // Once histograms do not fit each other nothing is looked at any more.
+        // Once a step has incompatible histograms, all further samples of that step are ignored.
         let failed = |step: usize| {
             let total = totals.as_ref().and_then(|totals| totals[step].as_ref());
             total.is_some_and(|t| t.failed())
@@ -66,7 +66,7 @@ impl<R: Running> Fold for Total<R> {
             match total {
                 None => {
                     let mut new = Histograms::new(h, self.mean);
-                    // Where a float came first histograms are not added up.
+                    // Histograms are not summed if the step already has a float.
                     if float.is_some() {
                         new.fail();
                     }
@@ -91,7 +91,7 @@ impl<R: Running> Fold for Total<R> {
         for (step, float) in state.floats.into_iter().enumerate() {
             let total = histograms.next().flatten();
             if let Some(total) = &total {
-                total.tell_reconciled(&|a| scope.ctx.annotate(a), scope.span);
+                total.annotate_reconciled(&|a| scope.ctx.annotate(a), scope.span);
             }
             match (float, total) {
                 (Some(_), Some(_)) => {
@@ -101,8 +101,8 @@ impl<R: Running> Fold for Total<R> {
                 (Some(float), None) => row.floats[step] = float.value(),
                 (None, Some(total)) if total.failed() => {}
                 (None, Some(total)) => {
-                    let say = |a| scope.ctx.annotate(a);
-                    if let Some(h) = total.finish_compact(&say, scope.span, "") {
+                    let annotate = |a| scope.ctx.annotate(a);
+                    if let Some(h) = total.finish_compact(&annotate, scope.span, "") {
                         row.set_histogram(step, h);
                     }
                 }

@@ -1,4 +1,4 @@
-//! An operator between two samples.
+//! Applies a binary operator to two samples.
 
 use std::sync::Arc;
 
@@ -10,28 +10,28 @@ use crate::eval::histogram::{self, binary as histograms};
 use crate::eval::number;
 use crate::eval::row::Cell;
 
-/// The value that an operator makes.
+/// The value produced by an operator.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Float(f64),
     Histogram(Arc<Histogram>),
 }
 
-/// What is to be said about an operation.
+/// A condition that an operation reports as an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// The operands do not go together: the types of left and right.
+    /// The operator does not support the sample types of the left and right operand.
     Types(&'static str, &'static str),
-    /// Exponential and custom buckets.
+    /// One histogram has exponential buckets and the other has custom buckets.
     Layout,
-    /// A histogram after a reset and one without.
+    /// The histograms have conflicting counter reset hints.
     Collision(HistogramOperation),
-    /// Only common custom bounds were kept.
+    /// The custom buckets were reduced to their common bounds.
     Bounds(HistogramOperation),
 }
 
 impl Note {
-    /// The annotation of an operator at `span`.
+    /// Returns the annotation for the operator `op` at `span`.
     pub(super) fn annotation(self, op: BinaryOp, span: Span) -> Annotation {
         match self {
             Self::Types(l, r) => Annotation::incompatible_types(l, op.as_str(), r, span),
@@ -42,59 +42,61 @@ impl Note {
     }
 }
 
-/// An operator applied.
+/// The result of applying an operator to two samples.
 #[derive(Clone, Debug)]
-pub(super) struct Applied {
-    /// `None` when there is no result. That of a comparison is the left operand.
+pub(super) struct OpResult {
+    /// The resulting value, if any. For a comparison, this is the left operand.
     pub(super) outcome: Option<Outcome>,
-    /// Whether a comparison holds; true for other operators.
+    /// Whether the comparison is true. Always true for other operators that produce a value.
     pub(super) keep: bool,
     pub(super) note: Option<Note>,
 }
 
-impl Applied {
+impl OpResult {
     fn new(outcome: Outcome) -> Self {
         Self { outcome: Some(outcome), keep: true, note: None }
     }
 
-    fn refused(note: Note) -> Self {
+    fn rejected(note: Note) -> Self {
         Self { outcome: None, keep: false, note: Some(note) }
     }
 }
 
-/// Applies an operator that is no set operator to two samples.
-pub(super) fn apply(op: BinaryOp, lhs: Cell<'_>, rhs: Cell<'_>) -> Applied {
+/// Applies an operator to two samples. `op` must not be a set operator.
+pub(super) fn apply(op: BinaryOp, lhs: Cell<'_>, rhs: Cell<'_>) -> OpResult {
     let kind = |c: Cell<'_>| if matches!(c, Cell::Histogram(_)) { "histogram" } else { "float" };
-    let refuse = || Applied::refused(Note::Types(kind(lhs), kind(rhs)));
-    let histogram = |h: Arc<Histogram>| Applied::new(Outcome::Histogram(h));
+    let reject = || OpResult::rejected(Note::Types(kind(lhs), kind(rhs)));
+    let histogram = |h: Arc<Histogram>| OpResult::new(Outcome::Histogram(h));
     match (lhs, rhs) {
         (Cell::Float(a), Cell::Float(b)) => {
             if let Some(keep) = number::compare(op, a, b) {
-                return Applied { outcome: Some(Outcome::Float(a)), keep, note: None };
+                return OpResult { outcome: Some(Outcome::Float(a)), keep, note: None };
             }
-            number::arithmetic(op, a, b).map_or_else(refuse, |v| Applied::new(Outcome::Float(v)))
+            number::arithmetic(op, a, b).map_or_else(reject, |v| OpResult::new(Outcome::Float(v)))
         }
         (Cell::Float(a), Cell::Histogram(b)) => match op {
             BinaryOp::Mul => histogram(histograms::scaled_compact(b, op, a)),
-            _ => refuse(),
+            _ => reject(),
         },
         (Cell::Histogram(a), Cell::Float(b)) => match op {
             BinaryOp::Mul | BinaryOp::Div => histogram(histograms::scaled_compact(a, op, b)),
             BinaryOp::TrimUpper => histogram(histograms::trimmed(a, b, true)),
             BinaryOp::TrimLower => histogram(histograms::trimmed(a, b, false)),
-            _ => refuse(),
+            _ => reject(),
         },
         (Cell::Histogram(a), Cell::Histogram(b)) => match op {
             BinaryOp::Add | BinaryOp::Sub => match histograms::combined(op, a, b) {
-                (Some(h), note) => Applied { note, ..histogram(h) },
-                (None, note) => Applied { outcome: None, keep: false, note },
+                (Some(h), note) => OpResult { note, ..histogram(h) },
+                (None, note) => OpResult { outcome: None, keep: false, note },
             },
             BinaryOp::Eq | BinaryOp::Ne => {
                 let keep = histogram::equal(a, b) == (op == BinaryOp::Eq);
-                Applied { keep, ..histogram(Arc::clone(a)) }
+                OpResult { keep, ..histogram(Arc::clone(a)) }
             }
-            _ => refuse(),
+            _ => reject(),
         },
-        (Cell::Absent, _) | (_, Cell::Absent) => Applied { outcome: None, keep: false, note: None },
+        (Cell::Absent, _) | (_, Cell::Absent) => {
+            OpResult { outcome: None, keep: false, note: None }
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! Binary operators.
 //!
-//! Series are paired by the labels they are matched on once, for all steps;
-//! what has to hold at each step by itself (unique matches, which sets are
-//! empty) is checked on the cells of the pairs.
+//! Series are paired by their matching labels once for all steps. Some conditions must be checked
+//! at each step, such as whether a match is unique or an operand is empty. These checks use the
+//! cells of each pair.
 
 mod cell;
 mod set;
@@ -16,12 +16,13 @@ use self::cell::{Outcome, apply};
 use super::context::Context;
 use super::functions::map::{drop_name, unique};
 use super::row::{Batch, Cell};
-use super::scalar::{Scalars, behind, scalar};
-use super::stream::{BatchStream, gather, merge_same};
+use super::scalar::{Scalars, scalar, scalars_after};
+use super::stream::{BatchStream, collect_batch, merge_duplicates};
 use crate::ast::VectorMatching;
 use crate::plan::{Node, Op, VectorBinary, VectorScalar, changes_schema};
 
-/// A vector and a scalar; the vector is no operator itself.
+/// Evaluates a binary operation between a scalar and a vector. Use `chain` instead if the vector
+/// operand is itself a binary operation.
 pub(crate) fn with_scalar<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -30,18 +31,18 @@ pub(crate) fn with_scalar<'a>(
     let stream = futures::stream::once(async move {
         let scalars = match b.swapped {
             true => scalar(ctx, &b.scalar).await?,
-            false => behind(ctx, &b.vector, scalar(ctx, &b.scalar)).await?,
+            false => scalars_after(ctx, &b.vector, scalar(ctx, &b.scalar)).await?,
         };
         let vector = super::vector(ctx, &b.vector);
         let mapped = vector.map(move |batch| apply_scalar(ctx, node, b, &scalars, batch?));
         Ok::<_, Error>(mapped)
     });
     let stream = stream.try_flatten().boxed();
-    if renames(b) { unique(ctx, stream) } else { stream }
+    if drops_name(b) { unique(ctx, stream) } else { stream }
 }
 
-/// Whether the result is another metric.
-fn renames(b: &VectorScalar) -> bool {
+/// Returns whether the operation drops the metric name.
+fn drops_name(b: &VectorScalar) -> bool {
     changes_schema(b.op) || b.return_bool
 }
 
@@ -58,17 +59,17 @@ fn apply_scalar(
             let cell = row.cell(step);
             let s = Cell::Float(scalars.at(step));
             let (l, r) = if b.swapped { (s, cell) } else { (cell, s) };
-            let applied = match cell {
+            let result = match cell {
                 Cell::Absent => continue,
                 _ => apply(b.op, l, r),
             };
-            if let Some(note) = applied.note {
+            if let Some(note) = result.note {
                 ctx.annotate(note.annotation(b.op, node.span));
             }
-            let outcome = match (applied.outcome, b.return_bool, applied.keep) {
+            let outcome = match (result.outcome, b.return_bool, result.keep) {
                 (None, ..) | (_, false, false) => None,
                 (_, true, keep) => Some(Outcome::Float(f64::from(u8::from(keep)))),
-                // A comparison keeps the vector's value on either side.
+                // A comparison keeps the vector's value, regardless of which side the vector is on.
                 (_, false, true) if b.op.is_comparison() => continue,
                 (outcome, ..) => outcome,
             };
@@ -79,7 +80,7 @@ fn apply_scalar(
                 Some(Outcome::Histogram(h)) => row.set_histogram(step, h),
             }
         }
-        if renames(b) {
+        if drops_name(b) {
             drop_name(ctx, row);
         }
     }
@@ -87,7 +88,7 @@ fn apply_scalar(
     Ok(batch)
 }
 
-/// A chain of operators on vectors, from its left end on.
+/// Evaluates a chain of binary operators on vectors, starting from the leftmost operand.
 pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch, Error> {
     let (mut links, mut before) = (Vec::new(), Vec::new());
     let mut end = node;
@@ -100,7 +101,8 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
         links.push(end);
         end = inner;
     }
-    // Scalars on the left come before the vectors of all operators further in.
+    // Evaluate the scalar left operands first, because they come before the vectors of all nested
+    // operators.
     for node in &links {
         if let Op::VectorScalar(b) = &node.op
             && b.swapped
@@ -108,33 +110,33 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
             before.push(scalar(ctx, &b.scalar).await?);
         }
     }
-    let mut left = gather(ctx, super::vector(ctx, end)).await?;
+    let mut left = collect_batch(ctx, super::vector(ctx, end)).await?;
     while let Some(node) = links.pop() {
         left = match &node.op {
             Op::VectorBinary(b) => {
-                let right = gather(ctx, super::vector(ctx, &b.rhs)).await?;
-                both(ctx, node, b, left, right)?
+                let right = collect_batch(ctx, super::vector(ctx, &b.rhs)).await?;
+                apply_vectors(ctx, node, b, left, right)?
             }
             Op::VectorScalar(b) => {
-                let known = if b.swapped { before.pop() } else { None };
-                let scalars = match known {
+                let precomputed = if b.swapped { before.pop() } else { None };
+                let scalars = match precomputed {
                     Some(scalars) => scalars,
                     None => scalar(ctx, &b.scalar).await?,
                 };
                 let left = apply_scalar(ctx, node, b, &scalars, left)?;
-                match renames(b) && !ctx.options.delayed_name_removal {
-                    true => Batch { rows: merge_same(left.rows)?, hold: left.hold },
+                match drops_name(b) && !ctx.options.delayed_name_removal {
+                    true => Batch { rows: merge_duplicates(left.rows)?, guard: left.guard },
                     false => left,
                 }
             }
-            _ => return Err(Error::invalid("expected an operator")),
+            _ => return Err(Error::invalid("expected a binary operator")),
         };
     }
     Ok(left)
 }
 
-/// Two vectors.
-fn both(
+/// Applies an operator to two evaluated vectors.
+fn apply_vectors(
     ctx: &Context<'_>,
     node: &Node,
     b: &VectorBinary,
@@ -148,7 +150,7 @@ fn both(
     ctx.batch(rows)
 }
 
-/// The labels that a series is matched on.
+/// Returns the labels that a series is matched on.
 fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
     let named = |name: &str| matching.labels.iter().any(|l| l == name);
     match matching.on {

@@ -1,4 +1,4 @@
-//! and, or, unless.
+//! The set operators `and`, `or` and `unless`.
 
 use varve_model::{Error, LabelMap};
 
@@ -6,10 +6,10 @@ use super::signature;
 use crate::ast::BinaryOp;
 use crate::eval::context::Context;
 use crate::eval::row::Row;
-use crate::eval::stream::merge_same;
+use crate::eval::stream::merge_duplicates;
 use crate::plan::{Grid, VectorBinary};
 
-/// At which steps a side has a series, by the labels matched on.
+/// For each matching label set, the steps at which an operand has a sample.
 type Presence = LabelMap<Vec<bool>>;
 
 fn presence(
@@ -30,19 +30,20 @@ fn presence(
     Ok(all)
 }
 
-/// Keeps the samples of `rows` whose partner's presence is `wanted`.
+/// Keeps only the samples that have a match in `other`, or only those without one if `keep_matched`
+/// is false.
 fn filter(
     ctx: &Context<'_>,
     rows: &mut Vec<Row>,
     b: &VectorBinary,
     other: &Presence,
-    wanted: bool,
+    keep_matched: bool,
 ) -> Result<(), Error> {
     for row in rows.iter_mut() {
         ctx.check()?;
         let partner = other.get(&signature(&row.labels, &b.matching));
         for step in 0..row.floats.len() {
-            if partner.is_some_and(|p| p[step]) != wanted {
+            if partner.is_some_and(|p| p[step]) != keep_matched {
                 row.clear(step);
             }
         }
@@ -51,7 +52,7 @@ fn filter(
     Ok(())
 }
 
-/// The rows of a set operator.
+/// Applies a set operator and returns the resulting rows.
 pub(super) fn combine(
     ctx: &Context<'_>,
     grid: Grid,
@@ -60,7 +61,7 @@ pub(super) fn combine(
     mut rhs: Vec<Row>,
 ) -> Result<Vec<Row>, Error> {
     ctx.check()?;
-    let _room = ctx.room(lhs.len() + rhs.len(), grid.steps.div_ceil(8))?;
+    let _cells_guard = ctx.reserve_cells(lhs.len() + rhs.len(), grid.steps.div_ceil(8))?;
     let presence = |rows: &[Row]| presence(ctx, rows, b, grid.steps);
     match b.op {
         BinaryOp::And => filter(ctx, &mut lhs, b, &presence(&rhs)?, true)?,
@@ -68,9 +69,10 @@ pub(super) fn combine(
         _ => {
             filter(ctx, &mut rhs, b, &presence(&lhs)?, false)?;
             lhs.append(&mut rhs);
-            // An instant vector is checked once names have been dropped.
+            // With delayed name removal, an instant vector is checked for duplicates at the end of
+            // the query.
             if !(grid.is_instant() && ctx.options.delayed_name_removal) {
-                return merge_same(lhs);
+                return merge_duplicates(lhs);
             }
         }
     }

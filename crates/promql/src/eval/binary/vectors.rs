@@ -1,8 +1,8 @@
 //! Arithmetic, comparison and trim operators between two vectors.
 //!
-//! Every pair of series that share the labels matched on becomes one row. The
-//! errors are those of Prometheus (promql/engine.go `VectorBinop`), which it
-//! finds step by step: of all that would be found, the earliest is told.
+//! Every pair of series with equal matching labels produces one row. The errors match `VectorBinop`
+//! in Prometheus' promql/engine.go. Prometheus evaluates step by step, so the error at the earliest
+//! step is returned.
 
 use std::collections::HashMap;
 
@@ -13,48 +13,51 @@ use super::signature;
 use crate::ast::Cardinality;
 use crate::eval::context::Context;
 use crate::eval::row::{Cell, Row};
-use crate::eval::stream::merge_same;
+use crate::eval::stream::merge_duplicates;
 use crate::plan::{Node, VectorBinary, changes_schema};
 
-const EXPLICIT: &str =
+const NOT_EXPLICIT_ERROR: &str =
     "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)";
-const UNIQUE: &str = "multiple matches for labels: grouping labels must ensure unique matches";
+const NOT_UNIQUE_ERROR: &str =
+    "multiple matches for labels: grouping labels must ensure unique matches";
 
-/// Series that share the labels matched on, by index.
+/// The indexes of the series on each side that have the same matching labels.
 #[derive(Default)]
 struct Group {
     many: Vec<usize>,
     one: Vec<usize>,
 }
 
-/// A pair of series, one of which may be made up by a fill value.
+/// A pair of matched series. A side is `None` if a fill value replaces it.
 struct Pair {
     many: Option<usize>,
     one: Option<usize>,
     labels: Labels,
 }
 
-struct Combine<'a> {
+struct VectorJoin<'a> {
     b: &'a VectorBinary,
     many: &'a [Row],
     one: &'a [Row],
-    /// Whether the many are the right operand.
+    /// Whether the "many" side is the right operand.
     swapped: bool,
-    /// The value of a series of the many that is missing.
+    /// The fill value for a missing series on the "many" side.
     fill_many: Option<f64>,
-    /// The value of a series of the one that is missing.
+    /// The fill value for a missing series on the "one" side.
     fill_one: Option<f64>,
-    /// At which steps anything is matched at all.
+    /// For each step, whether a match is possible. This requires samples in both operands, or in
+    /// either operand if there is a fill value.
     active: Vec<bool>,
-    /// The earliest error.
+    /// The earliest error, as its step, its rank within the step, and its message.
     failure: Option<(usize, usize, String)>,
-    /// The last note of each step, and the order of the series it is of.
+    /// For each step, the last condition to report as an annotation, with the position of the
+    /// series that caused it.
     notes: Vec<Option<(usize, Note)>>,
-    /// Whether names are dropped at once.
+    /// Whether metric names are dropped immediately.
     drop_name: bool,
 }
 
-/// The rows of an operator between two vectors.
+/// Applies an operator to two vectors and returns the resulting rows.
 pub(super) fn combine(
     ctx: &Context<'_>,
     node: &Node,
@@ -67,14 +70,14 @@ pub(super) fn combine(
     let (many, one) = if swapped { (rhs, lhs) } else { (lhs, rhs) };
     let (left, right) = (b.matching.fill_left, b.matching.fill_right);
     let (fill_many, fill_one) = if swapped { (right, left) } else { (left, right) };
-    let _room = ctx.room(many.len() + one.len(), steps)?;
+    let _cells_guard = ctx.reserve_cells(many.len() + one.len(), steps)?;
     let filled = left.is_some() || right.is_some();
     let any = |rows: &[Row], step| rows.iter().any(|r| r.has(step));
     let active = (0..steps).map(|s| match filled {
         true => any(many, s) || any(one, s),
         false => any(many, s) && any(one, s),
     });
-    let mut combine = Combine {
+    let mut combine = VectorJoin {
         b,
         many,
         one,
@@ -99,12 +102,12 @@ pub(super) fn combine(
     rows.retain(|r| !r.is_empty());
     match node.grid.is_instant() && ctx.options.delayed_name_removal {
         true => Ok(rows),
-        false => merge_same(rows),
+        false => merge_duplicates(rows),
     }
 }
 
-impl Combine<'_> {
-    /// The groups, in order of their first series.
+impl VectorJoin<'_> {
+    /// Returns the match groups, ordered by their first series.
     fn groups(&self) -> Vec<(Labels, Group)> {
         let mut index: LabelMap<usize> = LabelMap::default();
         let mut groups: Vec<(Labels, Group)> = Vec::new();
@@ -126,7 +129,7 @@ impl Combine<'_> {
         groups
     }
 
-    /// Takes note of a failure; `rank` says which of a step is met first.
+    /// Records an error unless an earlier one is known. `rank` orders the errors within a step.
     fn fail(&mut self, step: usize, rank: usize, message: impl FnOnce() -> String) {
         if self.failure.as_ref().is_none_or(|(s, r, _)| (step, rank) < (*s, *r)) {
             self.failure = Some((step, rank, message()));
@@ -143,38 +146,40 @@ impl Combine<'_> {
     ) -> Result<(), Error> {
         self.check_one(matched, group);
         let pairs = self.pairs(matched, group);
-        // What is matched at each step: anything (one to one), or these labels.
+        // Track the steps that already have a match: per group for one-to-one matching, and
+        // otherwise per result label set.
         let steps = self.active.len();
         let one_to_one = self.b.matching.card == Cardinality::OneToOne;
         let mut done = vec![false; steps];
         let mut same: HashMap<&Labels, Vec<bool>> = HashMap::new();
-        let common_parts = |p: &Pair| pairs.iter().filter(|q| q.labels == p.labels).count() > 1;
+        let has_duplicate_labels =
+            |p: &Pair| pairs.iter().filter(|q| q.labels == p.labels).count() > 1;
         for (order, pair) in pairs.iter().enumerate() {
             ctx.check()?;
-            let track = !one_to_one && group.many.len() > 1 && common_parts(pair);
+            let track = !one_to_one && group.many.len() > 1 && has_duplicate_labels(pair);
             let mut row = Row::empty(pair.labels.clone(), steps);
             row.drop_name = self.b.return_bool;
             for step in 0..steps {
                 let Some((many, one)) = self.cells(group, pair, step, &done) else { continue };
                 let (l, r) = if self.swapped { (one, many) } else { (many, one) };
-                let applied = apply(self.b.op, l, r);
+                let result = apply(self.b.op, l, r);
                 let order = pair.many.unwrap_or(self.many.len() + order);
                 let last = self.notes[step].is_none_or(|(before, _)| before <= order);
-                if let Some(note) = applied.note.filter(|_| last) {
+                if let Some(note) = result.note.filter(|_| last) {
                     self.notes[step] = Some((order, note));
                 }
-                let Some(outcome) = applied.outcome else { continue };
+                let Some(outcome) = result.outcome else { continue };
                 if one_to_one && done[step] {
-                    self.fail(step, usize::MAX, || EXPLICIT.to_owned());
+                    self.fail(step, usize::MAX, || NOT_EXPLICIT_ERROR.to_owned());
                 }
                 done[step] = true;
                 if track {
                     let seen = same.entry(&pair.labels).or_insert_with(|| vec![false; steps]);
                     if std::mem::replace(&mut seen[step], true) {
-                        self.fail(step, usize::MAX, || UNIQUE.to_owned());
+                        self.fail(step, usize::MAX, || NOT_UNIQUE_ERROR.to_owned());
                     }
                 }
-                match (outcome, self.b.return_bool, applied.keep) {
+                match (outcome, self.b.return_bool, result.keep) {
                     (_, true, keep) => row.floats[step] = f64::from(u8::from(keep)),
                     (_, false, false) => {}
                     (Outcome::Float(v), false, true) => row.floats[step] = v,
@@ -186,7 +191,7 @@ impl Combine<'_> {
         Ok(())
     }
 
-    /// The one side has to be unique at every step.
+    /// Checks that the "one" side of a group has at most one series at every step.
     fn check_one(&mut self, matched: &Labels, group: &Group) {
         if group.one.len() < 2 {
             return;
@@ -199,7 +204,7 @@ impl Combine<'_> {
                 continue;
             }
             let side = if self.swapped { "left" } else { "right" };
-            // The one side is gone through first: the first to be there already fails.
+            // Prometheus scans the "one" side first and fails at the first duplicate.
             self.fail(step, *b, || {
                 let mut names = [one[*a].labels.to_string(), one[*b].labels.to_string()];
                 names.sort();
@@ -211,7 +216,7 @@ impl Combine<'_> {
         }
     }
 
-    /// All pairs of a group: of its series, then with fill values.
+    /// Returns all pairs of a group, including the pairs that use a fill value.
     fn pairs(&self, matched: &Labels, group: &Group) -> Vec<Pair> {
         let mut pairs = Vec::new();
         for m in &group.many {
@@ -234,7 +239,7 @@ impl Combine<'_> {
         pairs
     }
 
-    /// The samples of a pair at a step, fill values included.
+    /// Returns the samples of a pair at a step, applying fill values.
     fn cells(
         &self,
         group: &Group,
@@ -264,7 +269,7 @@ impl Combine<'_> {
         }
     }
 
-    /// The labels of a result.
+    /// Returns the labels of the result series for a pair.
     fn result(&self, many: &Labels, one: &Labels) -> Labels {
         let matching = &self.b.matching;
         let named = |name: &str| matching.labels.iter().any(|l| l == name);

@@ -1,4 +1,4 @@
-//! `absent`: one series where a vector is empty.
+//! The `absent` function.
 
 use futures::StreamExt;
 use varve_model::{Error, Labels};
@@ -7,7 +7,7 @@ use crate::eval::context::Context;
 use crate::eval::row::{Batch, Row};
 use crate::plan::Node;
 
-/// A 1 at each step at which the vector has no sample.
+/// Returns one series with the value 1 at every step where the vector has no samples.
 pub(crate) async fn absent(
     ctx: &Context<'_>,
     node: &Node,
@@ -15,7 +15,7 @@ pub(crate) async fn absent(
     labels: &Labels,
 ) -> Result<Batch, Error> {
     let steps = node.grid.steps;
-    let _room = ctx.room(1, steps)?;
+    let _cells_guard = ctx.reserve_cells(1, steps)?;
     let mut row = Row::empty(labels.clone(), steps);
     row.floats.iter_mut().for_each(|v| *v = 1.0);
     let mut stream = crate::eval::vector(ctx, arg);

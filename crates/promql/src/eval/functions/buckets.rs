@@ -1,31 +1,32 @@
 //! Quantiles and fractions of classic histograms.
 //!
-//! Source: Prometheus, promql/quantile.go.
+//! Follows promql/quantile.go in Prometheus.
 
 use crate::number::NAN;
 
-/// A bucket: observations up to `bound`, those of lower buckets included.
+/// A cumulative bucket, which counts all observations up to `bound`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bucket {
     pub(crate) bound: f64,
     pub(crate) count: f64,
 }
 
-/// How counts had to be corrected because they went down.
+/// The corrections applied to bucket counts that were not monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Forced {
+pub(crate) struct Correction {
     pub(crate) min_bucket: f64,
     pub(crate) max_bucket: f64,
     pub(crate) max_diff: f64,
 }
 
-/// Relative differences up to this are taken for rounding errors.
+/// Maximum relative difference that is treated as a rounding error.
 const SMALL_DELTA: f64 = 1e-12;
 
-/// What asking for these quantiles leaves of the buckets. Prometheus merges
-/// buckets of one bound in place and keeps what is behind the merged ones, so
-/// that the quantiles of one call depend on those before them.
-pub(crate) fn asked(quantiles: impl Iterator<Item = f64>, buckets: &mut [Bucket]) {
+/// Applies the changes that computing `quantiles` would have made to the buckets.
+///
+/// Prometheus merges buckets with equal bounds in place and leaves stale entries at the end of the
+/// slice. Each quantile of a `histogram_quantiles` call therefore depends on the previous ones.
+pub(crate) fn replay_quantiles(quantiles: impl Iterator<Item = f64>, buckets: &mut [Bucket]) {
     sort(buckets);
     if buckets.windows(2).any(|w| w[0].bound == w[1].bound) {
         for q in quantiles {
@@ -34,9 +35,10 @@ pub(crate) fn asked(quantiles: impl Iterator<Item = f64>, buckets: &mut [Bucket]
     }
 }
 
-/// The quantile, and whether counts had to be corrected. `buckets` is sorted
-/// and merged on the way; it must not be empty.
-pub(crate) fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) {
+/// Returns the quantile and any corrections needed to make the counts monotonic.
+///
+/// `buckets` must not be empty. It is sorted and merged in place.
+pub(crate) fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Correction>) {
     if q.is_nan() {
         return (NAN, None);
     }
@@ -47,11 +49,11 @@ pub(crate) fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) 
         return (f64::INFINITY, None);
     }
     let Some(buckets) = prepare(buckets) else { return (NAN, None) };
-    let forced = force_monotonic(buckets);
+    let correction = force_monotonic(buckets);
     let last = buckets.len() - 1;
     let observations = buckets[last].count;
     if last == 0 || observations == 0.0 {
-        return (NAN, forced);
+        return (NAN, correction);
     }
     let mut rank = q * observations;
     let b = first_index(last, |i| buckets[i].count >= rank);
@@ -70,10 +72,10 @@ pub(crate) fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) 
         }
         start + (end - start) * (rank / count)
     };
-    (value, forced)
+    (value, correction)
 }
 
-/// The part of observations between two bounds.
+/// Returns the fraction of observations between `lower` and `upper`.
 pub(crate) fn fraction(lower: f64, upper: f64, buckets: &mut [Bucket]) -> f64 {
     let Some(buckets) = prepare(buckets) else { return NAN };
     let count = buckets[buckets.len() - 1].count;
@@ -91,11 +93,11 @@ pub(crate) fn fraction(lower: f64, upper: f64, buckets: &mut [Bucket]) -> f64 {
             true => b.count,
             false => rank + (b.count - rank) * (v - low) / (b.bound - low),
         };
-        for (bound, found) in [(lower, &mut lower_rank), (upper, &mut upper_rank)] {
-            if found.is_none() && low >= bound {
-                *found = Some(rank);
-            } else if found.is_none() && b.bound > bound {
-                *found = Some(linear(bound));
+        for (bound, bound_rank) in [(lower, &mut lower_rank), (upper, &mut upper_rank)] {
+            if bound_rank.is_none() && low >= bound {
+                *bound_rank = Some(rank);
+            } else if bound_rank.is_none() && b.bound > bound {
+                *bound_rank = Some(linear(bound));
             }
         }
         if lower_rank.is_some() && upper_rank.is_some() {
@@ -108,7 +110,8 @@ pub(crate) fn fraction(lower: f64, upper: f64, buckets: &mut [Bucket]) -> f64 {
     (of(upper_rank) - of(lower_rank)) / count
 }
 
-/// Go's `sort.Search`: the first index below `n` for which `f` holds, else `n`.
+/// Returns the first index below `n` for which `f` is true, or `n` if there is none, like Go's
+/// `sort.Search`.
 fn first_index(n: usize, f: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, n);
     while low < high {
@@ -118,8 +121,10 @@ fn first_index(n: usize, f: impl Fn(usize) -> bool) -> usize {
     low
 }
 
-/// Sorts by bound and adds buckets with the same bound up; `None` when there is
-/// no bucket for everything. What is left over stays behind them.
+/// Sorts the buckets by bound and merges those with equal bounds. Returns `None` if there is no
+/// +Inf bucket.
+///
+/// The entries after the returned prefix are left unchanged.
 fn prepare(buckets: &mut [Bucket]) -> Option<&mut [Bucket]> {
     sort(buckets);
     if buckets.last().is_none_or(|b| b.bound != f64::INFINITY) {
@@ -142,8 +147,8 @@ fn sort(buckets: &mut [Bucket]) {
     buckets.sort_by(|a, b| a.bound.partial_cmp(&b.bound).unwrap_or(std::cmp::Ordering::Equal));
 }
 
-fn force_monotonic(buckets: &mut [Bucket]) -> Option<Forced> {
-    let mut forced: Option<Forced> = None;
+fn force_monotonic(buckets: &mut [Bucket]) -> Option<Correction> {
+    let mut correction: Option<Correction> = None;
     let mut before = buckets[0].count;
     for b in &mut buckets[1..] {
         if b.count == before {
@@ -154,7 +159,7 @@ fn force_monotonic(buckets: &mut [Bucket]) -> Option<Forced> {
             continue;
         }
         if b.count < before {
-            let f = forced.get_or_insert(Forced {
+            let f = correction.get_or_insert(Correction {
                 min_bucket: f64::INFINITY,
                 max_bucket: f64::NEG_INFINITY,
                 max_diff: 0.0,
@@ -167,7 +172,7 @@ fn force_monotonic(buckets: &mut [Bucket]) -> Option<Forced> {
         }
         before = b.count;
     }
-    forced
+    correction
 }
 
 fn almost_equal(a: f64, b: f64) -> bool {
@@ -200,16 +205,16 @@ mod tests {
     }
 
     #[test]
-    fn counts_that_go_down_are_told() {
+    fn decreasing_counts_are_reported() {
         let of = [(1.0, 4.0), (2.0, 3.0), (f64::INFINITY, 8.0)];
-        let forced = Forced { min_bucket: 2.0, max_bucket: 2.0, max_diff: 1.0 };
-        assert_eq!(quantile(0.5, &mut buckets(&of)).1, Some(forced));
+        let correction = Correction { min_bucket: 2.0, max_bucket: 2.0, max_diff: 1.0 };
+        assert_eq!(quantile(0.5, &mut buckets(&of)).1, Some(correction));
     }
 
     #[test]
-    fn one_quantile_leaves_other_buckets_to_the_next() {
+    fn replay_quantiles_mutates_buckets_like_prometheus() {
         let mut of = buckets(&[(1.0, 1.0), (1.0, 1.0), (5.0, 1.0), (f64::INFINITY, 9.0)]);
-        asked([2.0, 0.5].into_iter(), &mut of);
+        replay_quantiles([2.0, 0.5].into_iter(), &mut of);
         let left: Vec<(f64, f64)> = of.iter().map(|b| (b.bound, b.count)).collect();
         let infinity = f64::INFINITY;
         assert_eq!(left, [(1.0, 2.0), (5.0, 2.0), (infinity, 9.0), (infinity, 9.0)]);

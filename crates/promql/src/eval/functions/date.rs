@@ -1,6 +1,6 @@
-//! The date functions: parts of a time in UTC.
+//! The date functions, which return components of a time in UTC.
 
-use varve_model::date::Civil;
+use varve_model::date::CivilTime;
 
 use futures::StreamExt;
 
@@ -10,7 +10,7 @@ use crate::eval::row::Row;
 use crate::eval::stream::BatchStream;
 use crate::plan::{DatePart, Grid, Node};
 
-/// The rows of a date function; without an argument it is of the step's time.
+/// Evaluates a date function. Without an argument, it uses the time of each step.
 pub(crate) fn rows<'a>(
     ctx: &'a Context<'a>,
     grid: Grid,
@@ -19,13 +19,13 @@ pub(crate) fn rows<'a>(
 ) -> BatchStream<'a> {
     match arg {
         Some(arg) => floats(ctx, crate::eval::vector(ctx, arg), move |_, v| {
-            Some(of(part, Civil::from_unix(go_int(v))))
+            Some(of(part, CivilTime::from_unix(go_int(v))))
         }),
         None => futures::stream::once(async move {
-            let _room = ctx.room(1, grid.steps)?;
+            let _cells_guard = ctx.reserve_cells(1, grid.steps)?;
             let mut row = Row::empty(varve_model::Labels::empty(), grid.steps);
             for step in 0..grid.steps {
-                row.floats[step] = of(part, Civil::from_unix(grid.time(step) / 1000));
+                row.floats[step] = of(part, CivilTime::from_unix(grid.time(step) / 1000));
             }
             ctx.batch(vec![row])
         })
@@ -33,18 +33,19 @@ pub(crate) fn rows<'a>(
     }
 }
 
-/// Go's conversion on amd64: what does not fit becomes the smallest integer,
-/// and that, counted from the beginning of Go's calendar, wraps around to the
-/// second after the largest.
+/// Converts a float to Unix seconds like Go's amd64 implementation.
+///
+/// Go converts out-of-range values to `i64::MIN`. Its calendar arithmetic then overflows, and
+/// treats that value as one second after the largest representable time.
 fn go_int(v: f64) -> i64 {
-    const BEGINNING: f64 = -9_223_372_028_741_760_000.0;
+    const GO_CALENDAR_START: f64 = -9_223_372_028_741_760_000.0;
     match v {
-        v if v.is_nan() || v < BEGINNING => i64::MAX,
+        v if v.is_nan() || v < GO_CALENDAR_START => i64::MAX,
         v => v as i64,
     }
 }
 
-fn of(part: DatePart, t: Civil) -> f64 {
+fn of(part: DatePart, t: CivilTime) -> f64 {
     let part = match part {
         DatePart::DaysInMonth => t.days_in_month(),
         DatePart::DayOfMonth => t.day,
@@ -63,12 +64,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_time_is_prometheus_furthest_one() {
+    fn invalid_times_map_to_the_same_date_as_in_prometheus() {
         for v in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 1e21] {
-            let t = Civil::from_unix(go_int(v));
+            let t = CivilTime::from_unix(go_int(v));
             let got = (t.year, t.month, t.day, t.weekday, t.day_of_year, t.hour, t.minute);
             assert_eq!(got, (292_277_026_596, 12, 4, 0, 339, 15, 30), "{v}");
         }
-        assert_eq!(Civil::from_unix(go_int(123_456_789_012_345_680.0)).weekday, 3);
+        assert_eq!(CivilTime::from_unix(go_int(123_456_789_012_345_680.0)).weekday, 3);
     }
 }

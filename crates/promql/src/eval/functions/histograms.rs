@@ -1,31 +1,30 @@
-//! Functions of histograms, classic (series with `le`) and native.
+//! Functions on classic histograms (series with an `le` label) and native histograms.
 //!
-//! Classic buckets are grouped by their labels once; per step only the counts
-//! are gathered. Where a classic and a native histogram have the same labels,
-//! neither has a result.
+//! Classic buckets are grouped by their labels once, and only their counts are collected per step.
+//! If a classic and a native histogram have the same labels, neither produces a result.
 
 use futures::StreamExt;
 use varve_model::{Error, Histogram, LabelMap, Labels};
 
 use super::buckets::{self, Bucket};
-use super::fixes::Fixes;
 use super::map::{drop_name, unique};
+use super::monotonicity::Corrections;
 use crate::annotations::Annotation;
 use crate::ast::Span;
-use crate::eval::context::{Context, Hold};
+use crate::eval::context::{Context, MemoryGuard};
 use crate::eval::histogram;
 use crate::eval::row::{Batch, Row, is_absent};
-use crate::eval::scalar::{Scalars, behind, scalar};
-use crate::eval::stream::{BatchStream, gather};
+use crate::eval::scalar::{Scalars, scalar, scalars_after};
+use crate::eval::stream::{BatchStream, collect_batch};
 use crate::plan::{HistogramMap, Node};
 
-/// The label that carries a bucket's upper bound.
+/// The label that holds a bucket's upper bound.
 const LE: &str = "le";
 
-/// `histogram_count` and the like: a number for each native histogram.
+/// Evaluates a function that maps each native histogram to a float, such as `histogram_count`.
 pub(crate) fn map<'a>(ctx: &'a Context<'a>, func: HistogramMap, arg: &'a Node) -> BatchStream<'a> {
     let mapped = crate::eval::vector(ctx, arg).map(move |batch| {
-        let Batch { rows, hold } = batch?;
+        let Batch { rows, guard } = batch?;
         let mut out = Vec::with_capacity(rows.len());
         for row in rows {
             ctx.check()?;
@@ -46,35 +45,36 @@ pub(crate) fn map<'a>(ctx: &'a Context<'a>, func: HistogramMap, arg: &'a Node) -
             out.push(mapped);
         }
         out.retain(|r| !r.is_empty());
-        Ok(Batch { rows: out, hold })
+        Ok(Batch { rows: out, guard })
     });
     unique(ctx, mapped.boxed())
 }
 
-/// Classic buckets with the same labels but for `le`.
+/// The bucket series of one classic histogram, whose labels differ only in `le`.
 struct Group {
     labels: Labels,
-    /// Upper bound, and which row.
+    /// The upper bound and row index of each bucket.
     buckets: Vec<(f64, usize)>,
 }
 
-/// A vector sorted into histograms.
-struct Sorted {
+/// The rows of a vector, grouped into classic and native histograms.
+struct GroupedHistograms {
     rows: Vec<Row>,
     groups: Vec<Group>,
-    /// Rows with native histograms, and the group with the same labels.
+    /// The index of each row with native histograms, and of the classic histogram with the same
+    /// labels, if any.
     natives: Vec<(usize, Option<usize>)>,
     span: Span,
     steps: usize,
 }
 
-/// One histogram at one step.
-enum One<'a> {
+/// A classic or native histogram at one step.
+enum HistogramRef<'a> {
     Classic(&'a mut [Bucket]),
     Native(&'a Histogram),
 }
 
-impl Sorted {
+impl GroupedHistograms {
     fn of(ctx: &Context<'_>, rows: Vec<Row>, span: Span, steps: usize) -> Self {
         let mut index: LabelMap<usize> = LabelMap::default();
         let mut groups: Vec<Group> = Vec::new();
@@ -100,21 +100,21 @@ impl Sorted {
         Self { rows, groups, natives, span, steps }
     }
 
-    /// Whether a group has a bucket at a step.
+    /// Returns whether a classic histogram has any bucket at a step.
     fn has_buckets(&self, group: usize, step: usize) -> bool {
         let mut buckets = self.groups[group].buckets.iter();
         buckets.any(|(_, row)| !is_absent(self.rows[*row].floats[step]))
     }
 
-    /// Makes one row a histogram: `f` gets each one at each step.
+    /// Returns one row per histogram, calling `f` to compute the value at each step.
     fn rows(
         &self,
         ctx: &Context<'_>,
-        mut f: impl FnMut(usize, &str, One<'_>) -> f64,
+        mut f: impl FnMut(usize, &str, HistogramRef<'_>) -> f64,
     ) -> Result<Vec<Row>, Error> {
         let mut out = Vec::with_capacity(self.natives.len() + self.groups.len());
         let mut conflicts = vec![Vec::new(); self.groups.len()];
-        let _room = ctx.room(self.natives.len() + self.groups.len(), self.steps)?;
+        let _cells_guard = ctx.reserve_cells(self.natives.len() + self.groups.len(), self.steps)?;
         for (i, group) in &self.natives {
             ctx.check()?;
             let source = &self.rows[*i];
@@ -127,7 +127,7 @@ impl Sorted {
                     conflicts[g].push(step);
                     continue;
                 }
-                row.floats[step] = f(step, name, One::Native(h));
+                row.floats[step] = f(step, name, HistogramRef::Native(h));
             }
             drop_name(ctx, &mut row);
             out.push(row);
@@ -143,7 +143,7 @@ impl Sorted {
                 let present = present.filter(|(_, count)| !is_absent(*count));
                 scratch.extend(present.map(|(bound, count)| Bucket { bound, count }));
                 if !scratch.is_empty() && !conflicts[g].contains(&step) {
-                    row.floats[step] = f(step, name, One::Classic(&mut scratch));
+                    row.floats[step] = f(step, name, HistogramRef::Classic(&mut scratch));
                 }
             }
             drop_name(ctx, &mut row);
@@ -153,26 +153,26 @@ impl Sorted {
     }
 }
 
-/// The metric's name as annotations give it: not when it has been dropped.
+/// Returns the metric name to use in annotations. It is empty unless name removal is delayed.
 fn reported_name<'l>(ctx: &Context<'_>, labels: &'l Labels) -> &'l str {
     if ctx.options.delayed_name_removal { labels.metric_name() } else { "" }
 }
 
-/// The quantile of one histogram at a step, with what is to be said about it.
+/// Computes the quantile of one histogram at a step and records any annotations.
 fn quantile_of(
     ctx: &Context<'_>,
     q: f64,
     step: usize,
     name: &str,
-    one: One<'_>,
-    fixes: &mut Fixes<'_>,
+    value_ref: HistogramRef<'_>,
+    corrections: &mut Corrections<'_>,
 ) -> f64 {
-    match one {
-        One::Native(h) => histogram::quantile::quantile(ctx, q, h, name, fixes.span),
-        One::Classic(all) => {
-            let (value, forced) = buckets::quantile(q, all);
-            if let Some(forced) = forced {
-                fixes.note(step, name, &forced);
+    match value_ref {
+        HistogramRef::Native(h) => histogram::quantile::quantile(ctx, q, h, name, corrections.span),
+        HistogramRef::Classic(all) => {
+            let (value, correction) = buckets::quantile(q, all);
+            if let Some(correction) = correction {
+                corrections.record(step, name, &correction);
             }
             value
         }
@@ -181,11 +181,11 @@ fn quantile_of(
 
 fn check_quantiles(ctx: &Context<'_>, node: &Node, quantiles: &Scalars, span: Span) {
     for q in quantiles.values().iter().filter(|q| !(0.0..=1.0).contains(*q)) {
-        ctx.annotate(Annotation::invalid_quantile(*q, span).by(node.span));
+        ctx.annotate(Annotation::invalid_quantile(*q, span).emitted_by(node.span));
     }
 }
 
-/// `histogram_quantile(q, arg)`
+/// Evaluates `histogram_quantile(q, arg)`.
 pub(crate) fn quantile<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -195,19 +195,20 @@ pub(crate) fn quantile<'a>(
     let stream = futures::stream::once(async move {
         let quantiles = scalar(ctx, q).await?;
         check_quantiles(ctx, node, &quantiles, q.span);
-        let Batch { rows, hold: _hold } = gather(ctx, crate::eval::vector(ctx, arg)).await?;
-        let sorted = Sorted::of(ctx, rows, arg.span, node.grid.steps);
-        let mut fixes = Fixes::new(&node.grid, arg.span);
-        let rows = sorted.rows(ctx, |step, name, one| {
-            quantile_of(ctx, quantiles.at(step), step, name, one, &mut fixes)
+        let Batch { rows, guard: _guard } =
+            collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+        let grouped = GroupedHistograms::of(ctx, rows, arg.span, node.grid.steps);
+        let mut corrections = Corrections::new(&node.grid, arg.span);
+        let rows = grouped.rows(ctx, |step, name, value_ref| {
+            quantile_of(ctx, quantiles.at(step), step, name, value_ref, &mut corrections)
         })?;
-        fixes.tell(ctx);
+        corrections.annotate(ctx);
         ctx.batch(rows)
     });
     unique(ctx, stream.boxed())
 }
 
-/// `histogram_quantiles(arg, label, q...)`
+/// Evaluates `histogram_quantiles(arg, label, q...)`.
 pub(crate) fn quantiles<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -216,7 +217,7 @@ pub(crate) fn quantiles<'a>(
     qs: &'a [Node],
 ) -> BatchStream<'a> {
     let stream = futures::stream::once(async move {
-        let all = behind(ctx, arg, async {
+        let all = scalars_after(ctx, arg, async {
             let mut all = Vec::with_capacity(qs.len());
             for q in qs {
                 let quantiles = scalar(ctx, q).await?;
@@ -226,63 +227,65 @@ pub(crate) fn quantiles<'a>(
             Ok(all)
         });
         let all = all.await?;
-        let Batch { rows, hold: _hold } = gather(ctx, crate::eval::vector(ctx, arg)).await?;
-        let sorted = Sorted::of(ctx, rows, arg.span, node.grid.steps);
+        let Batch { rows, guard: _guard } =
+            collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+        let grouped = GroupedHistograms::of(ctx, rows, arg.span, node.grid.steps);
         let mut out = Vec::new();
-        let mut room = ctx.hold(0, 0)?;
-        let mut fixes = Fixes::new(&node.grid, arg.span);
+        let mut guards = ctx.reserve(0, 0)?;
+        let mut corrections = Corrections::new(&node.grid, arg.span);
         for (i, quantiles) in all.iter().enumerate() {
-            let rows = sorted.rows(ctx, |step, name, mut one| {
-                if let One::Classic(buckets) = &mut one {
-                    buckets::asked(all[..i].iter().map(|q| q.at(step)), buckets);
+            let rows = grouped.rows(ctx, |step, name, mut value_ref| {
+                if let HistogramRef::Classic(buckets) = &mut value_ref {
+                    buckets::replay_quantiles(all[..i].iter().map(|q| q.at(step)), buckets);
                 }
-                quantile_of(ctx, quantiles.at(step), step, name, one, &mut fixes)
+                quantile_of(ctx, quantiles.at(step), step, name, value_ref, &mut corrections)
             })?;
-            fixes.asked(quantiles);
+            corrections.mark_corrected(quantiles);
             for row in rows {
                 ctx.check()?;
-                let (labelled, hold) = labelled(ctx, row, label, quantiles)?;
-                out.extend(labelled);
-                room.merge(hold);
+                let (labeled, guard) = with_quantile_label(ctx, row, label, quantiles)?;
+                out.extend(labeled);
+                guards.merge(guard);
             }
         }
-        fixes.tell(ctx);
-        // An instant vector is checked once names have been dropped.
+        corrections.annotate(ctx);
+        // With delayed name removal, an instant vector is checked for duplicates at the end of the
+        // query.
         if !(node.grid.is_instant() && ctx.options.delayed_name_removal) {
-            out = crate::eval::stream::merge_same(out)?;
+            out = crate::eval::stream::merge_duplicates(out)?;
         }
         ctx.batch(out)
     });
     unique(ctx, stream.boxed())
 }
 
-/// The row under the label of its quantile; one row a value when the quantile
-/// changes from step to step.
-fn labelled(
+/// Adds the quantile label to a row. If the quantile varies between steps, returns one row per
+/// distinct quantile.
+fn with_quantile_label(
     ctx: &Context<'_>,
     row: Row,
     label: &str,
     quantiles: &Scalars,
-) -> Result<(Vec<Row>, Hold), Error> {
+) -> Result<(Vec<Row>, MemoryGuard), Error> {
     let mut bits: Vec<u64> = quantiles.values().iter().map(|q| q.to_bits()).collect();
     bits.sort_unstable();
     bits.dedup();
-    let hold = ctx.room(bits.len(), row.floats.len())?;
+    let guard = ctx.reserve_cells(bits.len(), row.floats.len())?;
     let of = |bits: u64| {
         let value = crate::number::open_metrics(f64::from_bits(bits));
-        let mut part = row.clone();
-        part.labels = part.labels.builder().set(label, &value).build();
+        let mut labeled = row.clone();
+        labeled.labels = labeled.labels.builder().set(label, &value).build();
         for (step, q) in quantiles.values().iter().enumerate() {
             if q.to_bits() != bits {
-                part.clear(step);
+                labeled.clear(step);
             }
         }
-        part
+        labeled
     };
-    Ok((bits.into_iter().map(of).collect(), hold))
+    Ok((bits.into_iter().map(of).collect(), guard))
 }
 
-/// `histogram_fraction(lower, upper, arg)`
+/// Evaluates `histogram_fraction(lower, upper, arg)`.
 pub(crate) fn fraction<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -292,13 +295,16 @@ pub(crate) fn fraction<'a>(
 ) -> BatchStream<'a> {
     let stream = futures::stream::once(async move {
         let (lower, upper) = (scalar(ctx, lower).await?, scalar(ctx, upper).await?);
-        let Batch { rows, hold: _hold } = gather(ctx, crate::eval::vector(ctx, arg)).await?;
-        let sorted = Sorted::of(ctx, rows, arg.span, node.grid.steps);
-        ctx.batch(sorted.rows(ctx, |step, name, one| {
+        let Batch { rows, guard: _guard } =
+            collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+        let grouped = GroupedHistograms::of(ctx, rows, arg.span, node.grid.steps);
+        ctx.batch(grouped.rows(ctx, |step, name, value_ref| {
             let (low, high) = (lower.at(step), upper.at(step));
-            match one {
-                One::Classic(all) => buckets::fraction(low, high, all),
-                One::Native(h) => histogram::quantile::fraction(ctx, low, high, h, name, arg.span),
+            match value_ref {
+                HistogramRef::Classic(all) => buckets::fraction(low, high, all),
+                HistogramRef::Native(h) => {
+                    histogram::quantile::fraction(ctx, low, high, h, name, arg.span)
+                }
             }
         })?)
     });

@@ -1,15 +1,15 @@
-//! label_replace and label_join: other labels, the same samples.
+//! The `label_replace` and `label_join` functions, which change labels but not samples.
 
 use varve_model::{Error, METRIC_NAME, expand};
 
 use crate::eval::context::Context;
 use crate::eval::row::Batch;
-use crate::eval::stream::{gather, merge_series};
+use crate::eval::stream::{collect_batch, merge_series};
 use crate::plan::{LabelJoin, LabelReplace};
 
 pub(crate) async fn replace(ctx: &Context<'_>, call: &LabelReplace) -> Result<Batch, Error> {
     let LabelReplace { arg, dst, replacement, src, regex } = call;
-    let Batch { mut rows, hold } = gather(ctx, crate::eval::vector(ctx, arg)).await?;
+    let Batch { mut rows, guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
     for row in &mut rows {
         ctx.check()?;
         let Some(captures) = regex.captures(row.labels.get(src).as_bytes()) else { continue };
@@ -18,12 +18,12 @@ pub(crate) async fn replace(ctx: &Context<'_>, call: &LabelReplace) -> Result<Ba
         row.labels = builder.set(dst, &value).build();
         row.drop_name &= dst != METRIC_NAME;
     }
-    Ok(Batch { rows: merge_series(rows)?, hold })
+    Ok(Batch { rows: merge_series(rows)?, guard })
 }
 
 pub(crate) async fn join(ctx: &Context<'_>, call: &LabelJoin) -> Result<Batch, Error> {
     let LabelJoin { arg, dst, separator, src } = call;
-    let Batch { mut rows, hold } = gather(ctx, crate::eval::vector(ctx, arg)).await?;
+    let Batch { mut rows, guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
     for row in &mut rows {
         ctx.check()?;
         let values: Vec<&str> = src.iter().map(|s| row.labels.get(s)).collect();
@@ -32,5 +32,5 @@ pub(crate) async fn join(ctx: &Context<'_>, call: &LabelJoin) -> Result<Batch, E
         row.labels = builder.set(dst, &value).build();
         row.drop_name &= dst != METRIC_NAME;
     }
-    Ok(Batch { rows: merge_series(rows)?, hold })
+    Ok(Batch { rows: merge_series(rows)?, guard })
 }

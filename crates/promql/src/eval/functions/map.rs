@@ -1,5 +1,5 @@
-//! Functions that go over a vector row by row: a number in, a number out, the
-//! name dropped, histograms left out.
+//! Element-wise functions on vectors. They map each float to a float, drop the metric name and skip
+//! histograms.
 
 use futures::{StreamExt, TryStreamExt};
 use varve_model::Error;
@@ -7,11 +7,12 @@ use varve_model::Error;
 use crate::ast::BinaryOp;
 use crate::eval::context::Context;
 use crate::eval::row::{Batch, Row, absent, is_absent, without_name};
-use crate::eval::scalar::{Scalars, behind, scalar};
-use crate::eval::stream::{BatchStream, gather, merge_same, merge_series};
+use crate::eval::scalar::{Scalars, scalar, scalars_after};
+use crate::eval::stream::{BatchStream, collect_batch, merge_duplicates, merge_series};
 use crate::plan::{Grid, Node};
 
-/// Applies `f` to every float, given its step; `None` removes the sample.
+/// Replaces every float with the result of `f`, which receives the step and the value. If `f`
+/// returns `None`, the sample is removed.
 pub(crate) fn floats<'a>(
     ctx: &'a Context<'a>,
     stream: BatchStream<'a>,
@@ -35,7 +36,7 @@ pub(crate) fn floats<'a>(
     unique(ctx, mapped.boxed())
 }
 
-/// Drops the name of a row, at once or at the end.
+/// Drops the metric name of a row, or only marks it for removal if name removal is delayed.
 pub(crate) fn drop_name(ctx: &Context<'_>, row: &mut Row) {
     row.drop_name = true;
     if !ctx.options.delayed_name_removal {
@@ -43,29 +44,29 @@ pub(crate) fn drop_name(ctx: &Context<'_>, row: &mut Row) {
     }
 }
 
-/// Makes one row of those that have the same labels now that names were
-/// dropped at once.
+/// Merges rows whose labels became equal when their names were dropped. Does nothing if name
+/// removal is delayed.
 pub(crate) fn unique<'a>(ctx: &'a Context<'a>, stream: BatchStream<'a>) -> BatchStream<'a> {
     match ctx.options.delayed_name_removal {
         true => stream,
-        false => merged(ctx, stream, merge_same),
+        false => merged(ctx, stream, merge_duplicates),
     }
 }
 
-/// Makes one row of those that have the same labels, as `merge` says.
+/// Collects the stream and merges rows with equal labels using `merge`.
 pub(crate) fn merged<'a>(
     ctx: &'a Context<'a>,
     stream: BatchStream<'a>,
     merge: fn(Vec<Row>) -> Result<Vec<Row>, Error>,
 ) -> BatchStream<'a> {
     futures::stream::once(async move {
-        let Batch { rows, hold } = gather(ctx, stream).await?;
-        Ok(Batch { rows: merge(rows)?, hold })
+        let Batch { rows, guard } = collect_batch(ctx, stream).await?;
+        Ok(Batch { rows: merge(rows)?, guard })
     })
     .boxed()
 }
 
-/// The numbers of an optional scalar argument.
+/// Evaluates an optional scalar argument.
 async fn optional(ctx: &Context<'_>, node: Option<&Node>) -> Result<Option<Scalars>, Error> {
     match node {
         Some(node) => scalar(ctx, node).await.map(Some),
@@ -73,7 +74,7 @@ async fn optional(ctx: &Context<'_>, node: Option<&Node>) -> Result<Option<Scala
     }
 }
 
-/// `clamp`, `clamp_min`, `clamp_max`
+/// Evaluates `clamp`, `clamp_min` or `clamp_max`.
 pub(crate) fn clamp<'a>(
     ctx: &'a Context<'a>,
     arg: &'a Node,
@@ -82,7 +83,7 @@ pub(crate) fn clamp<'a>(
 ) -> BatchStream<'a> {
     futures::stream::once(async move {
         let bounds = async { Ok((optional(ctx, min).await?, optional(ctx, max).await?)) };
-        let (min, max) = behind(ctx, arg, bounds).await?;
+        let (min, max) = scalars_after(ctx, arg, bounds).await?;
         Ok::<_, Error>(floats(ctx, crate::eval::vector(ctx, arg), move |step, v| {
             let low = min.as_ref().map_or(f64::NEG_INFINITY, |m| m.at(step));
             let high = max.as_ref().map_or(f64::INFINITY, |m| m.at(step));
@@ -93,14 +94,14 @@ pub(crate) fn clamp<'a>(
     .boxed()
 }
 
-/// `round`
+/// Evaluates `round`.
 pub(crate) fn round<'a>(
     ctx: &'a Context<'a>,
     arg: &'a Node,
     nearest: Option<&'a Node>,
 ) -> BatchStream<'a> {
     futures::stream::once(async move {
-        let nearest = behind(ctx, arg, optional(ctx, nearest)).await?;
+        let nearest = scalars_after(ctx, arg, optional(ctx, nearest)).await?;
         Ok::<_, Error>(floats(ctx, crate::eval::vector(ctx, arg), move |step, v| {
             let nearest = nearest.as_ref().map_or(1.0, |n| n.at(step));
             Some(super::math::round(v, nearest))
@@ -110,7 +111,7 @@ pub(crate) fn round<'a>(
     .boxed()
 }
 
-/// `-x`
+/// Evaluates the negation of a vector.
 pub(crate) fn negate<'a>(ctx: &'a Context<'a>, arg: &'a Node) -> BatchStream<'a> {
     let mapped = crate::eval::vector(ctx, arg).map(move |batch| {
         let mut batch = batch?;
@@ -132,8 +133,8 @@ pub(crate) fn negate<'a>(ctx: &'a Context<'a>, arg: &'a Node) -> BatchStream<'a>
     }
 }
 
-/// The rows with their names dropped.
-pub(crate) fn dropping<'a>(ctx: &'a Context<'a>, stream: BatchStream<'a>) -> BatchStream<'a> {
+/// Drops the metric name of every row in a stream.
+pub(crate) fn drop_names<'a>(ctx: &'a Context<'a>, stream: BatchStream<'a>) -> BatchStream<'a> {
     let mapped = stream.map(move |batch| {
         let mut batch = batch?;
         batch.rows.iter_mut().for_each(|row| drop_name(ctx, row));
@@ -142,7 +143,7 @@ pub(crate) fn dropping<'a>(ctx: &'a Context<'a>, stream: BatchStream<'a>) -> Bat
     unique(ctx, mapped.boxed())
 }
 
-/// `timestamp` of samples that an expression made: the time of their step.
+/// Evaluates `timestamp` for a computed vector, whose samples have the time of their step.
 pub(crate) fn timestamps<'a>(ctx: &'a Context<'a>, grid: Grid, arg: &'a Node) -> BatchStream<'a> {
     let mapped = crate::eval::vector(ctx, arg).map(move |batch| {
         let mut batch = batch?;
@@ -155,5 +156,5 @@ pub(crate) fn timestamps<'a>(ctx: &'a Context<'a>, grid: Grid, arg: &'a Node) ->
         }
         Ok(batch)
     });
-    dropping(ctx, mapped.boxed())
+    drop_names(ctx, mapped.boxed())
 }

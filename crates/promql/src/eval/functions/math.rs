@@ -1,20 +1,20 @@
-//! Functions of one number.
+//! Math functions that take a single number.
 
-use crate::eval::{arc, area, circular, exponential, hyperbolic};
+use crate::eval::{exponential, hyperbolic, inverse_hyperbolic, inverse_trig, trig};
 
-/// The function of this name, when it maps one number to another.
+/// Returns the implementation of the function `name`, if it maps one float to another.
 pub(crate) fn simple(name: &str) -> Option<fn(f64) -> f64> {
     Some(match name {
         "abs" => f64::abs,
-        "acos" => arc::cosine,
-        "acosh" => area::cosine,
-        "asin" => arc::sine,
-        "asinh" => area::sine,
-        "atan" => arc::tangent,
-        "atanh" => area::tangent,
+        "acos" => inverse_trig::acos,
+        "acosh" => inverse_hyperbolic::acosh,
+        "asin" => inverse_trig::asin,
+        "asinh" => inverse_hyperbolic::asinh,
+        "atan" => inverse_trig::atan,
+        "atanh" => inverse_hyperbolic::atanh,
         "ceil" => f64::ceil,
-        "cos" => circular::cosine,
-        "cosh" => hyperbolic::cosine,
+        "cos" => trig::cos,
+        "cosh" => hyperbolic::cosh,
         "deg" => f64::to_degrees,
         "exp" => exponential::exp,
         "floor" => f64::floor,
@@ -31,22 +31,22 @@ pub(crate) fn simple(name: &str) -> Option<fn(f64) -> f64> {
                 v
             }
         },
-        "sin" => circular::sine,
-        "sinh" => hyperbolic::sine,
+        "sin" => trig::sin,
+        "sinh" => hyperbolic::sinh,
         "sqrt" => f64::sqrt,
-        "tan" => circular::tangent,
-        "tanh" => hyperbolic::tangent,
+        "tan" => trig::tan,
+        "tanh" => hyperbolic::tanh,
         _ => return None,
     })
 }
 
-/// `clamp`: nothing remains when the bounds are the wrong way round.
+/// Clamps `v` to the given bounds. Returns `None` if `max` is less than `min`.
 pub(crate) fn clamp(v: f64, min: f64, max: f64) -> Option<f64> {
     use crate::eval::number;
     if max < min { None } else { Some(number::max(min, number::min(max, v))) }
 }
 
-/// `round`: ties go up.
+/// Rounds `v` to the nearest multiple of `to_nearest`. Ties round up.
 pub(crate) fn round(v: f64, to_nearest: f64) -> f64 {
     let inverse = 1.0 / to_nearest;
     (v * inverse + 0.5).floor() / inverse

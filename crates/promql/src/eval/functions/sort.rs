@@ -1,4 +1,5 @@
-//! sort, sort_desc, sort_by_label: the order of an instant query's answer.
+//! The `sort`, `sort_desc` and `sort_by_label` functions, which order the result of an instant
+//! query.
 
 use std::cmp::Ordering;
 use std::future::ready;
@@ -7,18 +8,18 @@ use varve_model::Error;
 use crate::annotations::Annotation;
 use crate::eval::context::Context;
 use crate::eval::row::{Batch, Row, is_absent};
-use crate::eval::stream::gather;
+use crate::eval::stream::collect_batch;
 use crate::order::sorted;
 use crate::plan::Node;
 
-/// By value; NaN comes last either way, histograms are left out.
+/// Sorts by sample value. NaN comes last in both directions, and histograms are dropped.
 pub(crate) async fn by_value(
     ctx: &Context<'_>,
     node: &Node,
     arg: &Node,
     descending: bool,
 ) -> Result<Batch, Error> {
-    let mut batch = gather(ctx, crate::eval::vector(ctx, arg)).await?;
+    let mut batch = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
     for row in &mut batch.rows {
         row.histograms = None;
     }
@@ -42,7 +43,7 @@ pub(crate) async fn by_value(
     Ok(batch)
 }
 
-/// By the values of some labels in natural order, then by all labels.
+/// Sorts by the given labels in natural order, and then by the full label set.
 pub(crate) async fn by_label(
     ctx: &Context<'_>,
     node: &Node,
@@ -50,26 +51,26 @@ pub(crate) async fn by_label(
     labels: &[String],
     descending: bool,
 ) -> Result<Batch, Error> {
-    let mut batch = gather(ctx, crate::eval::vector(ctx, arg)).await?;
+    let mut batch = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
     if !node.grid.is_instant() {
         ctx.annotate(Annotation::sort_in_range_query(node.span));
         return Ok(batch);
     }
-    // What two rows differ in first, if in any of the labels.
+    // Compare the first of the given labels that differs, or else the full label sets.
     let differ = |a: &Row, b: &Row, by: &(dyn Fn(&str, &str) -> Ordering + Sync)| {
         let values = labels.iter().map(|l| (a.labels.get(l), b.labels.get(l)));
         let order = values.into_iter().find(|(x, y)| x != y).map(|(x, y)| by(x, y));
         let order = order.unwrap_or_else(|| a.labels.cmp(&b.labels));
         if descending { order.reverse() } else { order }
     };
-    if batch.rows.len() > DOZEN {
+    if batch.rows.len() > MAX_INSERTION_SORT_LEN {
         let order = |a: &Row, b: &Row| differ(a, b, &natural);
         batch.rows = sorted(batch.rows, order, || ready(ctx.check())).await?;
         return Ok(batch);
     }
     for i in 1..batch.rows.len() {
         let mut j = i;
-        while j > 0 && differ(&batch.rows[j], &batch.rows[j - 1], &as_compared).is_lt() {
+        while j > 0 && differ(&batch.rows[j], &batch.rows[j - 1], &natsort_compare).is_lt() {
             batch.rows.swap(j - 1, j);
             j -= 1;
         }
@@ -77,13 +78,15 @@ pub(crate) async fn by_label(
     Ok(batch)
 }
 
-/// So many elements Go sorts by insertion. As Prometheus' natural order is none
-/// when values are missing, how it sorts decides what comes of it.
-const DOZEN: usize = 12;
+/// Maximum length for which Go uses insertion sort. Prometheus' natural order is not a total order
+/// if labels are missing, so the result depends on the sort algorithm.
+const MAX_INSERTION_SORT_LEN: usize = 12;
 
-/// What natsort says of two different values: the empty one comes after any,
-/// and any after it; of equal numbers each comes before the other.
-fn as_compared(a: &str, b: &str) -> Ordering {
+/// Compares two different values exactly as the natsort library does.
+///
+/// The order is inconsistent. The empty string is greater than any value, and any value is greater
+/// than the empty string. Of two equal numbers, each is less than the other.
+fn natsort_compare(a: &str, b: &str) -> Ordering {
     let (x, y) = (chunks(a), chunks(b));
     for (i, one) in x.iter().enumerate() {
         let Some(other) = y.get(i) else { return Ordering::Greater };
@@ -104,9 +107,10 @@ fn as_compared(a: &str, b: &str) -> Ordering {
     Ordering::Greater
 }
 
-/// Natural order: runs of digits compare as numbers, of equal ones the
-/// shorter first, the rest as text.
-/// Source of the rule: github.com/facette/natsort, which Prometheus uses.
+/// Compares two strings in natural order.
+///
+/// Runs of digits compare as numbers, with the shorter run first if they are equal. Everything else
+/// compares as text. The rule comes from github.com/facette/natsort, which Prometheus uses.
 fn natural(a: &str, b: &str) -> Ordering {
     let (mut x, mut y) = (chunks(a).into_iter(), chunks(b).into_iter());
     loop {
@@ -122,14 +126,14 @@ fn natural(a: &str, b: &str) -> Ordering {
                 }
                 let (n, m) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
                 let order = n.len().cmp(&m.len()).then_with(|| n.cmp(m));
-                // Equal numbers: the one with more zeros comes later.
+                // Of two equal numbers, the one with more leading zeros sorts last.
                 return order.then_with(|| x.len().cmp(&y.len()));
             }
         }
     }
 }
 
-/// Runs of digits and of anything else.
+/// Splits a string into runs of digits and runs of other characters.
 fn chunks(s: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = s;

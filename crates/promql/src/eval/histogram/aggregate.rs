@@ -1,21 +1,23 @@
-//! Sums and averages of native histograms, with compensation. An average is a
-//! plain sum and count while that does not overflow, then an incremental mean.
+//! Compensated sums and averages of native histograms.
+//!
+//! An average uses a sum and a count until the sum overflows, and then switches to an incremental
+//! mean.
 
 use std::sync::Arc;
 
 use varve_model::{Histogram, ResetHint};
 
-use super::{Float, Incompatible};
+use super::{FloatHistogram, IncompatibleSchemas};
 use crate::annotations::{Annotation, HistogramOperation};
 use crate::ast::Span;
 
-/// The sum or average of some histograms.
+/// A running sum or average of histograms.
 pub(crate) struct Total {
-    value: Float,
+    value: FloatHistogram,
     average: bool,
     count: f64,
     incremental: bool,
-    /// Whether exponential met custom buckets.
+    /// Whether the inputs mixed exponential and custom buckets.
     failed: bool,
     reconciled: bool,
     reset_seen: bool,
@@ -23,10 +25,10 @@ pub(crate) struct Total {
 }
 
 impl Total {
-    /// A total of one histogram.
+    /// Creates a running sum or average that starts with the histogram `h`.
     pub(crate) fn new(h: &Histogram, average: bool) -> Self {
         let mut total = Self {
-            value: Float::of(h),
+            value: FloatHistogram::of(h),
             average,
             count: 1.0,
             incremental: false,
@@ -35,52 +37,52 @@ impl Total {
             reset_seen: false,
             no_reset_seen: false,
         };
-        total.look(h);
+        total.record_hint(h);
         total
     }
 
-    fn look(&mut self, h: &Histogram) {
+    fn record_hint(&mut self, h: &Histogram) {
         self.reset_seen |= h.reset_hint == ResetHint::CounterReset;
         self.no_reset_seen |= h.reset_hint == ResetHint::NotCounterReset;
     }
 
-    /// Whether nothing can come of it any more.
+    /// Returns whether the sum or average has failed and will not produce a result.
     pub(crate) fn failed(&self) -> bool {
         self.failed
     }
 
-    /// From now on nothing can come of it.
+    /// Marks the sum or average as failed, so that it ignores further histograms.
     pub(crate) fn fail(&mut self) {
         self.failed = true;
     }
 
-    /// Says that bounds had to be reconciled, when they had.
-    pub(crate) fn tell_reconciled(&self, say: &dyn Fn(Annotation), span: Span) {
+    /// Emits an annotation if custom bucket bounds had to be reconciled.
+    pub(crate) fn annotate_reconciled(&self, annotate: &dyn Fn(Annotation), span: Span) {
         if self.reconciled {
             let operation = HistogramOperation::Aggregation;
-            say(Annotation::mismatched_custom_buckets(operation, span));
+            annotate(Annotation::mismatched_custom_buckets(operation, span));
         }
     }
 
-    /// Takes another histogram in.
+    /// Adds a histogram.
     pub(crate) fn add(&mut self, h: &Histogram) {
         if self.failed {
             return;
         }
         self.count += 1.0;
-        self.look(h);
-        if let Err(Incompatible) = self.try_add(Float::of(h)) {
+        self.record_hint(h);
+        if let Err(IncompatibleSchemas) = self.try_add(FloatHistogram::of(h)) {
             self.failed = true;
         }
     }
 
-    /// Says that some of those taken in were sums of several, of so many more in
-    /// all.
-    pub(crate) fn stand_for(&mut self, more: usize) {
+    /// Adds `more` to the number of histograms, to account for inputs that were themselves sums of
+    /// several histograms.
+    pub(crate) fn add_count(&mut self, more: usize) {
         self.count += more as f64;
     }
 
-    fn try_add(&mut self, mut h: Float) -> Result<(), Incompatible> {
+    fn try_add(&mut self, mut h: FloatHistogram) -> Result<(), IncompatibleSchemas> {
         if !self.average {
             self.reconciled |= self.value.add_compensated(&h)?.reconciled;
             return Ok(());
@@ -102,41 +104,41 @@ impl Total {
         Ok(())
     }
 
-    /// The total; `None` when exponential and custom buckets met. What was
-    /// found on the way is said.
+    /// Returns the result and emits its annotations. Returns `None` if the inputs mixed exponential
+    /// and custom buckets.
     pub(crate) fn finish(
         mut self,
-        say: &dyn Fn(Annotation),
+        annotate: &dyn Fn(Annotation),
         span: Span,
         metric: &str,
-    ) -> Option<Float> {
-        // Where nothing comes of it, nothing else is said.
+    ) -> Option<FloatHistogram> {
+        // After a failure, no other annotations are emitted.
         if self.failed {
-            say(Annotation::mixed_exponential_custom(metric, span));
+            annotate(Annotation::mixed_exponential_custom(metric, span));
             return None;
         }
-        self.tell_reconciled(say, span);
+        self.annotate_reconciled(annotate, span);
         if self.reset_seen && self.no_reset_seen {
             let operation = HistogramOperation::Aggregation;
-            say(Annotation::counter_reset_collision(operation, span));
+            annotate(Annotation::counter_reset_collision(operation, span));
         }
         if self.average && !self.incremental {
             self.value.divide(self.count);
         }
-        // One alone stays as it is, down to the sign of a zero.
+        // A single histogram is returned unchanged, which preserves the sign of zeros.
         if self.count > 1.0 {
             self.value.settle();
         }
         Some(self.value)
     }
 
-    /// The same, empty buckets removed.
+    /// Returns the result like [`Self::finish`], with empty buckets removed.
     pub(crate) fn finish_compact(
         self,
-        say: &dyn Fn(Annotation),
+        annotate: &dyn Fn(Annotation),
         span: Span,
         metric: &str,
     ) -> Option<Arc<Histogram>> {
-        Some(Arc::new(self.finish(say, span, metric)?.compact().to_model()))
+        Some(Arc::new(self.finish(annotate, span, metric)?.compact().to_model()))
     }
 }

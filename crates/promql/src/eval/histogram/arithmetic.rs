@@ -1,28 +1,28 @@
-//! Sums and differences of histograms.
+//! Addition and subtraction of histograms.
 
 use std::sync::Arc;
 
 use varve_model::ResetHint;
 
-use super::Float;
+use super::FloatHistogram;
 use super::bounds::exponential;
 use super::float::Buckets;
 use crate::eval::kahan::Sum;
 
-/// Exponential and custom buckets cannot be added.
+/// The error for combining a histogram with exponential buckets and one with custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Incompatible;
+pub(crate) struct IncompatibleSchemas;
 
-/// What was found while two histograms were combined.
+/// The conditions detected while combining two histograms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Combined {
-    /// One was after a reset, the other was said not to be.
+pub(crate) struct CombineFlags {
+    /// Whether one histogram was marked as a counter reset and the other as not a reset.
     pub(crate) collision: bool,
-    /// Only the custom bounds that both have were kept.
+    /// Whether the custom buckets were reduced to their common bounds.
     pub(crate) reconciled: bool,
 }
 
-/// How numbers are combined.
+/// The operation used to combine two counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Add,
@@ -44,7 +44,7 @@ impl Mode {
         }
     }
 
-    /// A number where there was none.
+    /// Returns the result for a bucket that only exists in the right operand.
     fn first(self, v: Sum) -> Sum {
         match self {
             Self::Add => Sum::new(v.sum),
@@ -54,25 +54,28 @@ impl Mode {
     }
 }
 
-impl Float {
+impl FloatHistogram {
     /// Adds another histogram.
-    pub(crate) fn add(&mut self, other: &Self) -> Result<Combined, Incompatible> {
+    pub(crate) fn add(&mut self, other: &Self) -> Result<CombineFlags, IncompatibleSchemas> {
         self.combine(other, Mode::Add)
     }
 
     /// Subtracts another histogram.
-    pub(crate) fn subtract(&mut self, other: &Self) -> Result<Combined, Incompatible> {
+    pub(crate) fn subtract(&mut self, other: &Self) -> Result<CombineFlags, IncompatibleSchemas> {
         self.combine(other, Mode::Subtract)
     }
 
-    /// Adds another histogram, gathering what rounding loses.
-    pub(crate) fn add_compensated(&mut self, other: &Self) -> Result<Combined, Incompatible> {
+    /// Adds another histogram using Kahan compensation.
+    pub(crate) fn add_compensated(
+        &mut self,
+        other: &Self,
+    ) -> Result<CombineFlags, IncompatibleSchemas> {
         self.combine(other, Mode::Compensated)
     }
 
-    fn combine(&mut self, other: &Self, mode: Mode) -> Result<Combined, Incompatible> {
+    fn combine(&mut self, other: &Self, mode: Mode) -> Result<CombineFlags, IncompatibleSchemas> {
         if self.is_custom() != other.is_custom() {
-            return Err(Incompatible);
+            return Err(IncompatibleSchemas);
         }
         let collision = self.adjust_hint(other);
         let mut reconciled = false;
@@ -90,9 +93,9 @@ impl Float {
                 merge(&mut self.positive, &other.positive, mode, |_| true);
             } else {
                 reconciled = true;
-                let bounds = common(&self.bounds, &other.bounds);
-                let mut all = onto(&self.positive, &self.bounds, &bounds);
-                for (at, v) in moved(&other.positive, &other.bounds, &bounds) {
+                let bounds = common_bounds(&self.bounds, &other.bounds);
+                let mut all = merge_to_bounds(&self.positive, &self.bounds, &bounds);
+                for (at, v) in remap(&other.positive, &other.bounds, &bounds) {
                     all[at].add(if mode == Mode::Subtract { -v.sum } else { v.sum });
                 }
                 let populated = |s: &Sum| s.sum != 0.0 || s.c != 0.0;
@@ -104,7 +107,7 @@ impl Float {
                 self.positive = numbered.map(|(i, s)| (i, kept(s))).collect();
                 self.bounds = Arc::from(bounds);
             }
-            return Ok(Combined { collision, reconciled });
+            return Ok(CombineFlags { collision, reconciled });
         }
         let mut finer = None;
         let reduce = |h: &mut Self, schema| match mode {
@@ -119,15 +122,16 @@ impl Float {
             finer = Some(reduced);
         }
         let other = finer.as_ref().unwrap_or(other);
-        // What lies within the zero bucket was counted there.
+        // Buckets within the zero threshold have already been added to the zero bucket.
         let (schema, limit) = (self.schema, self.zero_threshold);
         let outside = |index: i32| exponential(index, schema) > limit;
         merge(&mut self.positive, &other.positive, mode, outside);
         merge(&mut self.negative, &other.negative, mode, outside);
-        Ok(Combined { collision, reconciled })
+        Ok(CombineFlags { collision, reconciled })
     }
 
-    /// What the result says of a reset; true when the two contradict each other.
+    /// Updates the counter reset hint for the combined histogram. Returns true if the two hints
+    /// conflict.
     fn adjust_hint(&mut self, other: &Self) -> bool {
         match (self.hint, other.hint) {
             (a, b) if a == b => {}
@@ -143,11 +147,12 @@ impl Float {
     }
 }
 
-/// Combines buckets with the same index; both are in order of index.
-fn merge(into: &mut Buckets, from: &Buckets, mode: Mode, wanted: impl Fn(i32) -> bool) {
+/// Merges the buckets in `from` into the list `into`, skipping buckets that `include` rejects. Both
+/// lists must be sorted by index.
+fn merge(into: &mut Buckets, from: &Buckets, mode: Mode, include: impl Fn(i32) -> bool) {
     let mut out = Vec::with_capacity(into.len() + from.len());
     let mut mine = into.iter().peekable();
-    for (index, v) in from.iter().filter(|(i, _)| wanted(*i)) {
+    for (index, v) in from.iter().filter(|(i, _)| include(*i)) {
         while let Some(b) = mine.next_if(|(i, _)| i < index) {
             out.push(*b);
         }
@@ -165,8 +170,8 @@ fn merge(into: &mut Buckets, from: &Buckets, mode: Mode, wanted: impl Fn(i32) ->
     *into = out;
 }
 
-/// The bounds that both have.
-pub(super) fn common(a: &[f64], b: &[f64]) -> Vec<f64> {
+/// Returns the bounds that occur in both sorted lists.
+pub(super) fn common_bounds(a: &[f64], b: &[f64]) -> Vec<f64> {
     let mut out = Vec::new();
     let mut rest = b.iter().peekable();
     for bound in a {
@@ -178,8 +183,8 @@ pub(super) fn common(a: &[f64], b: &[f64]) -> Vec<f64> {
     out
 }
 
-/// Buckets with their places among fewer bounds.
-fn moved<'a>(
+/// Maps each bucket to its index in `target`, which is a subset of `bounds`.
+fn remap<'a>(
     buckets: &'a Buckets,
     bounds: &'a [f64],
     target: &'a [f64],
@@ -190,10 +195,11 @@ fn moved<'a>(
     })
 }
 
-/// All buckets of fewer bounds, empty ones included.
-pub(super) fn onto(buckets: &Buckets, bounds: &[f64], target: &[f64]) -> Vec<Sum> {
+/// Merges buckets into the layout `target`, which is a subset of `bounds`. The result includes
+/// empty buckets.
+pub(super) fn merge_to_bounds(buckets: &Buckets, bounds: &[f64], target: &[f64]) -> Vec<Sum> {
     let mut all = vec![Sum::default(); target.len() + 1];
-    for (at, count) in moved(buckets, bounds, target) {
+    for (at, count) in remap(buckets, bounds, target) {
         all[at].add(count.sum);
         all[at].add(count.c);
     }
@@ -205,13 +211,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn custom_buckets_meet_on_common_bounds() {
-        let bounds = common(&[1.0, 2.0, 3.0], &[0.5, 2.0, 3.0, 4.0]);
+    fn custom_buckets_merge_to_common_bounds() {
+        let bounds = common_bounds(&[1.0, 2.0, 3.0], &[0.5, 2.0, 3.0, 4.0]);
         assert_eq!(bounds, [2.0, 3.0]);
         let one = Sum::new(1.0);
         let buckets = vec![(0, one), (1, one), (3, one)];
-        let moved = onto(&buckets, &[1.0, 2.0, 3.0], &bounds);
-        let plain: Vec<_> = moved.iter().map(|s| s.sum).collect();
+        let remap = merge_to_bounds(&buckets, &[1.0, 2.0, 3.0], &bounds);
+        let plain: Vec<_> = remap.iter().map(|s| s.sum).collect();
         assert_eq!(plain, [2.0, 0.0, 1.0]);
     }
 }

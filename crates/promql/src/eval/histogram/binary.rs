@@ -1,17 +1,17 @@
-//! Operators on native histograms.
+//! Binary operators on native histograms.
 
 use std::sync::Arc;
 
 use varve_model::{Histogram, ResetHint};
 
-use super::{Float, Incompatible};
+use super::{FloatHistogram, IncompatibleSchemas};
 use crate::annotations::HistogramOperation;
 use crate::ast::BinaryOp;
 use crate::eval::binary::Note;
 
-/// A histogram multiplied or divided, empty buckets removed.
+/// Multiplies or divides a histogram by a float and removes empty buckets.
 pub(crate) fn scaled_compact(h: &Histogram, op: BinaryOp, by: f64) -> Arc<Histogram> {
-    let mut float = Float::of(h);
+    let mut float = FloatHistogram::of(h);
     match op {
         BinaryOp::Div => float.divide(by),
         _ => float.multiply(by),
@@ -19,34 +19,35 @@ pub(crate) fn scaled_compact(h: &Histogram, op: BinaryOp, by: f64) -> Arc<Histog
     Arc::new(float.compact().to_model())
 }
 
-/// `</` and `>/`
+/// Applies the `</` operator if `upper` is true, and the `>/` operator otherwise.
 pub(crate) fn trimmed(h: &Histogram, at: f64, upper: bool) -> Arc<Histogram> {
-    let mut float = Float::of(h);
+    let mut float = FloatHistogram::of(h);
     float.trim(at, upper);
     Arc::new(float.to_model())
 }
 
-/// The sum or difference, and what is to be said about it.
+/// Adds or subtracts two histograms. Returns the result, if any, and a note to report as an
+/// annotation.
 pub(crate) fn combined(
     op: BinaryOp,
     a: &Histogram,
     b: &Histogram,
 ) -> (Option<Arc<Histogram>>, Option<Note>) {
-    let (mut float, other) = (Float::of(a), Float::of(b));
-    let (operation, found) = match op {
+    let (mut float, other) = (FloatHistogram::of(a), FloatHistogram::of(b));
+    let (operation, outcome) = match op {
         BinaryOp::Sub => (HistogramOperation::Subtraction, float.subtract(&other)),
         _ => (HistogramOperation::Addition, float.add(&other)),
     };
-    let found = match found {
-        Ok(found) => found,
-        Err(Incompatible) => return (None, Some(Note::Layout)),
+    let outcome = match outcome {
+        Ok(outcome) => outcome,
+        Err(IncompatibleSchemas) => return (None, Some(Note::Layout)),
     };
     if op == BinaryOp::Sub {
         float.hint = ResetHint::Gauge;
     }
-    if found.collision {
+    if outcome.collision {
         return (None, Some(Note::Collision(operation)));
     }
-    let note = found.reconciled.then_some(Note::Bounds(operation));
+    let note = outcome.reconciled.then_some(Note::Bounds(operation));
     (Some(Arc::new(float.compact().to_model())), note)
 }

@@ -1,25 +1,25 @@
-//! The bounds of buckets.
+//! Bucket bounds of native histograms.
 
 use varve_model::CUSTOM_BUCKETS_SCHEMA;
 
-use super::{Float, table};
+use super::{FloatHistogram, table};
 use crate::eval::exponential::log2;
 
-/// The absolute upper bound of an exponential bucket: 2^(index · 2^−schema).
-/// The bound that would be the first beyond all numbers is the largest one.
+/// Returns the absolute upper bound of an exponential bucket: 2^(index · 2^−schema).
+///
+/// The first bound that would overflow is `f64::MAX`.
 pub(crate) fn exponential(index: i32, schema: i32) -> f64 {
     if schema < 0 {
         let exponent = i64::from(index) << -schema;
         return if exponent == 1024 { f64::MAX } else { power(exponent) };
     }
     let whole = i64::from(index >> schema);
-    let part = index & ((1 << schema) - 1);
-    if part == 0 && whole == 1024 {
+    let sub_index = index & ((1 << schema) - 1);
+    if sub_index == 0 && whole == 1024 {
         return f64::MAX;
     }
-    // Twice half the bound, and in two factors, so that neither is beyond the
-    // range of numbers.
-    let fraction = 2.0 * table::fraction(part.unsigned_abs(), schema.unsigned_abs());
+    // Apply the power of two as two factors, so that neither overflows or underflows.
+    let fraction = 2.0 * table::fraction(sub_index.unsigned_abs(), schema.unsigned_abs());
     let half = whole / 2;
     fraction * power(half) * power(whole - half)
 }
@@ -28,8 +28,8 @@ fn power(exponent: i64) -> f64 {
     (exponent.clamp(-5000, 5000) as f64).exp2()
 }
 
-/// The upper bound of a bucket by index; of a custom one the index is its
-/// place, −1 is −Inf.
+/// Returns the upper bound of the bucket at `index`. For custom buckets, `index` refers to
+/// `custom`, and −1 means −Inf.
 pub(crate) fn upper(index: i32, schema: i32, custom: &[f64]) -> f64 {
     if schema != CUSTOM_BUCKETS_SCHEMA {
         return exponential(index, schema);
@@ -40,7 +40,7 @@ pub(crate) fn upper(index: i32, schema: i32, custom: &[f64]) -> f64 {
     }
 }
 
-/// One bucket.
+/// A bucket with its bounds and count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bucket {
     pub(crate) lower: f64,
@@ -51,7 +51,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// Which part of the bucket lies below `v`, evenly or on a logarithmic scale.
+    /// Returns the fraction of the bucket below `v`, interpolated on a linear or logarithmic scale.
     pub(crate) fn below(&self, v: f64, linear: bool) -> f64 {
         if linear {
             return (v - self.lower) / (self.upper - self.lower);
@@ -66,8 +66,8 @@ impl Bucket {
     }
 }
 
-/// The bucket of a positive (or negative) index.
-pub(crate) fn bucket(h: &Float, positive: bool, index: i32, count: f64) -> Bucket {
+/// Returns the positive or negative bucket at `index`.
+pub(crate) fn bucket(h: &FloatHistogram, positive: bool, index: i32, count: f64) -> Bucket {
     let far = upper(index, h.schema, &h.bounds);
     let near = upper(index - 1, h.schema, &h.bounds);
     let (lower, upper) = if positive { (near, far) } else { (-far, -near) };
@@ -78,8 +78,8 @@ pub(crate) fn bucket(h: &Float, positive: bool, index: i32, count: f64) -> Bucke
     Bucket { lower, upper, count, lower_inclusive, upper_inclusive }
 }
 
-/// The zero bucket.
-pub(crate) fn zero_bucket(h: &Float) -> Bucket {
+/// Returns the zero bucket.
+pub(crate) fn zero_bucket(h: &FloatHistogram) -> Bucket {
     Bucket {
         lower: -h.zero_threshold,
         upper: h.zero_threshold,
@@ -89,8 +89,8 @@ pub(crate) fn zero_bucket(h: &Float) -> Bucket {
     }
 }
 
-/// All buckets in ascending order, as they are.
-fn ascending(h: &Float) -> Vec<Bucket> {
+/// Returns all buckets in ascending order, with their bounds unchanged.
+fn ascending(h: &FloatHistogram) -> Vec<Bucket> {
     let mut all = Vec::with_capacity(h.negative.len() + h.positive.len() + 1);
     all.extend(h.negative.iter().rev().map(|(i, s)| bucket(h, false, *i, s.sum)));
     if h.zero.sum > 0.0 {
@@ -100,8 +100,8 @@ fn ascending(h: &Float) -> Vec<Bucket> {
     all
 }
 
-/// All buckets in ascending order, none overlapping the zero bucket.
-pub(crate) fn ascending_clipped(h: &Float) -> Vec<Bucket> {
+/// Returns all buckets in ascending order, clipped so that none overlaps the zero bucket.
+pub(crate) fn ascending_clipped(h: &FloatHistogram) -> Vec<Bucket> {
     let mut all = ascending(h);
     for b in &mut all {
         if b.upper < 0.0 && b.upper > -h.zero_threshold {
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_powers() {
+    fn exponential_bounds_are_powers_of_the_base() {
         assert_eq!(exponential(0, 0), 1.0);
         assert_eq!(exponential(3, 0), 8.0);
         assert_eq!(exponential(-3, 0), 0.125);

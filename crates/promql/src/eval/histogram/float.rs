@@ -1,20 +1,20 @@
-//! A histogram to compute with.
+//! The histogram representation used for arithmetic.
 
 use std::sync::Arc;
 
 use varve_model::{
     CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, Span, bucket_indices, coarser_bucket,
-    spans_of,
+    spans_from_indices,
 };
 
 use crate::eval::kahan::Sum;
 
-/// Buckets by index, in order of index. Empty ones may be among them.
+/// Pairs of bucket index and count, sorted by index. May include empty buckets.
 pub(crate) type Buckets = Vec<(i32, Sum)>;
 
-/// A histogram whose numbers carry compensations.
+/// A histogram whose counts and sum are floats with Kahan compensation terms.
 #[derive(Clone, Debug)]
-pub(crate) struct Float {
+pub(crate) struct FloatHistogram {
     pub(crate) schema: i32,
     pub(crate) zero_threshold: f64,
     pub(crate) zero: Sum,
@@ -26,8 +26,8 @@ pub(crate) struct Float {
     pub(crate) negative: Buckets,
 }
 
-impl Float {
-    /// A sample, ready to compute with.
+impl FloatHistogram {
+    /// Converts a histogram sample for use in arithmetic.
     pub(crate) fn of(h: &Histogram) -> Self {
         let (zero, count, positive, negative) = match &h.counts {
             Counts::Float { count, zero, positive, negative } => (
@@ -46,8 +46,9 @@ impl Float {
         Self {
             schema: h.schema,
             zero_threshold: h.zero_threshold,
-            // With custom buckets there is none; what an infinity has made of it
-            // Prometheus loses with the next copy.
+            // A histogram with custom buckets has no zero bucket, but multiplying it by infinity
+            // can leave NaN in that field. Discard the value, as Prometheus does when it copies the
+            // histogram.
             zero: Sum::new(if h.uses_custom_buckets() { 0.0 } else { zero }),
             count: Sum::new(count),
             sum: Sum::new(h.sum),
@@ -58,7 +59,7 @@ impl Float {
         }
     }
 
-    /// A histogram without observations, of another's layout.
+    /// Creates a histogram without observations that has the bucket layout of `other`.
     pub(crate) fn empty_like(other: &Self) -> Self {
         Self {
             schema: other.schema,
@@ -73,7 +74,7 @@ impl Float {
         }
     }
 
-    /// The sample, without what compensates.
+    /// Converts back to a histogram sample, discarding the compensation terms.
     pub(crate) fn to_model(&self) -> Histogram {
         let (positive_spans, positive) = roll(&self.positive);
         let (negative_spans, negative) = roll(&self.negative);
@@ -94,7 +95,7 @@ impl Float {
         }
     }
 
-    /// Whether the buckets have custom bounds.
+    /// Returns whether the histogram uses custom buckets.
     pub(crate) fn is_custom(&self) -> bool {
         self.schema == CUSTOM_BUCKETS_SCHEMA
     }
@@ -116,7 +117,7 @@ impl Float {
         }
     }
 
-    /// Divides all counts and the sum; by zero nothing remains in buckets.
+    /// Divides all counts and the sum. Division by zero removes all positive and negative buckets.
     pub(crate) fn divide(&mut self, by: f64) {
         if by == 0.0 {
             self.positive.clear();
@@ -124,7 +125,7 @@ impl Float {
         }
         for s in [&mut self.zero, &mut self.count, &mut self.sum] {
             s.sum /= by;
-            // Nothing divided by zero would spoil the number.
+            // Avoid 0 / 0, which would turn the compensation term into NaN.
             s.c = if s.c == 0.0 { 0.0 } else { s.c / by };
         }
         for (_, s) in self.positive.iter_mut().chain(&mut self.negative) {
@@ -136,7 +137,7 @@ impl Float {
         }
     }
 
-    /// Adds the compensations to the numbers.
+    /// Adds the compensation terms to their values and resets them.
     pub(crate) fn settle(&mut self) {
         let numbers = [&mut self.zero, &mut self.count, &mut self.sum];
         let buckets = self.positive.iter_mut().chain(&mut self.negative).map(|(_, s)| s);
@@ -152,8 +153,8 @@ impl Float {
         self
     }
 
-    /// Whether another has the same numbers in the same buckets, empty ones
-    /// included. What is said of resets does not count.
+    /// Returns whether both histograms have identical values and buckets, including empty buckets.
+    /// Counter reset hints are ignored.
     pub(crate) fn same(&self, other: &Self) -> bool {
         let number = |a: &Sum, b: &Sum| a.sum.to_bits() == b.sum.to_bits();
         let buckets = |a: &Buckets, b: &Buckets| {
@@ -169,18 +170,18 @@ impl Float {
             && buckets(&self.negative, &other.negative)
     }
 
-    /// Whether any number is infinite.
+    /// Returns whether the sum or any count is infinite.
     pub(crate) fn has_overflow(&self) -> bool {
         let buckets = self.positive.iter().chain(&self.negative).map(|(_, s)| s);
         [&self.zero, &self.count, &self.sum].into_iter().chain(buckets).any(|s| s.sum.is_infinite())
     }
 
-    /// Merges buckets so that they fit a coarser exponential schema.
+    /// Reduces the resolution to a coarser exponential schema by merging buckets.
     pub(crate) fn reduce(&mut self, schema: i32) {
         self.reduce_by(schema, |into, from| into.sum += from.sum);
     }
 
-    /// The same, gathering what rounding loses.
+    /// Reduces the resolution like [`Self::reduce`], using Kahan compensation.
     pub(crate) fn reduce_compensated(&mut self, schema: i32) {
         self.reduce_by(schema, |into, from| {
             into.add(from.sum);
@@ -214,6 +215,6 @@ fn unroll(spans: &[Span], counts: impl Iterator<Item = f64>) -> Buckets {
 }
 
 fn roll(buckets: &Buckets) -> (Vec<Span>, Vec<f64>) {
-    let spans = spans_of(buckets.iter().map(|(index, _)| *index));
+    let spans = spans_from_indices(buckets.iter().map(|(index, _)| *index));
     (spans, buckets.iter().map(|(_, s)| s.sum).collect())
 }

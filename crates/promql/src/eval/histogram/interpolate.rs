@@ -1,23 +1,23 @@
-//! A histogram between two samples.
+//! Linear interpolation between two histogram samples.
 
 use varve_model::Histogram;
 
 use super::reset::detect_reset_float;
-use super::{Float, Incompatible};
+use super::{FloatHistogram, IncompatibleSchemas};
 use crate::annotations::{Annotation, HistogramOperation};
 use crate::ast::Span;
 
-/// The histogram at `t` between two samples; a counter that was reset started
-/// from nothing.
+/// Returns the histogram at time `t` between the samples `a` and `b`. If a counter was reset, it is
+/// interpolated from zero.
 pub(crate) fn interpolate(
-    say: &dyn Fn(Annotation),
+    annotate: &dyn Fn(Annotation),
     span: Span,
     a: (i64, &Histogram),
     b: (i64, &Histogram),
     t: i64,
     counter: bool,
-) -> Result<Float, Incompatible> {
-    let (first, second) = (Float::of(a.1), Float::of(b.1));
+) -> Result<FloatHistogram, IncompatibleSchemas> {
+    let (first, second) = (FloatHistogram::of(a.1), FloatHistogram::of(b.1));
     if t == a.0 {
         return Ok(first);
     }
@@ -32,12 +32,12 @@ pub(crate) fn interpolate(
     }
     if result.subtract(&first)?.reconciled {
         let operation = HistogramOperation::Subtraction;
-        say(Annotation::mismatched_custom_buckets(operation, span));
+        annotate(Annotation::mismatched_custom_buckets(operation, span));
     }
     result.multiply(fraction);
     if result.add(&first)?.reconciled {
         let operation = HistogramOperation::Addition;
-        say(Annotation::mismatched_custom_buckets(operation, span));
+        annotate(Annotation::mismatched_custom_buckets(operation, span));
     }
     Ok(result)
 }

@@ -1,9 +1,9 @@
-//! Native histograms in expressions.
+//! Native histogram support for the evaluator.
 //!
-//! Arithmetic works on [`Float`]: buckets by index, every number with a
-//! compensation, so that one type serves plain and compensated sums. Samples
-//! stay [`varve_model::Histogram`]s. The rules are those of Prometheus
-//! (model/histogram/float_histogram.go, promql/quantile.go).
+//! Samples are stored as [`varve_model::Histogram`] and converted to [`FloatHistogram`] for
+//! arithmetic. That type has a compensation term for every number, so it supports both plain and
+//! compensated sums. The rules follow Prometheus (model/histogram/float_histogram.go and
+//! promql/quantile.go).
 
 pub(crate) mod aggregate;
 mod arithmetic;
@@ -24,29 +24,30 @@ use std::sync::Arc;
 
 use varve_model::{Counts, Histogram, ResetHint};
 
-pub(crate) use self::arithmetic::{Combined, Incompatible};
-pub(crate) use self::float::Float;
+pub(crate) use self::arithmetic::{CombineFlags, IncompatibleSchemas};
+pub(crate) use self::float::FloatHistogram;
 pub(crate) use self::reset::detect_reset;
 pub(crate) use self::stats::{stats, stripped};
 pub(crate) use self::text::text;
 use crate::ast::BinaryOp;
 
-/// Whether two histograms are the same but for the reset hint. Stored ones have
-/// no empty buckets ([`of_storage`]); those that an expression has left count.
+/// Returns whether two histograms are equal, ignoring the counter reset hint.
+///
+/// Empty buckets produced by an expression count as a difference. Stored histograms have no empty
+/// buckets (see [`normalize_stored`]).
 pub(crate) fn equal(a: &Histogram, b: &Histogram) -> bool {
-    Float::of(a).same(&Float::of(b))
+    FloatHistogram::of(a).same(&FloatHistogram::of(b))
 }
 
-/// A stored histogram as expressions see it: float counts, no empty buckets,
-/// and nothing said of a reset before it.
+/// Normalizes a stored histogram for evaluation: converts counts to floats, removes empty buckets
+/// and clears a `CounterReset` hint.
 ///
-/// Which empty buckets are stored is chance: Prometheus stores all buckets that
-/// any histogram of a chunk has. Whether there was a reset is for the engine to
-/// find out: storage knows only of the sample that was stored before, which
-/// need not be the one that the query sees before. Prometheus' storage does not
-/// tell it, either.
-pub(crate) fn of_storage(h: &Arc<Histogram>) -> Arc<Histogram> {
-    let told = h.reset_hint == ResetHint::CounterReset;
+/// Empty buckets in storage are incidental, because Prometheus stores every bucket that any
+/// histogram in a chunk uses. The engine must detect resets itself, because the stored hint refers
+/// to the previous stored sample, which the query may not use. Prometheus' storage does not report
+/// resets either.
+pub(crate) fn normalize_stored(h: &Arc<Histogram>) -> Arc<Histogram> {
+    let is_reset = h.reset_hint == ResetHint::CounterReset;
     let (float, empty) = match &h.counts {
         Counts::Float { positive, negative, .. } => {
             (true, positive.contains(&0.0) || negative.contains(&0.0))
@@ -55,22 +56,22 @@ pub(crate) fn of_storage(h: &Arc<Histogram>) -> Arc<Histogram> {
             (false, positive.contains(&0) || negative.contains(&0))
         }
     };
-    if float && !empty && !told {
+    if float && !empty && !is_reset {
         return Arc::clone(h);
     }
-    let mut seen = match empty {
-        true => Float::of(h).compact().to_model(),
+    let mut normalized = match empty {
+        true => FloatHistogram::of(h).compact().to_model(),
         false => h.to_float(),
     };
-    if told {
-        seen.reset_hint = ResetHint::Unknown;
+    if is_reset {
+        normalized.reset_hint = ResetHint::Unknown;
     }
-    Arc::new(seen)
+    Arc::new(normalized)
 }
 
-/// A histogram multiplied or divided.
+/// Multiplies or divides a histogram by a float.
 pub(crate) fn scaled(h: &Histogram, op: BinaryOp, by: f64) -> Arc<Histogram> {
-    let mut float = Float::of(h);
+    let mut float = FloatHistogram::of(h);
     match op {
         BinaryOp::Div => float.divide(by),
         _ => float.multiply(by),

@@ -1,12 +1,12 @@
 //! Quantiles, fractions and variances of native histograms.
 //!
-//! Source: Prometheus, promql/quantile.go. Observations are taken to lie
-//! evenly on a logarithmic scale within exponential buckets, evenly within
-//! custom ones and the zero bucket.
+//! Follows promql/quantile.go in Prometheus. Observations are assumed to be distributed
+//! logarithmically within exponential buckets, and linearly within custom buckets and the zero
+//! bucket.
 
 use varve_model::Histogram;
 
-use super::Float;
+use super::FloatHistogram;
 use super::bounds::{Bucket, ascending_clipped};
 use crate::annotations::Annotation;
 use crate::ast::Span;
@@ -15,12 +15,12 @@ use crate::eval::exponential::{exp2, log2};
 use crate::eval::kahan::Sum;
 use crate::number::NAN;
 
-/// Variance, each bucket's observations taken to lie in its middle.
+/// Estimates the variance, assuming that all observations are at the midpoint of their bucket.
 pub(crate) fn variance(h: &Histogram) -> f64 {
     let custom = h.uses_custom_buckets();
     let mean = h.sum / h.count();
     let mut variance = Sum::default();
-    for b in ascending_clipped(&Float::of(h)).iter().filter(|b| b.count != 0.0) {
+    for b in ascending_clipped(&FloatHistogram::of(h)).iter().filter(|b| b.count != 0.0) {
         let value = if custom {
             (b.upper + b.lower) / 2.0
         } else if b.lower <= 0.0 && b.upper >= 0.0 {
@@ -35,9 +35,8 @@ pub(crate) fn variance(h: &Histogram) -> f64 {
     variance.value() / h.count()
 }
 
-/// The zero bucket of a histogram with buckets on one side only has
-/// observations on that side only.
-fn one_sided(h: &Float, b: &mut Bucket) {
+/// Restricts the zero bucket to one side of zero if all other buckets are on that side.
+fn one_sided(h: &FloatHistogram, b: &mut Bucket) {
     match (h.negative.is_empty(), h.positive.is_empty()) {
         (true, false) => b.lower = 0.0,
         (false, true) => b.upper = 0.0,
@@ -45,7 +44,7 @@ fn one_sided(h: &Float, b: &mut Bucket) {
     }
 }
 
-/// The quantile of a histogram; says when NaN observations are in the way.
+/// Estimates a quantile, and adds an annotation if NaN observations affect the result.
 pub(crate) fn quantile(ctx: &Context<'_>, q: f64, h: &Histogram, name: &str, span: Span) -> f64 {
     if q < 0.0 {
         return f64::NEG_INFINITY;
@@ -58,10 +57,10 @@ pub(crate) fn quantile(ctx: &Context<'_>, q: f64, h: &Histogram, name: &str, spa
         return NAN;
     }
     let custom = h.uses_custom_buckets();
-    let float = Float::of(h);
+    let float = FloatHistogram::of(h);
     let mut buckets = ascending_clipped(&float);
-    // NaN observations are counted but in no bucket, so that ranks only hold
-    // from below.
+    // NaN observations are part of the total count but belong to no bucket. If there are any, the
+    // rank must be counted from the lowest bucket.
     let from_below = h.sum.is_nan() || q < 0.5;
     let mut rank = if from_below { q * total } else { (1.0 - q) * total };
     if !from_below {
@@ -126,7 +125,7 @@ pub(crate) fn quantile(ctx: &Context<'_>, q: f64, h: &Histogram, name: &str, spa
     }
 }
 
-/// The part of all observations that lies between two values.
+/// Estimates the fraction of observations between `lower` and `upper`.
 pub(crate) fn fraction(
     ctx: &Context<'_>,
     lower: f64,
@@ -143,7 +142,7 @@ pub(crate) fn fraction(
         return 0.0;
     }
     let custom = h.uses_custom_buckets();
-    let float = Float::of(h);
+    let float = FloatHistogram::of(h);
     let buckets = ascending_clipped(&float);
     let (mut count, mut rank) = (0.0, 0.0);
     let (mut lower_rank, mut upper_rank) = (None, None);
@@ -163,11 +162,11 @@ pub(crate) fn fraction(
             true => b.count,
             false => rank + b.count * b.below(v, linear),
         };
-        for (bound, found) in [(lower, &mut lower_rank), (upper, &mut upper_rank)] {
-            if found.is_none() && b.lower >= bound {
-                *found = Some(rank);
-            } else if found.is_none() && b.upper > bound {
-                *found = Some(within(bound));
+        for (bound, bound_rank) in [(lower, &mut lower_rank), (upper, &mut upper_rank)] {
+            if bound_rank.is_none() && b.lower >= bound {
+                *bound_rank = Some(rank);
+            } else if bound_rank.is_none() && b.upper > bound {
+                *bound_rank = Some(within(bound));
             }
         }
         if lower_rank.is_some() && upper_rank.is_some() {

@@ -1,7 +1,7 @@
-//! Functions of ranges of histograms.
+//! Range functions on native histograms.
 //!
-//! Source: Prometheus, promql/functions.go `histogramRate`,
-//! `extendedHistogramRate` and `instantValue`.
+//! Follows `histogramRate`, `extendedHistogramRate` and `instantValue` in Prometheus'
+//! promql/functions.go.
 
 use std::sync::Arc;
 
@@ -10,44 +10,46 @@ use varve_model::{Histogram, ResetHint};
 use super::aggregate::Total;
 use super::interpolate::interpolate;
 use super::reset::detect_reset_float;
-use super::{Combined, Float, Incompatible, detect_reset};
+use super::{CombineFlags, FloatHistogram, IncompatibleSchemas, detect_reset};
 use crate::annotations::{Annotation, HistogramOperation};
 use crate::eval::range::{
     Edges, Histograms, Output, RateKind, Scope, Window, is_start_reset, starts_overlap,
 };
 
-fn output(h: &Float) -> Output {
+fn output(h: &FloatHistogram) -> Output {
     Output::Histogram(Arc::new(h.to_model()))
 }
 
-/// Says what combining found; `None` when it was impossible, which is said, too.
-fn noted(
+/// Adds the annotations for the outcome of combining two histograms. Returns `None` if they were
+/// incompatible.
+fn annotate_outcome(
     scope: &Scope<'_>,
     operation: HistogramOperation,
-    found: Result<Combined, Incompatible>,
+    outcome: Result<CombineFlags, IncompatibleSchemas>,
 ) -> Option<()> {
-    match found {
-        Ok(found) => {
-            if found.reconciled {
+    match outcome {
+        Ok(outcome) => {
+            if outcome.reconciled {
                 scope.annotate(Annotation::mismatched_custom_buckets(operation, scope.span));
             }
             Some(())
         }
-        Err(Incompatible) => {
+        Err(IncompatibleSchemas) => {
             scope.annotate(Annotation::mixed_exponential_custom(scope.metric(), scope.span));
             None
         }
     }
 }
 
-/// rate, increase and delta over a plain range.
+/// Evaluates `rate`, `increase` or `delta` over a range without the `anchored` or `smoothed`
+/// modifier.
 pub(crate) fn extrapolated(
     scope: &Scope<'_>,
     window: &Window<'_>,
     starts: bool,
     kind: RateKind,
 ) -> Output {
-    rate(scope, window, starts, kind).unwrap_or(Output::Nothing)
+    rate(scope, window, starts, kind).unwrap_or(Output::Empty)
 }
 
 fn rate(scope: &Scope<'_>, window: &Window<'_>, starts: bool, kind: RateKind) -> Option<Output> {
@@ -55,17 +57,17 @@ fn rate(scope: &Scope<'_>, window: &Window<'_>, starts: bool, kind: RateKind) ->
     let n = h.len();
     let start = if starts { h.start(0) } else { 0 };
     let range = (window.start, window.end);
-    let edges = Edges::of(range, h.times, window.left_out.histograms, start);
+    let edges = Edges::of(range, h.times, window.omitted.histograms, start);
     let mut result = match n {
         1 => None,
         _ => Some(difference(scope, h, starts, kind.counter)?),
     };
     if kind.counter && edges.starts_inside() {
         match &mut result {
-            None => result = Some(Float::of(&h.values[0])),
+            None => result = Some(FloatHistogram::of(&h.values[0])),
             Some(r) => {
-                let found = r.add(&Float::of(&h.values[0]));
-                noted(scope, HistogramOperation::Addition, found)?;
+                let outcome = r.add(&FloatHistogram::of(&h.values[0]));
+                annotate_outcome(scope, HistogramOperation::Addition, outcome)?;
             }
         }
     }
@@ -77,15 +79,22 @@ fn rate(scope: &Scope<'_>, window: &Window<'_>, starts: bool, kind: RateKind) ->
     Some(output(&result))
 }
 
-/// The last histogram less the first, with what was lost in resets. Once
-/// buckets turn out not to go together that alone is said.
-fn difference(scope: &Scope<'_>, h: &Histograms<'_>, starts: bool, counter: bool) -> Option<Float> {
-    let mut said = Vec::new();
-    let result = checked_difference(scope, h, starts, counter, &mut said);
+/// Returns the last histogram minus the first, corrected for counter resets.
+///
+/// If the bucket layouts are incompatible, the incompatibility is reported and all other
+/// annotations are discarded.
+fn difference(
+    scope: &Scope<'_>,
+    h: &Histograms<'_>,
+    starts: bool,
+    counter: bool,
+) -> Option<FloatHistogram> {
+    let mut annotations = Vec::new();
+    let result = checked_difference(scope, h, starts, counter, &mut annotations);
     let mixed = || Annotation::mixed_exponential_custom(scope.metric(), scope.span);
     match result {
-        Err(Incompatible) => scope.annotate(mixed()),
-        Ok(_) => said.into_iter().for_each(|a| scope.annotate(a)),
+        Err(IncompatibleSchemas) => scope.annotate(mixed()),
+        Ok(_) => annotations.into_iter().for_each(|a| scope.annotate(a)),
     }
     result.ok().flatten()
 }
@@ -95,78 +104,78 @@ fn checked_difference(
     h: &Histograms<'_>,
     starts: bool,
     counter: bool,
-    said: &mut Vec<Annotation>,
-) -> Result<Option<Float>, Incompatible> {
+    annotations: &mut Vec<Annotation>,
+) -> Result<Option<FloatHistogram>, IncompatibleSchemas> {
     let n = h.len();
     let reconciled = |operation| Annotation::mismatched_custom_buckets(operation, scope.span);
     let gauge = |h: &Histogram| h.reset_hint == ResetHint::Gauge;
     let last = &h.values[n - 1];
-    let mut before = Float::of(&h.values[0]);
+    let mut before = FloatHistogram::of(&h.values[0]);
     if counter && (gauge(&h.values[0]) || gauge(last)) {
-        said.push(Annotation::histogram_not_counter(scope.metric(), scope.span));
+        annotations.push(Annotation::histogram_not_counter(scope.metric(), scope.span));
     }
     let reset_at =
         |i: usize| starts && is_start_reset(h.start(i - 1), h.times[i - 1], h.start(i), h.times[i]);
-    // After a reset right at the beginning the first sample does not matter.
+    // If the counter resets at the second sample, the first sample is irrelevant.
     if counter && (reset_at(1) || detect_reset(&h.values[1], &h.values[0])) {
-        before = Float::empty_like(&Float::of(&h.values[1]));
+        before = FloatHistogram::empty_like(&FloatHistogram::of(&h.values[1]));
     }
     let custom = before.is_custom();
     if last.uses_custom_buckets() != custom {
-        said.push(Annotation::mixed_exponential_custom(scope.metric(), scope.span));
+        annotations.push(Annotation::mixed_exponential_custom(scope.metric(), scope.span));
         return Ok(None);
     }
     let mut schema = last.schema.min(before.schema);
     if counter {
         for h in &h.values[1..n - 1] {
             if gauge(h) {
-                said.push(Annotation::histogram_not_counter(scope.metric(), scope.span));
+                annotations.push(Annotation::histogram_not_counter(scope.metric(), scope.span));
             }
             schema = schema.min(h.schema);
             if h.uses_custom_buckets() != custom {
-                return Err(Incompatible);
+                return Err(IncompatibleSchemas);
             }
         }
     }
-    let mut result = Float::of(last);
+    let mut result = FloatHistogram::of(last);
     result.reduce(schema);
     if result.subtract(&before)?.reconciled {
-        said.push(reconciled(HistogramOperation::Subtraction));
+        annotations.push(reconciled(HistogramOperation::Subtraction));
     }
     if counter {
-        let mut told = false;
+        let mut overlap_reported = false;
         for i in 1..n {
             let overlap = starts && starts_overlap(h.start(i - 1), h.times[i - 1], h.start(i));
-            if overlap && !told {
-                told = true;
-                said.push(Annotation::start_time_overlap(scope.metric(), scope.span));
+            if overlap && !overlap_reported {
+                overlap_reported = true;
+                annotations.push(Annotation::start_time_overlap(scope.metric(), scope.span));
             }
-            // Most histograms say that there was no reset.
-            let known = h.values[i].reset_hint == ResetHint::NotCounterReset;
-            let now = if known { None } else { Some(Float::of(&h.values[i])) };
+            // Most histograms have a hint that rules out a reset.
+            let not_reset = h.values[i].reset_hint == ResetHint::NotCounterReset;
+            let now = if not_reset { None } else { Some(FloatHistogram::of(&h.values[i])) };
             let reset =
                 reset_at(i) || now.as_ref().is_some_and(|now| detect_reset_float(now, &before));
             if reset && result.add(&before)?.reconciled {
-                said.push(reconciled(HistogramOperation::Addition));
+                annotations.push(reconciled(HistogramOperation::Addition));
             }
             if i + 1 < n {
-                before = now.unwrap_or_else(|| Float::of(&h.values[i]));
+                before = now.unwrap_or_else(|| FloatHistogram::of(&h.values[i]));
             }
         }
     } else if !gauge(&h.values[0]) || !gauge(last) {
-        said.push(Annotation::histogram_not_gauge(scope.metric(), scope.span));
+        annotations.push(Annotation::histogram_not_gauge(scope.metric(), scope.span));
     }
     result.hint = ResetHint::Gauge;
     Ok(Some(result.compact()))
 }
 
-/// irate and idelta: the last two samples are histograms.
+/// Evaluates `irate` or `idelta`. The last two samples must be histograms.
 pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool, starts: bool) -> Output {
     let h = &window.histograms;
     let (a, b) = (h.len() - 2, h.len() - 1);
     let interval = h.times[b] - h.times[a];
     if interval == 0 {
-        return Output::Nothing;
+        return Output::Empty;
     }
     let gauge = |i: usize| h.values[i].reset_hint == ResetHint::Gauge;
     if rate && (gauge(a) || gauge(b)) {
@@ -175,14 +184,14 @@ pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool, starts
     if !rate && (!gauge(a) || !gauge(b)) {
         scope.annotate(Annotation::histogram_not_gauge(scope.metric(), scope.span));
     }
-    let mut result = Float::of(&h.values[b]);
+    let mut result = FloatHistogram::of(&h.values[b]);
     let reset = rate
         && (starts && is_start_reset(h.start(a), h.times[a], h.start(b), h.times[b])
             || detect_reset(&h.values[b], &h.values[a]));
     if !reset {
-        let found = result.subtract(&Float::of(&h.values[a]));
-        if noted(scope, HistogramOperation::Subtraction, found).is_none() {
-            return Output::Nothing;
+        let outcome = result.subtract(&FloatHistogram::of(&h.values[a]));
+        if annotate_outcome(scope, HistogramOperation::Subtraction, outcome).is_none() {
+            return Output::Empty;
         }
     }
     result.hint = ResetHint::Gauge;
@@ -193,14 +202,14 @@ pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool, starts
     output(&result)
 }
 
-/// rate, increase and delta over an anchored or smoothed range.
+/// Evaluates `rate`, `increase` or `delta` over an anchored or smoothed range.
 pub(crate) fn extended(
     scope: &Scope<'_>,
     window: &Window<'_>,
     smoothed: bool,
     kind: RateKind,
 ) -> Output {
-    extended_rate(scope, window, smoothed, kind).unwrap_or(Output::Nothing)
+    extended_rate(scope, window, smoothed, kind).unwrap_or(Output::Empty)
 }
 
 fn extended_rate(
@@ -230,30 +239,30 @@ fn extended_rate(
     }
     let at = |i: usize, t: i64| {
         let point = |i: usize| (h.times[i], &*h.values[i]);
-        let say = |a| scope.annotate(a);
-        let found = interpolate(&say, scope.span, point(i), point(i + 1), t, kind.counter);
-        if found.is_err() {
+        let annotate = |a| scope.annotate(a);
+        let outcome = interpolate(&annotate, scope.span, point(i), point(i + 1), t, kind.counter);
+        if outcome.is_err() {
             scope.annotate(Annotation::mixed_exponential_custom(scope.metric(), scope.span));
         }
-        found.ok()
+        outcome.ok()
     };
     let left = match smoothed && h.times[first] < window.start {
         true => at(first, window.start)?,
-        false => Float::of(&h.values[first]),
+        false => FloatHistogram::of(&h.values[first]),
     };
     let right = match smoothed && last > 0 && h.times[last] > window.end {
         true => at(last - 1, window.end)?,
-        false => Float::of(&h.values[last]),
+        false => FloatHistogram::of(&h.values[last]),
     };
     if !kind.counter && (left.hint != ResetHint::Gauge || right.hint != ResetHint::Gauge) {
         scope.annotate(Annotation::histogram_not_gauge(scope.metric(), scope.span));
     }
     let mut result = right.clone();
-    noted(scope, HistogramOperation::Subtraction, result.subtract(&left))?;
+    annotate_outcome(scope, HistogramOperation::Subtraction, result.subtract(&left))?;
     if kind.counter {
         let bounds = (first, last, window.start);
-        if let Some(lost) = correction(scope, h, bounds, left, &right, smoothed)? {
-            noted(scope, HistogramOperation::Addition, result.add(&lost))?;
+        if let Some(total_correction) = correction(scope, h, bounds, left, &right, smoothed)? {
+            annotate_outcome(scope, HistogramOperation::Addition, result.add(&total_correction))?;
         }
     }
     if kind.per_second {
@@ -263,46 +272,50 @@ fn extended_rate(
     Some(output(&result.compact()))
 }
 
-/// What was lost in resets between the two edges; `None` inside when nothing was.
+/// Returns the correction for counter resets between the two boundaries of a range.
+///
+/// Returns `Some(None)` if there was no reset, and `None` if the histograms are incompatible.
 fn correction(
     scope: &Scope<'_>,
     h: &Histograms<'_>,
     (first, last, start): (usize, usize, i64),
-    left: Float,
-    right: &Float,
+    left: FloatHistogram,
+    right: &FloatHistogram,
     smoothed: bool,
-) -> Option<Option<Float>> {
+) -> Option<Option<FloatHistogram>> {
     let mut from = first + 1;
     let mut before = left;
     let spans_reset =
         smoothed && h.times[first] < start && detect_reset(&h.values[first + 1], &h.values[first]);
     if spans_reset {
-        // The interpolated left edge took this reset into account.
-        before = Float::of(&h.values[first + 1]);
+        // The interpolated left boundary already accounts for this reset.
+        before = FloatHistogram::of(&h.values[first + 1]);
         from += 1;
     }
     if from > last {
         return Some(None);
     }
-    let mut lost: Option<Float> = None;
-    let mut lose = |before: &Float| match &mut lost {
+    let mut total_correction: Option<FloatHistogram> = None;
+    let mut add_correction = |before: &FloatHistogram| match &mut total_correction {
         None => {
-            lost = Some(before.clone());
+            total_correction = Some(before.clone());
             Some(())
         }
-        Some(lost) => noted(scope, HistogramOperation::Addition, lost.add(before)),
+        Some(total_correction) => {
+            annotate_outcome(scope, HistogramOperation::Addition, total_correction.add(before))
+        }
     };
     for v in &h.values[from..last] {
-        let now = Float::of(v);
+        let now = FloatHistogram::of(v);
         if detect_reset_float(&now, &before) {
-            lose(&before)?;
+            add_correction(&before)?;
         }
         before = now;
     }
     if detect_reset_float(right, &before) {
-        lose(&before)?;
+        add_correction(&before)?;
     }
-    Some(lost)
+    Some(total_correction)
 }
 
 fn total(scope: &Scope<'_>, window: &Window<'_>, average: bool) -> Output {
@@ -311,19 +324,19 @@ fn total(scope: &Scope<'_>, window: &Window<'_>, average: bool) -> Output {
     for v in &h.values[1..] {
         total.add(v);
     }
-    total.stand_for(window.left_out.histograms);
+    total.add_count(window.omitted.histograms);
     match total.finish(&|a| scope.annotate(a), scope.span, scope.metric()) {
         Some(h) => output(&h),
-        None => Output::Nothing,
+        None => Output::Empty,
     }
 }
 
-/// sum_over_time
+/// Evaluates `sum_over_time`.
 pub(crate) fn sum(scope: &Scope<'_>, window: &Window<'_>) -> Output {
     total(scope, window, false)
 }
 
-/// avg_over_time
+/// Evaluates `avg_over_time`.
 pub(crate) fn avg(scope: &Scope<'_>, window: &Window<'_>) -> Output {
     total(scope, window, true)
 }

@@ -1,45 +1,48 @@
-//! Detection of counter resets of histograms.
+//! Counter reset detection for native histograms.
 
 use varve_model::{Histogram, ResetHint};
 
-use super::Float;
-use super::arithmetic::{common, onto};
+use super::FloatHistogram;
+use super::arithmetic::{common_bounds, merge_to_bounds};
 use super::bounds::exponential;
 use super::float::Buckets;
 
-/// Whether there was a reset between two histograms: what the newer one says,
-/// else whether any count went down.
+/// Returns whether the counter was reset between two histograms.
+///
+/// If the newer histogram has the hint `CounterReset` or `NotCounterReset`, the hint determines the
+/// result. Otherwise, a decrease in any count is a reset.
 pub(crate) fn detect_reset(now: &Histogram, before: &Histogram) -> bool {
     match now.reset_hint {
         ResetHint::CounterReset => true,
         ResetHint::NotCounterReset => false,
-        // Gauges are compared like counters by functions of counters.
+        // Counter functions treat gauge histograms like counters.
         ResetHint::Unknown | ResetHint::Gauge => {
-            now.count() < before.count() || went_down(&Float::of(now), &Float::of(before))
+            now.count() < before.count()
+                || buckets_decreased(&FloatHistogram::of(now), &FloatHistogram::of(before))
         }
     }
 }
 
-/// The same for histograms that were computed.
-pub(crate) fn detect_reset_float(now: &Float, before: &Float) -> bool {
+/// Detects a reset like [`detect_reset`], for histograms that are already converted.
+pub(crate) fn detect_reset_float(now: &FloatHistogram, before: &FloatHistogram) -> bool {
     match now.hint {
         ResetHint::CounterReset => true,
         ResetHint::NotCounterReset => false,
         ResetHint::Unknown | ResetHint::Gauge => {
-            now.count.sum < before.count.sum || went_down(now, before)
+            now.count.sum < before.count.sum || buckets_decreased(now, before)
         }
     }
 }
 
-fn went_down(now: &Float, before: &Float) -> bool {
+fn buckets_decreased(now: &FloatHistogram, before: &FloatHistogram) -> bool {
     if now.is_custom() {
         if !before.is_custom() {
             return true;
         }
         if now.bounds != before.bounds {
-            let bounds = common(&now.bounds, &before.bounds);
-            let current = onto(&now.positive, &now.bounds, &bounds);
-            let previous = onto(&before.positive, &before.bounds, &bounds);
+            let bounds = common_bounds(&now.bounds, &before.bounds);
+            let current = merge_to_bounds(&now.positive, &now.bounds, &bounds);
+            let previous = merge_to_bounds(&before.positive, &before.bounds, &bounds);
             return current.iter().zip(&previous).any(|(now, before)| now.sum < before.sum);
         }
     }
@@ -58,10 +61,10 @@ fn went_down(now: &Float, before: &Float) -> bool {
         || any_less(&now.negative, &reduced.negative, outside)
 }
 
-/// Whether a populated bucket is gone or holds less.
-fn any_less(now: &Buckets, before: &Buckets, wanted: impl Fn(i32) -> bool) -> bool {
+/// Returns whether any populated bucket has disappeared or decreased.
+fn any_less(now: &Buckets, before: &Buckets, include: impl Fn(i32) -> bool) -> bool {
     let mut rest = now.iter().peekable();
-    before.iter().filter(|(i, _)| wanted(*i)).any(|(index, count)| {
+    before.iter().filter(|(i, _)| include(*i)).any(|(index, count)| {
         while rest.next_if(|(i, _)| i < index).is_some() {}
         match rest.peek().filter(|(i, _)| i == index) {
             Some((_, current)) => current.sum < count.sum,

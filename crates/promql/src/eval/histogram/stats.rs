@@ -1,8 +1,8 @@
-//! Histograms without their buckets, where only count and sum are asked for.
+//! Removes the buckets of histograms for queries that only need the count and sum.
 //!
-//! What buckets tell of resets is written into the hints first, as Prometheus'
-//! `HistogramStatsIterator` does; so functions further out find resets, and
-//! may find that they contradict each other.
+//! As in Prometheus' `HistogramStatsIterator`, counter resets are first detected from the buckets
+//! and recorded in the reset hints. Enclosing functions can then still detect resets, and may
+//! report conflicting hints.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use varve_model::{Counts, Histogram, HistogramSamples, ResetHint, TimeRange};
 
 use super::detect_reset;
 
-/// The samples in a range, with count, sum and hint only. Stale markers remain.
+/// Returns the samples in `range`, reduced to their count, sum and reset hint. Stale markers are
+/// preserved.
 pub(crate) fn stats(samples: HistogramSamples, range: TimeRange) -> HistogramSamples {
     let mut out = HistogramSamples::default();
     let mut before: Option<&Histogram> = None;
@@ -19,10 +20,11 @@ pub(crate) fn stats(samples: HistogramSamples, range: TimeRange) -> HistogramSam
             continue;
         }
         let hint = match (h.reset_hint, before) {
-            // A reset that storage tells of lies between these two samples.
+            // Trust a `CounterReset` hint from storage, because it refers to these two samples.
+            // Otherwise, compare the samples.
             (ResetHint::Unknown | ResetHint::CounterReset, Some(before)) if !h.is_stale() => {
-                let known = h.reset_hint == ResetHint::CounterReset;
-                match known || detect_reset(h, before) {
+                let is_reset = h.reset_hint == ResetHint::CounterReset;
+                match is_reset || detect_reset(h, before) {
                     true => ResetHint::CounterReset,
                     false => ResetHint::NotCounterReset,
                 }
@@ -38,7 +40,7 @@ pub(crate) fn stats(samples: HistogramSamples, range: TimeRange) -> HistogramSam
     out
 }
 
-/// A histogram with count, sum and hint only.
+/// Returns a histogram with only the count and sum of `h`, and the given reset hint.
 pub(crate) fn stripped(h: &Histogram, reset_hint: ResetHint) -> Histogram {
     Histogram {
         schema: h.schema,

@@ -1,20 +1,19 @@
 //! The bounds of exponential buckets within one power of two.
 //!
-//! Prometheus keeps them as a table whose entries are up to one unit in the
-//! last place off the true powers; they show in answers and in labels, so
-//! that only the same numbers will do.
-//! Source: `exponentialBounds` of Prometheus, model/histogram/generic.go.
+//! Prometheus uses a table whose entries differ from the true powers by up to one unit in the last
+//! place. The bounds appear in query results and labels, so they must match exactly. The table is
+//! `exponentialBounds` in Prometheus' model/histogram/generic.go.
 
-/// The finest schema of the table.
+/// The highest-resolution schema in the table.
 const FINEST: u32 = 8;
 
-/// 2^(part · 2^−schema − 1), in [0.5, 1).
-pub(super) fn fraction(part: u32, schema: u32) -> f64 {
-    let at = part << FINEST.saturating_sub(schema);
+/// Returns 2^(index · 2^−schema − 1), which is in [0.5, 1).
+pub(super) fn fraction(index: u32, schema: u32) -> f64 {
+    let at = index << FINEST.saturating_sub(schema);
     f64::from_bits(BITS[at as usize % BITS.len()])
 }
 
-/// The bits of 2^(i / 256 − 1).
+/// The bit patterns of 2^(i / 256 − 1).
 #[rustfmt::skip]
 const BITS: [u64; 256] = [
     0x3fe0_0000_0000_0000, 0x3fe0_0b1a_fa5a_bcbf, 0x3fe0_163d_a9fb_3335, 0x3fe0_2168_143b_0281,
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_of_powers_of_two() {
+    fn table_matches_fractional_powers_of_two() {
         for (i, bits) in BITS.iter().enumerate() {
             let power = (i as f64 / 256.0 - 1.0).exp2();
             assert!((f64::from_bits(*bits) / power - 1.0).abs() < 1e-15, "{i}");

@@ -1,13 +1,13 @@
-//! `</` and `>/`: the observations below or above a value.
+//! The trim operators `</` and `>/`, which keep the observations below or above a value.
 //!
-//! Source: Prometheus, float_histogram.go `TrimBuckets`.
+//! Follows `TrimBuckets` in Prometheus' float_histogram.go.
 
-use super::Float;
+use super::FloatHistogram;
 use super::bounds::{Bucket, bucket, zero_bucket};
 
-impl Float {
-    /// Keeps what lies below (`upper`) or above `at`; a bucket that holds `at`
-    /// is divided.
+impl FloatHistogram {
+    /// Keeps the observations below `at` if `upper` is true, and those above `at` otherwise. The
+    /// bucket that contains `at` is split.
     pub(super) fn trim(&mut self, at: f64, upper: bool) {
         let custom = self.is_custom();
         let (mut count, mut sum) = (0.0, 0.0);
@@ -44,7 +44,7 @@ impl Float {
     }
 }
 
-/// What is kept of a bucket, and the middle of what is kept.
+/// Returns the count that remains in a bucket and the midpoint of the remaining interval.
 fn trim_bucket(b: &Bucket, at: f64, upper: bool, positive: bool, linear: bool) -> (f64, f64) {
     let (all, some) =
         if upper { (b.upper <= at, b.lower < at) } else { (b.lower >= at, b.upper > at) };
@@ -70,7 +70,7 @@ fn trim_bucket(b: &Bucket, at: f64, upper: bool, positive: bool, linear: bool) -
     }
 }
 
-/// A bucket without an end: how observations lie in it is not known.
+/// Trims a bucket with an infinite bound, whose distribution of observations is unknown.
 fn trim_infinite(b: &Bucket, at: f64, upper: bool) -> (f64, f64) {
     let finite = |v: f64| if v.is_infinite() { 0.0 } else { v };
     if b.lower == f64::NEG_INFINITY {
@@ -79,7 +79,7 @@ fn trim_infinite(b: &Bucket, at: f64, upper: bool) -> (f64, f64) {
             return if at >= b.upper {
                 (b.count, 0.0)
             } else if at > 0.0 && b.upper > 0.0 && ends {
-                // Taken to begin at zero.
+                // Assume that the bucket starts at zero.
                 (b.count * at / b.upper, at / 2.0)
             } else if b.upper <= 0.0 {
                 (b.count, at)
@@ -121,7 +121,8 @@ fn trim_zero(
     }
 }
 
-/// The middle of an interval: arithmetic, or geometric on a logarithmic scale.
+/// Returns the midpoint of an interval: the arithmetic mean if `linear` is true, and the geometric
+/// mean otherwise.
 fn middle(lower: f64, upper: f64, positive: bool, linear: bool) -> f64 {
     if lower.is_infinite() {
         return match upper {

@@ -1,13 +1,14 @@
-//! Zero buckets of different width, made equally wide.
+//! Reconciles zero buckets that have different thresholds.
 
-use super::Float;
+use super::FloatHistogram;
 use super::bounds::{bucket, exponential};
 use crate::eval::kahan::Sum;
 
-impl Float {
-    /// What the zero bucket would hold if it were as wide as `threshold`, which
-    /// is not narrower, and how wide it then is: where `threshold` falls into a
-    /// populated bucket, all of that is taken in.
+impl FloatHistogram {
+    /// Returns the count and threshold that the zero bucket would have if it were widened to
+    /// `threshold`.
+    ///
+    /// If `threshold` falls inside a populated bucket, it is raised to include that whole bucket.
     pub(super) fn wider_zero(&self, mut threshold: f64) -> (Sum, f64) {
         if threshold <= self.zero_threshold {
             return (self.zero, threshold);
@@ -40,8 +41,8 @@ impl Float {
         }
     }
 
-    /// Widens both zero buckets until they are equally wide. Only `self` is
-    /// changed; what `other` would hold is returned.
+    /// Widens both zero buckets to a common threshold. Modifies only `self`, and returns the zero
+    /// count that `other` would have.
     pub(super) fn reconcile_zero(&mut self, other: &Self) -> Sum {
         let (mut zero, mut threshold) = (other.zero, other.zero_threshold);
         while threshold != self.zero_threshold {

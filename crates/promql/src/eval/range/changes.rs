@@ -1,4 +1,4 @@
-//! resets and changes, over floats and histograms in order of time.
+//! The `resets` and `changes` functions, over floats and histograms in time order.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use varve_model::{Error, Histogram};
 use super::super::histogram;
 use super::rate::is_start_reset;
 use super::{Output, Scope, Window};
-use crate::ast::Extended;
+use crate::ast::RangeModifier;
 
 #[derive(Clone, Copy)]
 enum Value<'a> {
@@ -22,7 +22,7 @@ struct Sample<'a> {
     value: Value<'a>,
 }
 
-/// The samples of both kinds in order of time.
+/// An iterator over the floats and histograms of a window, in time order.
 struct Samples<'a> {
     window: Window<'a>,
     float: usize,
@@ -30,11 +30,11 @@ struct Samples<'a> {
 }
 
 impl<'a> Samples<'a> {
-    /// `None` when nothing lies within the range. An anchored range begins
-    /// with the newest sample at or before its start.
-    fn new(window: &Window<'a>, extended: Option<Extended>) -> Option<Self> {
+    /// Creates the iterator. For an anchored range, iteration starts with the newest sample at or
+    /// before the start of the range. Returns `None` if an anchored range has no later sample.
+    fn new(window: &Window<'a>, extended: Option<RangeModifier>) -> Option<Self> {
         let (mut float, mut histogram) = (0, 0);
-        if extended == Some(Extended::Anchored) {
+        if extended == Some(RangeModifier::Anchored) {
             let (f, h) = (window.floats.times, window.histograms.times);
             let floats_before = f.partition_point(|t| *t <= window.start);
             let histograms_before = h.partition_point(|t| *t <= window.start);
@@ -75,11 +75,11 @@ impl<'a> Iterator for Samples<'a> {
     }
 }
 
-/// Counts the neighbours for which `differ` holds; `None` when nothing lies
-/// within the range.
+/// Counts the pairs of consecutive samples for which `differ` is true. Returns `None` if the range
+/// is empty.
 fn count(
     window: &Window<'_>,
-    extended: Option<Extended>,
+    extended: Option<RangeModifier>,
     mut differ: impl FnMut(&Sample<'_>, &Sample<'_>) -> bool,
 ) -> Option<usize> {
     let mut samples = Samples::new(window, extended)?;
@@ -93,13 +93,13 @@ fn count(
 }
 
 fn output(count: Option<usize>) -> Output {
-    count.map_or(Output::Nothing, |n| Output::Float(n as f64))
+    count.map_or(Output::Empty, |n| Output::Float(n as f64))
 }
 
 pub(crate) fn resets(
     scope: &Scope<'_>,
     window: &Window<'_>,
-    extended: Option<Extended>,
+    extended: Option<RangeModifier>,
 ) -> Result<Output, Error> {
     let starts = scope.ctx.options.start_timestamps;
     let seen = count(window, extended, |a, b| {
@@ -110,15 +110,21 @@ pub(crate) fn resets(
             _ => true,
         }
     });
-    Ok(output(seen.map(|n| n + window.left_out.events)))
+    Ok(output(seen.map(|n| n + window.omitted.events)))
 }
 
-pub(crate) fn changes(window: &Window<'_>, extended: Option<Extended>) -> Result<Output, Error> {
-    Ok(output(seen_changes(window, extended).map(|n| n + window.left_out.events)))
+pub(crate) fn changes(
+    window: &Window<'_>,
+    extended: Option<RangeModifier>,
+) -> Result<Output, Error> {
+    Ok(output(visible_changes(window, extended).map(|n| n + window.omitted.events)))
 }
 
-/// Counts the changes between samples that are there.
-pub(super) fn seen_changes(window: &Window<'_>, extended: Option<Extended>) -> Option<usize> {
+/// Counts the changes between the samples in the window, ignoring samples that rollups omitted.
+pub(super) fn visible_changes(
+    window: &Window<'_>,
+    extended: Option<RangeModifier>,
+) -> Option<usize> {
     count(window, extended, |a, b| match (a.value, b.value) {
         (Value::Float(x), Value::Float(y)) => x != y && !(x.is_nan() && y.is_nan()),
         (Value::Histogram(x), Value::Histogram(y)) => !histogram::equal(x, y),

@@ -1,8 +1,8 @@
-//! Functions of all values of a range, from the columns of its windows. A raw
-//! sample is a window of one value.
+//! Range functions that are computed from the summary columns of rollup windows. A raw sample is
+//! treated as a window with one value.
 //!
-//! Sums are about the smallest value of a window, and put together about that of
-//! the first: next to nothing is lost where values are large and close together.
+//! Each window stores its sums relative to its minimum, and they are combined relative to the first
+//! window's minimum. This preserves precision when values are large and close together.
 
 use varve_model::rollup::Windows;
 use varve_model::{Error, Sum};
@@ -13,7 +13,7 @@ use crate::annotations::Annotation;
 use crate::number::NAN;
 use crate::plan::RangeFn;
 
-/// The functions.
+/// A range function that can be computed from summary columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ColumnFn {
     Min,
@@ -27,7 +27,7 @@ pub(super) enum ColumnFn {
 }
 
 impl ColumnFn {
-    /// `None` for those that run over samples.
+    /// Converts a range function, or returns `None` if it needs individual samples.
     pub(super) fn of(func: RangeFn) -> Option<Self> {
         Some(match func {
             RangeFn::Min => Self::Min,
@@ -43,9 +43,10 @@ impl ColumnFn {
     }
 }
 
-/// The floats of a window, at least one; sums as [`Windows`] has them.
+/// The summary of the floats in one non-empty rollup window. The sums are defined as in
+/// [`Windows`].
 #[derive(Clone, Copy, Debug, Default)]
-struct Cell {
+struct Summary {
     end: i64,
     count: f64,
     min: f64,
@@ -58,23 +59,26 @@ struct Cell {
     products: f64,
 }
 
-/// The floats of a series, window by window, for one function.
+/// The evaluator of one function over the rollup windows of a series.
 pub(super) struct Columns<'a> {
     func: ColumnFn,
     windows: &'a Windows,
-    /// Windows and the raw samples between them, when there are some.
-    mixed: Option<(Vec<Cell>, Bounds)>,
+    /// The summaries of all windows and raw samples. Only set if the series has raw samples between
+    /// its windows.
+    mixed: Option<(Vec<Summary>, Bounds)>,
 }
 
 impl<'a> Columns<'a> {
-    /// `mixed` says whether there are raw samples between the windows.
+    /// Creates the evaluator. `mixed` must be true if there are raw samples between the windows.
     pub(super) fn new(func: ColumnFn, s: &RangeSeries, windows: &'a Windows, mixed: bool) -> Self {
         let mixed = mixed.then(|| (mix(s, windows), Bounds::default()));
         Self { func, windows, mixed }
     }
 
-    /// The function of a range that cuts no window and never goes back. `places`
-    /// are those of its windows.
+    /// Evaluates the function over a range that covers the rollup windows with indexes
+    /// `first..end`.
+    ///
+    /// The range must not split a rollup window and must only move forward between calls.
     pub(super) fn apply(
         &mut self,
         scope: &Scope<'_>,
@@ -88,10 +92,10 @@ impl<'a> Columns<'a> {
         match (floats > 0, histograms > 0) {
             (false, _) if self.func == ColumnFn::Sum => return over_time::sum(scope, window),
             (false, _) if self.func == ColumnFn::Avg => return over_time::avg(scope, window),
-            (false, _) => return Ok(Output::Nothing),
+            (false, _) => return Ok(Output::Empty),
             (true, true) if adds_up => {
                 scope.annotate(Annotation::mixed_floats_histograms(scope.metric(), scope.span));
-                return Ok(Output::Nothing);
+                return Ok(Output::Empty);
             }
             (true, true) => {
                 let text = Annotation::histogram_ignored_in_range(scope.metric(), scope.span);
@@ -100,7 +104,7 @@ impl<'a> Columns<'a> {
             (true, false) => {}
         }
         if floats < 2 && matches!(self.func, ColumnFn::Deriv | ColumnFn::PredictLinear) {
-            return Ok(Output::Nothing);
+            return Ok(Output::Empty);
         }
         let (func, windows) = (self.func, self.windows);
         let extreme_of = |column: &'a [f64], better| {
@@ -108,44 +112,45 @@ impl<'a> Columns<'a> {
             Some(extreme(values.iter().copied(), better))
         };
         let value = match &mut self.mixed {
-            // Windows without floats have no numbers here.
+            // Windows without floats have NaN in these columns.
             None if func == ColumnFn::Min => extreme_of(&windows.min, |v, best| v < best),
             None if func == ColumnFn::Max => extreme_of(&windows.max, |v, best| v > best),
             None => {
-                let cells = (first..end).map(|i| Cell::of_window(windows, i));
+                let cells = (first..end).map(|i| Summary::of_window(windows, i));
                 value(func, cells.filter(|cell| cell.count > 0.0), window, duration)
             }
             Some((cells, bounds)) => {
-                let (lo, hi) = bounds.of_by(cells, |cell| cell.end, window.start, window.end);
+                let (lo, hi) = bounds.advance_by(cells, |cell| cell.end, window.start, window.end);
                 value(func, cells[lo..hi].iter().copied(), window, duration)
             }
         };
-        Ok(value.map_or(Output::Nothing, Output::Float))
+        Ok(value.map_or(Output::Empty, Output::Float))
     }
 }
 
-/// The windows of a series and the raw samples between them, in order of time.
-fn mix(s: &RangeSeries, windows: &Windows) -> Vec<Cell> {
+/// Returns the summaries of the rollup windows and the raw samples between them, in time order.
+fn mix(s: &RangeSeries, windows: &Windows) -> Vec<Summary> {
     let mut samples = s.floats.times.iter().zip(&s.floats.values).peekable();
     let mut cells = Vec::with_capacity(windows.len());
     for (i, range) in windows.ranges.iter().enumerate() {
         while let Some((t, v)) = samples.next_if(|(t, _)| **t <= range.start) {
-            cells.push(Cell::of_sample(*t, *v));
+            cells.push(Summary::of_sample(*t, *v));
         }
-        // Kept ones are in the columns.
+        // Skip the raw samples that the rollup kept, because the window's columns already include
+        // them.
         while samples.next_if(|(t, _)| **t <= range.end).is_some() {}
-        cells.push(Cell::of_window(windows, i));
+        cells.push(Summary::of_window(windows, i));
     }
-    cells.extend(samples.map(|(t, v)| Cell::of_sample(*t, *v)));
+    cells.extend(samples.map(|(t, v)| Summary::of_sample(*t, *v)));
     cells.retain(|cell| cell.count > 0.0);
     cells
 }
 
-impl Cell {
+impl Summary {
     fn of_sample(end: i64, v: f64) -> Self {
         let base = if v.is_finite() { v } else { 0.0 };
         let sum = v - base;
-        // What is no number has no distance from the mean.
+        // Propagate NaN for non-finite values, whose deviation from the mean is undefined.
         let (squares, products) = (0.0 * sum * sum, 0.0 * sum);
         Self { end, count: 1.0, min: v, max: v, base, sum, squares, products, ..Self::default() }
     }
@@ -167,22 +172,22 @@ impl Cell {
         }
     }
 
-    /// The mean, less another value.
+    /// Returns the difference between the window's mean and `value`.
     fn mean_above(&self, value: f64) -> f64 {
         (self.base - value) + self.sum / self.count
     }
 
-    /// How long before a time the samples lie on average, in milliseconds.
+    /// Returns the mean age of the samples at `time`, in milliseconds.
     fn mean_age(&self, time: i64) -> f64 {
         time.saturating_sub(self.end) as f64 + self.ages / self.count
     }
 }
 
-/// A function of some windows; `None` when there are none.
+/// Evaluates a function over the given summaries. Returns `None` if there are none.
 #[inline]
 fn value(
     func: ColumnFn,
-    cells: impl Iterator<Item = Cell> + Clone,
+    cells: impl Iterator<Item = Summary> + Clone,
     window: &Window<'_>,
     duration: f64,
 ) -> Option<f64> {
@@ -193,7 +198,7 @@ fn value(
         ColumnFn::Sum => {
             let (n, mut sum) = above(cells, base);
             let bases = n * base;
-            // What the product has lost comes first, being small.
+            // Add the rounding error of the product first, because it is small.
             sum.add(n.mul_add(base, -bases));
             sum.add(bases);
             if sum.sum.is_infinite() { sum.sum } else { sum.value() }
@@ -212,14 +217,15 @@ fn value(
     })
 }
 
-/// The first value that no other is better than; NaN only when all are.
+/// Returns the best value according to `better`, or the first one if several tie. The result is
+/// only NaN if all values are NaN.
 fn extreme(mut values: impl Iterator<Item = f64>, better: fn(f64, f64) -> bool) -> f64 {
     let first = values.next().unwrap_or(NAN);
     values.fold(first, |best, v| if better(v, best) || best.is_nan() { v } else { best })
 }
 
-/// How many values there are, and the sum of what they are above `base`.
-fn above(cells: impl Iterator<Item = Cell>, base: f64) -> (f64, Sum) {
+/// Returns the number of values and the sum of their differences from `base`.
+fn above(cells: impl Iterator<Item = Summary>, base: f64) -> (f64, Sum) {
     let (mut n, mut sum) = (0.0, Sum::default());
     for c in cells {
         n += c.count;
@@ -228,19 +234,24 @@ fn above(cells: impl Iterator<Item = Cell>, base: f64) -> (f64, Sum) {
     (n, sum)
 }
 
-fn variance(cells: impl Iterator<Item = Cell> + Clone, base: f64) -> f64 {
+fn variance(cells: impl Iterator<Item = Summary> + Clone, base: f64) -> f64 {
     let (n, sum) = above(cells.clone(), base);
     let mean = sum.value() / n;
     let squares = cells.map(|c| {
         let apart = c.mean_above(base) - mean;
-        // One of the values is the base, so that little is lost here.
+        // The sums are relative to one of the window's values, so this subtraction loses little
+        // precision.
         (c.squares - c.sum * (c.sum / c.count)) + c.count * apart * apart
     });
     squares.collect::<Sum>().value() / n
 }
 
-/// Slope a second and value at the evaluation time of the least-squares line.
-fn line(cells: impl Iterator<Item = Cell> + Clone, base: f64, window: &Window<'_>) -> (f64, f64) {
+/// Returns the slope per second of the least-squares line, and its value at the evaluation time.
+fn line(
+    cells: impl Iterator<Item = Summary> + Clone,
+    base: f64,
+    window: &Window<'_>,
+) -> (f64, f64) {
     let (n, sum) = above(cells.clone(), base);
     let ages: Sum = cells.clone().map(|c| c.count * c.mean_age(window.end)).collect();
     let (mean, mean_age) = (sum.value() / n, ages.value() / n);
@@ -252,7 +263,7 @@ fn line(cells: impl Iterator<Item = Cell> + Clone, base: f64, window: &Window<'_
         variance.add(c.age_squares - c.ages * (c.ages / c.count));
         variance.add(c.count * older * older);
     }
-    // What grows with age falls with time; a level line has the slope 0, not −0.
+    // Age runs opposite to time, so negate the slope. Subtracting from 0 avoids returning −0.
     let slope = 0.0 - covariance.value() / variance.value();
     let after = window.time.saturating_sub(window.end) as f64 + mean_age;
     (slope * 1e3, base + (mean + slope * after))

@@ -1,9 +1,8 @@
-//! `anchored` and `smoothed` ranges: the values at the edges are those of the
-//! nearest samples, or interpolated. A counter of which it is known when it
-//! began to count was zero then.
+//! Ranges with the `anchored` or `smoothed` modifier.
 //!
-//! Source: Prometheus, promql/functions.go `extendedRate` and
-//! promql/engine.go `extendFloats`.
+//! The values at the range boundaries are taken from the nearest samples or interpolated. A counter
+//! with a start timestamp is assumed to be zero at that time. Follows `extendedRate` in Prometheus'
+//! promql/functions.go and `extendFloats` in promql/engine.go.
 
 use varve_model::{Error, FloatSamples, HistogramSamples};
 
@@ -11,91 +10,94 @@ use super::super::histogram::range as histograms;
 use super::rate::{Kind, Resets, is_start_reset};
 use super::{Output, RangeSeries, Scope, Window};
 use crate::annotations::Annotation;
-use crate::ast::Extended;
+use crate::ast::RangeModifier;
 
-/// The value at `t` on the line between two samples; a counter that went down
-/// started from zero.
+/// Interpolates linearly between two samples at time `t`. A counter that decreased is interpolated
+/// from zero.
 pub(crate) fn interpolate(a: (i64, f64), b: (i64, f64), t: i64, counter: bool) -> f64 {
     let from = if counter && b.1 < a.1 { 0.0 } else { a.1 };
     from + (b.1 - from) * (t - a.0) as f64 / (b.0 - a.0) as f64
 }
 
-/// A sample, or what stands for one at an edge.
+/// A real sample, or a synthetic sample at a range boundary.
 #[derive(Clone, Copy, Debug)]
 struct Point {
     time: i64,
     value: f64,
-    /// When its counter began, 0 = not known or not to be used.
+    /// The start timestamp of the counter, or 0 if it is unknown or start timestamps are disabled.
     start: i64,
 }
 
 impl Point {
-    /// Whether its counter began between `time` and the sample.
-    fn began_after(&self, time: i64) -> bool {
+    /// Returns whether the counter started after `time` and before this sample.
+    fn started_after(&self, time: i64) -> bool {
         self.start != 0 && self.start > time && self.start < self.time
     }
 
-    /// Whether its counter began after another sample.
-    fn began_anew(&self, before: &Self) -> bool {
+    /// Returns whether the start timestamps indicate a counter reset since the sample `before`.
+    fn restarted_since(&self, before: &Self) -> bool {
         is_start_reset(before.start, before.time, self.start, self.time)
     }
 
-    /// What a counter lost between two samples.
-    fn lost(before: &Self, now: &Self) -> f64 {
-        if now.value < before.value || now.began_anew(before) { before.value } else { 0.0 }
+    /// Returns the correction for a counter reset between two samples, or 0 if there was none.
+    fn correction(before: &Self, now: &Self) -> f64 {
+        if now.value < before.value || now.restarted_since(before) { before.value } else { 0.0 }
     }
 }
 
-/// How the edges of a range are told from the samples around them.
+/// The options for deriving boundary values from the surrounding samples.
 #[derive(Clone, Copy, Debug)]
-struct Rule {
+struct BoundaryOptions {
     smoothed: bool,
     counter: bool,
-    /// Whether start timestamps count.
+    /// Whether start timestamps are used.
     starts: bool,
-    /// How far back before the range samples count, in milliseconds.
+    /// Maximum time before the start of the range from which samples are used, in milliseconds.
     lookback: i64,
 }
 
-/// A range and the samples that bound it.
+/// A range window and the indexes of the samples that enclose it.
 struct Edges<'a> {
-    rule: Rule,
+    options: BoundaryOptions,
     window: &'a Window<'a>,
     first: usize,
     last: usize,
 }
 
 impl<'a> Edges<'a> {
-    /// `None` when the range is empty.
-    fn of(window: &'a Window<'a>, rule: Rule) -> Option<Self> {
+    /// Finds the enclosing samples. Returns `None` if there is no sample after the start of the
+    /// range.
+    fn of(window: &'a Window<'a>, options: BoundaryOptions) -> Option<Self> {
         let times = window.floats.times;
         let mut last = times.len().checked_sub(1)?;
         let first = times[..last].partition_point(|t| *t <= window.start).saturating_sub(1);
-        if rule.smoothed {
+        if options.smoothed {
             last = times[..last].partition_point(|t| *t < window.end);
         }
-        (times[last] > window.start).then_some(Self { rule, window, first, last })
+        (times[last] > window.start).then_some(Self { options, window, first, last })
     }
 
     fn point(&self, i: usize) -> Point {
         let f = &self.window.floats;
-        let start = if self.rule.starts { f.start(i) } else { 0 };
+        let start = if self.options.starts { f.start(i) } else { 0 };
         Point { time: f.times[i], value: f.values[i], start }
     }
 
-    /// Whether nothing is known of the range: all samples lie behind it, and so
-    /// may all that was counted.
+    /// Returns whether the range has no data.
+    ///
+    /// This is the case if all samples are after the end of the range, unless a start timestamp
+    /// shows that the counter had started by then.
     fn is_unknown(&self) -> bool {
         let (first, end) = (self.point(self.first), self.window.end);
-        first.time > end && (!first.began_after(self.oldest()) || first.began_after(end))
+        first.time > end && (!first.started_after(self.oldest()) || first.started_after(end))
     }
 
-    /// Samples up to here do not count.
+    /// Returns the time at or before which samples are ignored.
     fn oldest(&self) -> i64 {
-        self.window.start.saturating_sub(self.rule.lookback)
+        self.window.start.saturating_sub(self.options.lookback)
     }
 
-    /// The sample at the left edge.
+    /// Returns the sample at the start of the range.
     fn left(&self) -> Point {
         let (first, edge) = (self.point(self.first), self.window.start);
         if first.time == edge {
@@ -109,7 +111,7 @@ impl<'a> Edges<'a> {
         Point { time: edge, value, start }
     }
 
-    /// The sample at the right edge.
+    /// Returns the sample at the end of the range.
     fn right(&self) -> Point {
         let (last, edge) = (self.point(self.last), self.window.end);
         if last.time <= edge {
@@ -120,33 +122,34 @@ impl<'a> Edges<'a> {
         Point { time: edge, value, start }
     }
 
-    /// The value at an edge between two samples, and the beginnings of the
-    /// counter to the left and to the right of it.
+    /// Computes the value at the range boundary `edge`, which is between the samples `before` and
+    /// `after`. Also returns the counter's start timestamp before and after `edge`. The two can
+    /// differ if the counter restarted.
     fn between(&self, before: Option<Point>, after: Point, edge: i64) -> (f64, [i64; 2]) {
         let zero = Point { time: after.start, value: 0.0, start: after.start };
         let (from, to) = match before {
-            None if !after.began_after(self.oldest()) => {
-                return (after.value, [known(after.start, edge); 2]);
+            None if !after.started_after(self.oldest()) => {
+                return (after.value, [start_if_before(after.start, edge); 2]);
             }
-            None if after.began_after(edge) => return (0.0, [0; 2]),
+            None if after.started_after(edge) => return (0.0, [0; 2]),
             None => (zero, after),
-            Some(before) if after.began_after(edge) => {
+            Some(before) if after.started_after(edge) => {
                 (before, Point { start: before.start, ..zero })
             }
-            Some(before) if after.began_anew(&before) => (zero, after),
+            Some(before) if after.restarted_since(&before) => (zero, after),
             Some(before) => (before, after),
         };
-        let value = match self.rule.smoothed {
+        let value = match self.options.smoothed {
             true => {
                 let (from, to) = ((from.time, from.value), (to.time, to.value));
-                interpolate(from, to, edge, self.rule.counter)
+                interpolate(from, to, edge, self.options.counter)
             }
             false => from.value,
         };
-        (value, [known(from.start, edge), known(to.start, edge)])
+        (value, [start_if_before(from.start, edge), start_if_before(to.start, edge)])
     }
 
-    /// The samples strictly within the range.
+    /// Returns the indexes of the samples strictly inside the range.
     fn inner(&self) -> std::ops::Range<usize> {
         let times = self.window.floats.times;
         let from = self.first + usize::from(times[self.first] <= self.window.start);
@@ -154,50 +157,50 @@ impl<'a> Edges<'a> {
         from..to.max(from)
     }
 
-    /// What a counter lost in resets between the edges.
-    fn lost(&self, resets: &Resets, left: &Point, right: &Point) -> f64 {
+    /// Returns the correction for all counter resets between the two boundaries.
+    fn correction(&self, resets: &Resets, left: &Point, right: &Point) -> f64 {
         let (inner, f) = (self.inner(), &self.window.floats);
         if inner.is_empty() {
-            return Point::lost(left, right);
+            return Point::correction(left, right);
         }
-        let mut lost = Point::lost(left, &self.point(inner.start));
+        let mut correction = Point::correction(left, &self.point(inner.start));
         let (from, to) = (f.first + inner.start + 1, f.first + inner.end);
-        resets.lost(from, to).for_each(|more| lost += more);
-        lost + Point::lost(&self.point(inner.end - 1), right)
+        resets.correction(from, to).for_each(|more| correction += more);
+        correction + Point::correction(&self.point(inner.end - 1), right)
     }
 }
 
-/// A start timestamp, unless it lies behind what is said to have begun then.
-fn known(start: i64, time: i64) -> i64 {
+/// Returns the start timestamp `start`, or 0 (unknown) if it is after `time`.
+fn start_if_before(start: i64, time: i64) -> i64 {
     if start > time { 0 } else { start }
 }
 
-/// rate, increase and delta over an extended range.
+/// Evaluates `rate`, `increase` or `delta` over an anchored or smoothed range.
 pub(crate) fn rate(
     scope: &Scope<'_>,
     window: &Window<'_>,
-    (extended, lookback): (Extended, i64),
+    (extended, lookback): (RangeModifier, i64),
     resets: &Resets,
     kind: Kind,
 ) -> Result<Output, Error> {
     let (f, h) = (&window.floats, &window.histograms);
     if !f.is_empty() && !h.is_empty() {
         scope.annotate(Annotation::mixed_floats_histograms(scope.metric(), scope.span));
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
-    let smoothed = extended == Extended::Smoothed;
+    let smoothed = extended == RangeModifier::Smoothed;
     if !h.is_empty() {
         return Ok(histograms::extended(scope, window, smoothed, kind));
     }
     let starts = kind.counter && resets.starts;
-    let rule = Rule { smoothed, counter: kind.counter, starts, lookback };
-    let Some(edges) = Edges::of(window, rule).filter(|edges| !edges.is_unknown()) else {
-        return Ok(Output::Nothing);
+    let options = BoundaryOptions { smoothed, counter: kind.counter, starts, lookback };
+    let Some(edges) = Edges::of(window, options).filter(|edges| !edges.is_unknown()) else {
+        return Ok(Output::Empty);
     };
     let (left, right) = (edges.left(), edges.right());
     let mut result = right.value - left.value;
     if kind.counter {
-        result += edges.lost(resets, &left, &right);
+        result += edges.correction(resets, &left, &right);
     }
     if kind.per_second {
         result /= scope.range_seconds;
@@ -205,13 +208,14 @@ pub(crate) fn rate(
     Ok(Output::Float(result))
 }
 
-/// The samples of an extended range, for a query that asks for the range itself.
-pub(crate) fn cut(
+/// Returns the samples of an anchored or smoothed range, for a query whose result is the range
+/// itself.
+pub(crate) fn to_series(
     series: &RangeSeries,
     window: &Window<'_>,
-    extended: Extended,
+    extended: RangeModifier,
 ) -> Result<RangeSeries, Error> {
-    let smoothed = extended == Extended::Smoothed;
+    let smoothed = extended == RangeModifier::Smoothed;
     if !window.histograms.is_empty() {
         let name = if smoothed { "smoothed" } else { "anchored" };
         let message = format!("{name} modifier is not supported with histograms");
@@ -219,9 +223,9 @@ pub(crate) fn cut(
     }
     let f = &window.floats;
     let mut floats = FloatSamples::default();
-    // What is asked for may be no counter.
-    let rule = Rule { smoothed, counter: false, starts: false, lookback: 0 };
-    if let Some(edges) = Edges::of(window, rule) {
+    // Do not correct for counter resets, because the series may not be a counter.
+    let options = BoundaryOptions { smoothed, counter: false, starts: false, lookback: 0 };
+    if let Some(edges) = Edges::of(window, options) {
         floats.push(window.start, edges.left().value, 0);
         for i in edges.inner() {
             floats.push(f.times[i], f.values[i], 0);

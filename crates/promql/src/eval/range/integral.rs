@@ -1,6 +1,7 @@
-//! `integral`: the area under the samples of a range, in units times seconds.
+//! The `integral` function: the area under the samples of a range, in the samples' unit times
+//! seconds.
 //!
-//! Source: Prometheus, promql/functions.go `funcIntegral`.
+//! Follows `funcIntegral` in Prometheus' promql/functions.go.
 
 use super::over_time::floats_only;
 use super::{Output, Scope, Window};
@@ -8,7 +9,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::eval::kahan::Sum;
 
-/// Which value holds between two samples.
+/// The value assumed between two consecutive samples.
 #[derive(Clone, Copy)]
 enum Strategy {
     Earlier,
@@ -17,7 +18,8 @@ enum Strategy {
 }
 
 impl Strategy {
-    /// By its number; says when there is no such strategy.
+    /// Returns the strategy with the given number. An unknown number adds a warning and selects
+    /// `Mean`.
     fn of(scope: &Scope<'_>, (number, span): (f64, Span)) -> Self {
         match number {
             0.0 => Self::Earlier,
@@ -39,7 +41,7 @@ impl Strategy {
     }
 }
 
-/// The mean with what rounding loses, also where the sum is beyond all numbers.
+/// Returns the compensated mean of two values, even if their sum overflows.
 fn mean(a: f64, b: f64) -> Sum {
     let mut sum = Sum::new(a);
     sum.add(b);
@@ -51,19 +53,20 @@ fn mean(a: f64, b: f64) -> Sum {
     Sum { sum: sum.sum / 2.0, c: sum.c / 2.0 }
 }
 
-/// The integral by a strategy, which may be given with its place in the query.
+/// Computes the integral. `strategy` is the optional strategy argument and its position in the
+/// query.
 pub(super) fn integral(
     scope: &Scope<'_>,
     window: &Window<'_>,
     strategy: Option<(f64, Span)>,
 ) -> Output {
-    let Some(values) = floats_only(scope, window) else { return Output::Nothing };
+    let Some(values) = floats_only(scope, window) else { return Output::Empty };
     let strategy = strategy.map_or(Strategy::Mean, |given| Strategy::of(scope, given));
     let number = |v: f64| if v.is_nan() { 0.0 } else { v };
     let mut area = Sum::default();
     for (v, t) in values.windows(2).zip(window.floats.times.windows(2)) {
         let value = strategy.value(number(v[0]), number(v[1]));
-        // Nothing must not be multiplied into a compensation of its own.
+        // Skip zero values, so that they cannot affect the compensation term.
         if value.sum != 0.0 || value.c != 0.0 {
             let seconds = (t[1] - t[0]) as f64 / 1000.0;
             area.c += value.c * seconds;

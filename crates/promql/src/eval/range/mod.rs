@@ -1,16 +1,16 @@
-//! Functions of ranges: each series is decoded once, and one window slides
-//! over its samples for all steps.
+//! Range functions. Each series is decoded once, and a single window slides over its samples for
+//! all steps.
 
 mod absent;
 mod changes;
 mod columns;
 mod extended;
+mod fast_rate;
 mod integral;
 mod over_time;
-mod plain;
 mod rate;
 mod regression;
-mod rolled;
+mod rollup;
 mod source;
 mod window;
 
@@ -20,67 +20,67 @@ use futures::StreamExt;
 use futures::TryStreamExt;
 use varve_model::{Error, Histogram, LabelSet, Labels};
 
-use self::source::{RangeBatch, pieces};
+use self::source::{RangeBatch, inputs};
 pub(crate) use absent::absent;
 pub(crate) use extended::interpolate;
 pub(crate) use rate::{Edges, Kind as RateKind, is_start_reset, overlaps as starts_overlap};
-pub(crate) use rolled::LeftOut;
+pub(crate) use rollup::OmittedCounts;
 pub(crate) use source::{RangeSeries, series};
-pub(crate) use window::{Floats, Histograms, Slide, Window};
+pub(crate) use window::{Floats, Histograms, Window, WindowCursor};
 
-use super::context::{Context, Hold};
+use super::context::{Context, MemoryGuard};
 use super::functions::map::merged;
 use super::row::{Row, without_name};
 use super::sample_stats::{self, Counts};
-use super::scalar::{Scalars, behind, scalar};
-use super::stream::{BatchStream, SAME_LABELS, merge_series};
-use super::work::spread;
+use super::scalar::{Scalars, scalar, scalars_after};
+use super::stream::{BatchStream, DUPLICATE_LABELS, merge_series};
+use super::workers::map_parallel;
 use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::number::NAN;
 use crate::plan::{Grid, Node, RangeCall, RangeFn, RangeSource};
 
-/// Samples that windows may have held since the query was last checked: a
-/// millisecond of sorting them.
-const SAMPLES_UNCHECKED: usize = 1 << 14;
-/// How many floats a histogram is work for, about.
+/// Number of samples processed between cancellation checks. Sorting this many takes about a
+/// millisecond.
+const CANCEL_CHECK_SAMPLES: usize = 1 << 14;
+/// Approximate cost of processing a histogram, relative to a float.
 const HISTOGRAM_WORK: usize = 16;
-/// Memory of an entry in a set of labels, besides the labels.
-const SEEN_BYTES: usize = 32;
+/// Memory overhead of an entry in a set of label sets, in bytes.
+const LABEL_SET_OVERHEAD_BYTES: usize = 32;
 
-/// What a function makes of a window.
+/// The result of a range function for one window.
 pub(crate) enum Output {
-    Nothing,
+    Empty,
     Float(f64),
     Histogram(Arc<Histogram>),
 }
 
-/// What a function knows besides its window.
+/// The context in which a range function is evaluated for one series.
 pub(crate) struct Scope<'a> {
     pub(crate) ctx: &'a Context<'a>,
     /// The labels of the series.
     pub(crate) labels: &'a Labels,
-    /// Where the call stands.
+    /// Position of the function call in the query.
     call: Span,
-    /// Where annotations point to.
+    /// The position that annotations point at.
     pub(crate) span: Span,
-    /// The length of the window in seconds.
+    /// Length of the range, in seconds.
     pub(crate) range_seconds: f64,
 }
 
 impl Scope<'_> {
-    /// The name of the metric.
+    /// Returns the metric name of the series.
     pub(crate) fn metric(&self) -> &str {
         self.labels.metric_name()
     }
 
-    /// Says something about the answer.
+    /// Adds an annotation to the query result.
     pub(crate) fn annotate(&self, annotation: Annotation) {
-        self.ctx.annotate(annotation.by(self.call));
+        self.ctx.annotate(annotation.emitted_by(self.call));
     }
 }
 
-/// The rows of a range function.
+/// Streams the rows of a range function.
 pub(crate) fn rows<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -96,14 +96,14 @@ pub(crate) fn rows<'a>(
             Ok(params)
         };
         let params = match call.source.subquery() {
-            Some(inner) => behind(ctx, inner, params).await?,
+            Some(inner) => scalars_after(ctx, inner, params).await?,
             None => params.await?,
         };
-        let batches = spread(ctx, pieces(ctx, grid, &call.source), move |piece| {
-            let batch = piece.series(ctx, grid, &call.source)?;
-            let _room = ctx.room(batch.series.len(), grid.steps)?;
+        let batches = map_parallel(ctx, inputs(ctx, grid, &call.source), move |input| {
+            let batch = input.series(ctx, grid, &call.source)?;
+            let _cells_guard = ctx.reserve_cells(batch.series.len(), grid.steps)?;
             let mut rows = Vec::with_capacity(batch.series.len());
-            let (mut counters, mut scratch) = (CounterNames::default(), Vec::new());
+            let (mut counters, mut scratch) = (CounterNameCheck::default(), Vec::new());
             let mut counts = counts(&call.source, grid, &batch);
             for s in &batch.series {
                 ctx.check()?;
@@ -123,36 +123,38 @@ pub(crate) fn rows<'a>(
         Ok::<_, Error>(batches)
     });
     let stream = stream.try_flatten().boxed();
-    match (ctx.options.delayed_name_removal, ctx.gathers) {
+    match (ctx.options.delayed_name_removal, ctx.buffer_ranges) {
         (true, _) => stream,
         (false, true) => merged(ctx, stream, merge_series),
         (false, false) => unique(ctx, grid, stream),
     }
 }
 
-/// With names dropped at once, two series may have become one. At one step that
-/// is an error; over several all of them have to be there to be merged.
+/// Checks for series whose labels became equal when their names were dropped.
+///
+/// With a single step, a duplicate is an error. With several steps, the query restarts with
+/// buffering so that the duplicates can be merged.
 fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, stream: BatchStream<'a>) -> BatchStream<'a> {
     let mut seen = LabelSet::default();
-    let mut held: Option<Hold> = None;
+    let mut guards: Option<MemoryGuard> = None;
     let checked = stream.map(move |batch| {
         let batch = batch?;
-        let bytes = batch.rows.iter().map(|r| r.labels.memory() + SEEN_BYTES).sum();
-        let hold = ctx.hold(bytes, 0)?;
-        match &mut held {
-            Some(held) => held.merge(hold),
-            None => held = Some(hold),
+        let bytes = batch.rows.iter().map(|r| r.labels.memory() + LABEL_SET_OVERHEAD_BYTES).sum();
+        let guard = ctx.reserve(bytes, 0)?;
+        match &mut guards {
+            Some(guards) => guards.merge(guard),
+            None => guards = Some(guard),
         }
         match batch.rows.iter().all(|row| seen.insert(row.labels.clone())) {
             true => Ok(batch),
-            false if grid.steps == 1 => Err(Error::execution(SAME_LABELS)),
-            false => Err(ctx.gather_instead()),
+            false if grid.steps == 1 => Err(Error::execution(DUPLICATE_LABELS)),
+            false => Err(ctx.restart_with_buffering()),
         }
     });
     checked.boxed()
 }
 
-/// One series on the grid.
+/// Evaluates the function for one series at all steps.
 fn row(
     ctx: &Context<'_>,
     node: &Node,
@@ -181,15 +183,15 @@ fn row(
     let param = |i: usize, step: usize| params.get(i).map_or(NAN, |p| p.at(step));
     if let Some(windows) = &s.windows {
         let (call, all) = ((call, grid), (s, &**windows, &prepared));
-        rolled::cells(&scope, call, all, param, (counts, scratch), &mut row)?;
+        rollup::cells(&scope, call, all, param, (counts, scratch), &mut row)?;
         return Ok(row);
     }
-    if plain::fits(call, s, &prepared) {
+    if fast_rate::supports(call, s, &prepared) {
         let (call, all) = ((call, grid), (s, &prepared));
-        plain::rates(&scope, call, all, |_, _| 0, counts, &mut row.floats);
+        fast_rate::rates(&scope, call, all, |_, _| 0, counts, &mut row.floats);
         return Ok(row);
     }
-    let mut slide = Slide::new(s);
+    let mut slide = WindowCursor::new(s);
     let mut seen = 0;
     for step in 0..grid.steps {
         let window = slide.window(source, grid.time(step));
@@ -197,14 +199,14 @@ fn row(
             continue;
         }
         seen += window.floats.len() + HISTOGRAM_WORK * window.histograms.len();
-        if seen >= SAMPLES_UNCHECKED {
+        if seen >= CANCEL_CHECK_SAMPLES {
             seen = 0;
             ctx.check()?;
         }
         count(counts, grid, source, step, &window);
         let output = apply(&scope, call, &window, &prepared, |i| param(i, step), scratch)?;
         match output {
-            Output::Nothing => {}
+            Output::Empty => {}
             Output::Float(v) => row.floats[step] = v,
             Output::Histogram(h) => row.set_histogram(step, h),
         }
@@ -262,13 +264,14 @@ fn apply(
     })
 }
 
-/// Says once a metric that `rate` may be the wrong function for it.
+/// A check that adds an info annotation if `rate` or `increase` is applied to a metric that may not
+/// be a counter. Each metric is reported once.
 #[derive(Default)]
-struct CounterNames {
+struct CounterNameCheck {
     last: String,
 }
 
-impl CounterNames {
+impl CounterNameCheck {
     fn check(&mut self, ctx: &Context<'_>, (call, span): (Span, Span), labels: &Labels, row: &Row) {
         let name = labels.metric_name();
         if name.is_empty() || row.floats.iter().all(|v| super::row::is_absent(*v)) {
@@ -278,26 +281,26 @@ impl CounterNames {
             let kind = labels.get("__type__");
             if kind != "counter" && kind != "histogram" {
                 let text = Annotation::possible_non_counter_label(name, kind, span);
-                ctx.annotate(text.by(call));
+                ctx.annotate(text.emitted_by(call));
             }
             return;
         }
         let counter = ["_total", "_sum", "_count", "_bucket"].iter().any(|s| name.ends_with(s));
         if !counter && self.last != name {
-            ctx.annotate(Annotation::possible_non_counter(name, span).by(call));
+            ctx.annotate(Annotation::possible_non_counter(name, span).emitted_by(call));
             name.clone_into(&mut self.last);
         }
     }
 }
 
-/// A matrix at the top of an instant query.
+/// Evaluates a range selector or subquery at the root of an instant query.
 pub(crate) async fn matrix<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
     source: &'a RangeSource,
-) -> Result<(Vec<RangeSeries>, super::context::Hold), Error> {
+) -> Result<(Vec<RangeSeries>, super::context::MemoryGuard), Error> {
     let mut all = Vec::new();
-    let mut hold = ctx.hold(0, 0)?;
+    let mut guard = ctx.reserve(0, 0)?;
     let mut batches = series(ctx, node.grid, source);
     while let Some(batch) = batches.next().await {
         let batch = batch?;
@@ -305,50 +308,50 @@ pub(crate) async fn matrix<'a>(
         let mut counts = counts(source, node.grid, &batch);
         for s in batch.series {
             ctx.check()?;
-            let mut slide = Slide::new(&s);
+            let mut slide = WindowCursor::new(&s);
             let window = slide.window(source, node.grid.start);
-            let cut = match source.extended {
+            let range_series = match source.extended {
                 None => window.to_series(&s),
-                Some(extended) => extended::cut(&s, &window, extended)?,
+                Some(extended) => extended::to_series(&s, &window, extended)?,
             };
             if let Some(windows) = &s.windows {
                 let (resolution, name) = (windows.resolution(), s.labels.metric_name());
                 ctx.annotate(Annotation::approximate(resolution, name, node.span));
             }
-            if !cut.floats.is_empty() || !cut.histograms.is_empty() {
-                let samples = cut.floats.len() + cut.histograms.len();
+            if !range_series.floats.is_empty() || !range_series.histograms.is_empty() {
+                let samples = range_series.floats.len() + range_series.histograms.len();
                 if source.subquery().is_none() {
-                    let touched = size(cut.floats.len(), &cut.histograms.values);
+                    let touched = size(range_series.floats.len(), &range_series.histograms.values);
                     counts.touched[0] += touched;
-                    // What lies beyond the window is read, too.
+                    // With `query-cost`, samples that were read outside the range are counted too.
                     counts.read[0] += match ctx.options.query_cost {
                         true => size(window.floats.len(), window.histograms.values),
                         false => touched,
                     };
                 }
-                hold.merge(ctx.hold(cut.memory(), samples as u64)?);
-                all.push(cut);
+                guard.merge(ctx.reserve(range_series.memory(), samples as u64)?);
+                all.push(range_series);
             }
         }
         ctx.count(source.scope, &counts)?;
     }
-    Ok((all, hold))
+    Ok((all, guard))
 }
 
-/// The counts of some series of a range. What subqueries read was counted where
-/// they were evaluated.
+/// Returns the initial statistics for a batch. The series of a subquery are excluded, because they
+/// were counted when the subquery was evaluated.
 fn counts(source: &RangeSource, grid: Grid, batch: &RangeBatch) -> Counts {
     let series = if source.subquery().is_none() { batch.series.len() as u64 } else { 0 };
     Counts { series, ..Counts::new(grid.steps) }
 }
 
-/// What floats and histograms count as.
+/// Returns the number of samples that the statistics record for the given floats and histograms.
 fn size(floats: usize, histograms: &[Arc<Histogram>]) -> u64 {
     floats as u64 + histograms.iter().map(sample_stats::size).sum::<u64>()
 }
 
-/// Counts the samples of a window, and which of them the step before did not
-/// see.
+/// Adds a window's samples to the statistics. All samples count as `touched`, and the samples that
+/// were not in the previous step's window also count as `read`.
 fn count(counts: &mut Counts, grid: Grid, source: &RangeSource, step: usize, w: &Window<'_>) {
     if source.subquery().is_some() {
         return;
@@ -360,7 +363,7 @@ fn count(counts: &mut Counts, grid: Grid, source: &RangeSource, step: usize, w: 
     } else if source.lookup.at.is_none() {
         let (_, after) = source.margins();
         let seen = w.end.saturating_add(after).saturating_sub(grid.step);
-        // Most steps see a few new samples behind many old ones.
+        // Scan from the end, because most windows have only a few new samples.
         let new = |times: &[i64]| times.iter().rev().take_while(|t| **t > seen).count();
         let histograms = w.histograms.len() - new(w.histograms.times);
         counts.read[step] += size(new(w.floats.times), &w.histograms.values[histograms..]);

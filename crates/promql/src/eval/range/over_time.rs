@@ -1,17 +1,17 @@
 //! The `*_over_time` functions.
 
 use std::sync::Arc;
-use varve_model::{Error, greatest, least};
+use varve_model::{Error, nan_max, nan_min};
 
 use super::super::histogram::range as histograms;
 use super::{Output, Scope, Window};
 use crate::annotations::Annotation;
-use crate::eval::kahan::{Mean, Running, Sum, sums};
+use crate::eval::kahan::{Accumulator, Mean, Sum, sums};
 use crate::eval::number;
 use crate::number::NAN;
 use crate::plan::RangeFn;
 
-/// Says that floats and histograms cannot be taken together.
+/// Returns whether the window contains both floats and histograms, and adds a warning if so.
 fn is_mixed(scope: &Scope<'_>, window: &Window<'_>) -> bool {
     let mixed = !window.floats.is_empty() && !window.histograms.is_empty();
     if mixed {
@@ -20,7 +20,7 @@ fn is_mixed(scope: &Scope<'_>, window: &Window<'_>) -> bool {
     mixed
 }
 
-/// The floats, if any; says when histograms are left out.
+/// Returns the float values, if there are any, and adds an annotation if histograms are ignored.
 pub(super) fn floats_only<'a>(scope: &Scope<'_>, window: &Window<'a>) -> Option<&'a [f64]> {
     if window.floats.is_empty() {
         return None;
@@ -33,7 +33,7 @@ pub(super) fn floats_only<'a>(scope: &Scope<'_>, window: &Window<'a>) -> Option<
 
 pub(crate) fn sum(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Error> {
     if is_mixed(scope, window) {
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
     if window.floats.is_empty() {
         return Ok(histograms::sum(scope, window));
@@ -44,7 +44,7 @@ pub(crate) fn sum(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Erro
 
 pub(crate) fn avg(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Error> {
     if is_mixed(scope, window) {
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
     if window.floats.is_empty() {
         return Ok(histograms::avg(scope, window));
@@ -59,11 +59,11 @@ pub(crate) fn avg(scope: &Scope<'_>, window: &Window<'_>) -> Result<Output, Erro
     Ok(Output::Float(mean.value()))
 }
 
-/// min, max and the times of them.
+/// Evaluates `min_over_time`, `max_over_time` or their `ts_of_*` variants.
 pub(crate) fn extreme(scope: &Scope<'_>, window: &Window<'_>, func: RangeFn) -> Output {
-    let Some(values) = floats_only(scope, window) else { return Output::Nothing };
+    let Some(values) = floats_only(scope, window) else { return Output::Empty };
     let is_min = matches!(func, RangeFn::Min | RangeFn::TsOfMin);
-    let best = if is_min { least(values) } else { greatest(values) };
+    let best = if is_min { nan_min(values) } else { nan_max(values) };
     if matches!(func, RangeFn::Min | RangeFn::Max) {
         return Output::Float(best);
     }
@@ -101,9 +101,14 @@ pub(crate) fn ts_of_last(window: &Window<'_>) -> Output {
     Output::Float(last as f64 / 1000.0)
 }
 
-/// Variance by Welford's method with compensated sums.
-pub(crate) fn variance(scope: &Scope<'_>, window: &Window<'_>, of: fn(f64) -> f64) -> Output {
-    let Some(values) = floats_only(scope, window) else { return Output::Nothing };
+/// Computes the variance using Welford's algorithm with compensated sums, and applies `transform`
+/// to it.
+pub(crate) fn variance(
+    scope: &Scope<'_>,
+    window: &Window<'_>,
+    transform: fn(f64) -> f64,
+) -> Output {
+    let Some(values) = floats_only(scope, window) else { return Output::Empty };
     let (mut mean, mut aux) = (Sum::default(), Sum::default());
     let mut count = 0.0;
     for v in values {
@@ -112,7 +117,7 @@ pub(crate) fn variance(scope: &Scope<'_>, window: &Window<'_>, of: fn(f64) -> f6
         mean.add(delta / count);
         aux.add(delta * (v - mean.value()));
     }
-    Output::Float(of(aux.value() / count))
+    Output::Float(transform(aux.value() / count))
 }
 
 pub(crate) fn quantile(
@@ -122,20 +127,20 @@ pub(crate) fn quantile(
     scratch: &mut Vec<f64>,
 ) -> Output {
     if window.floats.is_empty() {
-        return Output::Nothing;
+        return Output::Empty;
     }
     if q.is_nan() || !(0.0..=1.0).contains(&q) {
         scope.annotate(Annotation::invalid_quantile(q, scope.span));
     }
-    let Some(values) = floats_only(scope, window) else { return Output::Nothing };
+    let Some(values) = floats_only(scope, window) else { return Output::Empty };
     scratch.clear();
     scratch.extend_from_slice(values);
     Output::Float(number::quantile(q, scratch))
 }
 
-/// Median of the distances to the median; NaN when any value is.
+/// Computes the median absolute deviation. The result is NaN if any value is NaN.
 pub(crate) fn mad(scope: &Scope<'_>, window: &Window<'_>, scratch: &mut Vec<f64>) -> Output {
-    let Some(values) = floats_only(scope, window) else { return Output::Nothing };
+    let Some(values) = floats_only(scope, window) else { return Output::Empty };
     if values.iter().any(|v| v.is_nan()) {
         return Output::Float(NAN);
     }

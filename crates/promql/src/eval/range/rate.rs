@@ -1,8 +1,7 @@
-//! rate, increase, delta, irate, idelta.
+//! The `rate`, `increase`, `delta`, `irate` and `idelta` functions.
 //!
-//! Source: Prometheus, promql/functions.go `extrapolatedRate` and
-//! `instantValue`; the order of operations is kept, so that results agree to
-//! the last bit.
+//! Follows `extrapolatedRate` and `instantValue` in Prometheus' promql/functions.go. The order of
+//! operations is the same, so that results are bit-for-bit identical.
 
 use super::super::histogram::range as histograms;
 use super::{Output, RangeSeries, Scope, Window};
@@ -13,47 +12,48 @@ use crate::plan::RangeFn;
 use varve_model::Error;
 use varve_model::rollup::Windows;
 
-/// Samples that are looked through at once for a reset, of which most have none.
-const RUN: usize = 128;
+/// Number of samples that are checked for a counter reset at a time. Most runs of this length
+/// contain no reset.
+const RESET_SCAN_LEN: usize = 128;
 
-/// Which of the functions.
+/// The properties that distinguish `rate`, `increase` and `delta`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kind {
-    /// Whether resets count.
+    /// Whether the function corrects for counter resets.
     pub(crate) counter: bool,
     /// Whether the result is divided by the length of the range.
     pub(crate) per_second: bool,
 }
 
 impl Kind {
-    /// What one of the three functions is.
+    /// Returns the properties of `func`, which must be `rate`, `increase` or `delta`.
     pub(super) fn of(func: RangeFn) -> Self {
         Self { counter: func != RangeFn::Delta, per_second: func == RangeFn::Rate }
     }
 }
 
-/// A reset of a counter of floats.
+/// A reset of a float counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reset {
-    /// Index of the sample before which it was.
+    /// Index of the first sample after the reset.
     pub(super) at: usize,
-    /// What the counter lost in it.
-    pub(super) lost: f64,
+    /// The counter value before the reset, which is added to the increase.
+    pub(super) correction: f64,
 }
 
-/// The resets of a series of floats, found once for all windows.
+/// The counter resets of a float series, computed once for all windows.
 #[derive(Debug, Default)]
 pub(crate) struct Resets {
-    /// In order of time.
+    /// The resets, in time order.
     pub(super) all: Vec<Reset>,
-    /// Indices of samples whose start timestamp lies before the sample before them.
+    /// Indexes of the samples whose start timestamp is earlier than the previous sample.
     overlaps: Vec<usize>,
-    /// Whether start timestamps count.
+    /// Whether start timestamps are used.
     pub(crate) starts: bool,
 }
 
 impl Resets {
-    /// The resets of a series, when the function asks for them.
+    /// Finds the resets of a series. The result is empty unless `func` is `rate` or `increase`.
     pub(crate) fn of(ctx: &Context<'_>, func: RangeFn, s: &RangeSeries) -> Self {
         let starts = ctx.options.start_timestamps;
         let mut resets = Self { starts, ..Self::default() };
@@ -62,56 +62,66 @@ impl Resets {
         }
         let f = &s.floats;
         let starts = starts && !f.starts.is_empty();
-        let runs = (1..f.len()).step_by(RUN).map(|first| first..f.len().min(first + RUN));
-        for i in runs.filter(|run| starts || falls(&f.values[run.start - 1..run.end])).flatten() {
+        let runs = (1..f.len())
+            .step_by(RESET_SCAN_LEN)
+            .map(|first| first..f.len().min(first + RESET_SCAN_LEN));
+        for i in
+            runs.filter(|run| starts || has_decrease(&f.values[run.start - 1..run.end])).flatten()
+        {
             let (before, now) = (f.times[i - 1], f.times[i]);
             let down = f.values[i] < f.values[i - 1];
             if down || starts && is_start_reset(f.starts[i - 1], before, f.starts[i], now) {
-                resets.all.push(Reset { at: i, lost: f.values[i - 1] });
+                resets.all.push(Reset { at: i, correction: f.values[i - 1] });
             }
             if starts && overlaps(f.starts[i - 1], before, f.starts[i]) {
                 resets.overlaps.push(i);
             }
         }
         if let Some(windows) = &s.windows {
-            resets.add_unseen(windows, &f.times);
+            resets.add_hidden_resets(windows, &f.times);
         }
         resets
     }
 
-    /// Adds what windows of rollups lost in falls that kept samples do not show.
-    fn add_unseen(&mut self, windows: &Windows, times: &[i64]) {
+    /// Adds the resets in rollup windows that are not visible in the kept samples.
+    fn add_hidden_resets(&mut self, windows: &Windows, times: &[i64]) {
         let (seen, mut first) = (self.all.len(), Cursor::default());
-        for (range, lost) in windows.ranges.iter().zip(&windows.lost).filter(|w| *w.1 != 0.0) {
-            // The first two samples of a window are in every range that it is in.
+        for (range, correction) in
+            windows.ranges.iter().zip(&windows.reset_corrections).filter(|w| *w.1 != 0.0)
+        {
+            // Attribute the reset to the window's second sample. Any range that contains the window
+            // also contains its first two samples.
             let at = first.up_to(times, range.start) + 1;
-            self.all.push(Reset { at, lost: *lost });
+            self.all.push(Reset { at, correction: *correction });
         }
         if self.all.len() > seen {
             self.all.sort_by_key(|reset| reset.at);
         }
     }
 
-    /// What was lost in the resets before the samples `from` to `to`, without the last.
-    pub(super) fn lost(&self, from: usize, to: usize) -> impl Iterator<Item = f64> {
+    /// Returns the corrections for the resets at the sample indexes `from..to`.
+    pub(super) fn correction(&self, from: usize, to: usize) -> impl Iterator<Item = f64> {
         let first = self.all.partition_point(|reset| reset.at < from);
-        self.all[first..].iter().take_while(move |reset| reset.at < to).map(|reset| reset.lost)
+        self.all[first..]
+            .iter()
+            .take_while(move |reset| reset.at < to)
+            .map(|reset| reset.correction)
     }
 
-    /// Whether a start timestamp of the samples `from` to `to`, without the last, lies
-    /// before the sample before it.
+    /// Returns whether any sample in `from..to` has a start timestamp earlier than the previous
+    /// sample.
     fn overlap(&self, from: usize, to: usize) -> bool {
         let next = self.overlaps.partition_point(|at| *at < from);
         self.overlaps.get(next).is_some_and(|at| *at < to)
     }
 }
 
-/// Whether some value is below the one before it, without a branch for each.
-fn falls(values: &[f64]) -> bool {
-    values.iter().zip(&values[1..]).fold(false, |falls, (before, now)| falls | (now < before))
+/// Returns whether any value is less than its predecessor, without a branch per value.
+fn has_decrease(values: &[f64]) -> bool {
+    values.iter().zip(&values[1..]).fold(false, |any, (before, now)| any | (now < before))
 }
 
-/// Whether the start timestamps of two samples say that there was a reset between.
+/// Returns whether the start timestamps of two consecutive samples indicate a counter reset.
 pub(crate) fn is_start_reset(prev_start: i64, prev: i64, start: i64, now: i64) -> bool {
     if prev_start == start || start == 0 || start >= now || start < prev {
         return false;
@@ -119,17 +129,18 @@ pub(crate) fn is_start_reset(prev_start: i64, prev: i64, start: i64, now: i64) -
     if start > prev {
         return true;
     }
-    // The start is the sample before: a reset of deltas, but not of a
-    // cumulative series whose start is not known.
+    // The start timestamp equals the previous sample's timestamp. This indicates a reset for a
+    // series with delta temporality, but not for a cumulative series with an unknown start.
     prev_start <= prev && prev_start != 0 && prev_start != prev
 }
 
-/// Whether a start timestamp lies before the sample before it.
+/// Returns whether a new start timestamp is earlier than the previous sample.
 pub(crate) fn overlaps(prev_start: i64, prev: i64, start: i64) -> bool {
     start != 0 && start < prev && start != prev_start
 }
 
-/// rate, increase and delta over a plain range.
+/// Evaluates `rate`, `increase` or `delta` over a range without the `anchored` or `smoothed`
+/// modifier.
 pub(crate) fn extrapolated(
     scope: &Scope<'_>,
     window: &Window<'_>,
@@ -139,7 +150,7 @@ pub(crate) fn extrapolated(
     let (f, h) = (&window.floats, &window.histograms);
     if !f.is_empty() && !h.is_empty() {
         scope.annotate(Annotation::mixed_floats_histograms(scope.metric(), scope.span));
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
     if !h.is_empty() {
         return Ok(histograms::extrapolated(scope, window, resets.starts, kind));
@@ -151,27 +162,28 @@ pub(crate) fn extrapolated(
         if resets.overlap(from, to) {
             scope.annotate(Annotation::start_time_overlap(scope.metric(), scope.span));
         }
-        resets.lost(from, to).for_each(|lost| result += lost);
+        resets.correction(from, to).for_each(|correction| result += correction);
     }
     let start = if resets.starts { f.start(0) } else { 0 };
     let range = (window.start, window.end);
-    let edges = Edges::of(range, f.times, window.left_out.floats, start);
+    let edges = Edges::of(range, f.times, window.omitted.floats, start);
     if kind.counter && edges.starts_inside() {
         result += f.values[0];
     }
     Ok(match edges.factor(scope.range_seconds, kind, zero(f.values[0], result)) {
         Some(factor) => Output::Float(result * factor),
-        None => Output::Nothing,
+        None => Output::Empty,
     })
 }
 
-/// The first value as a part of the increase.
+/// Returns the ratio of the first value to the increase, if the counter can be extrapolated back to
+/// zero.
 #[inline(always)]
 pub(super) fn zero(first: f64, increase: f64) -> Option<f64> {
     (increase > 0.0 && first >= 0.0).then_some(first / increase)
 }
 
-/// How the samples lie in their range.
+/// The position of the first and last sample within a range.
 pub(crate) struct Edges {
     /// Exclusive start and inclusive end of the range.
     range: (i64, i64),
@@ -180,64 +192,68 @@ pub(crate) struct Edges {
     /// Time of the last sample.
     last: i64,
     samples: usize,
-    /// Start timestamp of the first sample, 0 = none or not to be used.
+    /// Start timestamp of the first sample, or 0 if it is unknown or start timestamps are disabled.
     start: i64,
 }
 
 impl Edges {
-    /// Those of samples at `times`, at least one, within `range`, and of others
-    /// that were left out between them.
-    pub(crate) fn of(range: (i64, i64), times: &[i64], left_out: usize, start: i64) -> Self {
-        let (first, last, samples) = (times[0], times[times.len() - 1], times.len() + left_out);
+    /// Creates the edges from the sample `times` in `range`. `times` must not be empty. `omitted`
+    /// is the number of additional samples that rollups omitted.
+    pub(crate) fn of(range: (i64, i64), times: &[i64], omitted: usize, start: i64) -> Self {
+        let (first, last, samples) = (times[0], times[times.len() - 1], times.len() + omitted);
         Self { range, first, last, samples, start }
     }
 
-    /// Whether the counter began within the range.
+    /// Returns whether the counter started within the range.
     pub(crate) fn starts_inside(&self) -> bool {
         self.start != 0 && self.start > self.range.0 && self.start < self.first
     }
 
-    /// What the difference is multiplied with to cover the whole range; `None`
-    /// when there are too few samples. `zero` is the first value as a part of
-    /// the increase, when a counter's zero can be told from it.
+    /// Returns the factor that extrapolates the difference to the whole range, or `None` if there
+    /// are too few samples.
+    ///
+    /// `zero` is the ratio of the first value to the increase. It prevents extrapolating a counter
+    /// below zero.
     pub(crate) fn factor(&self, range_seconds: f64, kind: Kind, zero: Option<f64>) -> Option<f64> {
         let (before, after) = (self.first - self.range.0, self.range.1 - self.last);
         let (sampled, gaps) = (self.last - self.first, self.samples - 1);
-        let reach = Reach::of_millis(before as f64, sampled as f64, after as f64, gaps as f64);
+        let extrapolation =
+            Extrapolation::of_millis(before as f64, sampled as f64, after as f64, gaps as f64);
         if kind.counter && self.starts_inside() {
             let sampled = (self.last - self.start) as f64 / 1000.0;
-            return Some(Reach { to_start: 0.0, sampled, ..reach }.factor(
+            return Some(Extrapolation { to_start: 0.0, sampled, ..extrapolation }.factor(
                 range_seconds,
                 kind,
                 None,
             ));
         }
-        (gaps > 0).then(|| reach.factor(range_seconds, kind, zero))
+        (gaps > 0).then(|| extrapolation.factor(range_seconds, kind, zero))
     }
 }
 
-/// How far the samples of a range reach, in seconds.
+/// The durations needed to extrapolate samples to the boundaries of their range, in seconds.
 #[derive(Clone, Copy)]
-pub(super) struct Reach {
-    /// From the range's start to the first sample.
+pub(super) struct Extrapolation {
+    /// Time from the start of the range to the first sample.
     to_start: f64,
-    /// From there to the last one.
+    /// Time from the first sample to the last sample.
     sampled: f64,
-    /// From there to the range's end.
+    /// Time from the last sample to the end of the range.
     to_end: f64,
-    /// From one sample to the next.
+    /// Average interval between samples.
     average: f64,
 }
 
-impl Reach {
-    /// Of the three times in milliseconds, and the number of gaps between samples.
+impl Extrapolation {
+    /// Creates the durations from milliseconds and the number of intervals between samples.
     #[inline(always)]
     pub(super) fn of_millis(to_start: f64, sampled: f64, to_end: f64, gaps: f64) -> Self {
         let (to_start, sampled, to_end) = (to_start / 1000.0, sampled / 1000.0, to_end / 1000.0);
         Self { to_start, sampled, to_end, average: if gaps > 0.0 { sampled / gaps } else { 0.0 } }
     }
 
-    /// See [`Edges::factor`]. It only chooses between numbers, so that it can be vectorized.
+    /// Returns the extrapolation factor described at [`Edges::factor`]. The conditionals only
+    /// select between values, so that the compiler can vectorize this function.
     #[inline(always)]
     pub(super) fn factor(self, range_seconds: f64, kind: Kind, zero: Option<f64>) -> f64 {
         let Self { sampled, average, .. } = self;
@@ -250,13 +266,13 @@ impl Reach {
     }
 }
 
-/// irate and idelta: the last two samples only.
+/// Evaluates `irate` or `idelta`, which only use the last two samples.
 pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool) -> Result<Output, Error> {
     let (f, h) = (&window.floats, &window.histograms);
     if f.len() + h.len() < 2 {
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
-    // The kind of the last two samples, newest first.
+    // Determine the sample types of the last two samples, newest first.
     let mut fi = f.len();
     let mut hi = h.len();
     let mut newest = || {
@@ -269,7 +285,7 @@ pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool) -> Res
     let (last, before) = (newest(), newest());
     if last != before {
         scope.annotate(Annotation::mixed_floats_histograms(scope.metric(), scope.span));
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
     let starts = rate && scope.ctx.options.start_timestamps;
     if !last {
@@ -278,7 +294,7 @@ pub(crate) fn instant(scope: &Scope<'_>, window: &Window<'_>, rate: bool) -> Res
     let (a, b) = (f.len() - 2, f.len() - 1);
     let interval = f.times[b] - f.times[a];
     if interval == 0 {
-        return Ok(Output::Nothing);
+        return Ok(Output::Empty);
     }
     let mut result = f.values[b];
     let reset = rate
@@ -298,8 +314,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_timestamps_say_what_was_reset() {
-        // (start before, time before, start, time) -> reset
+    fn start_timestamps_detect_counter_resets() {
+        // Each case has the previous start timestamp and sample time, the current start timestamp
+        // and sample time, and whether that is a reset.
         let cases = [
             ((0, 10, 0, 20), false),
             ((5, 10, 5, 20), false),

@@ -1,6 +1,6 @@
-//! deriv, predict_linear, double_exponential_smoothing.
+//! The `deriv`, `predict_linear` and `double_exponential_smoothing` functions.
 //!
-//! Source: Prometheus, promql/functions.go `linearRegression`.
+//! Follows `linearRegression` in Prometheus' promql/functions.go.
 
 use super::{Floats, Output, Scope, Window};
 use crate::annotations::Annotation;
@@ -8,7 +8,7 @@ use crate::eval::kahan::{Sum, sums};
 use crate::number::NAN;
 use varve_model::Error;
 
-/// Slope and intercept at `intercept_time` of the least-squares line.
+/// Returns the slope of the least-squares line and its value at `intercept_time`.
 fn linear(f: &Floats<'_>, intercept_time: i64) -> (f64, f64) {
     let first = f.values[0];
     if f.values[1..].iter().all(|y| *y == first) {
@@ -26,8 +26,9 @@ fn linear(f: &Floats<'_>, intercept_time: i64) -> (f64, f64) {
     (slope, y / n - slope * x / n)
 }
 
-/// Whether there are two floats; says when histograms are left out.
-fn enough(scope: &Scope<'_>, window: &Window<'_>) -> bool {
+/// Returns whether the window has at least two floats, and adds an annotation if histograms are
+/// ignored.
+fn has_two_floats(scope: &Scope<'_>, window: &Window<'_>) -> bool {
     if !window.floats.is_empty() && !window.histograms.is_empty() {
         scope.annotate(Annotation::histogram_ignored_in_range(scope.metric(), scope.span));
     }
@@ -35,16 +36,16 @@ fn enough(scope: &Scope<'_>, window: &Window<'_>) -> bool {
 }
 
 pub(crate) fn deriv(scope: &Scope<'_>, window: &Window<'_>) -> Output {
-    if !enough(scope, window) {
-        return Output::Nothing;
+    if !has_two_floats(scope, window) {
+        return Output::Empty;
     }
-    // Any time near the samples keeps the sums exact.
+    // An intercept time close to the samples avoids losing precision in the sums.
     Output::Float(linear(&window.floats, window.floats.times[0]).0)
 }
 
 pub(crate) fn predict_linear(scope: &Scope<'_>, window: &Window<'_>, duration: f64) -> Output {
-    if !enough(scope, window) {
-        return Output::Nothing;
+    if !has_two_floats(scope, window) {
+        return Output::Empty;
     }
     let (slope, intercept) = linear(&window.floats, window.time);
     Output::Float(slope * duration + intercept)
@@ -56,15 +57,15 @@ pub(crate) fn double_exponential(
     smoothing: f64,
     trend: f64,
 ) -> Result<Output, Error> {
-    for (what, short, v) in [("smoothing", "sf", smoothing), ("trend", "tf", trend)] {
+    for (name, short, v) in [("smoothing", "sf", smoothing), ("trend", "tf", trend)] {
         if v <= 0.0 || v >= 1.0 {
             let got = if v.is_infinite() { crate::number::fixed(v) } else { format!("{v:.6}") };
-            let message = format!("invalid {what} factor. Expected: 0 < {short} < 1, got: {got}");
+            let message = format!("invalid {name} factor. Expected: 0 < {short} < 1, got: {got}");
             return Err(Error::execution(message));
         }
     }
-    if !enough(scope, window) {
-        return Ok(Output::Nothing);
+    if !has_two_floats(scope, window) {
+        return Ok(Output::Empty);
     }
     let values = window.floats.values;
     let (mut before, mut smoothed) = (0.0, values[0]);

@@ -1,5 +1,5 @@
-//! The samples of ranges: stored series without stale markers, or the rows of
-//! a subquery.
+//! The input samples of range functions: stored series without stale markers, or the rows of a
+//! subquery.
 
 use std::sync::Arc;
 
@@ -10,80 +10,82 @@ use varve_model::{
     Error, FloatSamples, Histogram, HistogramSamples, Labels, ResetHint, Series, is_stale,
 };
 
-use super::super::context::{Context, Hold};
-use super::super::histogram::{of_storage, stats, stripped};
+use super::super::context::{Context, MemoryGuard};
+use super::super::histogram::{normalize_stored, stats, stripped};
 use super::super::row::{Batch, Row, is_absent};
 use crate::plan::{Grid, RangeFrom, RangeSource};
-use crate::source::{Decoded, Reservation, SeriesBatch};
+use crate::source::{DecodedBatch, Reservation, SeriesBatch};
 
-/// One series and its samples, stale markers removed, histograms with float counts.
+/// A series prepared for range functions: stale markers are removed and histograms have float
+/// counts.
 #[derive(Debug)]
 pub(crate) struct RangeSeries {
     pub(crate) labels: Labels,
-    /// Whether the name is to be dropped already.
+    /// Whether an inner expression has already marked the metric name for removal.
     pub(crate) drop_name: bool,
     pub(crate) floats: FloatSamples,
     pub(crate) histograms: HistogramSamples,
-    /// Where these are the kept samples of rollups.
+    /// The rollup windows, if any. Within them, the series only has the samples that the rollup
+    /// retains.
     pub(crate) windows: Option<Box<Windows>>,
 }
 
 impl RangeSeries {
-    /// Bytes of memory behind it.
+    /// Returns the memory used by the series, in bytes.
     pub(crate) fn memory(&self) -> usize {
         let windows = self.windows.as_ref().map_or(0, |windows| windows.memory());
         self.labels.memory() + self.floats.memory() + self.histograms.memory() + windows
     }
 }
 
-/// Some series, and what keeps their memory charged.
+/// A batch of series and the guards that account for its memory.
 pub(crate) struct RangeBatch {
     pub(crate) series: Vec<RangeSeries>,
     _charge: Option<Reservation>,
-    _hold: Hold,
+    _guard: MemoryGuard,
 }
 
-/// What the series of a range are made of.
-pub(crate) enum Piece {
-    /// Stored series.
+/// A batch of range function input, before conversion to [`RangeSeries`].
+pub(crate) enum RangeInput {
+    /// Series read from storage.
     Stored(SeriesBatch),
-    /// Rows of a subquery.
+    /// Rows produced by a subquery.
     Rows(Batch),
 }
 
-/// The pieces of a range on a grid.
-pub(crate) fn pieces<'a>(
+/// Streams the unconverted input batches of a range selector or subquery on `grid`.
+pub(crate) fn inputs<'a>(
     ctx: &'a Context<'a>,
     grid: Grid,
     source: &'a RangeSource,
-) -> BoxStream<'a, Result<Piece, Error>> {
+) -> BoxStream<'a, Result<RangeInput, Error>> {
     if grid.steps == 0 {
         return futures::stream::empty().boxed();
     }
     let stored = source.selection(&grid).map(|selection| {
-        let request = ctx.request(source.part, selection);
-        ctx.source.select(request).map_ok(Piece::Stored).boxed()
+        let request = ctx.request(source.id, selection);
+        ctx.source.select(request).map_ok(RangeInput::Stored).boxed()
     });
-    let rows = |node| super::super::vector(ctx, node).map_ok(Piece::Rows).boxed();
-    let pieces = stored.or_else(|| source.subquery().map(rows));
-    let pieces = pieces.unwrap_or_else(|| futures::stream::empty().boxed());
-    match ctx.meter(source.part) {
-        Some(meter) => meter.watch(pieces).boxed(),
-        None => pieces,
+    let rows = |node| super::super::vector(ctx, node).map_ok(RangeInput::Rows).boxed();
+    let inputs = stored.or_else(|| source.subquery().map(rows));
+    let inputs = inputs.unwrap_or_else(|| futures::stream::empty().boxed());
+    match ctx.profile(source.id) {
+        Some(profile) => profile.watch(inputs).boxed(),
+        None => inputs,
     }
 }
 
-/// The series of a range on a grid.
+/// Streams the series of a range selector or subquery on `grid`.
 pub(crate) fn series<'a>(
     ctx: &'a Context<'a>,
     grid: Grid,
     source: &'a RangeSource,
 ) -> BoxStream<'a, Result<RangeBatch, Error>> {
-    pieces(ctx, grid, source).map(move |piece| piece?.series(ctx, grid, source)).boxed()
+    inputs(ctx, grid, source).map(move |input| input?.series(ctx, grid, source)).boxed()
 }
 
-impl Piece {
-    /// The series of a piece.
+impl RangeInput {
+    /// Decodes or converts the input into a batch of [`RangeSeries`].
     pub(crate) fn series(
         self,
         ctx: &Context<'_>,
@@ -93,18 +95,18 @@ impl Piece {
         match (self, &source.from) {
             (Self::Rows(batch), RangeFrom::Subquery(node)) => {
                 let samples: u64 = batch.rows.iter().map(Row::samples).sum();
-                let hold = ctx.hold(samples.saturating_mul(16) as usize, samples)?;
-                if let Some(meter) = ctx.meter(source.part) {
-                    meter.count(batch.rows.len(), samples);
+                let guard = ctx.reserve(samples.saturating_mul(16) as usize, samples)?;
+                if let Some(profile) = ctx.profile(source.id) {
+                    profile.count(batch.rows.len(), samples);
                 }
                 let of = |row| ctx.check().map(|()| of_row(node.grid, row));
                 let series = batch.rows.into_iter().map(of).collect::<Result<_, _>>()?;
-                Ok(RangeBatch { series, _charge: None, _hold: hold })
+                Ok(RangeBatch { series, _charge: None, _guard: guard })
             }
             (Self::Stored(batch), RangeFrom::Series { stats_only, rollups, .. }) => {
-                let Decoded { series, windows, reserved } = batch.decode()?;
-                let samples = ctx.count_read(source.part, &series, &windows);
-                let hold = ctx.hold(0, samples)?;
+                let DecodedBatch { series, windows, reserved } = batch.decode()?;
+                let samples = ctx.count_read(source.id, &series, &windows);
+                let guard = ctx.reserve(0, samples)?;
                 let range = source.fetch(&grid);
                 let mut windows = windows.into_iter();
                 let of = |s: Series| {
@@ -113,33 +115,33 @@ impl Piece {
                     let floats = without_stale(s.floats);
                     let mut histograms = match stats_only {
                         true => without_stale_histograms(stats(s.histograms, range), Arc::clone),
-                        false => without_stale_histograms(s.histograms, of_storage),
+                        false => without_stale_histograms(s.histograms, normalize_stored),
                     };
                     let windows = windows.next().filter(|windows| !windows.is_empty());
                     if let Some(windows) = windows.as_ref().filter(|_| rollups.needs.sum) {
-                        histograms = with_sums(&histograms, &windows.left_out, *stats_only);
+                        histograms = with_sums(&histograms, &windows.histogram_sums, *stats_only);
                     }
                     let windows = windows.map(Box::new);
                     Ok(RangeSeries { labels, drop_name, floats, histograms, windows })
                 };
                 let series = series.into_iter().map(of).collect::<Result<_, Error>>()?;
-                Ok(RangeBatch { series, _charge: Some(reserved), _hold: hold })
+                Ok(RangeBatch { series, _charge: Some(reserved), _guard: guard })
             }
             (Self::Rows(_), RangeFrom::Series { .. })
             | (Self::Stored(_), RangeFrom::Subquery(_)) => {
-                Err(Error::invalid("a range of something else"))
+                Err(Error::invalid("internal error: range input does not match its plan node"))
             }
         }
     }
 }
 
 fn without_stale(mut floats: FloatSamples) -> FloatSamples {
-    // Without a branch for each value, as most series have none.
+    // Most series have no stale markers, so scan without a branch per value first.
     if !floats.values.iter().fold(false, |any, v| any | v.is_nan()) {
         return floats;
     }
     let Some(first) = floats.values.iter().position(|v| is_stale(*v)) else { return floats };
-    // Most often only the last one is a marker, where a series ended.
+    // Usually only the last sample is a stale marker, because the series has ended.
     let FloatSamples { times, values, starts } = &mut floats;
     let mut kept = first;
     for i in first + 1..values.len() {
@@ -170,8 +172,11 @@ fn without_stale_histograms(
     kept
 }
 
-/// Histograms, and between them the sums of those that rollups left out. None of
-/// these was behind a reset.
+/// Merges the histograms that a rollup kept with the sums of the histograms that it omitted, in
+/// time order.
+///
+/// The sums are never marked as counter resets, because a rollup does not omit a histogram that
+/// follows a reset.
 fn with_sums(
     kept: &HistogramSamples,
     sums: &HistogramSamples,
@@ -211,16 +216,15 @@ fn of_row(grid: Grid, row: Row) -> RangeSeries {
     let mut histograms = HistogramSamples::default();
     for (step, h) in row.histograms.iter().flat_map(|h| h.iter().enumerate()) {
         if let Some(h) = h {
-            histograms.push(grid.time(step), without_verdict(h), 0);
+            histograms.push(grid.time(step), without_reset_hint(h), 0);
         }
     }
     let (labels, drop_name) = (row.labels, row.drop_name);
     RangeSeries { labels, drop_name, floats, histograms, windows: None }
 }
 
-/// What a histogram says of a reset before it is not true of the sample before
-/// it in a subquery.
-fn without_verdict(h: &Arc<Histogram>) -> Arc<Histogram> {
+/// Clears the counter reset hint, because it does not apply to the previous sample of a subquery.
+fn without_reset_hint(h: &Arc<Histogram>) -> Arc<Histogram> {
     match h.reset_hint {
         ResetHint::Unknown | ResetHint::Gauge => Arc::clone(h),
         ResetHint::CounterReset | ResetHint::NotCounterReset => {

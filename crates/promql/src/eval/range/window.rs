@@ -1,32 +1,32 @@
-//! The window that slides over one series.
+//! The range window that slides over the samples of one series.
 
 use std::sync::Arc;
 
 use varve_model::{FloatSamples, Histogram, HistogramSamples};
 
-use super::{LeftOut, RangeSeries};
+use super::{OmittedCounts, RangeSeries};
 use crate::eval::cursor::Cursor;
 use crate::plan::RangeSource;
 
-/// Float samples of a window.
+/// The float samples in a range window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Floats<'a> {
-    /// Index of the first one in its series.
+    /// Index of the window's first float within the series.
     pub(crate) first: usize,
     pub(crate) times: &'a [i64],
     pub(crate) values: &'a [f64],
-    /// Empty, or one a sample.
+    /// Start timestamps: either one per sample, or empty.
     pub(crate) starts: &'a [i64],
 }
 
-/// Histogram samples of a window.
+/// The histogram samples in a range window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Histograms<'a> {
-    /// Index of the first one in its series.
+    /// Index of the window's first histogram within the series.
     pub(crate) first: usize,
     pub(crate) times: &'a [i64],
     pub(crate) values: &'a [Arc<Histogram>],
-    /// Empty, or one a sample.
+    /// Start timestamps: either one per sample, or empty.
     pub(crate) starts: &'a [i64],
 }
 
@@ -58,44 +58,45 @@ impl Histograms<'_> {
     }
 }
 
-/// The samples that a function sees at one step.
+/// The samples that a range function receives at one step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window<'a> {
     /// The evaluation time.
     pub(crate) time: i64,
-    /// Exclusive start of the range. Extended windows have samples before it.
+    /// Exclusive start of the range. Anchored and smoothed windows also contain earlier samples.
     pub(crate) start: i64,
-    /// Inclusive end of the range. Smoothed windows have samples after it.
+    /// Inclusive end of the range. Smoothed windows also contain later samples.
     pub(crate) end: i64,
     pub(crate) floats: Floats<'a>,
     pub(crate) histograms: Histograms<'a>,
-    /// What rollups have left out between these samples.
-    pub(crate) left_out: LeftOut,
+    /// Counts of the samples in the range that rollups omitted.
+    pub(crate) omitted: OmittedCounts,
 }
 
 impl Window<'_> {
-    /// Whether there are no samples.
+    /// Returns whether the range has no samples, including samples omitted by rollups.
     pub(crate) fn is_empty(&self) -> bool {
         self.count() == 0
     }
 
-    /// Whether there are any that were not left out.
+    /// Returns whether the window contains any sample values. Samples omitted by rollups do not
+    /// count.
     pub(crate) fn has_samples(&self) -> bool {
         !self.floats.is_empty() || !self.histograms.is_empty()
     }
 
-    /// How many samples there are, with those that were left out.
+    /// Returns the number of samples, including samples omitted by rollups.
     pub(crate) fn count(&self) -> usize {
-        self.floats.len() + self.left_out.floats + self.histogram_count()
+        self.floats.len() + self.omitted.floats + self.histogram_count()
     }
 
-    /// How many of them are histograms.
+    /// Returns the number of histograms, including histograms omitted by rollups.
     pub(crate) fn histogram_count(&self) -> usize {
-        self.histograms.len() + self.left_out.histograms
+        self.histograms.len() + self.omitted.histograms
     }
 
-    /// The samples as a series of their own.
-    pub(crate) fn to_series(self, of: &RangeSeries) -> RangeSeries {
+    /// Copies the window's samples into a new series with the labels of `source`.
+    pub(crate) fn to_series(self, source: &RangeSeries) -> RangeSeries {
         let mut floats = FloatSamples::default();
         for i in 0..self.floats.len() {
             floats.push(self.floats.times[i], self.floats.values[i], 0);
@@ -104,37 +105,37 @@ impl Window<'_> {
         for i in 0..self.histograms.len() {
             histograms.push(self.histograms.times[i], Arc::clone(&self.histograms.values[i]), 0);
         }
-        let (labels, drop_name) = (of.labels.clone(), of.drop_name);
+        let (labels, drop_name) = (source.labels.clone(), source.drop_name);
         RangeSeries { labels, drop_name, floats, histograms, windows: None }
     }
 }
 
-/// Where the window stands.
+/// A cursor that moves a range window forward over one series.
 #[derive(Debug)]
-pub(crate) struct Slide<'a> {
+pub(crate) struct WindowCursor<'a> {
     series: &'a RangeSeries,
     floats: Bounds,
     histograms: Bounds,
 }
 
-/// Where a window begins and ends in a column; neither goes back.
+/// The start and end of a window within a sorted column. Both only move forward.
 #[derive(Debug, Default)]
 pub(super) struct Bounds(Cursor, Cursor);
 
-impl<'a> Slide<'a> {
-    /// A window before the first sample.
+impl<'a> WindowCursor<'a> {
+    /// Creates a cursor positioned before the first sample.
     pub(crate) fn new(series: &'a RangeSeries) -> Self {
         Self { series, floats: Bounds::default(), histograms: Bounds::default() }
     }
 
-    /// Moves the window on to the step at `time`, which never goes back.
+    /// Advances to the step at `time` and returns its window. `time` must never decrease.
     pub(crate) fn window(&mut self, source: &RangeSource, time: i64) -> Window<'a> {
         let end = source.lookup.of(time);
         self.within(time, (end.saturating_sub(source.range), end), source.margins())
     }
 
-    /// Moves the window on to a range, with the samples so far around it, for the
-    /// step at `time`.
+    /// Advances to the given range and returns it as the window for the step at `time`. The window
+    /// also includes the samples within the margins `before` and `after`.
     pub(super) fn within(
         &mut self,
         time: i64,
@@ -143,32 +144,32 @@ impl<'a> Slide<'a> {
     ) -> Window<'a> {
         let (from, to) = (start.saturating_sub(before), end.saturating_add(after));
         let s = self.series;
-        let (lo, hi) = self.floats.of(&s.floats.times, from, to);
+        let (lo, hi) = self.floats.advance(&s.floats.times, from, to);
         let floats = Floats {
             first: lo,
             times: &s.floats.times[lo..hi],
             values: &s.floats.values[lo..hi],
             starts: s.floats.starts.get(lo..hi).unwrap_or_default(),
         };
-        let (lo, hi) = self.histograms.of(&s.histograms.times, from, to);
+        let (lo, hi) = self.histograms.advance(&s.histograms.times, from, to);
         let histograms = Histograms {
             first: lo,
             times: &s.histograms.times[lo..hi],
             values: &s.histograms.values[lo..hi],
             starts: s.histograms.starts.get(lo..hi).unwrap_or_default(),
         };
-        Window { time, start, end, floats, histograms, left_out: LeftOut::default() }
+        Window { time, start, end, floats, histograms, omitted: OmittedCounts::default() }
     }
 }
 
 impl Bounds {
-    /// The places of exactly the times in `(from, to]`.
-    pub(super) fn of(&mut self, times: &[i64], from: i64, to: i64) -> (usize, usize) {
+    /// Advances to `(from, to]` and returns the start and end index of the times in that range.
+    pub(super) fn advance(&mut self, times: &[i64], from: i64, to: i64) -> (usize, usize) {
         (self.0.up_to(times, from), self.1.up_to(times, to))
     }
 
-    /// The same of items that have a time.
-    pub(super) fn of_by<T>(
+    /// Advances like [`Self::advance`], using `time` to get the timestamp of each item.
+    pub(super) fn advance_by<T>(
         &mut self,
         items: &[T],
         time: impl Fn(&T) -> i64,
@@ -178,7 +179,7 @@ impl Bounds {
         (self.0.up_to_by(items, &time, from), self.1.up_to_by(items, &time, to))
     }
 
-    /// The same places as before.
+    /// Returns the start and end index from the most recent advance.
     pub(super) fn last(&self) -> (usize, usize) {
         (self.0.seen(), self.1.seen())
     }

@@ -1,21 +1,23 @@
-//! Histogram literals: `{{schema:0 sum:5 count:4 buckets:[1 2 1] offset:-1}}`,
-//! repeated (`x3`) and counted up or down (`{{…}}+{{…}}x3`).
+//! Parsing of histogram literals such as `{{schema:0 sum:5 count:4 buckets:[1 2 1] offset:-1}}`.
+//!
+//! A literal can be repeated (`{{…}}x3`), optionally with an increment or decrement
+//! (`{{…}}+{{…}}x3`).
 
 use varve_model::{Counts, Histogram, ResetHint, Span as Buckets};
 
-use super::super::parser::Parsed;
+use super::super::parser::ParseResult;
 use super::{Scanner, SequenceValue};
-use crate::eval::histogram::{Float, Incompatible};
+use crate::eval::histogram::{FloatHistogram, IncompatibleSchemas};
 
-/// A literal and whether it says something of resets.
+/// A histogram literal, and whether it has an explicit counter reset hint.
 struct Literal {
     histogram: Histogram,
     hint_set: bool,
 }
 
 impl Scanner<'_> {
-    /// A literal, perhaps with a step, perhaps repeated.
-    pub(super) fn histograms(&mut self, values: &mut Vec<SequenceValue>) -> Parsed<()> {
+    /// Parses a histogram literal with an optional increment and repetition.
+    pub(super) fn histograms(&mut self, values: &mut Vec<SequenceValue>) -> ParseResult<()> {
         let start = self.pos;
         let base = self.literal()?;
         let sign = self.peek().filter(|b| matches!(b, b'+' | b'-'));
@@ -27,12 +29,12 @@ impl Scanner<'_> {
             hint_set = literal.hint_set;
             step = Some(literal.histogram);
         }
-        let times = self.times()?;
-        if step.is_some() && times.is_none() {
+        let repetitions = self.repetitions()?;
+        if step.is_some() && repetitions.is_none() {
             return self.unexpected(self.pos);
         }
-        let count = times.map_or(1, |n| n.saturating_add(1));
-        self.room(start, values, count)?;
+        let count = repetitions.map_or(1, |n| n.saturating_add(1));
+        self.check_capacity(start, values, count)?;
         let mut histogram = base.histogram;
         for left in (0..count).rev() {
             let next = match (&step, left) {
@@ -48,7 +50,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn literal(&mut self) -> Parsed<Literal> {
+    fn literal(&mut self) -> ParseResult<Literal> {
         let start = self.pos;
         if !self.eat("{{") {
             return self.unexpected(start);
@@ -114,8 +116,8 @@ impl Scanner<'_> {
         word.to_ascii_lowercase()
     }
 
-    /// `key:`
-    fn key(&mut self) -> Parsed<String> {
+    /// Parses `key:` and returns the key.
+    fn key(&mut self) -> ParseResult<String> {
         let start = self.pos;
         let key = self.letters();
         if key.is_empty() {
@@ -128,16 +130,16 @@ impl Scanner<'_> {
         Ok(key)
     }
 
-    fn int(&mut self, at: usize) -> Parsed<i32> {
+    fn int(&mut self, at: usize) -> ParseResult<i32> {
         let value = self.signed(at)?;
         let int = value as i32;
         if f64::from(int) != value {
-            return self.fail(at, format!("{value} is no 32-bit integer"));
+            return self.fail(at, format!("{value} is not a 32-bit integer"));
         }
         Ok(int)
     }
 
-    fn hint(&mut self, at: usize) -> Parsed<ResetHint> {
+    fn hint(&mut self, at: usize) -> ParseResult<ResetHint> {
         match self.letters().as_str() {
             "unknown" => Ok(ResetHint::Unknown),
             "reset" => Ok(ResetHint::CounterReset),
@@ -147,8 +149,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// `[1 2 3]`
-    fn list(&mut self, at: usize) -> Parsed<Vec<f64>> {
+    /// Parses a list of numbers such as `[1 2 3]`.
+    fn list(&mut self, at: usize) -> ParseResult<Vec<f64>> {
         if !self.eat("[") {
             return self.unexpected(at);
         }
@@ -170,7 +172,7 @@ fn span(offset: i32, buckets: usize) -> Vec<Buckets> {
     }
 }
 
-/// `a + b` or `a - b`, as the operators of the language have it.
+/// Computes `a + b` or `a - b` with the semantics of the PromQL operators.
 fn combine(a: &Histogram, b: &Histogram, subtract: bool) -> Result<Histogram, String> {
     if a.schema > b.schema {
         return Err(format!(
@@ -178,12 +180,12 @@ fn combine(a: &Histogram, b: &Histogram, subtract: bool) -> Result<Histogram, St
             b.schema, a.schema
         ));
     }
-    let (mut sum, other) = (Float::of(a), Float::of(b));
+    let (mut sum, other) = (FloatHistogram::of(a), FloatHistogram::of(b));
     let combined = if subtract { sum.subtract(&other) } else { sum.add(&other) };
     match combined {
         Ok(_) => Ok(sum.to_model()),
-        Err(Incompatible) => {
-            Err("error combining histograms: custom and exponential buckets".into())
+        Err(IncompatibleSchemas) => {
+            Err("error combining histograms: cannot mix custom and exponential buckets".into())
         }
     }
 }

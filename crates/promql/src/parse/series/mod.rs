@@ -1,15 +1,15 @@
-//! Series as test scripts describe them: `metric{a="b"} 1 2 _ _x3 4+2x5 stale
+//! Parsing of the series notation in test scripts, such as `metric{a="b"} 1 2 _ _x3 4+2x5 stale
 //! {{schema:1 sum:3 count:2 buckets:[1 1]}}x2`.
 //!
-//! Source of the language: Prometheus' unit tests of rules ("series"). A
-//! repetition `x n` of a value gives n + 1 values, one of `_` gives n.
+//! This is the "series" notation of Prometheus' rule unit tests. Repeating a value with `xN`
+//! produces N + 1 values, but repeating `_` produces N.
 
 mod histogram;
 
 use varve_model::{Histogram, Labels, METRIC_NAME, stale_nan};
 
 use super::number::number;
-use super::parser::{Context, Parsed, Parser};
+use super::parser::{Context, ParseResult, Parser};
 use super::token::Kind;
 use super::{Options, ParseError};
 use crate::ast::Span;
@@ -19,30 +19,30 @@ const LABEL_EQUAL: Context = Context::new("label set", "\"=\"");
 const LABEL_VALUE: Context = Context::new("label set", "string");
 const LABEL_NEXT: Context = Context::new("label set", "\",\" or \"}\"");
 
-/// The most values that one description may give.
+/// Maximum number of values that one series description may expand to.
 const MAX_VALUES: u64 = 1 << 20;
 
-/// One place in a described series.
+/// One value in a series description.
 #[derive(Clone, Debug)]
 pub enum SequenceValue {
-    /// `_`: no sample.
+    /// A missing sample, written as `_`.
     Omitted,
-    /// A number; `stale` is the stale marker.
+    /// A float. `stale` is parsed as the stale marker.
     Float(f64),
-    /// `{{…}}`, with float counts.
+    /// A histogram with float counts, written as `{{…}}`.
     Histogram {
         /// The histogram.
         histogram: Box<Histogram>,
-        /// Whether `counter_reset_hint` was written: only then is it compared.
+        /// Whether the literal specifies `counter_reset_hint`. Tests only compare the hint if it
+        /// does.
         hint_set: bool,
     },
 }
 
-/// Reads a metric and the values behind it.
+/// Parses a series description into its labels and values.
 ///
 /// # Errors
-/// The first place where the text is not a description, or when it would give
-/// more than a million values.
+/// Returns the first syntax error, or an error if the description expands to more than 2^20 values.
 pub fn parse_series_desc(input: &str) -> Result<(Labels, Vec<SequenceValue>), ParseError> {
     let options = Options::all();
     let mut parser = Parser::new(input, &options)?;
@@ -51,10 +51,10 @@ pub fn parse_series_desc(input: &str) -> Result<(Labels, Vec<SequenceValue>), Pa
     Ok((labels, scanner.values()?))
 }
 
-/// Reads a metric: `name{label="value"}`.
+/// Parses a metric such as `name{label="value"}` into its labels.
 ///
 /// # Errors
-/// When it is anything else.
+/// Fails if `input` is not a single metric.
 pub fn parse_metric(input: &str) -> Result<Labels, ParseError> {
     let options = Options::all();
     let mut parser = Parser::new(input, &options)?;
@@ -63,15 +63,17 @@ pub fn parse_metric(input: &str) -> Result<Labels, ParseError> {
         return Ok(labels);
     }
     let span = Span { start: end as u32, end: input.len() as u32 };
-    Err(ParseError::new(input, span, "unexpected text behind the metric"))
+    Err(ParseError::new(input, span, "unexpected text after the metric"))
 }
 
 impl Parser<'_> {
-    /// A name and a label set, and where they end. Nothing behind is read.
-    fn metric(&mut self) -> Parsed<(Labels, usize)> {
+    /// Parses a metric name and label set. Returns the labels and their end offset, without reading
+    /// further.
+    fn metric(&mut self) -> ParseResult<(Labels, usize)> {
         let mut pairs = Vec::new();
         let mut end = 0;
-        // Values begin behind the first space: the lexer must not read them.
+        // Look ahead by byte instead of by token, so that the lexer does not read the values after
+        // the first space.
         let first = self.input.bytes().next();
         if first != Some(b'{') {
             let token = self.next();
@@ -85,7 +87,7 @@ impl Parser<'_> {
             self.next();
             end = self.label_set(&mut pairs)?;
         }
-        // The name in front of the braces wins over one within.
+        // A name before the braces takes precedence over a name inside them.
         let named_outside = first != Some(b'{');
         if named_outside {
             let mut first = true;
@@ -96,7 +98,7 @@ impl Parser<'_> {
             .or_else(|e| self.fail(Span { start: 0, end: end as u32 }, e.to_string()))
     }
 
-    fn label_set(&mut self, pairs: &mut Vec<(String, String)>) -> Parsed<usize> {
+    fn label_set(&mut self, pairs: &mut Vec<(String, String)>) -> ParseResult<usize> {
         loop {
             let token = self.next();
             let name = match token.kind {
@@ -120,7 +122,7 @@ impl Parser<'_> {
                         _ => return self.unexpected_in(next, LABEL_NEXT),
                     }
                 }
-                // A quoted name alone is the metric's.
+                // A quoted string on its own is the metric name.
                 Kind::RightBrace if token.kind == Kind::String => {
                     pairs.push((METRIC_NAME.to_owned(), name));
                     return Ok(next.span.end as usize);
@@ -134,14 +136,14 @@ impl Parser<'_> {
     }
 }
 
-/// Reads the values.
+/// The scanner for the values of a series description.
 struct Scanner<'a> {
     input: &'a str,
     pos: usize,
 }
 
 impl<'a> Scanner<'a> {
-    fn fail<T>(&self, start: usize, message: impl Into<String>) -> Parsed<T> {
+    fn fail<T>(&self, start: usize, message: impl Into<String>) -> ParseResult<T> {
         let span = Span { start: start as u32, end: self.input.len() as u32 };
         Err(ParseError::new(self.input, span, message))
     }
@@ -168,7 +170,7 @@ impl<'a> Scanner<'a> {
         self.pos > before
     }
 
-    fn values(&mut self) -> Parsed<Vec<SequenceValue>> {
+    fn values(&mut self) -> ParseResult<Vec<SequenceValue>> {
         let mut values = Vec::new();
         loop {
             let spaced = self.spaces();
@@ -180,8 +182,8 @@ impl<'a> Scanner<'a> {
             match b {
                 b'_' => {
                     self.pos += 1;
-                    let count = self.times()?.unwrap_or(1);
-                    self.room(start, &values, count)?;
+                    let count = self.repetitions()?.unwrap_or(1);
+                    self.check_capacity(start, &values, count)?;
                     values.extend((0..count).map(|_| SequenceValue::Omitted));
                 }
                 b'{' => self.histograms(&mut values)?,
@@ -190,22 +192,27 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn unexpected<T>(&self, start: usize) -> Parsed<T> {
+    fn unexpected<T>(&self, start: usize) -> ParseResult<T> {
         let shown: String = self.input[start..].chars().take(10).collect();
         self.fail(start, format!("unexpected {} in series values", super::quote(&shown)))
     }
 
-    /// Whether `count` more values may be added.
-    fn room(&self, start: usize, values: &[SequenceValue], count: u64) -> Parsed<()> {
+    /// Fails if adding `count` values would exceed [`MAX_VALUES`].
+    fn check_capacity(
+        &self,
+        start: usize,
+        values: &[SequenceValue],
+        count: u64,
+    ) -> ParseResult<()> {
         if values.len() as u64 + count > MAX_VALUES {
-            let message = format!("series has more values than the limit of {MAX_VALUES}");
+            let message = format!("series exceeds the limit of {MAX_VALUES} values");
             return self.fail(start, message);
         }
         Ok(())
     }
 
-    /// `x n`
-    fn times(&mut self) -> Parsed<Option<u64>> {
+    /// Parses an optional repetition `xN` and returns N.
+    fn repetitions(&mut self) -> ParseResult<Option<u64>> {
         if !self.eat("x") {
             return Ok(None);
         }
@@ -220,7 +227,7 @@ impl<'a> Scanner<'a> {
             .or_else(|e| self.fail(start, format!("invalid repetition in series values: {e}")))
     }
 
-    fn floats(&mut self, values: &mut Vec<SequenceValue>) -> Parsed<()> {
+    fn floats(&mut self, values: &mut Vec<SequenceValue>) -> ParseResult<()> {
         let start = self.pos;
         let mut value = match self.word() {
             Some("stale") => stale_nan(),
@@ -231,12 +238,12 @@ impl<'a> Scanner<'a> {
             Some(b'+' | b'-') => Some(self.signed(start)?),
             _ => None,
         };
-        let times = self.times()?;
-        if step.is_some() && times.is_none() {
+        let repetitions = self.repetitions()?;
+        if step.is_some() && repetitions.is_none() {
             return self.unexpected(self.pos.min(self.input.len()));
         }
-        let count = times.map_or(1, |n| n.saturating_add(1));
-        self.room(start, values, count)?;
+        let count = repetitions.map_or(1, |n| n.saturating_add(1));
+        self.check_capacity(start, values, count)?;
         for _ in 0..count {
             values.push(SequenceValue::Float(value));
             value += step.unwrap_or(0.0);
@@ -244,7 +251,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// A word that is no number.
+    /// Consumes and returns a word, unless it is a number such as `Inf` or `NaN`.
     fn word(&mut self) -> Option<&'a str> {
         let end = self.rest().find(|c: char| !(c == '_' || c.is_ascii_alphanumeric()));
         let word = &self.rest()[..end.unwrap_or(self.rest().len())];
@@ -255,8 +262,8 @@ impl<'a> Scanner<'a> {
         is_word.then_some(word)
     }
 
-    /// A number with or without a sign; the error stands at `start`.
-    fn signed(&mut self, start: usize) -> Parsed<f64> {
+    /// Parses a number with an optional sign. Errors are reported at offset `start`.
+    fn signed(&mut self, start: usize) -> ParseResult<f64> {
         let negative = self.eat("-");
         if !negative {
             self.eat("+");
@@ -265,7 +272,7 @@ impl<'a> Scanner<'a> {
         Ok(if negative { -value } else { value })
     }
 
-    fn unsigned(&mut self, start: usize) -> Parsed<f64> {
+    fn unsigned(&mut self, start: usize) -> ParseResult<f64> {
         let from = self.pos;
         if self.peek().is_some_and(|b| b.is_ascii_alphabetic()) {
             while self.peek().is_some_and(|b| b.is_ascii_alphanumeric()) {

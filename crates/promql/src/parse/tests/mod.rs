@@ -1,8 +1,8 @@
-//! What is taken and what is refused. Positions and texts of errors were
-//! compared with those of the Go parser of Prometheus 3.16.
+//! Tests for the queries that the parser accepts and rejects. Error messages and positions were
+//! compared with the Go parser of Prometheus 3.16.
 
+mod errors;
 mod names;
-mod refused;
 mod scripts;
 mod series;
 
@@ -12,9 +12,9 @@ use proptest::prelude::*;
 
 use super::{Options, parse_duration, parse_expr, parse_metric_selector};
 use crate::names::Names;
-use crate::print::{pretty, same};
+use crate::print::{equivalent, pretty};
 
-/// All of the language but names of all scripts, which change many errors.
+/// Returns options that enable all features except unquoted UTF-8 names, which change many errors.
 fn all() -> Options {
     Options { names: Names::Ascii, ..Options::all() }
 }
@@ -23,25 +23,25 @@ fn parse(query: &str) -> Result<crate::ast::Expr, super::ParseError> {
     parse_expr(query, &all())
 }
 
-/// What is printed, in one line and in many, parses to the same tree.
-fn check_tree(query: &str, expr: &crate::ast::Expr) {
+/// Asserts that the single-line and multi-line output both parse back to the same tree.
+fn assert_round_trips(query: &str, expr: &crate::ast::Expr) {
     for printed in [expr.to_string(), pretty(expr)] {
-        let again = parse(&printed).unwrap_or_else(|e| panic!("{query}: {printed}: {e}"));
-        assert!(same(&again, expr), "{query}: {printed}");
+        let reparsed = parse(&printed).unwrap_or_else(|e| panic!("{query}: {printed}: {e}"));
+        assert!(equivalent(&reparsed, expr), "{query}: {printed}");
     }
 }
 
-/// Parses and prints as `want`.
+/// Asserts that `query` parses and prints as `want`.
 fn check_print(query: &str, want: &str) {
     let expr = parse(query).unwrap_or_else(|e| panic!("{query}: {e}"));
     assert_eq!(expr.to_string(), want, "{query}");
-    check_tree(query, &expr);
+    assert_round_trips(query, &expr);
 }
 
 #[test]
-fn queries_are_grouped_by_precedence_and_printed_like_prometheus() {
+fn queries_print_like_prometheus() {
     let cases = [
-        // The printed form shows no grouping, so what matters is in parentheses here.
+        // The printed form does not show grouping, so these cases use parentheses where it matters.
         ("-1^2", "-1 ^ 2"),
         ("1+2*3 ^ 2", "1 + 2 * 3 ^ 2"),
         ("0x1F+1_000+0755+.5e1", "31 + 1000 + 493 + 5"),
@@ -81,8 +81,8 @@ fn queries_are_grouped_by_precedence_and_printed_like_prometheus() {
         ("1/-0s", "1 / -0s"),
         ("foo[0.0001]", "foo[0.0001]"),
         ("foo{a='\\ufffd'}", "foo{a=\"\\ufffd\"}"),
-        // Prometheus leaves out the plus and puts `@` first: its texts mean
-        // `offset ((5m) + 1)` and the like.
+        // Prometheus drops the plus and prints `@` first, which changes the meaning to, for
+        // example, `offset ((5m) + 1)`.
         ("foo offset +(5m)+1", "foo offset +(5m) + 1"),
         ("foo offset +step()+1", "foo offset +step() + 1"),
         ("foo offset --5m+3m", "foo offset ++5m + 3m"),
@@ -99,7 +99,7 @@ fn queries_are_grouped_by_precedence_and_printed_like_prometheus() {
 }
 
 #[test]
-fn operators_group_as_prometheus_says() {
+fn operator_precedence_matches_prometheus() {
     let cases = [
         ("-foo ^ 2", "-(foo ^ 2)"),
         ("-foo * 2", "(-foo) * 2"),
@@ -114,7 +114,7 @@ fn operators_group_as_prometheus_says() {
         ("a * b atan2 c", "(a * b) atan2 c"),
         ("a ^ b offset 5m", "a ^ (b offset 5m)"),
     ];
-    /// The expression without its parentheses.
+    /// Formats an expression with its grouping made explicit, ignoring parentheses.
     fn bare(expr: &crate::ast::Expr) -> String {
         use crate::ast::ExprKind as K;
         match &expr.kind {
@@ -131,7 +131,7 @@ fn operators_group_as_prometheus_says() {
 }
 
 #[test]
-fn features_are_off_unless_asked_for() {
+fn experimental_features_are_disabled_by_default() {
     let cases = [
         (
             "limitk(1, foo)",
@@ -154,7 +154,7 @@ fn features_are_off_unless_asked_for() {
 }
 
 #[test]
-fn selectors_of_match_parameters() {
+fn match_parameter_accepts_only_plain_selectors() {
     for (input, want) in [("up", 1), ("{a=\"b\"}", 1), ("up{a=\"b\",}", 2), ("{}", 0)] {
         assert_eq!(parse_metric_selector(input, &all()).map(|m| m.len()), Ok(want), "{input}");
     }
@@ -164,7 +164,7 @@ fn selectors_of_match_parameters() {
 }
 
 #[test]
-fn durations() {
+fn parse_duration_accepts_only_prometheus_durations() {
     assert_eq!(parse_duration("1h30m"), Some(5_400_000));
     assert_eq!(parse_duration("0"), Some(0));
     assert_eq!(parse_duration("-5m"), None);
@@ -180,7 +180,7 @@ fn long_queries_are_broken_into_lines() {
 }
 
 #[test]
-fn nesting_is_refused_before_the_stack_ends() {
+fn deep_nesting_is_rejected_without_stack_overflow() {
     for unit in
         ["(", "-", "sum(", "1^", "foo[(", "foo offset -(", "abs(", "a or b and c == d + e * -("]
     {
@@ -194,16 +194,16 @@ fn nesting_is_refused_before_the_stack_ends() {
     assert!(parse(&subqueries).is_err());
     let durations =
         format!("foo[{}1{}]", "(".repeat(40), format!("{})", "+1".repeat(1000)).repeat(40));
-    let refused = parse(&durations).map_err(|e| e.to_string());
+    let result = parse(&durations).map_err(|e| e.to_string());
     assert_eq!(
-        refused.err().as_deref(),
-        Some("1:302: parse error: a duration has more than 128 operators")
+        result.err().as_deref(),
+        Some("1:302: parse error: duration expression exceeds the limit of 128 operators")
     );
 }
 
-/// The stack of a thread of the runtime, which walks trees.
+/// The runtime threads that traverse syntax trees have a 2 MiB stack.
 #[test]
-fn the_highest_trees_fit_a_stack_of_two_mebibytes() {
+fn deepest_allowed_trees_fit_in_a_2_mib_stack() {
     let walks = || {
         let nested = |inner: &str| format!("{}{inner}{}", "(".repeat(100), ")".repeat(100));
         let duration = nested(&format!("1{}", "+1".repeat(128)));
@@ -212,7 +212,7 @@ fn the_highest_trees_fit_a_stack_of_two_mebibytes() {
             nested(&format!("foo{}", "+foo".repeat(900))),
         ] {
             let expr = parse(&query).unwrap_or_else(|e| panic!("{e}"));
-            check_tree(&query, &expr);
+            assert_round_trips(&query, &expr);
         }
     };
     let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(walks).unwrap();
@@ -220,9 +220,9 @@ fn the_highest_trees_fit_a_stack_of_two_mebibytes() {
 }
 
 #[test]
-fn time_is_linear_in_the_length() {
+fn parse_time_is_linear_in_query_length() {
     let query = |n: usize| format!("foo{{{}}}", vec!["a=\"b\""; n].join(","));
-    // The best of several runs, because other programs share the machine.
+    // Use the fastest of several runs, because other programs share the machine.
     let seconds = |n: usize| {
         let query = query(n);
         let once = |_| {
@@ -233,7 +233,7 @@ fn time_is_linear_in_the_length() {
         (0..5).map(once).fold(f64::INFINITY, f64::min)
     };
     let (small, large) = (seconds(2_000), seconds(200_000));
-    // Linear time is a hundredfold, quadratic time ten thousandfold.
+    // Linear time gives a factor of 100, and quadratic time a factor of 10,000.
     assert!(large < small * 1000.0, "{small} s and {large} s");
 }
 
@@ -241,7 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn no_text_panics(text in "\\PC{0,80}") {
+    fn arbitrary_text_does_not_panic(text in "\\PC{0,80}") {
         let _ = parse(&text);
         let _ = parse_expr(&text, &Options::all());
         let _ = parse_metric_selector(&text, &all());
@@ -249,22 +249,22 @@ proptest! {
     }
 
     #[test]
-    fn no_mix_of_tokens_panics_and_what_parses_prints(
+    fn random_tokens_are_rejected_or_round_trip(
         parts in prop::collection::vec(prop::sample::select(TOKENS), 0..14),
     ) {
         let text = parts.join(" ");
         if let Ok(expr) = parse(&text) {
-            check_tree(&text, &expr);
+            assert_round_trips(&text, &expr);
         }
     }
 
     #[test]
-    fn offsets_print_as_they_were_meant(
+    fn printed_offsets_round_trip(
         parts in prop::collection::vec(prop::sample::select(DURATION_TOKENS), 1..10),
     ) {
         let text = format!("foo offset {}", parts.join(" "));
         if let Ok(expr) = parse(&text) {
-            check_tree(&text, &expr);
+            assert_round_trips(&text, &expr);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Names of all scripts without quotes (`promql-unquoted-utf8-names`).
+//! Tests for unquoted UTF-8 names (`promql-unquoted-utf8-names`).
 
 use super::super::{Options, parse_expr, parse_metric_selector};
 
@@ -7,7 +7,7 @@ fn parse(query: &str) -> Result<String, String> {
 }
 
 #[test]
-fn letters_of_all_scripts_and_dots_are_of_names() {
+fn unquoted_names_accept_unicode_letters_and_dots() {
     let names = ["Björn", "温度", "حرارة", "𐐀", "a𐐀9", "foo..bar", "foo.", "_:温度.total", "İnf"];
     for name in names.into_iter().chain(["Inf.total", "on.total", "sum.total", "rate.total"]) {
         assert_eq!(parse(name), Ok(name.to_owned()));
@@ -27,7 +27,7 @@ fn letters_of_all_scripts_and_dots_are_of_names() {
 }
 
 #[test]
-fn names_are_printed_with_the_quotes_that_they_need() {
+fn names_are_quoted_only_when_needed() {
     let cases = [
         ("foo{\"service.name\"=\"api\"}", "foo{service.name=\"api\"}"),
         ("sum by (\"a.b\", \"équipe\", \"a b\") (foo)", "sum by (a.b, équipe, \"a b\") (foo)"),
@@ -45,7 +45,7 @@ fn names_are_printed_with_the_quotes_that_they_need() {
 }
 
 #[test]
-fn what_is_no_letter_is_refused() {
+fn invalid_unquoted_names_are_rejected() {
     for query in [
         ".foo",
         "5foo",
@@ -66,7 +66,7 @@ fn what_is_no_letter_is_refused() {
         assert!(parse(query).is_err(), "{query}");
     }
     let colon = "sum by (a:b) (foo)";
-    let refused = "1:9: parse error: invalid label name for grouping: \"a:b\"";
-    assert_eq!(parse(colon), Err(refused.to_owned()));
+    let expected = "1:9: parse error: invalid label name for grouping: \"a:b\"";
+    assert_eq!(parse(colon), Err(expected.to_owned()));
     assert!(parse_expr(colon, &Options::default()).is_ok());
 }

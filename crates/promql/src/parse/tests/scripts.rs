@@ -1,16 +1,11 @@
-//! Prometheus' own test scripts: every query and every series in them is
-//! read, and every query survives printing. The scripts are in no repository
-//! of ours: `VARVE_PROMQLTEST_DIR` says where they are.
+//! Parses every query and series of Prometheus' conformance scripts, and checks that printing
+//! a query round-trips.
 
 use super::super::{Options, parse_expr, parse_series_desc};
 
-/// The lines of all scripts, without comments; empty when there are none.
-#[allow(clippy::print_stderr, clippy::disallowed_methods)]
+/// Returns the lines of all scripts without comments, or nothing if the scripts are unavailable.
 fn lines() -> Vec<String> {
-    let Ok(dir) = std::env::var("VARVE_PROMQLTEST_DIR") else {
-        eprintln!("SKIPPED: VARVE_PROMQLTEST_DIR is not set");
-        return Vec::new();
-    };
+    let Some(dir) = varve_testkit::conformance::promql_scripts_dir() else { return Vec::new() };
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -23,7 +18,7 @@ fn lines() -> Vec<String> {
     lines
 }
 
-/// The query of an `eval` line.
+/// Returns the query in an `eval` line.
 fn query(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("eval")?;
     let (_, rest) = rest.split_once(' ')?;
@@ -40,7 +35,7 @@ fn query(line: &str) -> Option<&str> {
 }
 
 #[test]
-fn every_query_parses_and_survives_printing() {
+fn conformance_queries_parse_and_round_trip() {
     let mut count = 0;
     for line in lines() {
         let Some(query) = query(&line) else { continue };
@@ -48,14 +43,14 @@ fn every_query_parses_and_survives_printing() {
         let parse = |text| parse_expr(text, &Options::all());
         let expr = parse(query).unwrap_or_else(|e| panic!("{query}: {e}"));
         let printed = expr.to_string();
-        let again = parse(&printed).unwrap_or_else(|e| panic!("{query} as {printed}: {e}"));
-        assert_eq!(again.to_string(), printed, "{query}");
+        let reparsed = parse(&printed).unwrap_or_else(|e| panic!("{query} as {printed}: {e}"));
+        assert_eq!(reparsed.to_string(), printed, "{query}");
     }
     assert!(count == 0 || count > 2000, "only {count} queries were found");
 }
 
 #[test]
-fn every_loaded_series_is_read() {
+fn conformance_series_parse() {
     let (mut count, mut loading) = (0, false);
     for line in lines() {
         if line.is_empty() {

@@ -1,9 +1,10 @@
-//! Descriptions of series.
+//! Tests for parsing series descriptions.
 
 use super::super::{SequenceValue, parse_metric, parse_series_desc};
 
-/// Values as text: `_` is none, histograms are count/sum/schema/spans.
-fn shown(input: &str) -> Result<String, String> {
+/// Parses a description and formats its values. `_` is a missing sample, and histograms are shown
+/// as count/sum/schema/spans.
+fn parse_and_format(input: &str) -> Result<String, String> {
     let (labels, values) = parse_series_desc(input).map_err(|e| e.to_string())?;
     let values: Vec<String> = values
         .iter()
@@ -23,7 +24,7 @@ fn shown(input: &str) -> Result<String, String> {
 }
 
 #[test]
-fn descriptions_are_read() {
+fn series_descriptions_expand_to_values() {
     let cases = [
         ("up", "{__name__=\"up\"} "),
         ("up 1 2.5 -3 1e3", "{__name__=\"up\"} 1 2.5 -3 1000"),
@@ -43,7 +44,8 @@ fn descriptions_are_read() {
             "h {{sum:1 count:1 buckets:[1]}}+{{sum:2 count:3 buckets:[1 2]}}x2",
             "{__name__=\"h\"} 1/1/0/0+1 4/3/0/0+2 7/5/0/0+2",
         ),
-        // Only the bounds that both have remain, and the wider zero bucket.
+        // Combining different layouts keeps only the common custom bounds, or the wider zero
+        // bucket.
         (
             "h {{schema:-53 custom_values:[1 2] buckets:[1 2 3]}}-{{schema:-53 custom_values:[2] buckets:[1 1]}}x1",
             "{__name__=\"h\"} 0/0/-53/0+3 0/0/-53/0+2",
@@ -55,12 +57,12 @@ fn descriptions_are_read() {
         ("h {{counter_reset_hint:gauge}}x1", "{__name__=\"h\"} 0/0/0/! 0/0/0/!"),
     ];
     for (input, want) in cases {
-        assert_eq!(shown(input), Ok(want.to_owned()), "{input}");
+        assert_eq!(parse_and_format(input), Ok(want.to_owned()), "{input}");
     }
 }
 
 #[test]
-fn bad_descriptions_are_refused() {
+fn invalid_series_descriptions_are_rejected() {
     let cases = [
         "",
         "1",
@@ -83,12 +85,12 @@ fn bad_descriptions_are_refused() {
         "up 0x1f",
     ];
     for input in cases {
-        assert!(shown(input).is_err(), "{input}");
+        assert!(parse_and_format(input).is_err(), "{input}");
     }
 }
 
 #[test]
-fn metrics_are_read_alone() {
+fn parse_metric_rejects_trailing_values() {
     let metric = parse_metric("up{a=\"b\"} ").map(|m| m.to_string());
     assert_eq!(metric.as_deref(), Ok("{__name__=\"up\", a=\"b\"}"));
     assert!(parse_metric("up 1").is_err());

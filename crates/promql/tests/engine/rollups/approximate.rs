@@ -1,17 +1,17 @@
-//! Answers once raw samples have expired: of whole windows the same, of other
-//! ranges those of the nearest windows, and that is said.
+//! Tests for queries after the raw samples have expired. Ranges aligned to rollup windows are
+//! exact, and other ranges are approximated from the nearest windows and annotated.
 
 use varve_model::rollup::Resolution;
 use varve_model::{FloatSamples, Labels, Series};
 use varve_promql::engine::Query;
 use varve_promql::value::{QueryValue, Value};
 
-use super::cases::ask;
-use super::source::Choice;
+use super::cases::run_query;
+use super::source::ResolutionChoice;
 
 const MINUTE: i64 = 60_000;
 
-/// A counter that grows by one a minute for six hours.
+/// Returns a counter that increases by one per minute for six hours.
 fn counter() -> Series {
     let labels = Labels::from_pairs([("__name__", "m_total")]).expect("valid labels");
     let mut floats = FloatSamples::default();
@@ -19,24 +19,25 @@ fn counter() -> Series {
     Series { labels, floats, ..Series::default() }
 }
 
-/// The value at a minute, and what is said.
+/// Returns the value and info annotations of an instant query at the given minute.
 fn at(text: &str, minute: i64, resolution: Resolution) -> (f64, Vec<String>) {
     let query = Query::instant(text, minute * MINUTE);
-    let output = ask(&query, false, &[counter()], Choice::Only(resolution)).expect("an answer");
-    let QueryValue::Vector(samples) = output.value else { panic!("{text}: no vector") };
+    let output = run_query(&query, false, &[counter()], ResolutionChoice::Only(resolution))
+        .expect("the query succeeds");
+    let QueryValue::Vector(samples) = output.value else { panic!("{text}: expected a vector") };
     match samples.as_slice() {
         [one] => match one.value {
             Value::Float(v) => (v, output.infos),
-            Value::Histogram(_) => panic!("{text}: a histogram"),
+            Value::Histogram(_) => panic!("{text}: expected a float"),
         },
         _ => panic!("{text}: {} samples", samples.len()),
     }
 }
 
 #[test]
-fn the_nearest_windows_answer() {
+fn unaligned_ranges_are_approximated_from_nearest_windows() {
     use Resolution::{FiveMinutes, Hour};
-    // (question, minute, resolution, value, whether it is approximate)
+    // (query, minute, resolution, value, whether the result is approximate)
     for (text, minute, resolution, value, approximate) in [
         ("count_over_time(m_total[1h])", 180, Hour, 60.0, false),
         ("count_over_time(m_total[1h])", 190, Hour, 60.0, true),
@@ -50,20 +51,21 @@ fn the_nearest_windows_answer() {
         ("m_total", 152, FiveMinutes, 155.0, true),
         ("stddev_over_time(m_total[3m])", 200, FiveMinutes, 1.699_673_171, true),
     ] {
-        let (got, said) = at(text, minute, resolution);
+        let (got, infos) = at(text, minute, resolution);
         assert!((got - value).abs() < 1e-9, "{text} at {minute}: {got}");
-        let expected = format!("the nearest windows of {resolution} answer approximately");
-        assert_eq!(said.iter().any(|s| s.contains(&expected)), approximate, "{text}: {said:?}");
+        let expected = format!("approximated from the nearest {resolution} rollup windows");
+        assert_eq!(infos.iter().any(|s| s.contains(&expected)), approximate, "{text}: {infos:?}");
     }
 }
 
 #[test]
-fn plans_show_what_was_read() {
+fn analyze_reports_the_resolution_read() {
     for (resolution, name) in [(Resolution::Hour, "1h"), (Resolution::FiveMinutes, "5m")] {
         let query = Query::instant("max_over_time(m_total[3h])", 180 * MINUTE);
         let query = Query { analyze: true, ..query };
-        let output = ask(&query, false, &[counter()], Choice::Only(resolution)).expect("an answer");
-        let range = &output.plan.expect("was asked for").parts[0];
+        let output = run_query(&query, false, &[counter()], ResolutionChoice::Only(resolution))
+            .expect("the query succeeds");
+        let range = &output.plan.expect("analyze returns a plan").children[0];
         let read: Vec<String> = range
             .measured
             .iter()

@@ -1,4 +1,4 @@
-//! Random questions about random series.
+//! Generators for random queries over random series.
 
 use std::sync::{Arc, LazyLock};
 
@@ -10,13 +10,13 @@ use varve_promql::parse::Options;
 use varve_promql::value::QueryOutput;
 
 use super::series::series;
-use super::source::{Choice, Mixed};
+use super::source::{MixedSource, ResolutionChoice};
 use crate::store::Budget;
 
 const MINUTE: i64 = 60_000;
 
-/// Functions of ranges. `R` stands for a range of a selector, `A` for an anchored
-/// and `B` for a smoothed one.
+/// Templates for range functions. `R` is replaced with a range selector, `A` with an anchored one
+/// and `B` with a smoothed one.
 const RANGES: &[&str] = &[
     "rate(R)",
     "increase(R)",
@@ -58,7 +58,7 @@ const RANGES: &[&str] = &[
     "delta(B)",
 ];
 
-/// Questions about single times. `S` stands for a selector, `T` for a smoothed one.
+/// Templates for instant selectors. `S` is replaced with a selector and `T` with a smoothed one.
 const INSTANTS: &[&str] = &[
     "S",
     "T",
@@ -72,54 +72,63 @@ const INSTANTS: &[&str] = &[
     "sum(S)",
 ];
 
-/// A question and the series that it is about.
+/// A query and the series that it runs against.
 #[derive(Debug)]
 pub(crate) struct Case {
     pub(crate) series: Vec<Series>,
     pub(crate) query: Query,
-    /// Which rollups are read.
+    /// The seed that selects which rollups are read.
     choice: u64,
     start_timestamps: bool,
 }
 
 impl Case {
-    /// The answer from raw samples, or from rollups where these may be read.
-    pub(crate) fn ask(&self, series: &[Series], rolled: bool) -> Result<QueryOutput, Error> {
-        let choice = if rolled { Choice::Allowed(self.choice) } else { Choice::Raw };
-        ask(&self.query, self.start_timestamps, series, choice)
+    /// Runs the query on raw samples only, or on rollups wherever they are allowed if `use_rollups`
+    /// is true.
+    pub(crate) fn run_query(
+        &self,
+        series: &[Series],
+        use_rollups: bool,
+    ) -> Result<QueryOutput, Error> {
+        let choice = if use_rollups {
+            ResolutionChoice::Allowed(self.choice)
+        } else {
+            ResolutionChoice::Raw
+        };
+        run_query(&self.query, self.start_timestamps, series, choice)
     }
 }
 
-/// The answer to a query.
-pub(crate) fn ask(
+/// Runs a query against the given series.
+pub(crate) fn run_query(
     query: &Query,
     start_timestamps: bool,
     series: &[Series],
-    choice: Choice,
+    choice: ResolutionChoice,
 ) -> Result<QueryOutput, Error> {
     static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
         Engine::new(EngineOptions { parse: Options::all(), ..EngineOptions::default() })
     });
     let query = Query { start_timestamps: Some(start_timestamps), ..query.clone() };
-    let source = Arc::new(Mixed { series: series.to_vec(), choice });
+    let source = Arc::new(MixedSource { series: series.to_vec(), choice });
     block_on(ENGINE.run(&query, source, Budget::new(usize::MAX), Cancel::default()))
 }
 
-/// How times lie to windows.
+/// The alignment of query times relative to rollup windows.
 #[derive(Clone, Copy, Debug)]
-struct Times {
-    /// What they are multiples of, in minutes.
+struct Alignment {
+    /// The unit that all times are multiples of, in minutes.
     unit: i64,
-    /// By how many milliseconds they are off.
-    off: i64,
+    /// An offset added to the evaluation times, in milliseconds.
+    offset_ms: i64,
 }
 
-fn times() -> impl Strategy<Value = Times> {
+fn alignment() -> impl Strategy<Value = Alignment> {
     prop_oneof![
-        4 => Just(Times { unit: 60, off: 0 }),
-        4 => Just(Times { unit: 5, off: 0 }),
-        1 => (0i64..3_600_000).prop_map(|off| Times { unit: 5, off }),
-        1 => (0i64..3_600_000).prop_map(|off| Times { unit: 7, off }),
+        4 => Just(Alignment { unit: 60, offset_ms: 0 }),
+        4 => Just(Alignment { unit: 5, offset_ms: 0 }),
+        1 => (0i64..3_600_000).prop_map(|offset_ms| Alignment { unit: 5, offset_ms }),
+        1 => (0i64..3_600_000).prop_map(|offset_ms| Alignment { unit: 7, offset_ms }),
     ]
 }
 
@@ -134,12 +143,12 @@ pub(crate) fn case() -> impl Strategy<Value = Case> {
         1 => (1i64..9).prop_map(|n| Some(("@", n))),
     ];
     let grid = (0i64..12, 1i64..4, prop_oneof![1 => Just(1i64), 2 => 2i64..9]);
-    let query =
-        (text, times(), shift, 1i64..5, grid).prop_map(|(text, times, shift, length, grid)| {
-            let Times { unit, off } = times;
+    let query = (text, alignment(), shift, 1i64..5, grid).prop_map(
+        |(text, alignment, shift, length, grid)| {
+            let Alignment { unit, offset_ms } = alignment;
             let shift = match shift {
                 None => String::new(),
-                Some(("@", n)) => format!(" @ {}", (n * unit * MINUTE + off) as f64 / 1000.0),
+                Some(("@", n)) => format!(" @ {}", (n * unit * MINUTE + offset_ms) as f64 / 1000.0),
                 Some((word, n)) => format!(" {word} {}m", n * unit),
             };
             let range = format!("m_total[{}m]", length * unit);
@@ -150,7 +159,7 @@ pub(crate) fn case() -> impl Strategy<Value = Case> {
                 .replace('S', &format!("m_total{shift}"))
                 .replace('T', &format!("m_total smoothed{shift}"));
             let (start, step, steps) = grid;
-            let start = start * unit * MINUTE + off;
+            let start = start * unit * MINUTE + offset_ms;
             match steps {
                 1 => Query::instant(text, start),
                 _ => {
@@ -158,7 +167,8 @@ pub(crate) fn case() -> impl Strategy<Value = Case> {
                     Query::range(text, start, start + step * (steps - 1), step)
                 }
             }
-        });
+        },
+    );
     let all = (series(0), series(1), proptest::option::of(series(2)));
     (all, query, any::<u64>(), any::<bool>()).prop_map(|(all, query, choice, start_timestamps)| {
         let series = [Some(all.0), Some(all.1), all.2].into_iter().flatten().collect();

@@ -1,24 +1,24 @@
-//! Rollups against raw samples: where whole windows answer, the answer, its
-//! error and its annotations are the same.
+//! Tests that rollups give the same results, errors and annotations as raw samples wherever
+//! complete windows are used.
 
 mod approximate;
 mod cases;
+mod compare;
 mod series;
 mod source;
-mod verdict;
 
 use proptest::prelude::*;
 
 use self::cases::case;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(varve_testkit::cases(5000) as u32))]
+    #![proptest_config(ProptestConfig::with_cases(varve_testkit::cases(1000, 5000) as u32))]
 
     #[test]
-    fn rollups_answer_as_raw_samples_do(case in case()) {
-        let raw = case.ask(&case.series, false);
-        let rolled = case.ask(&case.series, true);
-        let same = verdict::same(&case, &raw, &rolled);
-        prop_assert!(same.is_ok(), "{}: {}", case.query.text, same.unwrap_err());
+    fn rollup_results_match_raw_results(case in case()) {
+        let raw = case.run_query(&case.series, false);
+        let rolled_up = case.run_query(&case.series, true);
+        let comparison = compare::outputs(&case, &raw, &rolled_up);
+        prop_assert!(comparison.is_ok(), "{}: {}", case.query.text, comparison.unwrap_err());
     }
 }

@@ -1,32 +1,33 @@
-//! Random series with all that makes rollups hard.
+//! A generator for random series that exercise the edge cases of rollups.
 
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use varve_model::{Counts, Histogram, Labels, ResetHint, Series, Span, stale_nan};
 
-/// What comes next in a series.
+/// The next event in a generated series.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// It grows by so many tenths, a histogram in the bucket of that number.
+    /// Increases a float by the given number of tenths. For a histogram, adds an observation to the
+    /// bucket with the given number.
     Grow(u8),
     Same,
-    /// It falls to so many tenths, a histogram begins anew.
-    Fall(u8),
-    /// It moves to so many tenths above what it began with, as a gauge does.
+    /// Resets a float to the given number of tenths, or resets the histogram.
+    Reset(u8),
+    /// Sets a float to the given number of tenths above its initial value, like a gauge.
     Move(u8),
-    Odd(f64),
+    NonFinite(f64),
     Stale,
-    /// Nothing comes for so many intervals.
+    /// Skips the given number of scrape intervals.
     Gap(u8),
-    /// The next sample lies on the end of a window.
+    /// Places the next sample at the end of a rollup window.
     Align,
-    /// From now on floats instead of histograms, or the other way round.
-    Kind,
-    /// From now on another schema, or other bounds.
+    /// Switches between floats and histograms.
+    SwitchType,
+    /// Switches to another histogram schema or other custom bounds.
     Layout(u8),
     Gauge,
-    /// A counter begins, by its start timestamp.
+    /// Restarts the counter by changing its start timestamp.
     Start,
 }
 
@@ -35,29 +36,29 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         30 => (0u8..8).prop_map(Grow),
         10 => Just(Same),
-        3 => (0u8..20).prop_map(Fall),
-        1 => proptest::sample::select(vec![f64::NAN, f64::NAN, f64::INFINITY, f64::NEG_INFINITY]).prop_map(Odd),
+        3 => (0u8..20).prop_map(Reset),
+        1 => proptest::sample::select(vec![f64::NAN, f64::NAN, f64::INFINITY, f64::NEG_INFINITY]).prop_map(NonFinite),
         1 => Just(Stale),
         2 => (1u8..20).prop_map(Gap),
         2 => Just(Align),
-        1 => Just(Kind),
+        1 => Just(SwitchType),
         1 => (0u8..6).prop_map(Layout),
         1 => Just(Gauge),
         1 => Just(Start),
     ]
 }
 
-/// How start timestamps are sent.
+/// The kind of start timestamps that a series has.
 #[derive(Clone, Copy, Debug)]
 enum Starts {
     None,
-    /// When the counter began.
+    /// The time at which the counter started.
     Cumulative,
-    /// When the sample before came.
+    /// The time of the previous sample.
     Delta,
 }
 
-/// One series, with the label `a`.
+/// Generates one series with the given value of the label `a`.
 pub(crate) fn series(a: usize) -> impl Strategy<Value = Series> {
     let starts = prop_oneof![
         4 => Just(Starts::None),
@@ -65,7 +66,7 @@ pub(crate) fn series(a: usize) -> impl Strategy<Value = Series> {
         1 => Just(Starts::Delta),
     ];
     let interval = proptest::sample::select(vec![15_000i64, 30_000, 60_000, 130_000, 700_000]);
-    // What values begin with.
+    // The initial value of the series.
     let floor = prop_oneof![6 => Just(0.0), 1 => Just(1e9), 1 => Just(-250.0)];
     let histograms = proptest::bool::weighted(0.35);
     let noise = prop_oneof![1 => event(), 3 => (0u8..40).prop_map(Event::Move)];
@@ -76,11 +77,11 @@ pub(crate) fn series(a: usize) -> impl Strategy<Value = Series> {
     (events, interval, 0i64..60_000, starts, floor, histograms).prop_map(
         move |(events, interval, phase, starts, floor, histograms)| {
             let labels = Labels::from_pairs([("__name__", "m_total"), ("a", &a.to_string())]);
-            let mut maker = Maker {
+            let mut generator = SeriesGenerator {
                 series: Series { labels: labels.expect("valid labels"), ..Series::default() },
                 time: phase,
-                before: 0,
-                began: 0,
+                previous_time: 0,
+                started_at: 0,
                 floor,
                 value: floor,
                 histogram: Shape::default().empty(),
@@ -88,8 +89,8 @@ pub(crate) fn series(a: usize) -> impl Strategy<Value = Series> {
                 histograms,
                 starts,
             };
-            events.into_iter().for_each(|event| maker.next(event, interval));
-            maker.series
+            events.into_iter().for_each(|event| generator.next(event, interval));
+            generator.series
         },
     )
 }
@@ -124,11 +125,11 @@ impl Shape {
     }
 }
 
-struct Maker {
+struct SeriesGenerator {
     series: Series,
     time: i64,
-    before: i64,
-    began: i64,
+    previous_time: i64,
+    started_at: i64,
     floor: f64,
     value: f64,
     histogram: Histogram,
@@ -137,7 +138,7 @@ struct Maker {
     starts: Starts,
 }
 
-impl Maker {
+impl SeriesGenerator {
     fn next(&mut self, event: Event, interval: i64) {
         match event {
             Event::Grow(by) => {
@@ -145,21 +146,21 @@ impl Maker {
                 self.observe(by);
             }
             Event::Same => {}
-            Event::Fall(to) => {
+            Event::Reset(to) => {
                 self.value = f64::from(to) / 10.0;
                 self.histogram = self.shape.empty();
                 self.observe(to % 8);
-                self.began = self.time - 1;
+                self.started_at = self.time - 1;
             }
             Event::Move(to) => self.value = self.floor + f64::from(to) / 10.0,
-            Event::Odd(v) => return self.push(v, interval),
+            Event::NonFinite(v) => return self.push(v, interval),
             Event::Stale => return self.push(stale_nan(), interval),
             Event::Gap(intervals) => {
                 self.time += i64::from(intervals) * interval;
                 return;
             }
             Event::Align => self.time = (self.time / 300_000 + 1) * 300_000,
-            Event::Kind => self.histograms = !self.histograms,
+            Event::SwitchType => self.histograms = !self.histograms,
             Event::Layout(layout) => {
                 self.shape.layout = layout;
                 self.histogram = self.shape.empty();
@@ -168,7 +169,7 @@ impl Maker {
                 self.shape.gauge = !self.shape.gauge;
                 self.histogram.reset_hint = self.shape.empty().reset_hint;
             }
-            Event::Start => self.began = self.time - interval / 2,
+            Event::Start => self.started_at = self.time - interval / 2,
         }
         self.push(self.value, interval);
     }
@@ -181,12 +182,12 @@ impl Maker {
         }
     }
 
-    /// A sample, which may be no number.
+    /// Appends a sample, whose value may be non-finite.
     fn push(&mut self, value: f64, interval: i64) {
         let start = match self.starts {
             Starts::None => 0,
-            Starts::Cumulative => self.began,
-            Starts::Delta => self.before,
+            Starts::Cumulative => self.started_at,
+            Starts::Delta => self.previous_time,
         };
         if self.histograms {
             let mut h = self.histogram.clone();
@@ -197,7 +198,7 @@ impl Maker {
         } else {
             self.series.floats.push(self.time, value, start);
         }
-        self.before = self.time;
+        self.previous_time = self.time;
         self.time += interval;
     }
 }

@@ -1,50 +1,50 @@
-//! A source that answers with rollups wherever a selection allows it, and with
-//! raw samples elsewhere, by chance.
+//! A source that returns a random mix of raw samples and the rollups that a selection allows.
 
 use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use varve_model::rollup::{Needs, Resolution, Rollup, Windows};
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds, Windows};
 use varve_model::{Error, FloatSamples, HistogramSamples, Series, TimeRange};
 use varve_promql::source::{
-    Decoded, Estimate, Reservation, Rollups, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    DecodedBatch, Estimate, Reservation, Rollups, SelectRequest, Selection, SeriesBatch,
+    SeriesSource,
 };
 
-/// Series, and which rollups are read of them.
-pub(crate) struct Mixed {
+/// A source of series that mixes resolutions according to `choice`.
+pub(crate) struct MixedSource {
     pub(crate) series: Vec<Series>,
-    pub(crate) choice: Choice,
+    pub(crate) choice: ResolutionChoice,
 }
 
-/// Which resolution is read of each hour.
+/// The rule that selects the resolution for each hour.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Choice {
-    /// There are only raw samples.
+pub(crate) enum ResolutionChoice {
+    /// Only raw samples.
     Raw,
-    /// Any that the selection allows, chosen by a number.
+    /// Any resolution that the selection allows, chosen pseudo-randomly from the seed.
     Allowed(u64),
-    /// There is nothing else.
+    /// Only this resolution, as if all finer data had expired.
     Only(Resolution),
 }
 
-impl SeriesSource for Mixed {
+impl SeriesSource for MixedSource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
         let SelectRequest { selection, budget, .. } = request;
-        let fits =
+        let is_match =
             |s: &&Series| selection.matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
         let (mut series, mut windows) = (Vec::new(), Vec::new());
-        for (i, s) in self.series.iter().filter(fits).enumerate() {
-            let (some, its) = self.choice.read(s, i as u64, &selection);
-            if !some.is_empty() || !its.is_empty() {
-                series.push(some);
-                windows.push(its);
+        for (i, s) in self.series.iter().filter(is_match).enumerate() {
+            let (selected, selected_windows) = self.choice.read(s, i as u64, &selection);
+            if !selected.is_empty() || !selected_windows.is_empty() {
+                series.push(selected);
+                windows.push(selected_windows);
             }
         }
-        let batch = SeriesBatch::later(move || {
+        let batch = SeriesBatch::lazy(move || {
             let reserved = Reservation::new(&budget, 0)?;
-            Ok(Decoded { series, windows, reserved })
+            Ok(DecodedBatch { series, windows, reserved })
         });
         futures::stream::iter([Ok(batch)]).boxed()
     }
@@ -58,7 +58,7 @@ impl SeriesSource for Mixed {
     }
 }
 
-impl Choice {
+impl ResolutionChoice {
     fn read(self, s: &Series, number: u64, selection: &Selection) -> (Series, Windows) {
         let Selection { range, rollups, .. } = selection;
         let mut read = Rollup::default();
@@ -80,7 +80,9 @@ impl Choice {
                     let number = seed ^ (31 * number + i as u64);
                     match number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60 {
                         0..3 => Resolution::Raw,
-                        9.. if rollups.cut(Resolution::Hour, time).is_empty() => Resolution::Hour,
+                        9.. if rollups.unusable_ranges(Resolution::Hour, time).is_empty() => {
+                            Resolution::Hour
+                        }
                         _ => Resolution::FiveMinutes,
                     }
                 }
@@ -89,20 +91,26 @@ impl Choice {
         }
         let Rollup { mut floats, mut histograms, mut windows } = read;
         if let Self::Allowed(_) = self {
-            needed(rollups.needs, &mut windows, (&mut floats, &mut histograms));
+            strip_unneeded(rollups.needs, &mut windows, (&mut floats, &mut histograms));
         }
         (Series { labels: s.labels.clone(), floats, histograms }, windows)
     }
 }
 
-/// Reads windows of a resolution where they are not cut, raw samples elsewhere.
-fn read_hour(s: &Series, time: TimeRange, resolution: Resolution, by: &Rollups, to: &mut Rollup) {
-    let cut = match resolution {
+/// Reads rollup windows of `resolution` where they are usable, and raw samples elsewhere.
+fn read_hour(
+    s: &Series,
+    time: TimeRange,
+    resolution: Resolution,
+    rollups: &Rollups,
+    to: &mut Rollup,
+) {
+    let unusable = match resolution {
         Resolution::Raw => vec![time],
-        _ => by.cut(resolution, time),
+        _ => rollups.unusable_ranges(resolution, time),
     };
     let mut at = time.start;
-    for raw in cut.iter().copied().chain([TimeRange::new(time.end, time.end)]) {
+    for raw in unusable.iter().copied().chain([TimeRange::new(time.end, time.end)]) {
         let (floats, histograms) = samples(s, TimeRange::new(at, raw.start));
         to.extend(resolution, &floats, &histograms);
         let (floats, histograms) = samples(s, raw);
@@ -117,7 +125,7 @@ fn read_hour(s: &Series, time: TimeRange, resolution: Resolution, by: &Rollups, 
     }
 }
 
-/// The samples of some time.
+/// Returns the samples in a time range.
 fn samples(s: &Series, time: TimeRange) -> (FloatSamples, HistogramSamples) {
     let (mut floats, mut histograms) = <(FloatSamples, HistogramSamples)>::default();
     for (i, t) in s.floats.times.iter().enumerate().filter(|(_, t)| time.contains(**t)) {
@@ -129,9 +137,9 @@ fn samples(s: &Series, time: TimeRange) -> (FloatSamples, HistogramSamples) {
     (floats, histograms)
 }
 
-/// Leaves out what nobody asked for.
-fn needed(
-    needs: Needs,
+/// Removes the rollup columns and samples that the selection does not need.
+fn strip_unneeded(
+    needs: RollupNeeds,
     windows: &mut Windows,
     (floats, histograms): (&mut FloatSamples, &mut HistogramSamples),
 ) {
@@ -140,7 +148,7 @@ fn needed(
             column.clear();
         }
     };
-    clear(&mut windows.lost, needs.falls);
+    clear(&mut windows.reset_corrections, needs.decreases);
     clear(&mut windows.min, needs.min || needs.sum);
     clear(&mut windows.max, needs.max);
     clear(&mut windows.sum, needs.sum);
@@ -151,13 +159,13 @@ fn needed(
     if !needs.changes {
         windows.changes.clear();
     }
-    if !needs.falls {
-        windows.falls.clear();
+    if !needs.decreases {
+        windows.decreases.clear();
     }
     if !needs.sum {
-        windows.left_out = HistogramSamples::default();
+        windows.histogram_sums = HistogramSamples::default();
     }
-    let within = |t: i64| windows.holding(t).is_some();
+    let within = |t: i64| windows.containing(t).is_some();
     if !needs.samples {
         let all = std::mem::take(floats);
         for i in (0..all.len()).filter(|i| !within(all.times[*i])) {

@@ -1,7 +1,7 @@
-//! The index under way.
+//! Writes a block's index.
 //!
 //! ```text
-//! magic │ symbols │ series │ postings │ offsets of the postings │ contents
+//! magic │ symbols │ series │ postings │ postings offset table │ table of contents
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,25 +19,30 @@ use super::output::Output;
 use super::symbols::Interner;
 use crate::Chunk;
 
-/// Where series wait until all symbols are known.
-const WAITING: &str = "index.series";
+/// Temporary file that holds the series entries until all symbols are known.
+const PENDING_SERIES: &str = "index.series";
 
-/// Takes series in order, and writes the index at the end.
+/// Accepts series in label order and writes the index when it is finished.
 pub(super) struct IndexWriter {
     dir: PathBuf,
     symbols: Interner,
-    waiting: Output,
+    pending: Output,
     series: u64,
 }
 
 impl IndexWriter {
     pub(super) fn create(dir: &Path) -> Result<Self> {
-        let waiting = Output::create(dir, WAITING)?;
-        Ok(Self { dir: dir.to_owned(), symbols: Interner::default(), waiting, series: 0 })
+        let pending = Output::create(dir, PENDING_SERIES)?;
+        Ok(Self { dir: dir.to_owned(), symbols: Interner::default(), pending, series: 0 })
     }
 
-    /// Adds a series whose chunks have these references.
-    pub(super) fn put(&mut self, labels: &Labels, chunks: &[Chunk], places: &[u64]) -> Result<()> {
+    /// Adds a series. `places` holds the reference of each chunk.
+    pub(super) fn put(
+        &mut self,
+        labels: &Labels,
+        chunks: &[Chunk],
+        references: &[u64],
+    ) -> Result<()> {
         let mut entry = Vec::new();
         put_varint(&mut entry, labels.len() as u64);
         for (name, value) in labels {
@@ -45,44 +50,45 @@ impl IndexWriter {
             put_varint(&mut entry, self.symbols.number(value).into());
         }
         put_varint(&mut entry, chunks.len() as u64);
-        let mut before = None;
-        for (chunk, place) in chunks.iter().zip(places) {
-            match before {
+        let mut previous = None;
+        for (chunk, reference) in chunks.iter().zip(references) {
+            match previous {
                 None => put_zigzag(&mut entry, chunk.min_time),
                 Some((end, _)) => put_varint(&mut entry, (chunk.min_time - end) as u64),
             }
             put_varint(&mut entry, (chunk.max_time - chunk.min_time) as u64);
-            match before {
-                None => put_varint(&mut entry, *place),
-                Some((_, last)) => put_zigzag(&mut entry, (place - last) as i64),
+            match previous {
+                None => put_varint(&mut entry, *reference),
+                Some((_, last)) => put_zigzag(&mut entry, (reference - last) as i64),
             }
-            before = Some((chunk.max_time, place));
+            previous = Some((chunk.max_time, reference));
         }
-        self.waiting.put(&(entry.len() as u32).to_be_bytes())?;
-        self.waiting.put(&entry)?;
+        self.pending.put(&(entry.len() as u32).to_be_bytes())?;
+        self.pending.put(&entry)?;
         self.series += 1;
         Ok(())
     }
 
     pub(super) fn finish(self) -> Result<()> {
-        self.waiting.finish()?;
+        self.pending.finish()?;
         let mut out = Output::create(&self.dir, INDEX)?;
         out.put(&index::HEADER)?;
-        let (strings, places) = self.symbols.sorted();
+        let (strings, symbol_numbers) = self.symbols.sorted();
         let symbols = out.at();
         put_symbols(&mut out, &strings)?;
         let series = out.at();
-        let path = self.dir.join(WAITING);
-        let postings = put_series(&mut out, &path, self.series, &places)?;
-        std::fs::remove_file(&path).map_err(BlockError::io(WAITING))?;
+        let path = self.dir.join(PENDING_SERIES);
+        let postings = put_series(&mut out, &path, self.series, &symbol_numbers)?;
+        std::fs::remove_file(&path).map_err(BlockError::io(PENDING_SERIES))?;
         let lists = out.at();
         let offsets = put_postings(&mut out, &postings)?;
         let table = out.at();
         put_offsets(&mut out, &strings, &postings, &offsets)?;
-        // Indexes of labels are no more; their places are those of the postings.
+        // Write the table of contents. Label indexes are obsolete, so their offsets point at the
+        // postings.
         out.clear_sum();
-        for place in [symbols, series, lists, table, lists, table] {
-            out.put(&place.to_be_bytes())?;
+        for offset in [symbols, series, lists, table, lists, table] {
+            out.put(&offset.to_be_bytes())?;
         }
         out.put_sum()?;
         out.finish()
@@ -101,37 +107,43 @@ fn put_symbols(out: &mut Output, strings: &[Arc<str>]) -> Result<()> {
     out.end(begin)
 }
 
-/// References of series, in order, by the symbols of a label's name and value;
-/// those of all series by none.
+/// The postings lists: sorted series references, keyed by the symbol numbers of a label's name and
+/// value. The key `None` lists all series.
 type Postings = BTreeMap<Option<(u32, u32)>, Vec<u32>>;
 
-/// Writes the series that wait, with the final numbers of their symbols.
-fn put_series(out: &mut Output, path: &Path, count: u64, places: &[u32]) -> Result<Postings> {
-    let waiting = File::open(path).map_err(BlockError::io(WAITING))?;
-    let mut waiting = BufReader::with_capacity(1 << 20, waiting);
+/// Copies the series from the temporary file, replacing provisional symbol numbers with final ones.
+fn put_series(
+    out: &mut Output,
+    path: &Path,
+    count: u64,
+    symbol_numbers: &[u32],
+) -> Result<Postings> {
+    let pending = File::open(path).map_err(BlockError::io(PENDING_SERIES))?;
+    let mut pending = BufReader::with_capacity(1 << 20, pending);
     let mut postings = Postings::new();
     let (mut len, mut entry, mut written, mut head) = ([0; 4], Vec::new(), Vec::new(), Vec::new());
     for _ in 0..count {
-        let read = waiting.read_exact(&mut len).and_then(|()| {
+        let read = pending.read_exact(&mut len).and_then(|()| {
             entry.resize(u32::from_be_bytes(len) as usize, 0);
-            waiting.read_exact(&mut entry)
+            pending.read_exact(&mut entry)
         });
-        read.map_err(BlockError::io(WAITING))?;
+        read.map_err(BlockError::io(PENDING_SERIES))?;
         out.align(index::ALIGNMENT)?;
         let reference = u32::try_from(out.at() / index::ALIGNMENT).map_err(|_| {
-            BlockError::corrupt(INDEX, out.at(), "series would reach beyond 64 GiB")
+            BlockError::corrupt(INDEX, out.at(), "the series section exceeds 64 GiB")
         })?;
         postings.entry(None).or_default().push(reference);
         written.clear();
         let mut rest = &entry[..];
         let mut number = || {
             let number = take_varint(&mut rest);
-            number.map_err(|error| BlockError::corrupt(WAITING, 0, error))
+            number.map_err(|error| BlockError::corrupt(PENDING_SERIES, 0, error))
         };
         let labels = number()?;
         put_varint(&mut written, labels);
         for _ in 0..labels {
-            let (name, value) = (places[number()? as usize], places[number()? as usize]);
+            let (name, value) =
+                (symbol_numbers[number()? as usize], symbol_numbers[number()? as usize]);
             put_varint(&mut written, name.into());
             put_varint(&mut written, value.into());
             postings.entry(Some((name, value))).or_default().push(reference);
@@ -147,7 +159,7 @@ fn put_series(out: &mut Output, path: &Path, count: u64, places: &[u32]) -> Resu
     Ok(postings)
 }
 
-/// Writes the lists and returns where each begins.
+/// Writes the postings lists and returns the offset of each.
 fn put_postings(out: &mut Output, postings: &Postings) -> Result<Vec<u64>> {
     let mut offsets = Vec::with_capacity(postings.len());
     for references in postings.values() {
@@ -176,7 +188,7 @@ fn put_offsets(
         let string = |symbol: u32| &*strings[symbol as usize];
         let (name, value) = label.map_or(("", ""), |(n, v)| (string(n), string(v)));
         entry.clear();
-        // How many strings are the key.
+        // Each key consists of two strings: the label name and the label value.
         put_varint(&mut entry, 2);
         put_string(&mut entry, name);
         put_string(&mut entry, value);

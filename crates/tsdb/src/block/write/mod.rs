@@ -1,7 +1,7 @@
-//! Writes a block into a local folder.
+//! Writes a block to a local directory.
 //!
-//! Chunks go into their segments at once. The index begins with all symbols,
-//! so its series wait in a file beside it until the last one is known.
+//! Chunks are written to their segments immediately. The index starts with the symbol table, so
+//! series entries go to a temporary file until all symbols are known.
 
 mod index;
 mod output;
@@ -18,11 +18,10 @@ use super::error::{BlockError, Result};
 use super::{BlockMeta, BlockStats, Compaction, META_JSON, TOMBSTONES, tombstones};
 use crate::Chunk;
 
-/// Writes one block. Its memory is that of all label strings, and four bytes
-/// for each label of each series.
+/// Writes one block. It keeps all label strings in memory, plus four bytes for each label of each
+/// series.
 ///
-/// A writer that is dropped, or that returned an error, leaves files behind:
-/// the folder is the caller's to remove.
+/// If the writer is dropped or returns an error, the caller must remove the directory.
 pub struct BlockWriter {
     dir: PathBuf,
     segments: SegmentsWriter,
@@ -35,7 +34,7 @@ impl BlockWriter {
     /// Starts a block in `dir`, which must exist and be empty.
     ///
     /// # Errors
-    /// When files cannot be created.
+    /// Fails if the files cannot be created.
     pub fn create(dir: &Path) -> Result<Self> {
         Ok(Self {
             dir: dir.to_owned(),
@@ -46,18 +45,23 @@ impl BlockWriter {
         })
     }
 
-    /// Adds a series, which must come after the last one in the order of
-    /// [`Labels`]. Its chunks are in order of time and do not overlap. One
-    /// without chunks is left out.
+    /// Adds a series. A series without chunks is skipped.
+    ///
+    /// Series must be added in ascending [`Labels`] order, and their chunks must be in time order
+    /// without overlaps.
     ///
     /// # Errors
-    /// When the order is another one, or a file cannot be written.
+    /// Fails if the order is violated or a file cannot be written.
     pub fn push(&mut self, labels: &Labels, chunks: &[Chunk]) -> Result<()> {
-        let late = self.last.as_ref().is_some_and(|last| last >= labels);
+        let is_out_of_order = self.last.as_ref().is_some_and(|last| last >= labels);
         let overlap = chunks.windows(2).any(|pair| pair[1].min_time <= pair[0].max_time);
-        if late || overlap {
-            let what = if late { "it" } else { "a chunk of it" };
-            let detail = format!("series {labels}: {what} comes before the one written last");
+        if is_out_of_order || overlap {
+            let problem = if is_out_of_order {
+                "is out of order"
+            } else {
+                "has overlapping or unordered chunks"
+            };
+            let detail = format!("series {labels} {problem}");
             return Err(BlockError::corrupt(super::INDEX, 0, detail));
         }
         if chunks.is_empty() {
@@ -80,18 +84,20 @@ impl BlockWriter {
         Ok(())
     }
 
-    /// Writes what is missing, `meta.json` last. Of `meta` the counts are filled
-    /// in, and what it was made from where that is not said. Nothing is synced.
+    /// Writes the remaining files and returns the final metadata. `meta.json` is written last. The
+    /// files are not synced to disk.
+    ///
+    /// Fills in the version and statistics of `meta`, and its compaction history if that is empty.
     ///
     /// # Errors
-    /// When a file cannot be written, or the index is too large for its format.
+    /// Fails if a file cannot be written or the index exceeds the limits of its format.
     pub fn finish(self, mut meta: BlockMeta) -> Result<BlockMeta> {
         self.segments.finish()?;
         self.index.finish()?;
         let write = |name: &str, bytes: &[u8]| {
             std::fs::write(self.dir.join(name), bytes).map_err(BlockError::io(name))
         };
-        write(TOMBSTONES, &tombstones::none())?;
+        write(TOMBSTONES, &tombstones::empty_file())?;
         meta.version = 1;
         meta.stats = self.stats;
         if meta.compaction == Compaction::default() {

@@ -1,5 +1,4 @@
-//! A file that is written from front to back, with lengths and checksums that
-//! are known only afterwards.
+//! A sequential file writer that computes checksums and fills in section lengths afterwards.
 
 use std::fs::File;
 use std::io::{BufWriter, Seek, SeekFrom, Write};
@@ -7,27 +6,27 @@ use std::path::Path;
 
 use super::super::error::{BlockError, Result};
 
-const BUFFER: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 
-/// A file under way.
+/// A file that is being written.
 pub(super) struct Output {
     name: String,
     file: BufWriter<File>,
     at: u64,
-    /// CRC-32C since it was last cleared.
+    /// The CRC-32C of the bytes written since it was last cleared.
     sum: u32,
-    /// Lengths that go in front of what follows them.
+    /// Section lengths, with the offsets at which `finish` writes them.
     lengths: Vec<(u64, u32)>,
 }
 
 impl Output {
     pub(super) fn create(dir: &Path, name: &str) -> Result<Self> {
         let file = File::create_new(dir.join(name)).map_err(BlockError::io(name))?;
-        let file = BufWriter::with_capacity(BUFFER, file);
+        let file = BufWriter::with_capacity(BUFFER_BYTES, file);
         Ok(Self { name: name.to_owned(), file, at: 0, sum: 0, lengths: Vec::new() })
     }
 
-    /// Bytes written so far.
+    /// Returns the current offset.
     pub(super) fn at(&self) -> u64 {
         self.at
     }
@@ -39,14 +38,14 @@ impl Output {
         Ok(())
     }
 
-    /// Zeros up to a multiple of `unit`.
+    /// Pads with zeros to a multiple of `unit`.
     pub(super) fn align(&mut self, unit: u64) -> Result<()> {
         let zeros = self.at.next_multiple_of(unit) - self.at;
         self.put(&vec![0; zeros as usize])
     }
 
-    /// Begins a section: its length, which is written at the end, and what its
-    /// checksum covers.
+    /// Starts a section: reserves its length field and clears the checksum. Returns the section's
+    /// offset.
     pub(super) fn begin(&mut self) -> Result<u64> {
         let begin = self.at;
         self.put(&[0; 4])?;
@@ -54,26 +53,25 @@ impl Output {
         Ok(begin)
     }
 
-    /// Ends a section with its checksum.
+    /// Ends the section that starts at `begin` by writing its checksum.
     pub(super) fn end(&mut self, begin: u64) -> Result<()> {
-        let len = u32::try_from(self.at - begin - 4).map_err(|_| {
-            BlockError::corrupt(&self.name, begin, "a section would have more than 4 GiB")
-        })?;
+        let len = u32::try_from(self.at - begin - 4)
+            .map_err(|_| BlockError::corrupt(&self.name, begin, "a section exceeds 4 GiB"))?;
         self.lengths.push((begin, len));
         self.put_sum()
     }
 
-    /// Begins what the next checksum covers.
+    /// Starts a new checksum.
     pub(super) fn clear_sum(&mut self) {
         self.sum = 0;
     }
 
-    /// The checksum of what was written since then.
+    /// Writes the checksum of the bytes since it was last cleared.
     pub(super) fn put_sum(&mut self) -> Result<()> {
         self.put(&self.sum.to_be_bytes())
     }
 
-    /// Writes the lengths into their places.
+    /// Fills in the section lengths and flushes the file.
     pub(super) fn finish(mut self) -> Result<()> {
         let mut patch = || {
             for (at, len) in &self.lengths {

@@ -1,4 +1,4 @@
-//! Chunk segments under way.
+//! Writes chunk segment files.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use super::super::{segment, segments};
 use super::output::Output;
 use crate::Chunk;
 
-/// Bytes after which the next segment begins: what Prometheus cuts at.
+/// Maximum size of a segment, as in Prometheus.
 const SEGMENT_BYTES: u64 = 512 << 20;
 
-/// Writes chunks, one segment after the other.
+/// Appends chunks, starting a new segment when the current one is full.
 pub(super) struct SegmentsWriter {
     dir: PathBuf,
     number: u64,

@@ -1,14 +1,14 @@
-//! The strings of an index that is being written.
+//! The symbol table of an index that is being written.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Strings by number: first in the order in which they came, then in their own.
+/// Assigns provisional symbol numbers in insertion order. Final numbers follow the sort order.
 #[derive(Default)]
 pub(super) struct Interner(HashMap<Arc<str>, u32>);
 
 impl Interner {
-    /// The number of a string.
+    /// Returns the provisional number of `string`, adding the string if it is new.
     pub(super) fn number(&mut self, string: &str) -> u32 {
         if let Some(number) = self.0.get(string) {
             return *number;
@@ -18,14 +18,14 @@ impl Interner {
         number
     }
 
-    /// All strings in order, and for each number the place in it.
+    /// Returns the sorted strings, and the final number for each provisional number.
     pub(super) fn sorted(self) -> (Vec<Arc<str>>, Vec<u32>) {
         let mut all: Vec<(Arc<str>, u32)> = self.0.into_iter().collect();
         all.sort_unstable();
-        let mut places = vec![0; all.len()];
-        for (place, (_, number)) in (0..).zip(&all) {
-            places[*number as usize] = place;
+        let mut final_numbers = vec![0; all.len()];
+        for (position, (_, number)) in (0..).zip(&all) {
+            final_numbers[*number as usize] = position;
         }
-        (all.into_iter().map(|(string, _)| string).collect(), places)
+        (all.into_iter().map(|(string, _)| string).collect(), final_numbers)
     }
 }

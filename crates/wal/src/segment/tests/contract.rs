@@ -1,4 +1,4 @@
-//! What every [`PartitionLog`] must do; here held by the segment log.
+//! Tests for the [`PartitionLog`] contract against the WAL.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::{EntryKind, LogError, LogEvent, Position, SegmentLog, SegmentLogConfi
 #[tokio::test]
 async fn indexes_are_consecutive_per_partition_and_survive_a_restart() {
     let disk = SimDisk::new(1);
-    for life in 0..3_u64 {
+    for restart in 0..3_u64 {
         let log = open(&disk).unwrap();
         let (a, b) = (log.partition(1), log.partition(9));
         for i in 1..=20 {
-            assert_eq!(append(&*a, b"a").await.unwrap(), life * 20 + i);
-            assert_eq!(append(&*b, &[0; 300]).await.unwrap(), life * 20 + i);
+            assert_eq!(append(&*a, b"a").await.unwrap(), restart * 20 + i);
+            assert_eq!(append(&*b, &[0; 300]).await.unwrap(), restart * 20 + i);
         }
-        assert_eq!(a.read_barrier().await.unwrap(), life * 20 + 20);
+        assert_eq!(a.read_barrier().await.unwrap(), restart * 20 + 20);
         assert_eq!(log.partitions(), [1, 9]);
     }
     let log = open(&disk).unwrap();
@@ -31,7 +31,7 @@ async fn indexes_are_consecutive_per_partition_and_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn every_kind_and_an_empty_payload_come_back() {
+async fn entry_kinds_and_empty_payloads_round_trip() {
     let disk = SimDisk::new(1);
     let kinds =
         [EntryKind::Batch, EntryKind::Seal, EntryKind::Cut, EntryKind::Shipped, EntryKind::Config];
@@ -45,7 +45,7 @@ async fn every_kind_and_an_empty_payload_come_back() {
 }
 
 #[tokio::test]
-async fn a_subscription_goes_from_replay_to_live_without_a_gap() {
+async fn subscription_switches_from_replay_to_live_without_gaps() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
     let part = log.partition(3);
@@ -78,7 +78,7 @@ async fn a_subscription_goes_from_replay_to_live_without_a_gap() {
 }
 
 #[tokio::test]
-async fn purged_entries_are_gone_and_their_segments_are_reused() {
+async fn purge_removes_entries_and_reuses_segments() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
     let (a, b) = (log.partition(1), log.partition(2));
@@ -90,7 +90,7 @@ async fn purged_entries_are_gone_and_their_segments_are_reused() {
         a.purge(round * 8 + 4).await.unwrap();
     }
     let metrics = &small().metrics;
-    assert_eq!(metrics.segments.get(), 0, "metrics of another log are not touched");
+    assert_eq!(metrics.segments.get(), 0, "another WAL's metrics must not change");
     let files = varve_disk::Disk::list(&disk, dir()).unwrap();
     assert!(files.len() <= 5, "{files:?}");
     assert!(matches!(read(&*a, 5).await, Err(LogError::Purged { first: 317, .. })));
@@ -98,7 +98,7 @@ async fn purged_entries_are_gone_and_their_segments_are_reused() {
     let log = open(&disk).unwrap();
     assert_eq!(read(&*log.partition(2), 1).await.unwrap()[0].payload, &b"kept"[..]);
     assert_eq!(read(&*log.partition(1), 317).await.unwrap().len(), 4);
-    // Purging everything, and beyond, leaves the numbering.
+    // Purging past the last entry does not reset the indexes.
     log.partition(1).purge(u64::MAX).await.unwrap();
     log.partition(2).purge(u64::MAX).await.unwrap();
     drop(log);
@@ -108,36 +108,36 @@ async fn purged_entries_are_gone_and_their_segments_are_reused() {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_keeps_reading_and_recovers() {
+async fn full_disk_refuses_appends_serves_reads_and_recovers() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
     let part = log.partition(1);
     disk.set_capacity(2 * (32 << 10) + 100);
-    let mut good = 0;
+    let mut last_acked = 0;
     let error = loop {
         match append(&*part, &[1; 5000]).await {
-            Ok(index) => good = index,
+            Ok(index) => last_acked = index,
             Err(error) => break error,
         }
     };
     assert!(matches!(error, LogError::Full { .. }), "{error}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(log.space().unwrap().free < 32 << 10);
-    assert_eq!(read(&*part, 1).await.unwrap().len() as u64, good);
-    // Purging needs no new segment, and makes room.
-    part.purge(good - 1).await.unwrap();
-    assert_eq!(append(&*part, &[2; 5000]).await.unwrap(), good + 1);
+    assert_eq!(read(&*part, 1).await.unwrap().len() as u64, last_acked);
+    // A purge does not need a new segment, and it frees space.
+    part.purge(last_acked - 1).await.unwrap();
+    assert_eq!(append(&*part, &[2; 5000]).await.unwrap(), last_acked + 1);
     while append(&*part, &[1; 5000]).await.is_ok() {}
     disk.set_capacity(u64::MAX);
     let index = append(&*part, &[3; 5000]).await.unwrap();
     drop((log, part));
     let log = open(&disk).unwrap();
-    let entries = read(&*log.partition(1), good).await.unwrap();
+    let entries = read(&*log.partition(1), last_acked).await.unwrap();
     assert_eq!(entries.last().unwrap().index, index);
 }
 
 #[tokio::test]
-async fn a_failed_sync_closes_the_log() {
+async fn failed_sync_closes_the_wal() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
     let part = log.partition(1);
@@ -158,7 +158,7 @@ async fn a_failed_sync_closes_the_log() {
 }
 
 #[tokio::test]
-async fn too_large_a_payload_is_refused_for_good() {
+async fn oversized_payload_is_refused() {
     let log = open(&SimDisk::new(1)).unwrap();
     let part = log.partition(1);
     let error = append(&*part, &[0; (16 << 10) + 1]).await.unwrap_err();
@@ -167,7 +167,7 @@ async fn too_large_a_payload_is_refused_for_good() {
 }
 
 #[tokio::test]
-async fn waiting_appends_share_a_sync() {
+async fn concurrent_appends_share_a_sync() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
     let before = disk.syncs();
@@ -185,7 +185,7 @@ async fn waiting_appends_share_a_sync() {
 }
 
 #[tokio::test]
-async fn the_queue_is_bounded_by_bytes() {
+async fn queue_is_bounded_by_bytes() {
     let disk = Arc::new(SimDisk::new(1));
     let config = SegmentLogConfig { queue_bytes: 1000, ..small() };
     let log = SegmentLog::open(disk, dir(), config.clone()).unwrap();
@@ -207,16 +207,16 @@ async fn the_queue_is_bounded_by_bytes() {
 }
 
 #[tokio::test]
-async fn it_works_on_a_real_disk() {
+async fn wal_survives_reopening_on_a_real_disk() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("a/b");
-    for life in 0..3 {
+    for restart in 0..3 {
         let log = SegmentLog::open(Arc::new(RealDisk), &path, small()).unwrap();
         let part = log.partition(1);
         for _ in 0..30 {
             append(&*part, &[9; 3000]).await.unwrap();
         }
-        part.purge(life * 30 + 10).await.unwrap();
+        part.purge(restart * 30 + 10).await.unwrap();
         assert!(log.space().unwrap().total > 0);
     }
     let log = SegmentLog::open(Arc::new(RealDisk), &path, small()).unwrap();

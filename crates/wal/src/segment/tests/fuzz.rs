@@ -1,4 +1,5 @@
-//! Arbitrary bytes as a segment file: refused or empty, never a panic.
+//! Fuzz tests: a segment file with arbitrary bytes is rejected or treated as empty, and never
+//! causes a panic.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ fn start_with(bytes: &[u8]) {
     disk.create_dir_all(dir()).unwrap();
     let file = disk.create(&dir().join("00000003.segment")).unwrap();
     file.write_at(0, &[IoSlice::new(bytes)]).unwrap();
-    // Whether it starts is not asked here.
+    // Recovery may succeed or fail, as long as it does not panic.
     drop(open(&disk));
 }
 
@@ -28,19 +29,19 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_records_behind_good_headers_never_panic(
+    fn arbitrary_records_after_valid_headers_never_panic(
         body in proptest::collection::vec(any::<u8>(), 0..500),
         (len, count) in (any::<u32>(), any::<u32>()),
         (previous, end) in (any::<u64>(), any::<u64>()),
-        honest in any::<bool>(),
+        consistent in any::<bool>(),
     ) {
         let header = SegmentHeader { generation: 5, previous, previous_end: end };
         let batch = BatchHeader {
             generation: 5,
             offset: FIRST_BATCH,
             synced: FIRST_BATCH,
-            body: if honest { body.len() as u32 } else { len },
-            records: if honest { 1 } else { count },
+            body: if consistent { body.len() as u32 } else { len },
+            records: if consistent { 1 } else { count },
         };
         let mut bytes = header.encode().to_vec();
         bytes.resize(FIRST_BATCH as usize, 0);
@@ -87,7 +88,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn a_header_cut_off_anywhere_is_no_header() {
+async fn truncated_segment_header_is_ignored() {
     let header = SegmentHeader { generation: 5, previous: 0, previous_end: 0 }.encode();
     for len in 0..header.len() {
         let disk = SimDisk::new(0);
@@ -100,7 +101,7 @@ async fn a_header_cut_off_anywhere_is_no_header() {
 }
 
 #[test]
-fn other_files_in_the_folder_are_left_alone() {
+fn recovery_ignores_unrelated_files() {
     let disk = SimDisk::new(0);
     disk.create_dir_all(dir()).unwrap();
     disk.create(&dir().join("notes.txt")).unwrap();

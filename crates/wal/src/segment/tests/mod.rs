@@ -1,8 +1,8 @@
-//! Tests of the segment log through its public interface: the contract of
-//! [`PartitionLog`], crashes at any point, damage, and arbitrary bytes.
+//! Tests for the WAL through its public interface: the [`PartitionLog`] contract, crashes at any
+//! point, corruption and fuzzing.
 
 mod contract;
-mod damage;
+mod corruption;
 mod fuzz;
 mod model;
 mod replica;
@@ -16,7 +16,7 @@ use varve_disk::Disk;
 
 use crate::{Entry, EntryKind, LogError, LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 
-/// Small segments, so that a few entries fill one.
+/// Returns a configuration with segments small enough for a few entries to fill one.
 fn small() -> SegmentLogConfig {
     SegmentLogConfig {
         segment_bytes: 32 << 10,
@@ -34,7 +34,7 @@ fn open(disk: &(impl Disk + Clone)) -> Result<Arc<SegmentLog>, LogError> {
     SegmentLog::open(Arc::new(disk.clone()), dir(), small())
 }
 
-/// Everything durable from `from` on.
+/// Reads all durable entries starting at index `from`.
 async fn read(log: &dyn PartitionLog, from: u64) -> Result<Vec<Entry>, LogError> {
     let mut events = log.subscribe(from);
     let mut entries = Vec::new();

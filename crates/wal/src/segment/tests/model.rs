@@ -1,5 +1,5 @@
-//! What the log of one partition may hold, by what was asked of it and what it
-//! answered.
+//! Reference model that tracks the possible states of one partition's log, given the requests and
+//! their results.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{EntryKind, LogError, PartitionLog, Position, Replica, Vote};
 
-/// One change. Only entries with positions are asked for several at a time.
+/// One change to the log. Only `Append` steps are submitted several at a time.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Next(Bytes),
@@ -18,7 +18,7 @@ pub(super) enum Step {
     Vote(Vote),
 }
 
-/// A log's whole content.
+/// The complete state of a log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
     pub(super) purged: Position,
@@ -29,8 +29,8 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// Does a step; `false`, and nothing is changed, if the log must refuse it.
-    pub(super) fn take(&mut self, step: &Step) -> bool {
+    /// Applies a step. Returns `false` and changes nothing if the log must refuse it.
+    pub(super) fn apply(&mut self, step: &Step) -> bool {
         match step {
             Step::Next(payload) => {
                 let (term, index) = (self.last.term.max(1), self.last.index + 1);
@@ -74,7 +74,7 @@ impl Content {
         }
     }
 
-    /// Everything that there is, read a few at a time.
+    /// Reads the complete state of `log`, a few entries at a time.
     pub(super) async fn of(log: &Replica) -> Result<Self, LogError> {
         let (purged, last, vote) = (log.purged(), log.end(), log.vote());
         let mut entries = BTreeMap::new();
@@ -89,8 +89,8 @@ impl Content {
     }
 }
 
-/// Asks for steps, in line when first polled; on `Ok` all are durable.
-pub(super) async fn ask(log: &Replica, steps: &[Step]) -> Result<(), LogError> {
+/// Submits steps to the log. They are queued on the first poll and are all durable on `Ok`.
+pub(super) async fn submit(log: &Replica, steps: &[Step]) -> Result<(), LogError> {
     match steps {
         [Step::Next(payload)] => log.append(EntryKind::Batch, payload.clone()).await.map(|_| ()),
         [Step::Truncate(after)] => log.truncate(*after).await,
@@ -107,102 +107,105 @@ pub(super) async fn ask(log: &Replica, steps: &[Step]) -> Result<(), LogError> {
     }
 }
 
-/// What there may be.
+/// The set of states that the log may be in.
 pub(super) struct Model {
-    possible: Vec<Possible>,
+    possible: Vec<CandidateState>,
 }
 
 #[derive(Clone)]
-struct Possible {
+struct CandidateState {
     content: Content,
-    /// Whether something asked for is not in it, so that nothing later can be.
-    cut: bool,
+    /// Whether this state lacks a submitted step. If so, no later step can have been applied.
+    has_gap: bool,
 }
 
 impl Default for Model {
     fn default() -> Self {
-        Self::found(Content::default())
+        Self::from_content(Content::default())
     }
 }
 
 impl Model {
-    fn found(content: Content) -> Self {
-        Self { possible: vec![Possible { content, cut: false }] }
+    fn from_content(content: Content) -> Self {
+        Self { possible: vec![CandidateState { content, has_gap: false }] }
     }
 
-    /// What there is if everything asked for was done.
+    /// Returns the state that results if every submitted step was applied.
     pub(super) fn newest(&self) -> &Content {
-        &self.possible.last().expect("something is always possible").content
+        &self.possible.last().expect("the model always has at least one state").content
     }
 
-    /// Takes the answer to steps.
-    pub(super) fn answered(
+    /// Updates the possible states with the result of `steps`.
+    pub(super) fn record_result(
         &mut self,
         steps: &[Step],
-        answer: &Result<(), LogError>,
+        result: &Result<(), LogError>,
     ) -> Result<(), String> {
-        if answer.is_ok() {
-            self.possible.retain_mut(|Possible { content, cut }| {
-                !*cut && steps.iter().all(|step| content.take(step))
+        if result.is_ok() {
+            self.possible.retain_mut(|CandidateState { content, has_gap }| {
+                !*has_gap && steps.iter().all(|step| content.apply(step))
             });
         } else {
             let possible = std::mem::take(&mut self.possible).into_iter();
-            self.possible = possible.flat_map(|before| before.refused(steps, answer)).collect();
+            self.possible = possible.flat_map(|before| before.refused(steps, result)).collect();
         }
         if self.possible.is_empty() {
-            return Err(format!("{answer:?} is no answer to {steps:?}"));
+            return Err(format!("unexpected result {result:?} for {steps:?}"));
         }
         Ok(())
     }
 
-    /// Holds what the log says of itself against what is possible.
+    /// Keeps only the states that match the bounds and vote reported by the log.
     pub(super) fn narrow(&mut self, log: &Replica) -> Result<(), String> {
         let (purged, last, vote) = (log.purged(), log.end(), log.vote());
-        self.possible.retain(|Possible { content, .. }| {
+        self.possible.retain(|CandidateState { content, .. }| {
             (content.purged, content.last, content.vote) == (purged, last, vote)
         });
         if self.possible.is_empty() {
-            return Err(format!("it stands at {purged:?}, {last:?}, {vote:?}"));
+            return Err(format!("unexpected log state: {purged:?}, {last:?}, {vote:?}"));
         }
         Ok(())
     }
 
-    /// Takes what there is after a start.
-    pub(super) fn check(&mut self, found: Content) -> Result<(), String> {
-        if !self.possible.iter().any(|possible| possible.content == found) {
+    /// Checks that the model allows the recovered state, then resets the model to that state.
+    pub(super) fn check(&mut self, recovered: Content) -> Result<(), String> {
+        if !self.possible.iter().any(|possible| possible.content == recovered) {
             let possible: Vec<_> = self.possible.iter().map(|p| p.content.summary()).collect();
-            return Err(format!("found {}, possible are {possible:#?}", found.summary()));
+            return Err(format!(
+                "recovered {}, expected one of {possible:#?}",
+                recovered.summary()
+            ));
         }
-        *self = Self::found(found);
+        *self = Self::from_content(recovered);
         Ok(())
     }
 }
 
-impl Possible {
-    /// What there may be after steps that were not acknowledged.
-    fn refused(self, steps: &[Step], answer: &Result<(), LogError>) -> Vec<Self> {
+impl CandidateState {
+    /// Returns the possible states after steps that were not acknowledged.
+    fn refused(self, steps: &[Step], result: &Result<(), LogError>) -> Vec<Self> {
         let mut done = vec![self];
         for step in steps {
             let mut next = done[done.len() - 1].clone();
-            if !next.content.take(step) {
+            if !next.content.apply(step) {
                 break;
             }
             done.push(next);
         }
-        let whole = done.len() > steps.len();
-        match answer {
-            // Of several, those before the one for which there was no room are
-            // there.
+        let all_applied = done.len() > steps.len();
+        match result {
+            // The steps before the one that ran out of space may have been applied.
             Err(LogError::Full { .. }) => done.truncate(steps.len()),
             Err(LogError::Misplaced { .. } | LogError::Purged { .. }) => {
-                // Held against all that was asked for, not what is left of it.
-                done.truncate(usize::from(done[0].cut || !whole));
+                // The log validated the steps against all earlier requests, including any that were
+                // lost.
+                done.truncate(usize::from(done[0].has_gap || !all_applied));
             }
-            // Any of them may be there, if all before are.
+            // Any prefix of the steps may have been applied.
             _ => {
-                done.truncate(if done[0].cut { 1 } else { done.len() });
-                let unfinished = done.len() - usize::from(whole);
-                done.iter_mut().take(unfinished).for_each(|possible| possible.cut = true);
+                done.truncate(if done[0].has_gap { 1 } else { done.len() });
+                let unfinished = done.len() - usize::from(all_applied);
+                done.iter_mut().take(unfinished).for_each(|possible| possible.has_gap = true);
             }
         }
         done

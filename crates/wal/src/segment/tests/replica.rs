@@ -1,4 +1,4 @@
-//! What a consensus engine relies on.
+//! Tests for the [`Replica`] operations that Raft relies on.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ fn at(term: u64, index: u64) -> Position {
     Position { term, index }
 }
 
-/// Appends entries that begin with their position.
+/// Appends entries whose payloads start with their position.
 async fn append_at(log: &Replica, positions: &[(u64, u64)], len: usize) -> Result<(), LogError> {
     let entries = positions.iter().map(|(term, index)| {
         let mut payload = format!("{term}/{index} ").into_bytes();
@@ -23,36 +23,36 @@ async fn append_at(log: &Replica, positions: &[(u64, u64)], len: usize) -> Resul
     log.append_at(entries.collect()).await?.await
 }
 
-/// The positions of what is there, as the payloads tell them.
-async fn there(log: &Replica) -> String {
+/// Returns the positions of all unpurged entries, after checking them against the payloads.
+async fn positions_of(log: &Replica) -> String {
     let entries = log.read(log.purged().index + 1..u64::MAX, usize::MAX).await.unwrap();
-    let mut there = String::new();
+    let mut positions_of = String::new();
     for entry in &entries {
         let text = format!("{}/{} ", entry.term, entry.index);
         assert!(entry.payload.starts_with(text.as_bytes()), "{text} is {:?}", entry.payload);
-        there.push_str(&text);
+        positions_of.push_str(&text);
     }
-    there
+    positions_of
 }
 
 #[tokio::test]
-async fn a_new_leader_replaces_entries_of_an_old_one() {
+async fn new_leader_replaces_entries_of_old_leader() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap().replica(1);
     append_at(&log, &[(1, 1), (1, 2), (1, 3), (2, 4)], 0).await.unwrap();
     log.truncate(2).await.unwrap();
-    assert_eq!((log.end(), there(&log).await.as_str()), (at(1, 2), "1/1 1/2 "));
+    assert_eq!((log.end(), positions_of(&log).await.as_str()), (at(1, 2), "1/1 1/2 "));
     append_at(&log, &[(4, 3)], 0).await.unwrap();
-    assert_eq!(there(&log).await, "1/1 1/2 4/3 ");
+    assert_eq!(positions_of(&log).await, "1/1 1/2 4/3 ");
     drop(log);
     for _ in 0..2 {
         let log = open(&disk).unwrap().replica(1);
-        assert_eq!((log.end(), there(&log).await.as_str()), (at(4, 3), "1/1 1/2 4/3 "));
+        assert_eq!((log.end(), positions_of(&log).await.as_str()), (at(4, 3), "1/1 1/2 4/3 "));
     }
 }
 
 #[tokio::test]
-async fn entries_that_do_not_follow_are_refused() {
+async fn non_consecutive_entries_are_refused() {
     let log = open(&SimDisk::new(1)).unwrap().replica(7);
     append_at(&log, &[(0, 1), (3, 2)], 0).await.unwrap();
     for (wrong, message) in [
@@ -66,47 +66,47 @@ async fn entries_that_do_not_follow_are_refused() {
     log.purge(1).await.unwrap();
     assert!(matches!(log.truncate(0).await, Err(LogError::Purged { first: 2, .. })));
     assert!(matches!(log.skip_to(at(9, 2)).await, Err(LogError::Misplaced { .. })));
-    assert_eq!(there(&log).await, "3/2 ");
+    assert_eq!(positions_of(&log).await, "3/2 ");
 }
 
-/// Votes, ends of truncated logs and terms of purged entries, when the segments
-/// that had the records are long used for something else.
+/// Votes, the ends of truncated logs and the terms of purged entries must survive reuse of the
+/// segments that recorded them.
 #[tokio::test]
-async fn nothing_is_lost_with_the_segments_that_said_it() {
+async fn partition_state_survives_segment_reuse() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap();
-    let (quiet, gone, loud) = (log.replica(1), log.replica(2), log.replica(3));
+    let (quiet, purged, busy) = (log.replica(1), log.replica(2), log.replica(3));
     let vote = Vote { term: 5, node: 2, committed: true };
-    // Fills the first segment; what it holds is needed to the end.
+    // Fill the first segment with entries that are never purged.
     append_at(&quiet, &[(1, 1), (1, 2), (1, 3), (1, 4)], 7500).await.unwrap();
-    append_at(&gone, &[(1, 1), (2, 2), (3, 3)], 1000).await.unwrap();
+    append_at(&purged, &[(1, 1), (2, 2), (3, 3)], 1000).await.unwrap();
     quiet.truncate(2).await.unwrap();
     quiet.save_vote(Vote { term: 4, node: 1, committed: false }).await.unwrap();
     quiet.save_vote(vote).await.unwrap();
-    gone.purge(2).await.unwrap();
+    purged.purge(2).await.unwrap();
     let mut last = 0;
     for _ in 0..10 {
         for _ in 0..6 {
-            last = append(&loud, &[9; 5000]).await.unwrap();
+            last = append(&busy, &[9; 5000]).await.unwrap();
         }
-        loud.purge(last).await.unwrap();
+        busy.purge(last).await.unwrap();
     }
     assert!(disk.list(dir()).unwrap().len() <= 5);
-    drop((log, quiet, gone, loud));
+    drop((log, quiet, purged, busy));
     for _ in 0..2 {
         let log = open(&disk).unwrap();
         let quiet = log.replica(1);
         assert_eq!((quiet.vote(), quiet.end()), (Some(vote), at(1, 2)));
-        assert_eq!(there(&quiet).await, "1/1 1/2 ");
-        let gone = log.replica(2);
-        assert_eq!((gone.purged(), gone.end(), gone.vote()), (at(2, 2), at(3, 3), None));
-        assert_eq!(there(&gone).await, "3/3 ");
+        assert_eq!(positions_of(&quiet).await, "1/1 1/2 ");
+        let purged = log.replica(2);
+        assert_eq!((purged.purged(), purged.end(), purged.vote()), (at(2, 2), at(3, 3), None));
+        assert_eq!(positions_of(&purged).await, "3/3 ");
         assert_eq!(log.replica(3).purged(), at(1, last));
     }
 }
 
 #[tokio::test]
-async fn truncated_entries_hold_no_segment() {
+async fn truncation_frees_segments() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap().replica(1);
     append_at(&log, &[(1, 1)], 0).await.unwrap();
@@ -118,11 +118,11 @@ async fn truncated_entries_hold_no_segment() {
     assert!(log.held_bytes() < 100, "{}", log.held_bytes());
     assert!(disk.list(dir()).unwrap().len() <= 5);
     drop(log);
-    assert_eq!(there(&open(&disk).unwrap().replica(1)).await, "1/1 ");
+    assert_eq!(positions_of(&open(&disk).unwrap().replica(1)).await, "1/1 ");
 }
 
 #[tokio::test]
-async fn a_subscriber_never_sees_both_sides_of_a_truncation() {
+async fn truncation_ends_subscriptions_before_new_entries() {
     let log = open(&SimDisk::new(1)).unwrap().replica(1);
     append_at(&log, &[(1, 1), (1, 2), (1, 3)], 0).await.unwrap();
     let mut slow = log.subscribe(1);
@@ -147,7 +147,7 @@ async fn a_subscriber_never_sees_both_sides_of_a_truncation() {
 }
 
 #[tokio::test]
-async fn a_replica_goes_on_after_the_snapshot_of_another() {
+async fn skip_to_continues_the_log_after_a_snapshot() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap().replica(1);
     append_at(&log, &[(1, 1), (1, 2)], 0).await.unwrap();
@@ -157,7 +157,7 @@ async fn a_replica_goes_on_after_the_snapshot_of_another() {
     assert_eq!((log.purged(), log.end(), log.held_bytes()), (at(3, 100), at(3, 100), 0));
     append_at(&log, &[(3, 101)], 0).await.unwrap();
     assert!(matches!(log.read(2..5, 9).await, Err(LogError::Purged { first: 101, .. })));
-    assert_eq!(there(&log).await, "3/101 ");
+    assert_eq!(positions_of(&log).await, "3/101 ");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn reads_are_bounded_by_range_and_bytes() {
     let disk = SimDisk::new(1);
     let log = open(&disk).unwrap().replica(1);
     let entries: Vec<_> = (1..=20).map(|index| (1, index)).collect();
-    // More than a segment holds, in one call.
+    // Append more than one segment's worth in a single call.
     append_at(&log, &entries, 4000).await.unwrap();
     drop(log);
     let log = open(&disk).unwrap().replica(1);
@@ -182,18 +182,18 @@ async fn reads_are_bounded_by_range_and_bytes() {
     assert_eq!(log.read(5..5, 1).await.unwrap(), []);
 }
 
-/// `testdata/one-replica` was written before there were votes and truncations.
+/// `testdata/one-replica` was written before the format had votes and truncations.
 #[tokio::test]
-async fn an_old_folder_opens_and_loses_nothing() {
+async fn legacy_wal_directory_opens_without_loss() {
     let disk = SimDisk::new(1);
     disk.create_dir_all(dir()).unwrap();
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/one-replica");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/one-replica");
     for name in ["00000000.segment", "00000001.segment"] {
         let file = disk.create(&dir().join(name)).unwrap();
-        let bytes = std::fs::read(kept.join(name)).unwrap();
+        let bytes = std::fs::read(fixture.join(name)).unwrap();
         file.write_at(0, &[std::io::IoSlice::new(&bytes)]).unwrap();
     }
-    for life in 0..3 {
+    for restart in 0..3 {
         let log = open(&disk).unwrap();
         assert_eq!(log.partitions(), [1, 4, 9]);
         let (a, b, c) = (log.replica(1), log.replica(9), log.replica(4));
@@ -206,6 +206,6 @@ async fn an_old_folder_opens_and_loses_nothing() {
         assert_eq!((entries[2].kind, entries[3].payload.len()), (EntryKind::Seal, 20));
         let entries = read(&b, 7).await.unwrap();
         assert!(entries.iter().map(|e| e.payload[0]).eq(111..115));
-        assert_eq!(append(&a, b"new").await.unwrap(), 13 + life);
+        assert_eq!(append(&a, b"new").await.unwrap(), 13 + restart);
     }
 }

@@ -1,13 +1,13 @@
-//! Seeded crashes: random changes of several partitions (entries at positions
-//! and after the last, truncations, purges, skips, votes), a disk that fills up,
-//! a crash in the middle of any change to it, recovery, and again.
+//! Seeded crash simulation. Each run repeatedly applies random operations to several partitions
+//! (appends, truncations, purges, skips and votes), crashes during an arbitrary disk change, and
+//! recovers. The disk may also fill up.
 //!
-//! What was acknowledged must be there; of what was not, any beginning may be
-//! ([`Model`]); and no start may refuse. With any one sync taken out the same
-//! run must find loss, or it proves nothing.
+//! Recovery must always succeed and return all acknowledged operations. Any prefix of the
+//! unacknowledged ones may also survive ([`Model`]). To validate the simulation itself, further
+//! tests disable one sync at a time and expect it to detect data loss.
 //!
-//! `VARVE_SIM_CRASHES` sets how many crashes there are, `VARVE_SIM_SEED` runs
-//! one seed again: equal seeds give equal runs.
+//! `VARVE_SIM_CRASHES` sets the number of crashes. `VARVE_SIM_SEED` reruns a single seed; runs are
+//! deterministic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -16,13 +16,13 @@ use bytes::Bytes;
 use futures_join::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use varve_disk::{Crash, SimDisk, Unsynced};
+use varve_disk::{Crash, SimDisk, SyncCall};
 
-use super::model::{Content, Model, Step, ask};
+use super::model::{Content, Model, Step, submit};
 use super::{dir, small};
 use crate::{LogError, PartitionLog, Position, Replica, SegmentLog, SegmentLogConfig, Vote};
 
-/// Waiting for several futures without a dependency.
+/// A minimal `join_all`, to avoid a dependency.
 mod futures_join {
     use std::future::Future;
     use std::pin::Pin;
@@ -48,7 +48,7 @@ mod futures_join {
     }
 }
 
-/// What the log is doing.
+/// The WAL's current lifecycle phase.
 #[derive(Clone, Default)]
 struct Phase(Arc<AtomicU8>);
 
@@ -66,16 +66,16 @@ impl Phase {
     }
 }
 
-/// Lives of a log on one disk.
-const LIVES: u64 = 8;
+/// Number of times the WAL is opened on one disk per seed.
+const BOOTS: u64 = 8;
 
-/// Runs one seed; the error says what was lost.
+/// Runs one seed. The error describes the lost data.
 async fn run(seed: u64, disk: SimDisk, phase: &Phase) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut models: [Model; 3] = Default::default();
     let mut disk = disk;
     let config = SegmentLogConfig { stepped: true, ..small() };
-    for life in 0..LIVES {
+    for boot in 0..BOOTS {
         let crash = if random.random_bool(0.7) { Crash::Power } else { Crash::Process };
         disk = disk.reboot();
         if random.random_bool(0.8) {
@@ -91,19 +91,19 @@ async fn run(seed: u64, disk: SimDisk, phase: &Phase) -> Result<(), String> {
         match SegmentLog::open(Arc::new(disk.clone()), dir(), config.clone()) {
             Ok(log) => {
                 phase.set(RUNNING);
-                live(&log, &mut models, &mut random)
+                run_boot(&log, &mut models, &mut random)
                     .await
-                    .map_err(|e| format!("seed {seed}, life {life}: {e}"))?;
+                    .map_err(|e| format!("seed {seed}, boot {boot}: {e}"))?;
                 phase.set(CLOSING);
                 if random.random_bool(0.5) {
                     log.close();
                 }
             }
-            // A sync that fails is the disk's refusal, not ours.
+            // An injected sync failure is allowed to fail recovery.
             Err(error) if error.to_string().contains("simulated sync") => {}
             Err(_) if disk.has_crashed() => {}
             Err(error) => {
-                return Err(format!("seed {seed}, life {life}: refused to start: {error}"));
+                return Err(format!("seed {seed}, boot {boot}: recovery failed: {error}"));
             }
         }
         disk.crash(crash);
@@ -111,8 +111,9 @@ async fn run(seed: u64, disk: SimDisk, phase: &Phase) -> Result<(), String> {
     Ok(())
 }
 
-/// One life: check what is there, then change it until the disk stops.
-async fn live(
+/// Runs one boot: verifies the recovered state, then applies random operations until the disk fails
+/// or all operations are done.
+async fn run_boot(
     log: &Arc<SegmentLog>,
     models: &mut [Model],
     random: &mut StdRng,
@@ -120,25 +121,29 @@ async fn live(
     let logs: Vec<Replica> = (0..).map(|id| log.replica(id)).take(models.len()).collect();
     for (log, model) in logs.iter().zip(&mut *models) {
         match Content::of(log).await {
-            // A crash while reading says nothing.
+            // If the disk crashes during the read, the state cannot be verified.
             Err(error) if error.to_string().contains("has crashed") => return Ok(()),
-            found => found.map_err(|e| e.to_string()).and_then(|found| model.check(found)),
+            recovered => {
+                recovered.map_err(|e| e.to_string()).and_then(|recovered| model.check(recovered))
+            }
         }
         .map_err(|e| format!("partition {}: {e}", log.id()))?;
     }
     for _ in 0..random.random_range(0..60) {
         let mut plans: Vec<Plan> = models.iter().map(Plan::new).collect();
-        let asked: Vec<(usize, Vec<Step>)> = (0..random.random_range(1..5))
+        let submitted: Vec<(usize, Vec<Step>)> = (0..random.random_range(1..5))
             .map(|_| {
                 let id = random.random_range(0..plans.len());
                 (id, plans[id].steps(random))
             })
             .collect();
-        let waiting = asked.iter().map(|(id, steps)| ask(&logs[*id], steps)).collect();
-        let answers = join_all(waiting).await;
-        let closed = answers.iter().any(|answer| matches!(answer, Err(LogError::Closed { .. })));
-        for ((id, steps), answer) in asked.iter().zip(answers) {
-            models[*id].answered(steps, &answer).map_err(|e| format!("partition {id}: {e}"))?;
+        let waiting = submitted.iter().map(|(id, steps)| submit(&logs[*id], steps)).collect();
+        let results = join_all(waiting).await;
+        let closed = results.iter().any(|outcome| matches!(outcome, Err(LogError::Closed { .. })));
+        for ((id, steps), outcome) in submitted.iter().zip(results) {
+            models[*id]
+                .record_result(steps, &outcome)
+                .map_err(|e| format!("partition {id}: {e}"))?;
         }
         if closed {
             return Ok(());
@@ -150,7 +155,7 @@ async fn live(
     Ok(())
 }
 
-/// Where a partition will stand, for choosing what to ask for next.
+/// The expected bounds of a partition's log, used to generate the next operations.
 struct Plan {
     purged: u64,
     last: Position,
@@ -186,7 +191,7 @@ impl Plan {
                 vec![Step::Purge(self.purged)]
             }
             70..80 => {
-                // Now and then one that has to be refused.
+                // Occasionally generate a truncation that must be refused.
                 let after = random.random_range(self.purged.saturating_sub(1)..=index);
                 if after >= self.purged {
                     self.last.index = after;
@@ -198,7 +203,7 @@ impl Plan {
                 self.purged = self.last.index;
                 vec![Step::Skip(self.last)]
             }
-            // Refused, although the second would follow.
+            // Both entries must be refused, even though the second alone would be valid.
             82..84 => (index..index + 2)
                 .map(|index| Step::Append(Position { term, index }, payload(random)))
                 .collect(),
@@ -210,26 +215,29 @@ impl Plan {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "how a run is repeated, or made longer")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "environment variables select the seed and run length"
+)]
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[tokio::test]
-async fn crashes_lose_nothing_that_was_acknowledged() {
+async fn crashes_never_lose_acknowledged_operations() {
     if let Some(seed) = setting("VARVE_SIM_SEED") {
         assert_eq!(run(seed, SimDisk::new(seed), &Phase::default()).await, Ok(()));
         return;
     }
     let crashes = setting("VARVE_SIM_CRASHES").unwrap_or(3000);
-    for seed in 0..crashes.div_ceil(LIVES) {
+    for seed in 0..crashes.div_ceil(BOOTS) {
         let result = run(seed, SimDisk::new(seed), &Phase::default()).await;
         assert_eq!(result, Ok(()), "VARVE_SIM_SEED={seed}");
     }
 }
 
 #[tokio::test]
-async fn equal_seeds_give_equal_runs() {
+async fn simulation_is_deterministic() {
     for seed in 0..10 {
         let disks = [SimDisk::new(seed), SimDisk::new(seed)];
         for disk in &disks {
@@ -239,53 +247,61 @@ async fn equal_seeds_give_equal_runs() {
     }
 }
 
-/// With every sync of one place taken out, some seed below `within` finds it.
-async fn check(within: u64, place: fn(&Unsynced<'_>, &Phase) -> bool) {
+/// Disables the syncs that match `site` and asserts that some seed below `within` detects it.
+async fn assert_missing_sync_is_detected(within: u64, site: fn(&SyncCall<'_>, &Phase) -> bool) {
     for seed in 0..within {
         let (disk, phase) = (SimDisk::new(seed), Phase::default());
         let during = phase.clone();
-        disk.ignore_syncs(move |sync| place(sync, &during));
-        if let Err(found) = run(seed, disk, &phase).await {
-            println!("found: {found}");
+        disk.ignore_syncs(move |sync| site(sync, &during));
+        if let Err(loss) = run(seed, disk, &phase).await {
+            println!("detected: {loss}");
             return;
         }
     }
-    panic!("no seed below {within} finds that this sync is missing");
+    panic!("no seed below {within} detected the missing sync");
 }
 
-/// `writer.rs` `write_batch`: the batch.
+/// Disables the batch sync in `write_batch` (`writer.rs`).
 #[tokio::test]
-async fn the_sync_of_a_batch_is_needed() {
-    check(40, |sync, phase| !sync.is_dir && phase.is(RUNNING) && sync.last_offset > Some(0)).await;
+async fn missing_batch_sync_is_detected() {
+    assert_missing_sync_is_detected(40, |sync, phase| {
+        !sync.is_dir && phase.is(RUNNING) && sync.last_offset > Some(0)
+    })
+    .await;
 }
 
-/// `files.rs` `rotate`: the header of a segment, before its first batch.
+/// Disables the segment header sync in `rotate` (`files.rs`).
 #[tokio::test]
-async fn the_sync_of_a_header_is_needed() {
-    check(2000, |sync, phase| !sync.is_dir && phase.is(RUNNING) && sync.last_offset == Some(0))
-        .await;
+async fn missing_header_sync_is_detected() {
+    assert_missing_sync_is_detected(2000, |sync, phase| {
+        !sync.is_dir && phase.is(RUNNING) && sync.last_offset == Some(0)
+    })
+    .await;
 }
 
-/// `files.rs` `rotate`: the name of a new segment.
+/// Disables the directory sync for a new segment in `rotate` (`files.rs`).
 #[tokio::test]
-async fn the_sync_of_a_new_name_is_needed() {
-    check(40, |sync, phase| sync.is_dir && phase.is(RUNNING)).await;
+async fn missing_directory_sync_for_new_segment_is_detected() {
+    assert_missing_sync_is_detected(40, |sync, phase| sync.is_dir && phase.is(RUNNING)).await;
 }
 
-/// `recover.rs` `make_durable`: the last batch of a process that is gone.
+/// Disables the sync of the last recovered batch in `make_durable` (`recover.rs`).
 #[tokio::test]
-async fn the_sync_of_what_was_recovered_is_needed() {
-    check(2000, |sync, phase| !sync.is_dir && phase.is(OPENING)).await;
+async fn missing_sync_of_recovered_batch_is_detected() {
+    assert_missing_sync_is_detected(2000, |sync, phase| !sync.is_dir && phase.is(OPENING)).await;
 }
 
-/// `recover.rs` `recover`: the names that a process left that is gone.
+/// Disables the directory sync in `recover` (`recover.rs`).
 #[tokio::test]
-async fn the_sync_of_recovered_names_is_needed() {
-    check(2000, |sync, phase| sync.is_dir && phase.is(OPENING) && sync.path == dir()).await;
+async fn missing_directory_sync_in_recovery_is_detected() {
+    assert_missing_sync_is_detected(2000, |sync, phase| {
+        sync.is_dir && phase.is(OPENING) && sync.path == dir()
+    })
+    .await;
 }
 
-/// `Disk::create_dir_all`: the folder itself.
+/// Disables the sync of the WAL directory's parent in `Disk::create_dir_all`.
 #[tokio::test]
-async fn the_sync_of_the_folder_above_is_needed() {
-    check(40, |sync, _| sync.is_dir && sync.path != dir()).await;
+async fn missing_parent_directory_sync_is_detected() {
+    assert_missing_sync_is_detected(40, |sync, _| sync.is_dir && sync.path != dir()).await;
 }

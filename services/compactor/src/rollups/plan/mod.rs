@@ -1,21 +1,20 @@
-//! Which days are to be rolled up, which rollups are joined, and which joined ones
-//! are divided again, told from what the catalog lists.
+//! Decides from the catalog which days to roll up, which rollups to join, and which joined rollups
+//! to split.
 //!
-//! Rollups of five minutes are joined to weeks, those of an hour to weeks and to 13
-//! weeks, aligned to the epoch, when all of that time has been rolled up. So each is
-//! written once, and once or twice again.
+//! 5-minute rollups are joined into weeks, and 1-hour rollups into weeks and then 13 weeks. Periods
+//! are aligned to the epoch and joined once all of their days are rolled up. Each rollup is
+//! therefore written once and rewritten once or twice.
 //!
-//! Samples that come late call for a new rollup of their day, which then has to leave
-//! the joined block that it is in: that one is divided into weeks, and weeks with
-//! such days into days. Until then the day is read raw. To write a block again is
-//! worth it
+//! Late samples require a new rollup of their day, which must first be split out of its joined
+//! block. That block is split into weeks, and the affected weeks into days. Until then, the day is
+//! read raw. A joined block is split in three cases:
 //!
-//! - when raw samples of days that call for it are a quarter of the block or more
-//!   ([`GROWTH`]). So dividing it and joining it again writes no more than eight
-//!   times what is read to make the new rollups.
-//! - before raw samples of such a day expire. While those of a week or of 13 weeks are
-//!   about to, it is not joined again: that happens once to each of them.
-//! - when it is about to be joined with others: once for each time.
+//! - The raw samples of the affected days are at least a quarter of its size ([`MAX_SIZE_RATIO`]).
+//!   Splitting and rejoining then writes at most eight times the bytes read to build the new
+//!   rollups.
+//! - The raw samples of an affected day are about to expire. A period is not rejoined while its raw
+//!   samples are expiring, so this happens once per period.
+//! - The block is about to be joined with others. This happens once per join.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,12 +23,12 @@ use varve_block::{BlockEntry, MAX_SOURCES};
 use varve_model::rollup::Resolution;
 use varve_model::{TimeRange, TimeRanges};
 
-use crate::plan::{self, DAY_MS, GROWTH, day_end, size};
+use crate::plan::{self, DAY_MS, MAX_SIZE_RATIO, day_end, size};
 
 const WEEK_MS: i64 = 7 * DAY_MS;
 
-/// For how long rollups of a resolution are joined, in milliseconds; the longest
-/// time first.
+/// Returns the lengths of the periods into which rollups are joined, longest first, in
+/// milliseconds.
 fn periods(resolution: Resolution) -> &'static [i64] {
     match resolution {
         Resolution::Raw => &[],
@@ -38,26 +37,26 @@ fn periods(resolution: Resolution) -> &'static [i64] {
     }
 }
 
-/// What is done to days that ended long ago, in milliseconds since the epoch.
+/// The cutoff times that determine how a day is handled, in milliseconds since the epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadlines {
-    /// Those that ended by then have rollups.
+    /// Days that ended by this time get rollups.
     pub(super) rolled_up: i64,
-    /// Of those that ended by then no more raw samples are taken.
+    /// Days that ended by this time accept no more raw samples.
     pub(super) closed: i64,
-    /// Of those that ended by then rollups are past their retention.
-    pub(super) gone: i64,
-    /// Those with fewer samples a series in five minutes get rollups of that resolution
-    /// only when they are closed: these would be no smaller than their raw samples.
-    pub(super) dense_from: u64,
+    /// The rollups of days that ended by this time are past their retention.
+    pub(super) rollups_expired: i64,
+    /// Minimum number of samples per series in five minutes for early 5-minute rollups. The
+    /// 5-minute rollups of a sparser day would be no smaller than its raw samples, so they are
+    /// built only once the day accepts no more samples.
+    pub(super) min_density: u64,
 }
 
-/// The days of a tenant that have rollups or are to get some, by their ends, as a
-/// catalog version has them.
+/// The days that have or need rollups in one catalog version, keyed by their end time.
 #[derive(Debug)]
 pub(super) struct Days {
     days: BTreeMap<i64, Day>,
-    /// Up to here raw samples have expired.
+    /// The time up to which raw samples have expired.
     raw_horizon: i64,
     deadlines: Deadlines,
 }
@@ -66,49 +65,49 @@ pub(super) struct Days {
 #[derive(Debug, Default)]
 pub(super) struct Day {
     pub(super) raw: Vec<BlockEntry>,
-    /// Those that are joined have other days, too.
+    /// The rollups that contain this day. Joined rollups also contain other days.
     rollups: Vec<Arc<BlockEntry>>,
-    /// Whether a raw block reaches into another day: then there are no rollups, and
-    /// raw samples stay.
-    is_open: bool,
+    /// Whether a raw block spans this day and another. Such a day gets no rollups and keeps its raw
+    /// samples.
+    has_spanning_block: bool,
 }
 
-/// Days that are to be rolled up.
+/// Days that need to be rolled up.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Due {
-    /// Their ends.
+pub(super) struct DueDays {
+    /// The end of each day.
     pub(super) days: Vec<i64>,
-    /// Rollups that have some of them, and others.
+    /// The joined rollups that contain these days and must be split first.
     pub(super) joined: Vec<BlockEntry>,
 }
 
-/// Rollups that are to be joined.
+/// A set of rollups to join.
 #[derive(Debug, PartialEq)]
 pub(super) struct Join {
-    /// From the first to the last day that they have.
+    /// The range from the first to the last day of the rollups.
     days: TimeRange,
     pub(super) blocks: Vec<BlockEntry>,
 }
 
-/// Raw blocks of days whose raw samples had expired before, and the rollups of these days.
+/// Raw blocks that arrived after the raw samples of their days expired, with the rollups of those
+/// days.
 #[derive(Debug)]
 pub(super) struct Backfill {
-    /// The end of the first of the days.
+    /// The end of the first day.
     pub(super) day: i64,
     pub(super) raw: Vec<BlockEntry>,
-    /// Of both resolutions; each has all of the days.
+    /// The rollups of both resolutions. Each contains all of the days.
     pub(super) rollups: Vec<BlockEntry>,
 }
 
-/// Rollups of one resolution that have days in common.
+/// A group of rollups of one resolution whose time ranges overlap.
 struct Span {
     days: TimeRange,
     blocks: Vec<Arc<BlockEntry>>,
 }
 
 impl Days {
-    /// Those that ended in time, of a catalog whose raw samples have expired up to
-    /// `raw_horizon`.
+    /// Groups `blocks` by day, keeping the days that are old enough for rollups.
     pub(super) fn new(blocks: Vec<BlockEntry>, raw_horizon: i64, deadlines: Deadlines) -> Self {
         let mut days: BTreeMap<i64, Day> = BTreeMap::new();
         for block in blocks {
@@ -121,7 +120,7 @@ impl Days {
                 days.entry(end).or_default().raw.push(block);
             } else {
                 for day in cut(whole_days(block.range), DAY_MS) {
-                    days.entry(day.end).or_default().is_open = true;
+                    days.entry(day.end).or_default().has_spanning_block = true;
                 }
             }
         }
@@ -133,8 +132,10 @@ impl Days {
         self.days.get(&end)
     }
 
-    /// The days in a range, less those whose raw samples have expired: their rollups
-    /// are all that is left, and raw blocks that come there later are a [`Backfill`].
+    /// Returns the days in `range` that can be rolled up from raw samples.
+    ///
+    /// A day is omitted if its raw samples have expired and it has rollups. Raw blocks that arrive
+    /// for such a day are handled by a [`Backfill`].
     pub(super) fn open(&self, range: TimeRange) -> impl Iterator<Item = (i64, &Day)> {
         let days = self.days.iter().map(|(end, day)| (*end, day));
         days.skip_while(move |(end, _)| *end <= range.start)
@@ -142,17 +143,18 @@ impl Days {
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
     }
 
-    /// The first backfill after a day, with as many raw blocks as one compaction reads.
+    /// Returns the first backfill after the time `after`, with as many raw blocks as one compaction
+    /// can read.
     pub(super) fn backfill(&self, after: i64) -> Option<Backfill> {
         let expired = TimeRange::new(after, self.raw_horizon.min(self.deadlines.closed));
         let days = self.days.iter().filter(|(end, _)| expired.contains(**end));
         let mut days = days.filter(|(_, day)| {
-            let is_whole = day.rollups.iter().all(|block| block.set_aside.is_none());
+            let is_whole = day.rollups.iter().all(|block| block.quarantine_reason.is_none());
             is_whole && (1..MAX_SOURCES).contains(&day.rollups.len())
         });
         let (end, first) = days.find(|(_, day)| day.readable().next().is_some())?;
-        let alike = days.map(|(_, day)| day).take_while(|day| day.rollups == first.rollups);
-        let raw = first.readable().chain(alike.flat_map(Day::readable));
+        let same_rollups = days.map(|(_, day)| day).take_while(|day| day.rollups == first.rollups);
+        let raw = first.readable().chain(same_rollups.flat_map(Day::readable));
         Some(Backfill {
             day: *end,
             raw: raw.take(MAX_SOURCES - first.rollups.len()).cloned().collect(),
@@ -160,63 +162,78 @@ impl Days {
         })
     }
 
-    /// Which days are to be rolled up to a resolution, those of a joined rollup
+    /// Returns the days to roll up to `resolution`. Days of the same joined rollup are returned
     /// together.
-    pub(super) fn due(&self, resolution: Resolution) -> Vec<Due> {
-        let soon: TimeRanges = self.joins(resolution, None).iter().map(|join| join.days).collect();
+    pub(super) fn due(&self, resolution: Resolution) -> Vec<DueDays> {
+        let about_to_join: TimeRanges =
+            self.joins(resolution, None).iter().map(|join| join.days).collect();
         let spans = self.spans(resolution);
         let rolled_up: TimeRanges = spans.iter().map(|span| span.days).collect();
-        let others = self.open(TimeRange::new(self.deadlines.gone, i64::MAX));
+        let others = self.open(TimeRange::new(self.deadlines.rollups_expired, i64::MAX));
         let others =
             others.filter(|(end, day)| !rolled_up.contains(*end) && day.is_due(resolution));
-        let Deadlines { closed, dense_from, .. } = self.deadlines;
+        let Deadlines { closed, min_density, .. } = self.deadlines;
         let others = others.filter(|(end, day)| {
-            resolution == Resolution::Hour || *end <= closed || day.density() >= dense_from
+            resolution == Resolution::Hour || *end <= closed || day.density() >= min_density
         });
-        let mut due: Vec<Due> =
-            others.map(|(end, _)| Due { days: vec![end], ..Due::default() }).collect();
+        let mut due: Vec<DueDays> =
+            others.map(|(end, _)| DueDays { days: vec![end], ..DueDays::default() }).collect();
         due.extend(
-            spans.iter().filter_map(|span| self.due_of(span, resolution, soon.overlaps(span.days))),
+            spans.iter().filter_map(|span| {
+                self.due_days(span, resolution, about_to_join.overlaps(span.days))
+            }),
         );
         due.sort_by_key(|due| due.days.first().copied());
         due
     }
 
-    /// Which days of a span are to be rolled up anew. All that late samples came to,
-    /// when there is no better time for it.
-    fn due_of(&self, span: &Span, resolution: Resolution, is_last: bool) -> Option<Due> {
-        let kept = TimeRange::new(span.days.start.max(self.deadlines.gone), span.days.end);
-        let stale = self.open(kept).filter(|(_, day)| day.is_due(resolution));
+    /// Returns the days of a span that should be rolled up again.
+    ///
+    /// Normally, days are selected only if their late samples are large enough to justify the work.
+    /// Every day with late samples is selected if `is_last_chance` is set, or if one of these days
+    /// accepts no more raw samples.
+    fn due_days(
+        &self,
+        span: &Span,
+        resolution: Resolution,
+        is_last_chance: bool,
+    ) -> Option<DueDays> {
+        let retained =
+            TimeRange::new(span.days.start.max(self.deadlines.rollups_expired), span.days.end);
+        let stale = self.open(retained).filter(|(_, day)| day.is_due(resolution));
         let stale: Vec<(i64, &Day)> = stale.collect();
         let joined = span.blocks.iter().filter(|block| plan::day_of(block.range).is_none());
         let joined: Vec<BlockEntry> = joined.map(|block| BlockEntry::clone(block)).collect();
-        if joined.iter().any(|block| block.set_aside.is_some()) {
-            // It cannot be divided: either raw samples make up for all of it, or it stays.
+        if joined.iter().any(|block| block.quarantine_reason.is_some()) {
+            // A quarantined rollup cannot be split. Replace it only if raw samples cover all of its
+            // days.
             let is_whole = stale.len() as i64 * DAY_MS == span.days.end - span.days.start;
             return is_whole
-                .then(|| Due { days: stale.iter().map(|(end, _)| *end).collect(), joined });
+                .then(|| DueDays { days: stale.iter().map(|(end, _)| *end).collect(), joined });
         }
-        let is_last = is_last || stale.iter().any(|(end, _)| *end <= self.deadlines.closed);
-        let late = |day: &Day| !day.knows_most(resolution);
+        let is_last_chance =
+            is_last_chance || stale.iter().any(|(end, _)| *end <= self.deadlines.closed);
+        let late = |day: &Day| !day.includes_most(resolution);
         let bytes: u64 =
             stale.iter().filter(|(_, day)| late(day)).map(|(_, day)| day.raw_size()).sum();
-        let is_worth_it = bytes.saturating_mul(GROWTH) >= size(&joined);
-        let wanted = |day: &Day| is_last || (is_worth_it && late(day));
+        let is_worth_it = bytes.saturating_mul(MAX_SIZE_RATIO) >= size(&joined);
+        let is_selected = |day: &Day| is_last_chance || (is_worth_it && late(day));
         let days: Vec<i64> =
-            stale.iter().filter(|(_, day)| wanted(day)).map(|(end, _)| *end).collect();
-        (!days.is_empty()).then_some(Due { days, joined })
+            stale.iter().filter(|(_, day)| is_selected(day)).map(|(end, _)| *end).collect();
+        (!days.is_empty()).then_some(DueDays { days, joined })
     }
 
-    /// Which rollups are to be joined: those that know all raw samples of their days
-    /// that were listed by version `seen`; without it, also those that are about to.
-    pub(super) fn joins(&self, resolution: Resolution, seen: Option<u64>) -> Vec<Join> {
+    /// Returns the rollups to join. Each must include all raw samples of its days up to version
+    /// `source_version`. If `source_version` is `None`, rollups that are about to be rebuilt also
+    /// qualify.
+    pub(super) fn joins(&self, resolution: Resolution, source_version: Option<u64>) -> Vec<Join> {
         let mut left = self.spans(resolution);
-        left.retain(|span| span.blocks.iter().all(|block| block.set_aside.is_none()));
-        let knows = |(_, day): (_, &Day)| match seen {
-            Some(seen) => day.is_covered(resolution, seen),
+        left.retain(|span| span.blocks.iter().all(|block| block.quarantine_reason.is_none()));
+        let is_current = |(_, day): (_, &Day)| match source_version {
+            Some(source_version) => day.is_covered(resolution, source_version),
             None => day.is_covered(resolution, u64::MAX) || day.is_due(resolution),
         };
-        left.retain(|span| self.open(span.days).all(knows));
+        left.retain(|span| self.open(span.days).all(is_current));
         let mut joins = Vec::new();
         for length in periods(resolution) {
             let period = |span: &Span| TimeRange::aligned(span.days.end, *length);
@@ -225,29 +242,29 @@ impl Days {
             });
             let touch = |a: &Span, b: &Span| a.days.end == b.days.start && period(a) == period(b);
             for run in ready.chunk_by(touch) {
-                worth_joining(run, &mut joins);
+                push_worthwhile_joins(run, &mut joins);
             }
             left = rest;
         }
         joins
     }
 
-    /// Whether all of a period has been rolled up, and its raw samples are not
-    /// expiring.
+    /// Returns whether all days of `period` are old enough for rollups and its raw samples are not
+    /// in the process of expiring.
     fn is_ready(&self, period: TimeRange) -> bool {
         let Deadlines { rolled_up, closed, .. } = self.deadlines;
         let stays = period.end <= self.raw_horizon || period.start >= closed.max(self.raw_horizon);
         period.end <= rolled_up && stays
     }
 
-    /// The rollups of a resolution in order of time.
+    /// Returns the rollups of `resolution` in time order, grouped by overlap.
     fn spans(&self, resolution: Resolution) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         for (end, day) in &self.days {
-            for block in day.of(resolution) {
+            for block in day.rollups_of(resolution) {
                 let days = whole_days(block.range);
                 if days.start + DAY_MS != *end {
-                    // It was there on its first day.
+                    // The block was already added at its first day.
                     continue;
                 }
                 match spans.last_mut().filter(|last| days.start < last.days.end) {
@@ -270,12 +287,12 @@ impl Span {
 }
 
 impl Day {
-    /// Raw blocks with samples that can be read.
+    /// Returns the raw blocks that have samples and are not quarantined.
     pub(super) fn readable(&self) -> impl Iterator<Item = &BlockEntry> {
-        self.raw.iter().filter(|block| block.set_aside.is_none() && block.samples > 0)
+        self.raw.iter().filter(|block| block.quarantine_reason.is_none() && block.samples > 0)
     }
 
-    /// Samples that a series has in five minutes, on average.
+    /// Returns the average number of samples per series in five minutes.
     fn density(&self) -> u64 {
         let window = Resolution::FiveMinutes.ms().unsigned_abs();
         let windows = |b: &BlockEntry| b.series * (b.max_time.abs_diff(b.min_time) / window + 1);
@@ -287,55 +304,69 @@ impl Day {
         self.readable().map(BlockEntry::size).sum()
     }
 
-    /// The rollups of a resolution.
-    pub(super) fn of(&self, resolution: Resolution) -> impl Iterator<Item = &Arc<BlockEntry>> {
+    /// Returns the day's rollups of `resolution`.
+    pub(super) fn rollups_of(
+        &self,
+        resolution: Resolution,
+    ) -> impl Iterator<Item = &Arc<BlockEntry>> {
         self.rollups.iter().filter(move |block| block.resolution == resolution.ms())
     }
 
-    /// Whether rollups of a resolution stand for all raw samples that can be read and
-    /// were listed by version `seen`.
-    pub(super) fn is_covered(&self, resolution: Resolution, seen: u64) -> bool {
-        let born = self.readable().map(|block| block.born).filter(|born| *born <= seen);
-        !self.is_open && born.max().is_none_or(|born| self.knows(resolution, born))
+    /// Returns whether the day's rollups of `resolution` include all readable raw samples that were
+    /// in the catalog at version `source_version`.
+    pub(super) fn is_covered(&self, resolution: Resolution, source_version: u64) -> bool {
+        let data_version = self
+            .readable()
+            .map(|block| block.data_version)
+            .filter(|data_version| *data_version <= source_version);
+        !self.has_spanning_block
+            && data_version.max().is_none_or(|data_version| self.includes(resolution, data_version))
     }
 
-    /// Whether there are rollups of a resolution, and all know what was born then.
-    fn knows(&self, resolution: Resolution, born: u64) -> bool {
-        let knows = |block: &Arc<BlockEntry>| block.set_aside.is_none() && block.seen >= born;
-        self.of(resolution).next().is_some() && self.of(resolution).all(knows)
+    /// Returns whether rollups of `resolution` exist and all of them include the data of version
+    /// `data_version`.
+    fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
+        let includes = |block: &Arc<BlockEntry>| {
+            block.quarantine_reason.is_none() && block.source_version >= data_version
+        };
+        self.rollups_of(resolution).next().is_some() && self.rollups_of(resolution).all(includes)
     }
 
-    /// The same but for late samples in blocks of their own: for their sake alone the
-    /// day is not written again.
-    fn knows_most(&self, resolution: Resolution) -> bool {
-        let most = self.readable().filter(|block| block.has_most(self.readable()));
-        self.knows(resolution, most.map(|block| block.born).max().unwrap_or_default())
+    /// Returns whether the rollups of `resolution` include the day's large raw blocks. Small blocks
+    /// of late samples are ignored, because they do not justify a new rollup on their own.
+    fn includes_most(&self, resolution: Resolution) -> bool {
+        let most = self.readable().filter(|block| block.has_significant_share(self.readable()));
+        self.includes(resolution, most.map(|block| block.data_version).max().unwrap_or_default())
     }
 
-    /// Whether rollups can be made, and would know more than those that there are.
+    /// Returns whether rollups can be built and would include more data than the existing ones.
     fn is_due(&self, resolution: Resolution) -> bool {
-        // Rollups may know what can be read no more.
-        let is_whole =
-            self.rollups.is_empty() || self.raw.iter().all(|block| block.set_aside.is_none());
-        // More blocks are to be compacted first.
+        // Do not replace existing rollups if a raw block is quarantined, because they may contain
+        // that block's data.
+        let is_whole = self.rollups.is_empty()
+            || self.raw.iter().all(|block| block.quarantine_reason.is_none());
+        // With more sources than one compaction can read, the day must be compacted first.
         let is_compacted = self.readable().count() <= MAX_SOURCES;
-        !self.is_open && is_whole && is_compacted && !self.is_covered(resolution, u64::MAX)
+        !self.has_spanning_block
+            && is_whole
+            && is_compacted
+            && !self.is_covered(resolution, u64::MAX)
     }
 }
 
-/// Of rollups that follow each other, those that are worth joining: none that is
-/// more than [`GROWTH`] times as large as all others.
-fn worth_joining(run: &[Span], joins: &mut Vec<Join>) {
+/// Adds the joins that are worthwhile among consecutive rollups. A rollup more than
+/// [`MAX_SIZE_RATIO`] times as large as the others together is not joined with them.
+fn push_worthwhile_joins(run: &[Span], joins: &mut Vec<Join>) {
     let Some((largest, size)) =
         run.iter().map(Span::size).enumerate().max_by_key(|(_, size)| *size)
     else {
         return;
     };
     let others = run.iter().map(Span::size).sum::<u64>() - size;
-    if run.len() > 1 && size > others.saturating_mul(GROWTH) {
-        worth_joining(&run[..largest], joins);
-        worth_joining(&run[largest..=largest], joins);
-        worth_joining(&run[largest + 1..], joins);
+    if run.len() > 1 && size > others.saturating_mul(MAX_SIZE_RATIO) {
+        push_worthwhile_joins(&run[..largest], joins);
+        push_worthwhile_joins(&run[largest..=largest], joins);
+        push_worthwhile_joins(&run[largest + 1..], joins);
         return;
     }
     let blocks = run.iter().flat_map(|span| &span.blocks).map(|block| BlockEntry::clone(block));
@@ -346,30 +377,30 @@ fn worth_joining(run: &[Span], joins: &mut Vec<Join>) {
     }
 }
 
-/// The times into which a joined rollup is divided, so that some of its days, told by
-/// their ends, can be rolled up anew: weeks, and days of weeks that have such days.
+/// Returns the ranges into which a joined rollup is split so that `days` (given by their ends) can
+/// be rolled up again: single days in the affected weeks, and whole weeks elsewhere.
 pub(super) fn parts(range: TimeRange, days: &[i64]) -> Vec<TimeRange> {
     let has_some = |week: &TimeRange| days.iter().any(|day| week.contains(*day));
     let weeks = cut(whole_days(range), WEEK_MS).into_iter();
     weeks.flat_map(|week| if has_some(&week) { cut(week, DAY_MS) } else { vec![week] }).collect()
 }
 
-/// The times into which a joined rollup is divided when the days that have some of
-/// these moments leave it; none when all do.
-pub(crate) fn without_days(range: TimeRange, gone: &TimeRanges) -> Vec<TimeRange> {
-    let days = cut(whole_days(range), DAY_MS).into_iter().filter(|day| gone.overlaps(*day));
+/// Returns the time ranges that are left of `range` after removing each day that overlaps
+/// `removed`.
+pub(crate) fn without_days(range: TimeRange, removed: &TimeRanges) -> Vec<TimeRange> {
+    let days = cut(whole_days(range), DAY_MS).into_iter().filter(|day| removed.overlaps(*day));
     let days: Vec<i64> = days.map(|day| day.end).collect();
     let mut parts = parts(range, &days);
     parts.retain(|part| !days.iter().any(|day| part.contains(*day)));
     parts
 }
 
-/// The days that a range touches.
+/// Extends `range` to whole days.
 pub(super) fn whole_days(range: TimeRange) -> TimeRange {
     TimeRange::new(day_end(range.start.saturating_add(1)) - DAY_MS, day_end(range.end))
 }
 
-/// Cuts a range at the multiples of `length`, in milliseconds.
+/// Splits `range` at the multiples of `length` milliseconds.
 fn cut(range: TimeRange, length: i64) -> Vec<TimeRange> {
     let (mut parts, mut start) = (Vec::new(), range.start);
     while start < range.end {

@@ -1,18 +1,17 @@
-//! Lives of an ingester on a disk that crashes, its local bucket included.
+//! Crash simulation of an ingester and its local bucket.
 //!
-//! Writers, seals, cuts, shipments with their catalog commits, collections and
-//! restarts, all of them the ingester's own, over one [`varve_disk::SimDisk`]
-//! that stops in the middle of any change. After every crash what was
-//! acknowledged must be in the heads or in the blocks of the newest version,
-//! with its value, and nothing else; and no start may refuse.
+//! The real code for appends, seals, cuts, shipping, catalog commits, garbage collection and
+//! restarts runs on one [`varve_disk::SimDisk`] that can crash during any change. After every
+//! crash, startup must succeed. Every acknowledged sample must be in the heads or in the blocks of
+//! the newest catalog version, with the right value, and nothing that was not sent may appear.
 //!
-//! * `VARVE_SIM_CRASHES`: how many crashes
-//! * `VARVE_SIM_SEED`: the one seed to run. With `VARVE_SIM_CRASHES`, the first
-//!   one. Equal seeds give equal runs, whatever the machine does
-//! * `VARVE_SIM_TRACE`: tells what happens
-#![allow(clippy::print_stdout, reason = "what a run saw is worth reading")]
+//! * `VARVE_SIM_CRASHES`: the number of crashes.
+//! * `VARVE_SIM_SEED`: the only seed to run, or the first seed if `VARVE_SIM_CRASHES` is set. Runs
+//!   are deterministic on any machine.
+//! * `VARVE_SIM_TRACE`: prints every operation.
+#![allow(clippy::print_stdout, reason = "the simulation prints progress and statistics")]
 
-mod life;
+mod boot;
 mod model;
 mod read;
 mod replay;
@@ -23,27 +22,30 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use world::{LIVES, World};
+use world::{BOOTS, World};
 
-#[expect(clippy::disallowed_methods, reason = "how a run is repeated, or made longer")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "environment variables select the seed and run length"
+)]
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Crashes after which a long run says how far it is.
-const TELL_EVERY: u64 = 50_000;
+/// Number of crashes between progress reports.
+const PROGRESS_INTERVAL: u64 = 50_000;
 
 #[test]
-fn crashes_lose_nothing_that_was_acknowledged() {
+fn crashes_never_lose_acknowledged_samples() {
     let (seed, crashes) = (setting("VARVE_SIM_SEED"), setting("VARVE_SIM_CRASHES"));
     let first = seed.unwrap_or(0);
     let count = match (seed, crashes) {
         (Some(_), None) => 1,
-        (_, crashes) => crashes.unwrap_or(10_000).div_ceil(LIVES),
+        (_, crashes) => crashes.unwrap_or(varve_testkit::by_tier(1000, 10_000)).div_ceil(BOOTS),
     };
     let began = Instant::now();
-    let (seeds, told) = (AtomicU64::new(first), Mutex::new(Vec::new()));
-    let lives = || {
+    let (seeds, events) = (AtomicU64::new(first), Mutex::new(Vec::new()));
+    let run_seeds = || {
         loop {
             let seed = seeds.fetch_add(1, Relaxed);
             if seed >= first + count {
@@ -53,9 +55,9 @@ fn crashes_lose_nothing_that_was_acknowledged() {
             if let Err(error) = world.run() {
                 panic!("VARVE_SIM_SEED={seed}: {error}");
             }
-            world.told.add_to(&mut told.lock().unwrap());
-            let (done, seconds) = ((seed - first + 1) * LIVES, began.elapsed().as_secs_f64());
-            if done.is_multiple_of(TELL_EVERY) {
+            world.events.add_to(&mut events.lock().unwrap());
+            let (done, seconds) = ((seed - first + 1) * BOOTS, began.elapsed().as_secs_f64());
+            if done.is_multiple_of(PROGRESS_INTERVAL) {
                 let rate = done as f64 / seconds;
                 println!("seeds {first} to {seed}: {done} crashes in {seconds:.1} s, {rate:.0}/s");
             }
@@ -64,8 +66,8 @@ fn crashes_lose_nothing_that_was_acknowledged() {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(lives);
+            scope.spawn(run_seeds);
         }
     });
-    println!("{:?}", told.into_inner().unwrap());
+    println!("{:?}", events.into_inner().unwrap());
 }

@@ -1,5 +1,5 @@
-//! Everything that a reader finds: heads by select, blocks of the newest
-//! version through the block reader, both through the merge.
+//! Reads all data as a querier would: selects from the heads, reads the blocks of the newest
+//! catalog version, and merges both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,33 +21,33 @@ use varve_wire::{convert, v1};
 
 use super::model::{Key, Value};
 
-/// What is there.
+/// A snapshot of all stored data.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct DataSnapshot {
     pub(crate) samples: BTreeMap<Key, Value>,
     /// The newest version of each tenant's catalog.
     pub(crate) versions: BTreeMap<usize, u64>,
     pub(crate) blocks: BTreeSet<Ulid>,
 }
 
-/// Blocks that were read before, with a hash of their files.
+/// A cache of decoded blocks, each with a hash of its files.
 #[derive(Default)]
-pub(crate) struct Remembered(BTreeMap<Ulid, (u64, Vec<EncodedSeries>)>);
+pub(crate) struct BlockCache(BTreeMap<Ulid, (u64, Vec<EncodedSeries>)>);
 
 fn all() -> Vec<Matcher> {
     vec![Matcher::equal("job", "sim")]
 }
 
-/// Reads all of everything.
+/// Reads all samples of all tenants.
 pub(crate) async fn read(
     ingester: &Ingester,
     catalog: &Catalog,
     tenants: &[TenantId],
-    remembered: &mut Remembered,
-) -> Result<Found, String> {
-    let mut found = Found::default();
+    block_cache: &mut BlockCache,
+) -> Result<DataSnapshot, String> {
+    let mut snapshot = DataSnapshot::default();
     for (number, tenant) in tenants.iter().enumerate() {
-        // The heads first: what they let go of meanwhile is in the catalog.
+        // Read the heads first: samples that they release meanwhile are already in the catalog.
         let mut chunks: BTreeMap<Labels, Vec<EncodedChunk>> = BTreeMap::new();
         let released_at = head(ingester, tenant, &mut chunks).await?;
         let newest = catalog.refresh(tenant).await.map_err(|e| format!("catalog: {e}"))?;
@@ -55,7 +55,7 @@ pub(crate) async fn read(
             let version = newest.version();
             return Err(format!("a head refers to version {released_at}, newest is {version}"));
         }
-        found.versions.insert(number, newest.version());
+        snapshot.versions.insert(number, newest.version());
         let blocks = newest.all_blocks().await.map_err(|e| format!("leaves: {e}"))?;
         let mut cuts = BTreeSet::new();
         for entry in blocks {
@@ -63,8 +63,8 @@ pub(crate) async fn read(
             if !cuts.insert((meta.partition, meta.range, meta.cut)) {
                 return Err(format!("the cut of block {} is listed twice", entry.id));
             }
-            found.blocks.insert(entry.id);
-            for series in block(catalog.bucket(), tenant, entry, remembered).await? {
+            snapshot.blocks.insert(entry.id);
+            for series in block(catalog.bucket(), tenant, entry, block_cache).await? {
                 chunks.entry(series.labels).or_default().extend(series.chunks);
             }
         }
@@ -78,13 +78,13 @@ pub(crate) async fn read(
             let histograms = histograms.times.iter().zip(&histograms.values);
             let histograms = histograms.map(|(t, h)| (*t, Value::Histogram(h.sum.to_bits())));
             for (time, value) in floats.chain(histograms) {
-                if found.samples.insert((number, partition, series, time), value).is_some() {
+                if snapshot.samples.insert((number, partition, series, time), value).is_some() {
                     return Err(format!("{labels}: two values at {time}"));
                 }
             }
         }
     }
-    Ok(found)
+    Ok(snapshot)
 }
 
 async fn head(
@@ -121,13 +121,12 @@ async fn block_meta(
     varve_block::BlockMeta::from_json(&bytes).map_err(|e| format!("{path}: {e}"))
 }
 
-/// The series of a block. One whose files are still the same bytes is not
-/// decoded again.
+/// Returns the series of a block. Uses the cached result if the block's files are unchanged.
 async fn block(
     bucket: &Bucket,
     tenant: &TenantId,
     entry: BlockEntry,
-    remembered: &mut Remembered,
+    block_cache: &mut BlockCache,
 ) -> Result<Vec<EncodedSeries>, String> {
     let id = entry.id;
     let mut files = BTreeMap::new();
@@ -138,7 +137,7 @@ async fn block(
         hash = xxhash_rust::xxh3::xxh3_64_with_seed(&bytes, hash);
         files.insert(name.clone(), bytes);
     }
-    if let Some((same, series)) = remembered.0.get(&id)
+    if let Some((same, series)) = block_cache.0.get(&id)
         && *same == hash
     {
         return Ok(series.clone());
@@ -146,11 +145,11 @@ async fn block(
     let reader = BlockReader::new(entry, Arc::new(Files(files)));
     let batches = reader.select(all(), TimeRange::ALL).try_concat().await;
     let series: Vec<EncodedSeries> = batches.map_err(|e| format!("block {id}: {e}"))?;
-    remembered.0.insert(id, (hash, series.clone()));
+    block_cache.0.insert(id, (hash, series.clone()));
     Ok(series)
 }
 
-/// The files of a block as the bucket gave them.
+/// The files of a block, as read from the bucket.
 struct Files(BTreeMap<String, Bytes>);
 
 #[async_trait]

@@ -1,11 +1,11 @@
-//! Equal seeds give equal runs: what is done, what is seen, and every byte
-//! and sync on the way.
+//! Checks that the simulation is deterministic: the same seed gives the same operations, results,
+//! bytes and syncs.
 
 use std::cell::RefCell;
 
 use super::world::World;
 
-/// All that a run did and saw; each life ends with the disk's history.
+/// Returns the trace of a run. Each boot ends with the digest of the disk's history.
 fn run(seed: u64) -> Vec<String> {
     let mut world = World::new(seed);
     world.notes = Some(RefCell::default());
@@ -16,7 +16,7 @@ fn run(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn equal_seeds_give_equal_runs() {
+fn simulation_is_deterministic() {
     let seeds = super::setting("VARVE_SIM_SEED").map_or(0..40, |seed| seed..seed + 1);
     for seed in seeds {
         let (first, again) = (run(seed), run(seed));

@@ -1,132 +1,138 @@
-//! Every sync is needed: with all syncs of one place taken out, some seed
-//! finds that something is lost.
+//! Checks that every sync is necessary: with the syncs of one call site disabled, some seed must
+//! detect data loss.
 //!
-//! The places are those of the table in docs/decisions/0008; the log's own
-//! are under test in `crates/wal` too, where lives are shorter.
+//! The call sites are listed in docs/decisions/0008. The WAL's syncs are also tested in
+//! `crates/wal`, with shorter runs.
 
-use varve_disk::Unsynced;
+use varve_disk::SyncCall;
 
 use super::world::{OPENING, Phase, RUNNING, World};
 
-/// Holds that some seed below `within` finds it.
-fn check(within: u64, place: fn(&Unsynced<'_>, &Phase) -> bool) {
+/// Disables the syncs that match `site` and asserts that some seed below `within` detects it.
+fn assert_detected(within: u64, site: fn(&SyncCall<'_>, &Phase) -> bool) {
     for seed in 0..within {
         let mut world = World::new(seed);
         let phase = world.phase.clone();
-        world.disk.ignore_syncs(move |sync| place(sync, &phase));
-        if let Err(found) = world.run() {
-            println!("seed {seed} finds: {found}");
+        world.disk.ignore_syncs(move |sync| site(sync, &phase));
+        if let Err(loss) = world.run() {
+            println!("seed {seed} detected: {loss}");
             return;
         }
     }
-    panic!("no seed below {within} finds that this sync is missing");
+    panic!("no seed below {within} detected the missing sync");
 }
 
-fn ends(sync: &Unsynced<'_>, end: &str) -> bool {
+fn ends(sync: &SyncCall<'_>, end: &str) -> bool {
     sync.path.to_string_lossy().ends_with(end)
 }
 
-fn is_log(sync: &Unsynced<'_>) -> bool {
+fn is_wal_dir(sync: &SyncCall<'_>) -> bool {
     sync.is_dir && sync.path.ends_with("log")
 }
 
-/// The folder of a partition's seals.
-fn is_seals(sync: &Unsynced<'_>) -> bool {
+/// Returns whether the sync is for a partition's seal directory.
+fn is_seal_dir(sync: &SyncCall<'_>) -> bool {
     sync.is_dir && sync.path.parent().is_some_and(|parent| parent.ends_with("partitions"))
 }
 
-fn is_bucket(sync: &Unsynced<'_>) -> bool {
+fn is_bucket(sync: &SyncCall<'_>) -> bool {
     sync.path.starts_with("/bucket")
 }
 
-fn last_name<'a>(sync: &'a Unsynced<'_>) -> &'a str {
+fn last_name<'a>(sync: &'a SyncCall<'_>) -> &'a str {
     sync.last_name.and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-/// Whether the last name that changed in a folder is an object's.
+/// Returns whether a directory entry is an object rather than a subdirectory.
 fn is_object(name: &str) -> bool {
     name.contains('.') || (!name.is_empty() && name.bytes().all(|b| b.is_ascii_digit()))
 }
 
 #[test]
-fn of_a_batch_in_the_log() {
-    check(50, |sync, phase| {
+fn missing_wal_batch_sync_is_detected() {
+    assert_detected(50, |sync, phase| {
         ends(sync, ".segment") && phase.is(RUNNING) && sync.last_offset > Some(0)
     });
 }
 
 #[test]
-fn of_a_segments_header() {
-    check(2000, |sync, phase| {
+fn missing_segment_header_sync_is_detected() {
+    assert_detected(2000, |sync, phase| {
         ends(sync, ".segment") && phase.is(RUNNING) && sync.last_offset == Some(0)
     });
 }
 
 #[test]
-fn of_a_segments_name() {
-    check(50, |sync, phase| is_log(sync) && phase.is(RUNNING));
+fn missing_wal_directory_sync_is_detected() {
+    assert_detected(50, |sync, phase| is_wal_dir(sync) && phase.is(RUNNING));
 }
 
 #[test]
-fn of_a_recovered_batch() {
-    check(500, |sync, phase| ends(sync, ".segment") && phase.is(OPENING));
+fn missing_sync_of_recovered_batch_is_detected() {
+    assert_detected(500, |sync, phase| ends(sync, ".segment") && phase.is(OPENING));
 }
 
 #[test]
-fn of_recovered_segment_names() {
-    check(500, |sync, phase| is_log(sync) && phase.is(OPENING));
+fn missing_wal_directory_sync_in_recovery_is_detected() {
+    assert_detected(500, |sync, phase| is_wal_dir(sync) && phase.is(OPENING));
 }
 
 #[test]
-fn of_a_seals_samples() {
-    check(100, |sync, _| ends(sync, ".chunks"));
+fn missing_chunk_file_sync_is_detected() {
+    assert_detected(100, |sync, _| ends(sync, ".chunks"));
 }
 
 #[test]
-fn of_a_seals_series() {
-    check(100, |sync, _| ends(sync, ".series"));
+fn missing_series_file_sync_is_detected() {
+    assert_detected(100, |sync, _| ends(sync, ".series"));
 }
 
 #[test]
-fn of_a_seals_manifest() {
-    check(100, |sync, _| ends(sync, "manifest.tmp"));
+fn missing_manifest_sync_is_detected() {
+    assert_detected(100, |sync, _| ends(sync, "manifest.tmp"));
 }
 
 #[test]
-fn of_a_seals_names_before_its_manifest() {
-    check(500, |sync, phase| is_seals(sync) && phase.is(RUNNING) && last_name(sync) != "manifest");
+fn missing_directory_sync_before_manifest_is_detected() {
+    assert_detected(500, |sync, phase| {
+        is_seal_dir(sync) && phase.is(RUNNING) && last_name(sync) != "manifest"
+    });
 }
 
 #[test]
-fn of_a_manifests_name() {
-    check(100, |sync, phase| is_seals(sync) && phase.is(RUNNING) && last_name(sync) == "manifest");
+fn missing_directory_sync_after_manifest_is_detected() {
+    assert_detected(100, |sync, phase| {
+        is_seal_dir(sync) && phase.is(RUNNING) && last_name(sync) == "manifest"
+    });
 }
 
 #[test]
-fn of_folders() {
-    check(50, |sync, _| sync.is_dir && !is_log(sync) && !is_seals(sync) && !is_bucket(sync));
+fn missing_parent_directory_sync_is_detected() {
+    assert_detected(50, |sync, _| {
+        sync.is_dir && !is_wal_dir(sync) && !is_seal_dir(sync) && !is_bucket(sync)
+    });
 }
 
 #[test]
-fn of_an_objects_bytes() {
-    check(100, |sync, _| !sync.is_dir && is_bucket(sync));
+fn missing_object_data_sync_is_detected() {
+    assert_detected(100, |sync, _| !sync.is_dir && is_bucket(sync));
 }
 
 #[test]
-fn of_an_objects_name() {
-    check(100, |sync, phase| {
+fn missing_directory_sync_for_new_object_is_detected() {
+    assert_detected(100, |sync, phase| {
         sync.is_dir && is_bucket(sync) && phase.is(RUNNING) && is_object(last_name(sync))
     });
 }
 
 #[test]
-fn of_the_names_of_a_buckets_folders() {
-    check(200, |sync, phase| {
+fn missing_sync_of_new_bucket_directory_is_detected() {
+    assert_detected(200, |sync, phase| {
         sync.is_dir && is_bucket(sync) && phase.is(RUNNING) && !is_object(last_name(sync))
     });
 }
 
 #[test]
-fn of_an_object_that_a_process_left() {
-    check(2000, |sync, phase| sync.is_dir && is_bucket(sync) && phase.is(OPENING));
+fn missing_sync_of_object_left_by_crash_is_detected() {
+    assert_detected(2000, |sync, phase| sync.is_dir && is_bucket(sync) && phase.is(OPENING));
 }

@@ -1,4 +1,4 @@
-//! One seed: a disk, a clock, what was promised, and life upon life.
+//! The state of one simulation seed: the disk, the clock and the model, across repeated boots.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -12,19 +12,19 @@ use rand::{RngExt, SeedableRng};
 use ulid::Ulid;
 use varve_disk::{Crash, SimDisk};
 use varve_model::{TenantId, WINDOW_MS};
-use varve_runtime::{ManualClock, Steps};
+use varve_runtime::{ManualClock, SimScheduler};
 
 use super::model::Model;
-use super::read::Remembered;
+use super::read::BlockCache;
 
-/// Lives of one seed; each ends with a crash.
-pub(crate) const LIVES: u64 = 10;
-/// The partitions that are hosted.
+/// Number of boots per seed. Each ends with a crash.
+pub(crate) const BOOTS: u64 = 10;
+/// The partitions that the ingester hosts.
 pub(crate) const PARTITIONS: [u32; 2] = [3, 8];
-/// A window's end.
+/// The start time of the simulation, at a window boundary.
 pub(crate) const BEGIN_MS: i64 = 238_889 * WINDOW_MS;
 
-/// What the ingester is doing, for the liar that takes out syncs.
+/// The ingester's lifecycle phase, used to select which syncs to disable.
 #[derive(Clone, Default)]
 pub(crate) struct Phase(Arc<AtomicU8>);
 
@@ -41,20 +41,20 @@ impl Phase {
     }
 }
 
-/// How often what happened.
+/// Counts of simulation events, by name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Told(BTreeMap<&'static str, u64>);
+pub(crate) struct EventCounts(BTreeMap<&'static str, u64>);
 
-impl Told {
-    pub(crate) fn count(&mut self, what: &'static str) {
-        *self.0.entry(what).or_default() += 1;
+impl EventCounts {
+    pub(crate) fn count(&mut self, event: &'static str) {
+        *self.0.entry(event).or_default() += 1;
     }
 
     pub(crate) fn add_to(&self, all: &mut Vec<(&'static str, u64)>) {
-        for (what, count) in &self.0 {
-            match all.iter_mut().find(|(known, _)| known == what) {
+        for (event, count) in &self.0 {
+            match all.iter_mut().find(|(known, _)| known == event) {
                 Some((_, sum)) => *sum += count,
-                None => all.push((what, *count)),
+                None => all.push((event, *count)),
             }
         }
     }
@@ -67,22 +67,22 @@ pub(crate) struct World {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) model: Model,
     pub(crate) phase: Phase,
-    /// Whose turn it is, and what is random to the ingester.
-    pub(crate) steps: Steps,
-    /// References that heads have given, by tenant, partition and series.
+    /// Controls thread scheduling and the ingester's source of randomness.
+    pub(crate) steps: SimScheduler,
+    /// References assigned by the heads, by tenant, partition and series.
     pub(crate) references: HashMap<(usize, u32, u32), u64>,
-    /// The newest version that a reader has seen or a commit returned.
+    /// For each tenant, the newest catalog version that a read or commit has returned.
     pub(crate) versions: BTreeMap<usize, u64>,
-    /// Blocks that were shipped.
+    /// Blocks that have been shipped.
     pub(crate) blocks: BTreeSet<Ulid>,
-    pub(crate) remembered: Remembered,
-    pub(crate) told: Told,
-    /// Whether nothing has been done to this life's disk.
+    pub(crate) block_cache: BlockCache,
+    pub(crate) events: EventCounts,
+    /// Whether no disk fault was injected in this boot.
     pub(crate) healthy: bool,
     pub(crate) trace: bool,
-    /// All that was done and seen, where it is kept.
+    /// The recorded trace, if recording is enabled.
     pub(crate) notes: Option<RefCell<Vec<String>>>,
-    /// Where blocks under construction are: real files.
+    /// A real directory for blocks under construction.
     pub(crate) scratch: tempfile::TempDir,
 }
 
@@ -98,12 +98,12 @@ impl World {
             tenants: ["ant", "bee"].map(|name| TenantId::new(name).unwrap()).to_vec(),
             model: Model::default(),
             phase: Phase::default(),
-            steps: Steps::new(seed),
+            steps: SimScheduler::new(seed),
             references: HashMap::new(),
             versions: BTreeMap::new(),
             blocks: BTreeSet::new(),
-            remembered: Remembered::default(),
-            told: Told::default(),
+            block_cache: BlockCache::default(),
+            events: EventCounts::default(),
             healthy: true,
             trace: super::setting("VARVE_SIM_TRACE").is_some(),
             notes: None,
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// All lives; the error says what is wrong.
+    /// Runs all boots. An error describes a violated invariant.
     pub(crate) fn run(&mut self) -> Result<(), String> {
         self.steps.enter();
         if self.trace {
@@ -120,20 +120,20 @@ impl World {
                 false
             });
         }
-        for life in 0..LIVES {
-            self.run_life(life).map_err(|error| format!("life {life}: {error}"))?;
+        for boot in 0..BOOTS {
+            self.boot_and_crash(boot).map_err(|error| format!("boot {boot}: {error}"))?;
         }
         Ok(())
     }
 
-    /// One life, from a start to a crash.
-    fn run_life(&mut self, life: u64) -> Result<(), String> {
+    /// Runs one boot, from startup to crash.
+    fn boot_and_crash(&mut self, boot: u64) -> Result<(), String> {
         self.disk = self.disk.reboot();
         let crash = if self.random.random_bool(0.6) { Crash::Power } else { Crash::Process };
         self.healthy = true;
         self.disk.set_capacity(u64::MAX);
-        // The last life has no trouble of its own: it sees what is there.
-        if life + 1 < LIVES {
+        // The last boot has no injected faults, so that it can verify the final state.
+        if boot + 1 < BOOTS {
             if self.random.random_bool(0.85) {
                 let most = if self.random.random_bool(0.3) { 25 } else { 250 };
                 self.disk.crash_at(self.random.random_range(1..most), crash);
@@ -144,37 +144,37 @@ impl World {
             }
             if self.random.random_bool(0.12) {
                 self.healthy = false;
-                let room = self.random.random_range(0..100 << 10);
-                self.disk.set_capacity(self.disk.used() + room);
+                let free = self.random.random_range(0..100 << 10);
+                self.disk.set_capacity(self.disk.used() + free);
             }
         }
         let steps = self.steps.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
-            // Where nothing else goes on, pauses are over at once.
+            // Skip sleeps whenever the runtime is otherwise idle.
             .start_paused(true)
             .on_thread_start(move || steps.enter())
             .build()
             .unwrap();
-        self.say(|| format!("life {life}, {crash:?}"));
-        let result = runtime.block_on(self.live());
+        self.trace_event(|| format!("boot {boot}, {crash:?}"));
+        let result = runtime.block_on(self.run_boot());
         if self.disk.has_crashed() {
-            self.told.count("crashes under way");
+            self.events.count("crashes during an operation");
         }
         self.disk.before_change(None);
         self.steps.use_threads(false);
         self.disk.crash(crash);
-        // What is under way ends here, with errors.
+        // In-flight operations fail here.
         drop(runtime);
-        self.say(|| format!("the disk's history is {:x}", self.disk.history()));
+        self.trace_event(|| format!("disk history digest: {:x}", self.disk.history()));
         result
     }
 
-    pub(crate) fn say(&self, what: impl FnOnce() -> String) {
+    pub(crate) fn trace_event(&self, event: impl FnOnce() -> String) {
         if self.trace || self.notes.is_some() {
-            // The one name that differs from run to run.
-            let what = what().replace(&self.scratch.path().display().to_string(), "~");
-            let line = format!("{:>6} {what}", self.disk.changes());
+            // The scratch path is the only text that differs between runs.
+            let event = event().replace(&self.scratch.path().display().to_string(), "~");
+            let line = format!("{:>6} {event}", self.disk.changes());
             if self.trace {
                 println!("{line}");
             }
@@ -190,7 +190,7 @@ impl World {
             1..4 => self.random.random_range(60..180),
             _ => self.random.random_range(1..40),
         };
-        self.say(|| format!("wait {minutes} min"));
+        self.trace_event(|| format!("wait {minutes} min"));
         self.clock.advance(Duration::from_secs(minutes * 60));
     }
 }

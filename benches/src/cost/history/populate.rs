@@ -1,0 +1,130 @@
+//! Populates a server with a dataset, once.
+//!
+//! Varve imports the blocks, Prometheus uses them directly, and VictoriaMetrics receives their
+//! samples through remote write.
+
+use std::io;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use varve_model::TimeRange;
+use varve_tsdb::block::{BlockReader, LocalFiles};
+
+use super::dataset::{Blocks, Dataset};
+use crate::cost::bench::{Bench, log_progress};
+use crate::cost::process::Process;
+use crate::cost::server::{Kind, Server, Setup};
+use crate::load::http::Connection;
+use crate::load::protobuf;
+
+/// Number of remote write connections to VictoriaMetrics.
+const SENDERS: usize = 2;
+/// Uncompressed size at which a write request is sent.
+const REQUEST_BYTES: usize = 4 << 20;
+
+/// Returns a setup in which the server retains and serves data of any age, without results caches.
+pub(super) fn setup(bench: &Bench, kind: Kind, name: &str) -> Setup {
+    let flags: &[&str] = match kind {
+        Kind::Varve => &[],
+        Kind::Victoria => &["-retentionPeriod=100y"],
+        // Disable compaction, so that each day remains one block, as with a longer retention.
+        Kind::Prometheus => &[
+            "--storage.tsdb.retention.time=100y",
+            "--storage.tsdb.min-block-duration=2h",
+            "--storage.tsdb.max-block-duration=2h",
+        ],
+    };
+    let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    Setup { caches: false, flags, ..bench.setup(kind, name) }
+}
+
+/// Populates the server's data directory with the dataset, unless an earlier run already did.
+///
+/// # Errors
+/// Fails if the blocks cannot be generated or the server rejects them.
+pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Result<Setup> {
+    let marker = setup.dir.with_extension("filled");
+    if marker.exists() {
+        return Ok(setup);
+    }
+    let blocks = data.blocks(bench)?;
+    if setup.dir.exists() {
+        std::fs::remove_dir_all(&setup.dir)?;
+    }
+    std::fs::create_dir_all(&setup.dir)?;
+    let started = Instant::now();
+    match setup.kind {
+        Kind::Varve => import(&blocks, &setup)?,
+        Kind::Prometheus => blocks.link(&setup.dir.join("data"))?,
+        Kind::Victoria => {
+            let server = Server::start(setup.clone())?;
+            send(&blocks, server.address())?;
+            server.flush()?;
+            server.stop()?;
+        }
+    }
+    let (name, seconds) = (setup.kind.name(), started.elapsed().as_secs_f64());
+    log_progress(&format!("{}: populated {name} in {seconds:.0} s", data.describe()));
+    std::fs::write(marker, "")?;
+    Ok(setup)
+}
+
+fn import(blocks: &Blocks, setup: &Setup) -> io::Result<()> {
+    let data = setup.dir.join("data");
+    let mut command = Command::new(&setup.program);
+    command.args(["tools", "import"]).arg(&blocks.dir);
+    command.arg("--bucket-url").arg(format!("file://{}", data.join("bucket").display()));
+    command.arg("--data-dir").arg(&data);
+    Process::start(&mut command, &setup.dir.join("import.log"))?.wait()
+}
+
+/// Sends all blocks through remote write, one series at a time.
+fn send(blocks: &Blocks, address: &str) -> io::Result<()> {
+    std::thread::scope(|scope| {
+        let spawn_sender = |first: usize| {
+            let assigned = blocks.metas.iter().skip(first).step_by(SENDERS);
+            let mut connection = Connection::new(address, Duration::from_secs(600));
+            scope.spawn(move || {
+                for meta in assigned {
+                    send_block(&blocks.dir.join(&meta.ulid), &mut connection)?;
+                }
+                Ok(())
+            })
+        };
+        let handles: Vec<_> = (0..SENDERS).map(spawn_sender).collect();
+        let panicked = |_| Err(io::Error::other("sender thread panicked"));
+        handles.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(panicked))
+    })
+}
+
+fn send_block(dir: &Path, connection: &mut Connection) -> io::Result<()> {
+    let files = LocalFiles::new(dir);
+    let reader = BlockReader::open(&files).map_err(io::Error::other)?;
+    let (mut labels, mut plain) = (Vec::new(), Vec::new());
+    for series in reader.series().map_err(io::Error::other)? {
+        let series = series.map_err(io::Error::other)?;
+        let (floats, _) = series.decode(TimeRange::ALL).map_err(io::Error::other)?;
+        labels.clear();
+        protobuf::labels(series.labels.iter().collect(), &mut labels);
+        protobuf::column(&labels, &floats.times, &floats.values, &mut plain);
+        if plain.len() >= REQUEST_BYTES {
+            write(&mut plain, connection)?;
+        }
+    }
+    write(&mut plain, connection)
+}
+
+fn write(plain: &mut Vec<u8>, connection: &mut Connection) -> io::Result<()> {
+    let headers = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
+        X-Prometheus-Remote-Write-Version: 0.1.0\r\n";
+    let body = snap::raw::Encoder::new().compress_vec(plain).map_err(io::Error::other)?;
+    plain.clear();
+    let response = connection.send("POST", "/api/v1/write", headers, &body)?;
+    match response.status / 100 {
+        2 => Ok(()),
+        _ => {
+            Err(io::Error::other(format!("write returned {}: {}", response.status, response.body)))
+        }
+    }
+}

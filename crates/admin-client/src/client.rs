@@ -1,0 +1,102 @@
+//! HTTP requests to `/api/v1/admin/cluster`.
+
+use std::path::PathBuf;
+
+use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
+use serde::Deserialize;
+use varve_model::with_causes;
+use varve_wire::v1::ClusterStatus;
+
+use crate::ClientError;
+
+/// Address and credentials of an [`AdminClient`].
+#[derive(Clone)]
+pub struct ClientOptions {
+    /// HTTP address of any node of the cluster.
+    pub url: String,
+    /// Bearer token of a user with the admin permission.
+    pub token: Option<String>,
+    /// PEM file with CA certificates to trust in addition to the system's.
+    pub ca_file: Option<PathBuf>,
+    /// PEM file with the client certificate and its private key.
+    pub identity_file: Option<PathBuf>,
+}
+
+/// A client for the cluster administration API of one node.
+///
+/// Requests fail if the node is unreachable or responds with an error status. The error
+/// carries the node's message if the response has one.
+pub struct AdminClient {
+    url: String,
+    token: Option<String>,
+    http: Client,
+}
+
+impl AdminClient {
+    /// Creates a client without connecting.
+    ///
+    /// # Errors
+    /// Fails if a certificate file cannot be read or parsed.
+    pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
+        let read = |path: &PathBuf| {
+            std::fs::read(path).map_err(|e| format!("failed to read {}: {e}", path.display()))
+        };
+        let mut builder = varve_tls::http_client();
+        if let Some(path) = &options.ca_file {
+            builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&read(path)?)?);
+        }
+        if let Some(path) = &options.identity_file {
+            builder = builder.identity(Identity::from_pem(&read(path)?)?);
+        }
+        Ok(Self { url: options.url, token: options.token, http: builder.build()? })
+    }
+
+    /// Returns the nodes of the cluster and its current problems.
+    pub async fn status(&self) -> Result<ClusterStatus, ClientError> {
+        #[derive(Deserialize)]
+        struct StatusBody {
+            data: ClusterStatus,
+        }
+        let response = self.send(self.http.get(self.endpoint(""))).await?;
+        Ok(response.json::<StatusBody>().await?.data)
+    }
+
+    /// Starts draining `node`, or cancels its drain. Does not wait for the drain to finish.
+    pub async fn drain(&self, node: u64, cancel: bool) -> Result<(), ClientError> {
+        self.post("/drain", &[("node", node.to_string()), ("cancel", cancel.to_string())]).await
+    }
+
+    /// Permanently removes `node` from the cluster without draining it.
+    pub async fn forget(&self, node: u64) -> Result<(), ClientError> {
+        self.post("/forget", &[("node", node.to_string())]).await
+    }
+
+    async fn post(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {
+        self.send(self.http.post(self.endpoint(path)).query(query)).await.map(drop)
+    }
+
+    fn endpoint(&self, path: &str) -> String {
+        format!("{}/api/v1/admin/cluster{path}", self.url.trim_end_matches('/'))
+    }
+
+    async fn send(&self, mut request: RequestBuilder) -> Result<Response, ClientError> {
+        #[derive(Deserialize)]
+        struct ErrorBody {
+            error: String,
+        }
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
+        let url = &self.url;
+        let response = request.send().await.map_err(|error| match error.is_builder() {
+            true => format!("invalid URL {url:?}: expected a URL such as http://127.0.0.1:9009"),
+            false => format!("failed to reach {url}: {}", with_causes(&error)),
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let message = response.json::<ErrorBody>().await.map(|body| body.error);
+        Err(message.unwrap_or_else(|_| format!("{url} returned {status}")).into())
+    }
+}

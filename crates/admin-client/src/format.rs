@@ -1,0 +1,71 @@
+//! The output of `varve cluster status`.
+
+use std::fmt::Write;
+
+use varve_wire::v1::{ClusterStatus, NodeStatus};
+
+/// Formats the cluster status as human-readable text.
+pub(crate) fn format_status(status: &ClusterStatus) -> String {
+    let ClusterStatus { cluster, version, node, controller, partitions, nodes, .. } = status;
+    let mut out = String::new();
+    if nodes.is_empty() {
+        out.push_str("this process has not joined a cluster yet\n");
+    } else {
+        let _ = writeln!(
+            out,
+            "cluster {cluster}, table version {version}, {partitions} partitions; reported by \
+             node {node}, node {controller} is the controller\n"
+        );
+        write_node_table(nodes, &mut out);
+    }
+    if status.moving > 0 {
+        let moving = status.moving;
+        let _ = writeln!(
+            out,
+            "\n{moving} partitions have moved; their previous ingesters are still shipping data to \
+             the bucket"
+        );
+    }
+    for problem in &status.problems {
+        let _ = write!(out, "\n! {}\n", problem.summary);
+        for (heading, text) in [("impact", &problem.impact), ("fix", &problem.remedy)] {
+            if !text.is_empty() {
+                let _ = writeln!(out, "  {heading}: {text}");
+            }
+        }
+    }
+    out
+}
+
+/// Writes one table row for each node. The `partitions` column counts the partitions assigned to
+/// the node. The `stored` column counts the partitions for which the node has data, including
+/// partitions that have moved to other nodes.
+fn write_node_table(nodes: &[NodeStatus], out: &mut String) {
+    let header = ["node", "address", "zone", "partitions", "stored", "state", "roles"];
+    let mut rows = vec![header.map(str::to_owned)];
+    rows.extend(nodes.iter().map(|node| {
+        [
+            node.node.to_string(),
+            node.address.clone(),
+            node.zone.clone(),
+            node.partitions.len().to_string(),
+            node.stored_partitions.len().to_string(),
+            state(node).to_owned(),
+            node.roles.join(","),
+        ]
+    }));
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let widths: [usize; 7] = std::array::from_fn(width);
+    for row in &rows {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
+        let _ = writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end());
+    }
+}
+
+fn state(node: &NodeStatus) -> &'static str {
+    match (node.up, node.leaving) {
+        (true, false) => "up",
+        (true, true) => "draining",
+        (false, _) => "down",
+    }
+}

@@ -1,0 +1,13 @@
+//! Client for the cluster administration API, used by `varve cluster`.
+//!
+//! [`AdminClient`] sends the HTTP requests. The functions in [`commands`] combine them and
+//! return the text to show to the operator.
+
+mod client;
+pub mod commands;
+mod format;
+
+pub use client::{AdminClient, ClientOptions};
+
+/// The error of a request or command. Its message is shown to the user.
+pub type ClientError = Box<dyn std::error::Error + Send + Sync>;

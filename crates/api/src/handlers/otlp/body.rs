@@ -1,0 +1,114 @@
+//! Unframes, decompresses and decodes an OTLP request body within the tenant's limits.
+
+use std::borrow::Cow;
+use std::io::Read;
+
+use flate2::read::MultiGzDecoder;
+use varve_model::{Error, ErrorKind};
+use varve_otlp::{Encoding, decode, decoded_size, messages::ExportRequest};
+use varve_service::{Admission, WriteFailure};
+
+use super::response::ExportError;
+use crate::response::envelope::ApiError;
+
+/// Maximum size of a decoded message, as a multiple of `max_decompressed_bytes`.
+const DECODED_FACTOR: usize = 4;
+/// Base-2 logarithm of the maximum zstd window size. The zstd format recommends that every decoder
+/// support this size.
+const ZSTD_WINDOW_LOG: u32 = 23;
+/// Number of bytes decompressed between memory reservations.
+const CHUNK_SIZE: u64 = 64 << 10;
+
+/// The encoding, compression and framing of a request body.
+pub(super) struct BodyFormat<'a> {
+    pub(super) encoding: Encoding,
+    /// `gzip`, `zstd` or empty.
+    pub(super) compression: &'a str,
+    /// Whether the message has gRPC's five-byte prefix.
+    pub(super) is_framed: bool,
+}
+
+/// Decodes the export request in `body`.
+pub(super) fn read(
+    body: &[u8],
+    format: &BodyFormat<'_>,
+    admission: &mut Admission,
+) -> Result<ExportRequest, ExportError> {
+    let (got, limit) = (body.len(), admission.max_body);
+    if got as u64 > limit {
+        let message =
+            format!("request body is {got} bytes long, the limit is {limit} (max_request_bytes)");
+        return Err(too_large(message));
+    }
+    let (message, compression) = match format.is_framed {
+        true => strip_frame(body, format.compression)?,
+        false => (body, format.compression),
+    };
+    let message = match compression {
+        "" | "identity" => Cow::Borrowed(message),
+        "gzip" => Cow::Owned(decompress(MultiGzDecoder::new(message), admission)?),
+        "zstd" => {
+            let mut reader = zstd::Decoder::with_buffer(message).map_err(decompression_error)?;
+            reader.window_log_max(ZSTD_WINDOW_LOG).map_err(decompression_error)?;
+            Cow::Owned(decompress(reader, admission)?)
+        }
+        other => {
+            let text = format!("content encoding {other:?} is not supported, use gzip or zstd");
+            return Err(ApiError::unsupported(text).into());
+        }
+    };
+    let size = decoded_size(&message, format.encoding).map_err(invalid)?;
+    let limit = admission.max_decompressed.saturating_mul(DECODED_FACTOR);
+    if size > limit {
+        return Err(too_large(format!(
+            "decoded request is {size} bytes, the limit is {limit} (four times max_decompressed_bytes)"
+        )));
+    }
+    // Reserve twice the size, because the converted series are about as large as the message.
+    admission.memory.grow(2 * size as u64)?;
+    decode(&message, format.encoding).map_err(invalid)
+}
+
+/// Strips gRPC's five-byte prefix (compressed flag and length). Returns the message and its
+/// compression.
+fn strip_frame<'a>(
+    body: &'a [u8],
+    compression: &'a str,
+) -> Result<(&'a [u8], &'a str), ExportError> {
+    if let Some(([is_compressed, length @ ..], message)) = body.split_first_chunk::<5>()
+        && u32::from_be_bytes(*length) as usize == message.len()
+    {
+        return Ok((message, if *is_compressed == 0 { "" } else { compression }));
+    }
+    Err(ApiError::bad_data("request body must be exactly one gRPC message").into())
+}
+
+fn decompress(mut from: impl Read, admission: &mut Admission) -> Result<Vec<u8>, ExportError> {
+    let limit = admission.max_decompressed;
+    let mut out = Vec::new();
+    loop {
+        let read =
+            from.by_ref().take(CHUNK_SIZE).read_to_end(&mut out).map_err(decompression_error)?;
+        if read == 0 {
+            return Ok(out);
+        }
+        if out.len() > limit {
+            return Err(too_large(format!(
+                "body decompresses to more than the limit of {limit} bytes (max_decompressed_bytes)"
+            )));
+        }
+        admission.memory.grow(read as u64)?;
+    }
+}
+
+fn too_large(message: String) -> ExportError {
+    WriteFailure::from(Error::new(ErrorKind::TooLarge, message)).into()
+}
+
+fn decompression_error(e: std::io::Error) -> ExportError {
+    ApiError::bad_data(format!("failed to decompress request body: {e}")).into()
+}
+
+fn invalid(e: varve_otlp::DecodeError) -> ExportError {
+    ApiError::bad_data(e.to_string()).into()
+}

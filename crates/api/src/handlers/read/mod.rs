@@ -1,0 +1,69 @@
+//! Handler of `POST /read`, the remote read protocol used by Prometheus and the Thanos sidecar.
+//!
+//! Series come from [`varve_service::Querier::read`]. The response is either one message
+//! ([`samples`]) or a stream of frames ([`chunks`]). Errors are plain text, because clients log
+//! them.
+
+mod buffer;
+mod chunks;
+mod samples;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue};
+use varve_wire::prompb::v1::read_request::ResponseType;
+use varve_wire::remote_read::ReadRequest;
+use varve_wire::remote_write::decompress;
+
+use crate::request::form::read_body;
+use crate::request::tenant::Tenant;
+use crate::response::envelope::ApiError;
+use crate::state::QueryState;
+
+/// Maximum request size in bytes, before and after decompression. Same as in Prometheus.
+const MAX_REQUEST: usize = 32 << 20;
+
+pub(crate) async fn read(
+    state: Result<QueryState, ApiError>,
+    tenant: Result<Tenant, ApiError>,
+    request: Request,
+) -> Response {
+    match respond(state, tenant, request).await {
+        Ok(response) => response,
+        Err(e) => e.into_text(),
+    }
+}
+
+async fn respond(
+    state: Result<QueryState, ApiError>,
+    tenant: Result<Tenant, ApiError>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (state, Tenant(tenant)) = (state?, tenant?);
+    let (parts, body) = request.into_parts();
+    let decoded = decode(&parts.headers, body).await?;
+    match decoded.response {
+        ResponseType::Samples => samples::respond(&state, tenant, decoded.queries).await,
+        ResponseType::StreamedXorChunks => chunks::respond(&state, tenant, decoded.queries).await,
+    }
+}
+
+async fn decode(headers: &HeaderMap, body: Body) -> Result<ReadRequest, ApiError> {
+    match headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"snappy") => {}
+        Some(other) => {
+            return Err(ApiError::unsupported(format!(
+                "content encoding {:?} is not supported, use snappy",
+                String::from_utf8_lossy(other)
+            )));
+        }
+    }
+    let bytes = read_body(headers, body, MAX_REQUEST).await?;
+    let plain = decompress(&bytes, MAX_REQUEST).map_err(|e| match e.is_too_large() {
+        true => ApiError::too_large(MAX_REQUEST, " after decompression"),
+        false => ApiError::bad_data(e.to_string()),
+    })?;
+    ReadRequest::decode(&plain).map_err(|e| ApiError::bad_data(e.to_string()))
+}

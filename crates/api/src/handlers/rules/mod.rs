@@ -1,0 +1,6 @@
+//! Handlers for rules and alerts: listing, uploading and backfilling.
+
+pub(crate) mod api_types;
+pub(crate) mod backfill;
+pub(crate) mod list;
+pub(crate) mod upload;

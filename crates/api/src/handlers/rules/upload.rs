@@ -1,0 +1,74 @@
+//! The Mimir-compatible ruler API, used by mimirtool, Grafana's rule editor and Alloy. Requests and
+//! responses are YAML.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::body::to_bytes;
+use axum::extract::{Path, Request, State};
+use axum::response::{IntoResponse, Response};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use varve_model::ErrorKind;
+
+use crate::request::tenant::Tenant;
+use crate::response::envelope::{ApiError, json};
+use crate::state::ProcessState;
+
+/// Maximum size of a rule group, in bytes.
+const MAX_BODY: usize = 4 << 20;
+
+type Reply = Result<Response, ApiError>;
+/// Path parameters by name. A map is needed because the path may also contain the tenant.
+type PathParams = Path<HashMap<String, String>>;
+
+fn accepted() -> Response {
+    json(
+        StatusCode::ACCEPTED,
+        "{\"status\":\"success\",\"data\":null,\"errorType\":\"\",\"error\":\"\"}",
+    )
+}
+
+pub(crate) async fn list(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    Path(mut params): PathParams,
+) -> Reply {
+    let (namespace, group) = (params.remove("namespace"), params.remove("group"));
+    let yaml = state.rules()?.uploaded_yaml(tenant, namespace, group).await;
+    let mut response = match yaml {
+        Ok(yaml) => yaml.into_response(),
+        // Return this error as plain text, because clients match on the message.
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            return Ok(ApiError::from(error).into_text());
+        }
+        Err(error) => return Err(error.into()),
+    };
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/yaml"));
+    Ok(response)
+}
+
+pub(crate) async fn upload(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    Path(mut params): PathParams,
+    request: Request,
+) -> Reply {
+    let namespace = params.remove("namespace").unwrap_or_default();
+    let body = to_bytes(request.into_body(), MAX_BODY).await;
+    let body = body.map_err(|_| ApiError::too_large(MAX_BODY, ""))?;
+    let text =
+        str::from_utf8(&body).map_err(|_| ApiError::bad_data("request body is not valid UTF-8"))?;
+    state.rules()?.upload(tenant, namespace, text).await?;
+    Ok(accepted())
+}
+
+pub(crate) async fn remove(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    Path(mut params): PathParams,
+) -> Reply {
+    let namespace = params.remove("namespace").unwrap_or_default();
+    state.rules()?.remove(tenant, namespace, params.remove("group")).await?;
+    Ok(accepted())
+}

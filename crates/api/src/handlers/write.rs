@@ -1,0 +1,164 @@
+//! Handler for remote write 1.0 and 2.0 at `/write`, `/push` and `/receive`.
+//!
+//! It decompresses the body, passes it to [`varve_service::Writer`] and maps the result to a status
+//! code. Errors are plain text, because senders log them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use varve_model::{Error, ErrorKind};
+use varve_service::{Admission, WriteFailure, WriteResult};
+use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
+
+use crate::request::body::{drain, receive_body};
+use crate::request::identity::identity;
+use crate::request::tenant::Tenant;
+use crate::response::envelope::{self, ApiError};
+use crate::state::{WriteState, not_started};
+
+/// Memory reserved in addition to the body, as a multiple of the decompressed size. It covers the
+/// decompressed bytes and the decoded series.
+const MEMORY_FACTOR: u64 = 2;
+
+const SAMPLES: HeaderName = HeaderName::from_static("x-prometheus-remote-write-samples-written");
+const HISTOGRAMS: HeaderName =
+    HeaderName::from_static("x-prometheus-remote-write-histograms-written");
+const EXEMPLARS: HeaderName =
+    HeaderName::from_static("x-prometheus-remote-write-exemplars-written");
+
+pub(crate) async fn write(
+    State(state): State<Arc<WriteState>>,
+    tenant: Result<Tenant, ApiError>,
+    request: Request,
+) -> Response {
+    match accept(&state, tenant, request).await {
+        Ok(response) => response,
+        Err(e) => e.into_text(),
+    }
+}
+
+async fn accept(
+    state: &WriteState,
+    tenant: Result<Tenant, ApiError>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let Tenant(tenant) = tenant?;
+    let (parts, body) = request.into_parts();
+    let protocol = protocol(&parts.headers)?;
+    check_encoding(&parts.headers)?;
+    let Some(writer) = state.writer.get() else {
+        drain(body, state.max_body).await;
+        let (error, retry_after) = (not_started("distributor"), Some(Duration::from_secs(1)));
+        return Ok(respond(protocol, WriteFailure { error, retry_after }.into()));
+    };
+    let mut admission = writer.admit(&tenant);
+    let received =
+        receive_body(&parts.headers, body, state.max_body, &mut *admission.memory).await?;
+    let written = match received.and_then(|body| decompress(protocol, &body, &mut admission)) {
+        Ok(request) => {
+            let labels = identity(&parts).map(|caller| Arc::clone(&caller.labels));
+            writer.write(tenant, request.with_labels(labels.unwrap_or_default())).await
+        }
+        Err(failure) => {
+            if let Some(suppressed) = state.failures.pass(state.clock.monotonic()) {
+                tracing::warn!(%tenant, suppressed, "rejected write request: {failure}");
+            }
+            failure.into()
+        }
+    };
+    Ok(respond(protocol, written))
+}
+
+/// Decompresses the body within the tenant's size limits and the process's memory limit.
+fn decompress(
+    protocol: Protocol,
+    body: &[u8],
+    admission: &mut Admission,
+) -> Result<RawRequest, WriteFailure> {
+    let (got, limit) = (body.len(), admission.max_body);
+    if got as u64 > limit {
+        let message =
+            format!("request body is {got} bytes long, the limit is {limit} (max_request_bytes)");
+        return Err(Error::new(ErrorKind::TooLarge, message).into());
+    }
+    let limit = admission.max_decompressed;
+    let to_error = |e: DecodeError| match e.is_too_large() {
+        true => Error::new(ErrorKind::TooLarge, format!("{e} (max_decompressed_bytes)")),
+        false => Error::invalid(e.to_string()),
+    };
+    let length = decompressed_len(body, limit).map_err(to_error)?;
+    admission.memory.grow((length as u64).saturating_mul(MEMORY_FACTOR))?;
+    let message = remote_write::decompress(body, limit).map_err(to_error)?;
+    Ok(RawRequest::new(protocol, message, limit))
+}
+
+/// Returns the protocol version from `Content-Type`. A missing header means version 1.
+fn protocol(headers: &HeaderMap) -> Result<Protocol, ApiError> {
+    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(Protocol::V1) };
+    let text = String::from_utf8_lossy(value.as_bytes());
+    let unsupported = || {
+        ApiError::unsupported(format!(
+            "content type {text:?} is not supported, use application/x-protobuf with proto=prometheus.WriteRequest or proto=io.prometheus.write.v2.Request"
+        ))
+    };
+    let mut parts = text.split(';').map(str::trim);
+    if !parts.next().is_some_and(|t| t.eq_ignore_ascii_case("application/x-protobuf")) {
+        return Err(unsupported());
+    }
+    for part in parts {
+        if let Some((name, value)) = part.split_once('=')
+            && name.trim().eq_ignore_ascii_case("proto")
+        {
+            return match value.trim().trim_matches('"') {
+                "prometheus.WriteRequest" => Ok(Protocol::V1),
+                "io.prometheus.write.v2.Request" => Ok(Protocol::V2),
+                _ => Err(unsupported()),
+            };
+        }
+    }
+    Ok(Protocol::V1)
+}
+
+/// Checks `Content-Encoding`. Both protocol versions use snappy blocks, and the header is optional.
+fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
+    match headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"snappy") => Ok(()),
+        Some(other) => Err(ApiError::unsupported(format!(
+            "content encoding {:?} is not supported, use snappy",
+            String::from_utf8_lossy(other)
+        ))),
+    }
+}
+
+fn respond(protocol: Protocol, written: WriteResult) -> Response {
+    let WriteResult { samples, histograms, exemplars, refused, failure } = written;
+    let lost = match protocol {
+        // A remote write 1.0 sender treats a 400 response as the loss of all samples in the
+        // request, and some senders repeat a timestamp in every request. Duplicate samples
+        // therefore do not cause a 400. As in Prometheus, refused exemplars do not cause one
+        // either.
+        Protocol::V1 => refused.samples > refused.duplicates,
+        Protocol::V2 => refused.samples > 0 || refused.exemplars > 0,
+    };
+    let mut response = match failure {
+        Some(WriteFailure { mut error, retry_after }) => {
+            if !refused.message.is_empty() {
+                error.message = format!("{error}; {}", refused.message);
+            }
+            envelope::retry_after(ApiError::from(error).into_text(), retry_after)
+        }
+        None if lost => ApiError::bad_data(refused.message).into_text(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    };
+    if protocol == Protocol::V2 {
+        for (name, count) in [(SAMPLES, samples), (HISTOGRAMS, histograms), (EXEMPLARS, exemplars)]
+        {
+            response.headers_mut().insert(name, HeaderValue::from(count));
+        }
+    }
+    response
+}

@@ -1,0 +1,7 @@
+//! Middleware that applies to every request. [`crate::router()`] defines the order.
+
+pub(crate) mod authorize;
+pub(crate) mod cors;
+pub(crate) mod instrument;
+pub(crate) mod normalize_path;
+pub(crate) mod panic;

@@ -1,0 +1,72 @@
+//! The permissions that routes require when authentication is enabled.
+
+use http::Method;
+use varve_auth::{Identity, Right};
+
+/// The access that a route requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    /// No authentication. For health checks and static files, which expose no data.
+    Public,
+    /// Any authenticated user.
+    Authenticated,
+    /// Requires the given right for the request's tenant. Handlers apply the user's label matchers.
+    Tenant(Right),
+    /// Requires the given right for the request's tenant. The user must not be restricted by label
+    /// matchers or by labels that are forced onto written series.
+    AllSeries(Right),
+    /// Requires the same as `AllSeries`, and also access to all tenants.
+    AllTenants(Right),
+    /// Requires `AllSeries(Read)` for GET and `AllSeries(Write)` for other methods, because
+    /// uploaded rules can read and write any series of their tenant.
+    RuleConfig,
+}
+
+impl Permission {
+    /// Resolves a permission that depends on the request method.
+    pub(crate) fn for_method(self, method: &Method) -> Self {
+        match self {
+            Self::RuleConfig if method == Method::GET => Self::AllSeries(Right::Read),
+            Self::RuleConfig => Self::AllSeries(Right::Write),
+            _ => self,
+        }
+    }
+
+    /// Returns whether the permission requires the `admin` right.
+    pub(crate) fn is_admin(self) -> bool {
+        matches!(
+            self,
+            Self::Tenant(Right::Admin)
+                | Self::AllSeries(Right::Admin)
+                | Self::AllTenants(Right::Admin)
+        )
+    }
+
+    /// Checks that `identity` has this permission. Call [`Permission::for_method`] first.
+    ///
+    /// # Errors
+    /// Returns the message for the 403 response.
+    pub(crate) fn check(self, identity: &Identity) -> Result<(), String> {
+        let (right, all_series, all_tenants) = match self {
+            Self::Public | Self::Authenticated => return Ok(()),
+            Self::Tenant(right) => (right, false, false),
+            Self::AllSeries(right) => (right, true, false),
+            Self::RuleConfig => (Right::Write, true, false),
+            Self::AllTenants(right) => (right, true, true),
+        };
+        let (requirement, field) = if !identity.has_right(right) {
+            (format!("the {right:?} right").to_lowercase(), "`allow`")
+        } else if all_series && !identity.is_unrestricted() {
+            ("access to all series of the tenant".to_owned(), "`matchers` and `labels`")
+        } else if all_tenants && !identity.has_all_tenants() {
+            ("access to all tenants".to_owned(), "`tenants`")
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "user {} is not authorized: this endpoint requires {requirement} (see the user's \
+             {field} in auth.file or auth.inline.users)",
+            identity.name
+        ))
+    }
+}

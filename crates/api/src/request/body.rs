@@ -1,0 +1,85 @@
+//! Reads the bodies of write requests.
+//!
+//! Memory is reserved before each frame is buffered, so too many concurrent large bodies are
+//! rejected with 503 instead of exhausting memory.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use bytes::BytesMut;
+use http::HeaderMap;
+use http::header::CONTENT_LENGTH;
+use http_body_util::BodyExt;
+use varve_model::{Error, ErrorKind};
+use varve_service::{RequestMemory, WriteFailure};
+
+use crate::response::envelope::ApiError;
+
+/// Timeout for receiving a body. A partial body holds its memory reservation until then.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time spent draining the body of a rejected request. Some clients read the response only
+/// after sending the whole body.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads a body of at most `limit` bytes.
+///
+/// The inner `Result` holds retryable errors: a timeout, or a failure to reserve from `memory`.
+///
+/// # Errors
+/// Fails if the body exceeds `limit` (`server.max_write_body`) or cannot be read.
+pub(crate) async fn receive_body(
+    headers: &HeaderMap,
+    mut body: Body,
+    limit: usize,
+    memory: &mut dyn RequestMemory,
+) -> Result<Result<Bytes, WriteFailure>, ApiError> {
+    let too_large = || ApiError::too_large(limit, " (server.max_write_body)");
+    let length = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+    if length.is_some_and(|n| n > limit as u64) {
+        return Err(too_large());
+    }
+    let reading = async {
+        let mut bytes = BytesMut::new();
+        while let Some(frame) = body.frame().await {
+            let frame = frame
+                .map_err(|e| ApiError::bad_data(format!("error reading the request body: {e}")))?;
+            let Ok(data) = frame.into_data() else { continue };
+            if bytes.len() + data.len() > limit {
+                return Err(too_large());
+            }
+            if let Err(failure) = memory.grow(data.len() as u64) {
+                return Ok(Err(failure));
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok(Ok(bytes.freeze()))
+    };
+    let timed_out = || {
+        let message =
+            format!("timed out reading the request body after {} s", RECEIVE_TIMEOUT.as_secs());
+        let error = Error::new(ErrorKind::Timeout, message);
+        WriteFailure { error, retry_after: Some(Duration::from_secs(1)) }
+    };
+    let read = tokio::time::timeout(RECEIVE_TIMEOUT, reading)
+        .await
+        .unwrap_or_else(|_| Ok(Err(timed_out())));
+    if matches!(read, Ok(Err(_))) {
+        drain(body, limit).await;
+    }
+    read
+}
+
+/// Reads and discards up to `limit` bytes of a body.
+pub(crate) async fn drain(mut body: Body, limit: usize) {
+    let reading = async {
+        let mut read = 0;
+        while let Some(Ok(frame)) = body.frame().await {
+            read += frame.data_ref().map_or(0, Bytes::len);
+            if read > limit {
+                break;
+            }
+        }
+    };
+    // If draining times out, the connection is closed and the sender retries.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, reading).await;
+}

@@ -1,0 +1,196 @@
+//! Parsing and formatting of times and durations in parameters, compatible with Prometheus.
+
+use varve_model::date::days_since_epoch;
+use varve_promql::parse::{parse_duration, quote};
+
+/// Prometheus' minimum and maximum time, as formatted text and in milliseconds.
+const MIN_TIME: (&str, i64) =
+    ("-292273086-05-16T16:47:06Z", (i64::MIN / 1000 + 62_135_596_801) * 1000);
+const MAX_TIME: (&str, i64) =
+    ("292277025-08-18T07:12:54.999999999Z", (i64::MAX / 1000 - 62_135_596_801) * 1000 + 999);
+
+/// Parses Unix seconds or an RFC 3339 time into milliseconds since the epoch.
+///
+/// # Errors
+/// Returns a message that quotes `text` if it is in neither format.
+pub fn parse_time(text: &str) -> Result<i64, String> {
+    if let Some(seconds) = float(text) {
+        let ms = (seconds * 1000.0).round();
+        if ms.is_finite() && ms.abs() < 9e18 {
+            // Convert the integer and fractional parts separately to keep the precision of large
+            // times.
+            let fraction = (seconds.fract() * 1000.0).round() as i64;
+            return Ok((seconds.trunc() as i64).saturating_mul(1000).saturating_add(fraction));
+        }
+    }
+    for (formatted, ms) in [MIN_TIME, MAX_TIME] {
+        if text == formatted {
+            return Ok(ms);
+        }
+    }
+    rfc3339(text).ok_or_else(|| format!("cannot parse {} to a valid timestamp", quote(text)))
+}
+
+/// Parses seconds or a Prometheus duration such as `5m` into nanoseconds.
+pub(crate) fn parse_duration_ns(text: &str) -> Result<i64, String> {
+    if let Some(seconds) = float(text) {
+        // The range check below also rejects 2^63 and NaN.
+        let ns = seconds * 1e9;
+        if !(i64::MIN as f64..i64::MAX as f64).contains(&ns) {
+            let text = quote(text);
+            return Err(format!("cannot parse {text} to a valid duration. It overflows int64"));
+        }
+        return Ok(ns as i64);
+    }
+    parse_duration(text)
+        .and_then(|ms| ms.checked_mul(1_000_000))
+        .ok_or_else(|| format!("cannot parse {} to a valid duration", quote(text)))
+}
+
+/// Formats nanoseconds like a Go duration: `1h2m3.5s`, `1.5ms`, `0s`.
+pub(crate) fn format_go_duration(ns: i64) -> String {
+    let (sign, ns) = (if ns < 0 { "-" } else { "" }, ns.unsigned_abs());
+    let in_units = |ns: u64, digits: usize| {
+        let unit = 10_u64.pow(digits as u32);
+        let text = format!("{}.{:0digits$}", ns / unit, ns % unit);
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    };
+    let formatted = match ns {
+        0 => "0s".to_owned(),
+        1..1_000 => format!("{ns}ns"),
+        1_000..1_000_000 => in_units(ns, 3) + "µs",
+        1_000_000..1_000_000_000 => in_units(ns, 6) + "ms",
+        _ => {
+            let (minutes, rest) = (ns / 60_000_000_000, ns % 60_000_000_000);
+            let seconds = in_units(rest, 9) + "s";
+            match (minutes / 60, minutes % 60) {
+                (0, 0) => seconds,
+                (0, minutes) => format!("{minutes}m{seconds}"),
+                (hours, minutes) => format!("{hours}h{minutes}m{seconds}"),
+            }
+        }
+    };
+    format!("{sign}{formatted}")
+}
+
+fn float(text: &str) -> Option<f64> {
+    text.parse().ok()
+}
+
+/// Parses a time such as `2006-01-02T15:04:05.999Z` or `2006-01-02T15:04:05+07:00`. The fraction is
+/// truncated to milliseconds.
+fn rfc3339(text: &str) -> Option<i64> {
+    let bytes = text.as_bytes();
+    let number = |range: std::ops::Range<usize>| {
+        let digits = bytes.get(range)?;
+        digits
+            .iter()
+            .all(u8::is_ascii_digit)
+            .then(|| digits.iter().fold(0_i64, |n, d| n * 10 + i64::from(d - b'0')))
+    };
+    let is = |at: usize, c: u8| bytes.get(at) == Some(&c);
+    let shape = is(4, b'-') && is(7, b'-') && is(10, b'T') && is(13, b':') && is(16, b':');
+    if !shape {
+        return None;
+    }
+    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
+    let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
+    let mut at = 19;
+    let mut ms = 0;
+    if is(at, b'.') || is(at, b',') {
+        let digits = bytes[at + 1..].iter().take_while(|b| b.is_ascii_digit()).count();
+        if digits == 0 {
+            return None;
+        }
+        for i in 0..3 {
+            let digit = if i < digits { i64::from(bytes[at + 1 + i] - b'0') } else { 0 };
+            ms = ms * 10 + digit;
+        }
+        at += 1 + digits;
+    }
+    let offset = match bytes.get(at)? {
+        b'Z' if bytes.len() == at + 1 => 0,
+        sign @ (b'+' | b'-') if bytes.len() == at + 6 && is(at + 3, b':') => {
+            let (hours, minutes) = (number(at + 1..at + 3)?, number(at + 4..at + 6)?);
+            if hours > 24 || minutes > 59 {
+                return None;
+            }
+            let seconds = (hours * 60 + minutes) * 60;
+            if *sign == b'-' { -seconds } else { seconds }
+        }
+        _ => return None,
+    };
+    if hour > 23 || minute > 59 || second > 59 {
+        return None;
+    }
+    let days = days_since_epoch(year, month, day)?;
+    Some((days * 86400 + hour * 3600 + minute * 60 + second - offset) * 1000 + ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parse_time_accepts_seconds_and_rfc3339() {
+        let cases = [
+            ("0", 0),
+            ("1.5", 1500),
+            ("-1.5", -1500),
+            ("1e9", 1_000_000_000_000),
+            ("1603775019.123", 1_603_775_019_123),
+            ("1970-01-01T00:00:01Z", 1000),
+            ("2015-06-03T13:21:58.555Z", 1_433_337_718_555),
+            ("2015-06-03T14:21:58.5559+01:00", 1_433_337_718_555),
+            ("2000-02-29T00:00:00-00:30", 951_784_200_000),
+            ("-292273086-05-16T16:47:06Z", MIN_TIME.1),
+            ("292277025-08-18T07:12:54.999999999Z", MAX_TIME.1),
+        ];
+        for (text, want) in cases {
+            assert_eq!(parse_time(text), Ok(want), "{text}");
+        }
+        let bad = [
+            "",
+            "now",
+            "inf",
+            "nan",
+            "2015-02-29T00:00:00Z",
+            "2015-06-03",
+            "2015-06-03T25:00:00Z",
+            "2015-06-03T13:21:58",
+        ];
+        for text in bad {
+            let want = format!("cannot parse \"{text}\" to a valid timestamp");
+            assert_eq!(parse_time(text), Err(want));
+        }
+    }
+
+    #[test]
+    fn parse_duration_accepts_seconds_and_units() {
+        assert_eq!(parse_duration_ns("1.5"), Ok(1_500_000_000));
+        assert_eq!(parse_duration_ns("5m"), Ok(300_000_000_000));
+        assert_eq!(parse_duration_ns("-1"), Ok(-1_000_000_000));
+        for text in ["1e30", "NaN", "9223372036.854775807"] {
+            let overflow =
+                format!("cannot parse \"{text}\" to a valid duration. It overflows int64");
+            assert_eq!(parse_duration_ns(text), Err(overflow));
+        }
+        let bad = "cannot parse \"5x\" to a valid duration".to_owned();
+        assert_eq!(parse_duration_ns("5x"), Err(bad));
+    }
+
+    #[test]
+    fn duration_format_matches_go() {
+        for (ns, formatted) in [
+            (0, "0s"),
+            (-1_000_000_000, "-1s"),
+            (15, "15ns"),
+            (1_500, "1.5µs"),
+            (100_000_000, "100ms"),
+            (60_000_000_000, "1m0s"),
+            (3_723_500_000_000, "1h2m3.5s"),
+        ] {
+            assert_eq!(format_go_duration(ns), formatted);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Builds the router from the route table and wraps it in middleware.
+//!
+//! Every route is also served under `/prometheus`, which users of Mimir expect, and under
+//! `/tenant/{tenant}`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::middleware::{from_fn, from_fn_with_state, map_request_with_state};
+use axum::{Extension, Router};
+use tower_http::catch_panic::CatchPanicLayer;
+use tower_http::compression::CompressionLayer;
+use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
+use varve_runtime::RateLimitedLog;
+
+use crate::metrics::Metrics;
+use crate::middleware::authorize::{Authorizer, authorize};
+use crate::middleware::cors::cors;
+use crate::middleware::instrument::{Instrumentation, instrument};
+use crate::middleware::normalize_path::{Prefix, normalize_path};
+use crate::middleware::panic::panic_response;
+use crate::request::tenant::TenantFromBasicAuth;
+use crate::response::envelope::ApiError;
+use crate::routes::{Endpoint, routes};
+use crate::services::Services;
+use crate::state::{ProcessState, QueryRole, WriteState};
+
+/// Minimum interval between log lines about failed writes.
+const WRITE_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Builds the router for the whole HTTP API.
+///
+/// # Errors
+/// Fails if the HTTP metrics are already registered in `services.registry`.
+pub fn router(services: Services) -> Result<Router, prometheus::Error> {
+    let clock = services.clock;
+    let metrics = Metrics::new(&services.registry)?;
+    let instrumentation = Arc::new(Instrumentation { metrics, clock: Arc::clone(&clock) });
+    let query_state = services.querier.clone().map(|querier| QueryRole {
+        querier,
+        clock: Arc::clone(&clock),
+        admin: Arc::clone(&services.admin),
+        active_queries: Arc::default(),
+    });
+    let write_state = services.writer.map(|writer| {
+        Arc::new(WriteState {
+            writer,
+            max_body: services.max_write_body,
+            clock: Arc::clone(&clock),
+            failures: RateLimitedLog::new(WRITE_FAILURE_LOG_INTERVAL),
+        })
+    });
+    let process_state = Arc::new(ProcessState {
+        admin: services.admin,
+        registry: services.registry,
+        build: services.build,
+        process: services.process,
+        started_ms: clock.now_ms(),
+        clock,
+        accepts_writes: write_state.is_some(),
+        querier: services.querier,
+        rules: services.rules,
+        pushes: services.pushes,
+        senders: services.senders,
+    });
+
+    let (mut base, mut permissions) = (Router::new(), HashMap::new());
+    for route in routes() {
+        let handler = match route.endpoint {
+            Endpoint::Ui(handler) => Some(handler),
+            Endpoint::Process(handler) => Some(handler.with_state(Arc::clone(&process_state))),
+            Endpoint::Querier(handler) => query_state.clone().map(|s| handler.with_state(s)),
+            Endpoint::Distributor(handler) => write_state.clone().map(|s| handler.with_state(s)),
+        };
+        if let Some(handler) = handler {
+            base = base.route(route.path, handler);
+            permissions.insert(route.path, route.permission);
+        }
+    }
+
+    let mut app = Router::new()
+        .merge(base.clone())
+        .nest("/prometheus", base.clone())
+        .nest("/tenant/{tenant}", base.clone())
+        .nest("/tenant/{tenant}/prometheus", base)
+        .fallback(|| async { ApiError::unknown_route() });
+    if let Some(authenticator) = services.authenticator {
+        let authorizer = Arc::new(Authorizer { authenticator, permissions });
+        app = app.layer(from_fn_with_state(authorizer, authorize));
+    }
+    let app = app
+        .layer(Extension(TenantFromBasicAuth(services.tenant_from_basic_auth)))
+        .layer(CatchPanicLayer::custom(panic_response))
+        .layer(CompressionLayer::new().compress_when(should_compress()))
+        .layer(from_fn(cors))
+        .layer(from_fn_with_state(instrumentation, instrument));
+    // A router's layers run after routing, so rewriting the path requires an outer router.
+    let normalize = map_request_with_state(Prefix::new(&services.path_prefix), normalize_path);
+    Ok(Router::new().fallback_service(app).layer(normalize))
+}
+
+/// Selects the responses to compress. Streamed remote read is excluded, as in Prometheus, because
+/// its chunks are already compact.
+fn should_compress() -> impl Predicate {
+    DefaultPredicate::new().and(NotForContentType::const_new("application/x-streamed-protobuf"))
+}

@@ -1,0 +1,154 @@
+//! Client connections: the connection limit, TLS, idle timeouts and request line rewriting
+//! ([`RequestRewriter`]).
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::serve::Listener;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpListener;
+use tokio::sync::OwnedSemaphorePermit;
+use varve_runtime::Connections;
+use varve_tls::{Acceptor, Stream};
+
+use super::idle_timeout::IdleTimer;
+use super::reject::reject;
+use super::request_line::RequestRewriter;
+
+/// Size of the buffer for reading request heads, in bytes.
+const READ_BUFFER_SIZE: usize = 4096;
+
+/// An acceptor of client connections. Connections beyond the limit receive a 503.
+pub(crate) struct ConnectionAcceptor {
+    pub(crate) listener: TcpListener,
+    pub(crate) connections: Arc<Connections>,
+    /// TLS acceptor, or `None` for plain HTTP.
+    pub(crate) tls: Option<Acceptor>,
+}
+
+impl ConnectionAcceptor {
+    pub(crate) async fn accept(&mut self) -> (Connection, SocketAddr) {
+        let (stream, permit, address) = loop {
+            let (stream, address) = Listener::accept(&mut self.listener).await;
+            // Without TCP_NODELAY, the second write of a response waits for the client's delayed
+            // ACK. Failing to set it only adds latency.
+            let _ = stream.set_nodelay(true);
+            let stream = match &self.tls {
+                Some(tls) => tls.accept(stream),
+                None => Stream::from(stream),
+            };
+            match self.connections.acquire() {
+                Ok(permit) => break (stream, permit, address),
+                Err(reason) => reject(stream, reason),
+            }
+        };
+        let rewriter = RequestRewriter::default();
+        let idle_timer = IdleTimer::default();
+        (
+            Connection {
+                stream,
+                rewriter,
+                pending: Vec::new(),
+                at: 0,
+                idle_timer,
+                _permit: permit,
+            },
+            address,
+        )
+    }
+}
+
+/// A client connection that holds one connection slot.
+pub(crate) struct Connection {
+    stream: Stream,
+    rewriter: RequestRewriter,
+    /// The rewritten request bytes. The bytes from index `at` onward have not been passed to hyper
+    /// yet.
+    pending: Vec<u8>,
+    at: usize,
+    idle_timer: IdleTimer,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    fn on_write(&mut self) {
+        self.rewriter.awaiting_response = false;
+        self.idle_timer.reset();
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let passthrough_len = this.rewriter.passthrough_len();
+        if this.at == this.pending.len() && passthrough_len > 0 {
+            // Read bodies directly into the caller's buffer.
+            let len = usize::try_from(passthrough_len).unwrap_or(usize::MAX).min(out.remaining());
+            let mut part = ReadBuf::new(out.initialize_unfilled_to(len));
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut part))?;
+            let read = part.filled().len();
+            out.advance(read);
+            this.rewriter.advance(read as u64);
+            return Poll::Ready(Ok(()));
+        }
+        if this.at == this.pending.len() {
+            let mut head = [0; READ_BUFFER_SIZE];
+            let mut part = ReadBuf::new(&mut head);
+            if Pin::new(&mut this.stream).poll_read(cx, &mut part)?.is_pending() {
+                return this.idle_timer.poll(cx, &this.rewriter);
+            }
+            if !this.rewriter.in_head {
+                this.idle_timer.reset();
+            }
+            this.pending.clear();
+            this.at = 0;
+            this.rewriter.feed(part.filled(), &mut this.pending);
+        }
+        let rest = &this.pending[this.at..];
+        let len = rest.len().min(out.remaining());
+        out.put_slice(&rest[..len]);
+        this.at += len;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        this.on_write();
+        Pin::new(&mut this.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        this.on_write();
+        Pin::new(&mut this.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}

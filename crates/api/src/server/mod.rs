@@ -1,0 +1,102 @@
+//! The HTTP server.
+//!
+//! Senders keep connections open indefinitely, so a new process behind a load balancer would
+//! receive no traffic. The server therefore limits the age of connections. Once a connection is too
+//! old, it is closed after its next response.
+
+mod connection;
+mod idle_timeout;
+mod reject;
+mod request_line;
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::response::Response;
+use futures::TryFutureExt;
+use futures::future::BoxFuture;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tower::{ServiceExt, service_fn};
+use varve_runtime::{Connections, random_fraction};
+use varve_tls::Acceptor;
+
+use self::connection::{Connection, ConnectionAcceptor};
+use crate::request::caller::set_peer_address;
+
+/// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
+/// in-flight requests.
+///
+/// Connections beyond the limit of `connections` receive a 503. A connection that is older than
+/// `max_age` is closed after its next response. The age limit of each connection is reduced at
+/// random by up to 25%, and a `max_age` of zero disables it. Without `tls`, the server uses plain
+/// HTTP.
+pub fn serve(
+    listener: TcpListener,
+    router: Router,
+    (connections, tls): (Arc<Connections>, Option<Acceptor>),
+    max_age: Duration,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        // Build the routes once instead of for each request.
+        let router = router.with_state(());
+        let (mut acceptor, served) =
+            (ConnectionAcceptor { listener, connections, tls }, TaskTracker::new());
+        while let Some(client) = shutdown.run_until_cancelled(acceptor.accept()).await {
+            let age = max_age - (max_age / 4).mul_f64(random_fraction());
+            let expires_at = Instant::now().checked_add(age).filter(|_| !age.is_zero());
+            served.spawn(serve_connection(
+                client,
+                router.clone(),
+                expires_at,
+                shutdown.child_token(),
+            ));
+        }
+        drop(acceptor);
+        served.close();
+        served.wait().await;
+    })
+}
+
+async fn serve_connection(
+    (connection, peer): (Connection, SocketAddr),
+    router: Router,
+    expires_at: Option<Instant>,
+    closing: CancellationToken,
+) {
+    let go_away = closing.clone();
+    let service = service_fn(move |mut request: Request<_>| {
+        set_peer_address(request.headers_mut(), peer);
+        let is_last = expires_at.is_some_and(|at| at <= Instant::now());
+        // HTTP/1 signals the close in a response header, HTTP/2 with a GOAWAY frame.
+        let send_close_header = is_last && request.version() < Version::HTTP_2;
+        if is_last && !send_close_header {
+            go_away.cancel();
+        }
+        router.clone().oneshot(request).map_ok(move |mut response: Response| {
+            if send_close_header {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
+    });
+    let (builder, service) =
+        (Builder::new(TokioExecutor::new()), TowerToHyperService::new(service));
+    let mut served = pin!(builder.serve_connection(TokioIo::new(connection), service));
+    // Connection errors affect only the client, so they are ignored.
+    if closing.run_until_cancelled(served.as_mut()).await.is_none() {
+        served.as_mut().graceful_shutdown();
+        let _ = served.await;
+    }
+}

@@ -1,0 +1,64 @@
+//! The services and process information from which the router is built.
+
+use std::sync::Arc;
+
+use prometheus::Registry;
+use varve_auth::Authenticator;
+use varve_runtime::Clock;
+use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Writer};
+
+/// The services and settings behind the HTTP API.
+///
+/// If a service is `None`, its routes return 404. The routes that list rules, alerts and
+/// Alertmanagers are an exception and return empty lists. If a service has not started yet, its
+/// routes return 503.
+pub struct Services {
+    /// Service behind the remote write and OTLP routes.
+    pub writer: Option<ServiceSlot<dyn Writer>>,
+    /// Service behind the query, series and remote read routes.
+    pub querier: Option<ServiceSlot<dyn Querier>>,
+    /// Service behind the rules and alerts routes.
+    pub rules: Option<ServiceSlot<dyn Rules>>,
+    /// Service behind the Pushgateway routes.
+    pub pushes: Option<ServiceSlot<dyn PushStore>>,
+    /// Service behind the sender monitoring routes.
+    pub senders: Option<ServiceSlot<dyn Senders>>,
+    /// Service behind the readiness, status and maintenance routes.
+    pub admin: Arc<dyn Admin>,
+    /// Registry exposed at `/metrics`. The router registers its own metrics in it.
+    pub registry: Registry,
+    /// Clock for request durations and the default evaluation time of queries.
+    pub clock: Arc<dyn Clock>,
+    /// Build information reported by `/api/v1/status/buildinfo`.
+    pub build: BuildInfo,
+    /// Process information reported by `/api/v1/status/runtimeinfo`.
+    pub process: ProcessInfo,
+    /// Maximum size of a write request body before decompression, in bytes.
+    pub max_write_body: usize,
+    /// Whether the basic auth user name is used as the tenant of requests that specify no tenant.
+    pub tenant_from_basic_auth: bool,
+    /// Authenticator for incoming requests. `None` disables authentication and authorization.
+    pub authenticator: Option<Arc<Authenticator>>,
+    /// Path prefix under which all routes are also served, for proxies that do not strip it.
+    pub path_prefix: String,
+}
+
+/// Version information of the running binary.
+#[derive(Clone, Debug, Default)]
+pub struct BuildInfo {
+    /// Varve version.
+    pub version: String,
+    /// Git commit from which the binary was built.
+    pub revision: String,
+}
+
+/// Information about the environment of this process.
+#[derive(Clone, Debug, Default)]
+pub struct ProcessInfo {
+    /// Current working directory.
+    pub working_dir: String,
+    /// Host name of the machine.
+    pub host: String,
+    /// Number of CPU cores available to the process.
+    pub cores: usize,
+}

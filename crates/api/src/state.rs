@@ -1,0 +1,122 @@
+//! State shared by handlers: one type for each group of routes in the route table.
+//!
+//! The HTTP listener starts before the roles do, so a role's routes return 503 until it is ready.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use http::request::Parts;
+use prometheus::Registry;
+use varve_model::{Error, ErrorKind};
+use varve_promql::parse::Options;
+use varve_runtime::{Clock, RateLimitedLog};
+use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Writer};
+use varve_wire::OWN_DATA_HEADER;
+
+use crate::active_queries::ActiveQueries;
+use crate::request::identity::identity;
+use crate::request::tenant::take_tenant_list;
+use crate::response::envelope::ApiError;
+use crate::restricted::RestrictedQuerier;
+use crate::services::{BuildInfo, ProcessInfo};
+
+/// State of the routes that every process serves.
+pub(crate) struct ProcessState {
+    pub(crate) admin: Arc<dyn Admin>,
+    pub(crate) registry: Registry,
+    pub(crate) build: BuildInfo,
+    pub(crate) process: ProcessInfo,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) started_ms: i64,
+    /// Whether this process accepts remote write.
+    pub(crate) accepts_writes: bool,
+    pub(crate) querier: Option<ServiceSlot<dyn Querier>>,
+    pub(crate) rules: Option<ServiceSlot<dyn Rules>>,
+    pub(crate) pushes: Option<ServiceSlot<dyn PushStore>>,
+    pub(crate) senders: Option<ServiceSlot<dyn Senders>>,
+}
+
+impl ProcessState {
+    /// Returns the PromQL parser options of the querier, or the defaults if none is running.
+    pub(crate) fn parse_options(&self) -> Options {
+        let querier = self.querier.as_ref().and_then(|slot| slot.get());
+        querier.map(|querier| querier.parse_options()).unwrap_or_default()
+    }
+
+    /// Returns the rules service, or `None` if this process is neither a ruler nor a querier.
+    pub(crate) fn optional_rules(&self) -> Result<Option<&Arc<dyn Rules>>, ApiError> {
+        self.rules.is_some().then(|| self.rules()).transpose()
+    }
+
+    pub(crate) fn rules(&self) -> Result<&Arc<dyn Rules>, ApiError> {
+        ruler_service(self.rules.as_ref())
+    }
+
+    pub(crate) fn pushes(&self) -> Result<&Arc<dyn PushStore>, ApiError> {
+        ruler_service(self.pushes.as_ref())
+    }
+
+    pub(crate) fn senders(&self) -> Result<&Arc<dyn Senders>, ApiError> {
+        ruler_service(self.senders.as_ref())
+    }
+}
+
+/// Returns a service of the ruler role. Fails with 404 if this process does not have the service,
+/// and with 503 while it is starting.
+fn ruler_service<T: ?Sized>(slot: Option<&ServiceSlot<T>>) -> Result<&Arc<T>, ApiError> {
+    let message = "this process does not serve this route: send the request to a querier or ruler";
+    let slot = slot.ok_or_else(|| Error::new(ErrorKind::NotFound, message))?;
+    Ok(slot.get().ok_or_else(|| not_started("ruler"))?)
+}
+
+/// State of the query routes. Handlers extract a [`QueryState`] from it.
+#[derive(Clone)]
+pub(crate) struct QueryRole {
+    pub(crate) querier: ServiceSlot<dyn Querier>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) admin: Arc<dyn Admin>,
+    pub(crate) active_queries: Arc<ActiveQueries>,
+}
+
+/// The querier for one request, scoped to the request's tenants and the user's label matchers.
+///
+/// Extraction fails with 503 until the querier has started.
+pub(crate) struct QueryState {
+    pub(crate) querier: Arc<dyn Querier>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) admin: Arc<dyn Admin>,
+    pub(crate) active_queries: Arc<ActiveQueries>,
+}
+
+impl FromRequestParts<QueryRole> for QueryState {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, role: &QueryRole) -> Result<Self, ApiError> {
+        let querier = role.querier.get().ok_or_else(|| not_started("querier"))?;
+        let local = parts.headers.get(OWN_DATA_HEADER).and_then(|_| querier.local_querier());
+        let mut querier = local.unwrap_or_else(|| Arc::clone(querier));
+        if let Some(tenants) = take_tenant_list(parts)? {
+            querier = querier.for_tenants(tenants).unwrap_or(querier);
+        }
+        let matchers = identity(parts).map(|user| Arc::clone(&user.matchers));
+        if let Some(matchers) = matchers.filter(|matchers| !matchers.is_empty()) {
+            querier = Arc::new(RestrictedQuerier { querier, matchers });
+        }
+        let QueryRole { clock, admin, active_queries, .. } = role.clone();
+        Ok(Self { querier, clock, admin, active_queries })
+    }
+}
+
+/// State of the write routes.
+pub(crate) struct WriteState {
+    pub(crate) writer: ServiceSlot<dyn Writer>,
+    pub(crate) max_body: usize,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) failures: RateLimitedLog,
+}
+
+/// Returns the error for a request that arrives before `role` has started.
+pub(crate) fn not_started(role: &str) -> Error {
+    let message = format!("the {role} of this process has not started yet");
+    Error::new(ErrorKind::Unavailable, message)
+}

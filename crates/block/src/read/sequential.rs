@@ -1,0 +1,260 @@
+//! Sequential reading of a block for compaction. Each series is returned once, with all its data.
+
+use std::collections::VecDeque;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use varve_model::{Exemplar, Labels, TimeRange, window_end};
+
+use super::BlockReader;
+use super::deletions::Deletions;
+use super::extras::exemplar_rows;
+use super::rollups::RollupReader;
+use super::rows::{LabelProjection, MatchedSeries};
+use super::samples::ChunkReader;
+use super::scan::scan;
+use super::source::Source;
+use crate::rollup::{EncodedRollup, EncodedWindows, all_parts};
+use crate::schema::{EXEMPLARS, MAX_ROW_SAMPLES, SAMPLES, SERIES};
+use crate::{BlockEntry, BlockError, EncodedChunk, EncodedSeries, Result, block_order};
+
+/// The number of exemplars per read.
+const EXEMPLAR_ROWS: u64 = 1 << 12;
+
+/// One series of a block with all its data.
+pub(crate) struct FullSeries {
+    pub(crate) labels: Labels,
+    /// The raw chunks, ordered by window, kind and time. Empty if the series has only exemplars.
+    pub(crate) chunks: Vec<EncodedChunk>,
+    /// The rollup data, if this is a rollup block.
+    pub(crate) rollup: Option<EncodedRollup>,
+    pub(crate) exemplars: Vec<Exemplar>,
+}
+
+impl FullSeries {
+    fn is_empty(&self) -> bool {
+        self.chunks.is_empty() && self.rollup.is_none() && self.exemplars.is_empty()
+    }
+}
+
+/// The state of a sequential read of one block.
+struct SequentialReader {
+    matched: BoxStream<'static, Result<Vec<MatchedSeries>>>,
+    /// Scanned series whose samples have not been read yet.
+    waiting: VecDeque<MatchedSeries>,
+    chunks: ChunkReader,
+    /// The rollup reader, if this is a rollup block.
+    rollups: Option<RollupReader>,
+    sizes: Sizes,
+    exemplars: Option<ExemplarReader>,
+    /// The block's catalog entry.
+    entry: BlockEntry,
+    last: Option<Labels>,
+    hashes: RangeInclusive<u64>,
+    batch_bytes: u64,
+    deletions: Arc<Deletions>,
+}
+
+impl BlockReader {
+    /// Streams all series whose hash is in `hashes`, in block order.
+    ///
+    /// Each batch is non-empty and has about `bytes` bytes of encoded samples. The reader holds
+    /// only one batch and the labels of one row group in memory. The stream ends after the first
+    /// error.
+    pub(crate) fn read_sequentially(
+        &self,
+        hashes: RangeInclusive<u64>,
+        bytes: u64,
+    ) -> BoxStream<'static, Result<Vec<FullSeries>>> {
+        let reader = self.clone();
+        let open = async move {
+            let state = SequentialReader::open(&reader, hashes, bytes).await?;
+            Ok::<_, BlockError>(stream::try_unfold(state, |mut state| async move {
+                Ok(state.next().await?.map(|batch| (batch, state)))
+            }))
+        };
+        stream::once(open).try_flatten().boxed()
+    }
+}
+
+impl SequentialReader {
+    async fn open(
+        reader: &BlockReader,
+        hashes: RangeInclusive<u64>,
+        batch_bytes: u64,
+    ) -> Result<Self> {
+        let inner = &reader.inner;
+        let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
+        let exemplars = inner.open(EXEMPLARS).await?;
+        let rollups = match inner.entry.resolution {
+            0 => None,
+            _ => Some(RollupReader::open(inner).await?),
+        };
+        Ok(Self {
+            matched: scan(series, Vec::new(), LabelProjection::All),
+            waiting: VecDeque::new(),
+            sizes: Sizes::new(&chunks.samples, rollups.is_some())?,
+            chunks,
+            rollups,
+            exemplars: exemplars.map(ExemplarReader::new),
+            entry: inner.entry.clone(),
+            last: None,
+            hashes,
+            batch_bytes,
+            deletions: Arc::clone(&reader.deletions),
+        })
+    }
+
+    /// Returns the next batch of series that still have data after deletions.
+    async fn next(&mut self) -> Result<Option<Vec<FullSeries>>> {
+        while let Some(mut batch) = self.read().await? {
+            batch.retain(|series| !series.is_empty() || self.deletions.is_empty());
+            if !batch.is_empty() {
+                return Ok(Some(batch));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read(&mut self) -> Result<Option<Vec<FullSeries>>> {
+        while self.waiting.is_empty() {
+            let Some(matched) = self.matched.try_next().await? else { return Ok(None) };
+            for one in matched {
+                if self.check_series(&one.labels)? {
+                    self.waiting.push_back(one);
+                }
+            }
+        }
+        let count = self.sizes.count_fitting(&self.waiting, self.batch_bytes);
+        let batch: Vec<MatchedSeries> = self.waiting.drain(..count).collect();
+        if let Some(rollups) = &self.rollups {
+            let needs = all_parts(rollups.resolution);
+            let to_series = |mut rollup: EncodedRollup| {
+                self.deletions.apply_to_rollup(&mut rollup);
+                let (labels, chunks, exemplars) = (rollup.labels.clone(), Vec::new(), Vec::new());
+                FullSeries { labels, chunks, rollup: Some(rollup), exemplars }
+            };
+            let read = rollups.read(batch, None, TimeRange::ALL, needs).await?;
+            return Ok(Some(read.into_iter().map(to_series).collect()));
+        }
+        let numbers: Vec<i64> = batch.iter().map(|matched| matched.series).collect();
+        let read = self.chunks.read_all(batch, &TimeRange::ALL.into(), false).await?;
+        let mut out = Vec::with_capacity(read.len());
+        for (mut series, number) in read.into_iter().zip(numbers) {
+            series.chunks.iter().try_for_each(|chunk| self.check_row(chunk))?;
+            self.deletions.apply(&mut series)?;
+            let EncodedSeries { labels, chunks } = series;
+            let mut exemplars = match &mut self.exemplars {
+                Some(all) => all.for_series(number).await?,
+                None => Vec::new(),
+            };
+            self.deletions.apply_to_exemplars(&labels, &mut exemplars);
+            out.push(FullSeries { labels, chunks, rollup: None, exemplars });
+        }
+        Ok(Some(out))
+    }
+
+    /// Returns whether a series is in the requested hash range. Fails if the series is out of order
+    /// or outside the block's hash range.
+    fn check_series(&mut self, labels: &Labels) -> Result<bool> {
+        let hash = labels.hash64();
+        let detail = if !self.entry.matches_hashes(hash, hash) {
+            format!("hash of series {labels} is outside the block's hash range")
+        } else if self.last.as_ref().is_some_and(|last| block_order(last, labels).is_ge()) {
+            format!("series {labels} is out of order")
+        } else {
+            self.last = Some(labels.clone());
+            return Ok(self.hashes.contains(&hash));
+        };
+        Err(BlockError::corrupt(SERIES, detail))
+    }
+
+    /// Checks the row invariants that the writer relies on when it copies the row.
+    fn check_row(&self, row: &EncodedChunk) -> Result<()> {
+        let (min, max, range) = (row.min_time, row.max_time, self.entry.range);
+        let detail = if window_end(min) != window_end(max) || min > max {
+            format!("row with timestamps {min} to {max} is not within one two-hour window")
+        } else if !range.contains(min) || !range.contains(max) {
+            format!(
+                "row with timestamps {min} to {max} is outside the block's range ({}, {}]",
+                range.start, range.end
+            )
+        } else if row.count as usize > MAX_ROW_SAMPLES {
+            format!("row has {} samples, the limit is {MAX_ROW_SAMPLES}", row.count)
+        } else {
+            return Ok(());
+        };
+        Err(BlockError::corrupt(SAMPLES, detail))
+    }
+}
+
+/// An estimator for the memory needed to read a range of rows.
+struct Sizes {
+    /// For each page of encoded samples, its first row and the total size of the preceding pages.
+    pages: Vec<(u64, u64)>,
+    /// The fixed overhead per row in bytes, which dominates for constant series.
+    row: u64,
+}
+
+impl Sizes {
+    fn new(samples: &Source, has_windows: bool) -> Result<Self> {
+        let (mut out, mut bytes) = (Vec::new(), 0);
+        let all = 0..samples.rows();
+        for page in super::pages::locate_pages(samples, "chunk", std::slice::from_ref(&all))? {
+            out.push((page.rows.start, bytes));
+            bytes += page.bytes.end - page.bytes.start;
+        }
+        let windows = if has_windows { size_of::<EncodedWindows>() } else { 0 };
+        Ok(Self { pages: out, row: (size_of::<EncodedChunk>() + windows) as u64 })
+    }
+
+    /// Returns how many series from the front of the queue fit in about `bytes` bytes. The result
+    /// is at least 1.
+    fn count_fitting(&self, series: &VecDeque<MatchedSeries>, bytes: u64) -> usize {
+        let before = |row: u64| {
+            let page = self.pages.partition_point(|(first, _)| *first <= row).checked_sub(1);
+            page.map_or(0, |page| self.pages[page].1).saturating_add(row.saturating_mul(self.row))
+        };
+        let start = series.front().map_or(0, |first| before(first.row as u64));
+        let fits = |s: &&MatchedSeries| {
+            before(s.row as u64 + s.rows as u64).saturating_sub(start) <= bytes
+        };
+        series.iter().take_while(fits).count().max(1)
+    }
+}
+
+/// A sequential reader for the exemplars of a block, in series order.
+struct ExemplarReader {
+    source: Source,
+    rows: Range<u64>,
+    /// Buffered exemplars with their series numbers.
+    read: VecDeque<(i64, Exemplar)>,
+}
+
+impl ExemplarReader {
+    fn new(source: Source) -> Self {
+        Self { rows: 0..source.rows(), source, read: VecDeque::new() }
+    }
+
+    /// Returns the exemplars of the series with the given number. Unread exemplars of earlier
+    /// series are discarded.
+    async fn for_series(&mut self, series: i64) -> Result<Vec<Exemplar>> {
+        let mut out = Vec::new();
+        loop {
+            while let Some((series_id, exemplar)) =
+                self.read.pop_front_if(|(series_id, _)| *series_id <= series)
+            {
+                if series_id == series {
+                    out.push(exemplar);
+                }
+            }
+            if !self.read.is_empty() || self.rows.is_empty() {
+                return Ok(out);
+            }
+            let end = self.rows.end.min(self.rows.start + EXEMPLAR_ROWS);
+            self.read = exemplar_rows(&self.source, self.rows.start..end).await?.into();
+            self.rows.start = end;
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The controller's reconciliation logic, which computes the next version of the cluster table from
+//! the current version and the nodes' reports.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::Table;
+use crate::balance::{Hosts, moves};
+use crate::digests::diverged_replicas;
+use crate::growth::spread_tenants;
+use crate::reports::Reports;
+use crate::table::{INGESTER, Node};
+
+/// How long a node may be down before its replicas are reassigned to other nodes. After the same
+/// time, a node that is not an ingester and hosts no partitions is removed from the table. It is
+/// admitted again when it returns.
+const REASSIGN_AFTER: Duration = Duration::from_secs(300);
+
+/// Returns the controller candidates in order of precedence: the ingesters, or all nodes if there
+/// is no ingester.
+pub(crate) fn controllers(table: &Table) -> Vec<u64> {
+    let ingesters = table.nodes.iter().filter(|node| node.info.roles.contains(INGESTER));
+    let ingesters: Vec<u64> = ingesters.map(|node| node.number).collect();
+    if !ingesters.is_empty() {
+        return ingesters;
+    }
+    table.nodes.iter().map(|node| node.number).collect()
+}
+
+/// Returns whether more than half of the nodes that host partitions are up. If two controllers
+/// cannot reach each other, at most one has this majority.
+pub(crate) fn has_majority(table: &Table, reports: &Reports, now: Instant) -> bool {
+    let (live, all) = hosts(table, reports, now);
+    all == 0 || live * 2 > all
+}
+
+/// Returns whether all nodes that host partitions are up.
+pub(crate) fn all_hosts_live(table: &Table, reports: &Reports, now: Instant) -> bool {
+    let (live, all) = hosts(table, reports, now);
+    live == all
+}
+
+/// Returns how many of the nodes that host partitions are up, and their total number.
+fn hosts(table: &Table, reports: &Reports, now: Instant) -> (usize, usize) {
+    let hosts = table.hosted();
+    let live = reports.live(table, now);
+    let live = live.filter(|(node, _)| hosts.contains_key(&node.number)).count();
+    (live, hosts.len())
+}
+
+/// Computes the next version of the table. Returns `None` if no change is needed or allowed.
+///
+/// Partitions move only when every live node has the current version, so that a partition does not
+/// move again before its last move has taken effect. A partition moves away from a node that is
+/// down only if other replicas hold its data.
+pub(crate) fn next_table(
+    table: &Table,
+    reports: &Reports,
+    now: Instant,
+    now_ms: i64,
+) -> Option<Table> {
+    if !has_majority(table, reports, now) {
+        return None;
+    }
+    let mut next = table.clone();
+    update_nodes(&mut next, table, reports, now);
+    for request in reports.join_requests(table, now) {
+        next.admit(request.info.clone(), now_ms);
+    }
+    for (partition, replica) in diverged_replicas(table, reports, now) {
+        tracing::error!(
+            partition,
+            replica = replica.id,
+            node = replica.node,
+            "a replica differs from the majority of its group and will be replaced"
+        );
+        next.remove_replica(replica);
+    }
+    spread_tenants(&mut next, reports.live(table, now).map(|(_, report)| report), now_ms);
+    let known = next.nodes.iter().map(|node| node.info.format).min();
+    next.format = next.format.max(known.unwrap_or(0));
+    let all_know = reports.live(table, now).all(|(_, report)| report.version >= table.version);
+    if next == *table && all_know {
+        let hosts = hosts_of(table, reports, now);
+        update_former_groups(&mut next, table, reports, now);
+        next.dissolve(&hosts.lost);
+        remove_drained_nodes(&mut next, reports, now);
+        for (partition, nodes) in moves(table, &hosts) {
+            next.host(partition, &nodes);
+        }
+    }
+    if next == *table {
+        return None;
+    }
+    next.version += 1;
+    Some(next)
+}
+
+/// Updates each node's address, zone and roles from its report. Removes nodes that are not
+/// ingesters, host no partitions and have been down for `REASSIGN_AFTER`.
+fn update_nodes(next: &mut Table, table: &Table, reports: &Reports, now: Instant) {
+    for (node, report) in reports.live(table, now).filter(|(node, report)| node.info != report.info)
+    {
+        if node.info.address != report.info.address {
+            next.release_address(&report.info.address);
+        }
+        if let Some(node) = next.nodes.iter_mut().find(|n| n.number == node.number) {
+            node.info = report.info.clone();
+        }
+    }
+    let hosts = table.hosted();
+    next.nodes.retain(|node| {
+        node.info.roles.contains(INGESTER)
+            || hosts.contains_key(&node.number)
+            || reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER
+    });
+}
+
+/// Sets the `shipped` flag of former groups that have shipped all their samples, and removes former
+/// groups that are empty. A group is empty if a majority of its replicas report no data and know
+/// that the group no longer accepts writes.
+pub(crate) fn update_former_groups(
+    next: &mut Table,
+    table: &Table,
+    reports: &Reports,
+    now: Instant,
+) {
+    for partition in next.partitions.iter_mut().filter(|partition| !partition.former.is_empty()) {
+        partition.former.retain_mut(|group| {
+            let report_of = |node| {
+                let report = reports.of(&table.node(node)?.info.data_dir_id, now)?;
+                report.replica_report.as_ref().filter(|_| report.version >= group.since)
+            };
+            let reported = group.replicas.iter().filter_map(|r| Some((r.id, report_of(r.node)?)));
+            let reported: Vec<_> = reported.collect();
+            // Once a group is marked as shipped, its successor no longer notifies it of the move. A
+            // majority of its replicas must therefore already know about the move (rule T-6).
+            let majority_reported = reported.len() * 2 > group.replicas.len();
+            group.shipped |= majority_reported
+                && reported.iter().any(|(id, replica_report)| replica_report.shipped.contains(id));
+            let empty = reported
+                .iter()
+                .filter(|(id, replica_report)| !replica_report.replicas.contains(id))
+                .count();
+            empty * 2 <= group.replicas.len()
+        });
+    }
+}
+
+/// Removes draining nodes that are in no group and hold no data.
+fn remove_drained_nodes(next: &mut Table, reports: &Reports, now: Instant) {
+    if !next.nodes.iter().any(|node| node.leaving) {
+        return;
+    }
+    let groups = next.groups().flat_map(|(_, group)| group);
+    let needed: BTreeSet<u64> = groups.map(|replica| replica.node).collect();
+    next.nodes.retain(|node| {
+        let report = reports
+            .of(&node.info.data_dir_id, now)
+            .and_then(|report| report.replica_report.as_ref());
+        let is_empty = report.is_some_and(|replica_report| replica_report.replicas.is_empty());
+        !(node.leaving && is_empty && !needed.contains(&node.number))
+    });
+}
+
+/// Collects the state of the ingesters that partition placement needs.
+fn hosts_of<'a>(table: &'a Table, reports: &'a Reports, now: Instant) -> Hosts<'a> {
+    let stays = |node: &&Node| node.info.roles.contains(INGESTER) && !node.leaving;
+    let staying: Vec<&Node> = table.nodes.iter().filter(stays).collect();
+    let live: Vec<_> = reports.live(table, now).collect();
+    let replica_reports = || live.iter().filter_map(|(_, report)| report.replica_report.as_ref());
+    let live: BTreeSet<u64> = live
+        .iter()
+        .filter(|(_, report)| report.replica_report.is_some())
+        .map(|(n, _)| n.number)
+        .collect();
+    let replication = if table.replication == 0 { 3 } else { table.replication as usize };
+    let eligible = staying.iter().filter(|node| live.contains(&node.number));
+    let is_recent =
+        |node: &&&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
+    Hosts {
+        eligible: eligible.map(|node| (node.number, node.info.zone.as_str())).collect(),
+        staying: staying.iter().filter(is_recent).map(|node| node.number).collect(),
+        with_data: replica_reports()
+            .flat_map(|replica_report| &replica_report.replicas)
+            .copied()
+            .collect(),
+        lost: replica_reports().flat_map(|replica_report| &replica_report.lost).copied().collect(),
+        replication_factor: if staying.len() < replication { 1 } else { replication },
+        live,
+    }
+}

@@ -1,0 +1,60 @@
+//! Merges the samples that several sources return for the same series.
+
+use std::sync::Arc;
+
+use varve_model::{Histogram, Labels, Series, is_stale};
+
+/// A float or histogram sample value.
+enum Value {
+    Float(f64),
+    Histogram(Arc<Histogram>),
+}
+
+/// Merges possibly overlapping parts of a series, keeping one sample per timestamp.
+pub(crate) fn merge_parts(labels: Labels, parts: Vec<Series>) -> Series {
+    merge_filtered(labels, (0..).zip(parts).collect(), |_, _, _| true)
+}
+
+/// Merges parts of a series, keeping the samples for which `accept` returns true.
+///
+/// `accept` is called in time order. It receives the source, the timestamp and whether the sample
+/// is a stale marker.
+pub(crate) fn merge_filtered(
+    labels: Labels,
+    mut parts: Vec<(u16, Series)>,
+    mut accept: impl FnMut(u16, i64, bool) -> bool,
+) -> Series {
+    if parts.len() == 1 {
+        return parts.remove(0).1;
+    }
+    let mut samples = Vec::new();
+    for (source, Series { floats, histograms, .. }) in &parts {
+        let float = |at: usize| {
+            let (value, start) = (floats.values[at], floats.start(at));
+            (floats.times[at], *source, start, Value::Float(value))
+        };
+        let histogram = |at: usize| {
+            let value = Value::Histogram(Arc::clone(&histograms.values[at]));
+            (histograms.times[at], *source, histograms.start(at), value)
+        };
+        samples.extend((0..floats.len()).map(float));
+        samples.extend((0..histograms.len()).map(histogram));
+    }
+    samples.sort_by_key(|(time, source, ..)| (*time, *source));
+    let (mut series, mut last) = (Series { labels, ..Series::default() }, None);
+    for (time, source, start, value) in samples {
+        let is_marker = match &value {
+            Value::Float(value) => is_stale(*value),
+            Value::Histogram(histogram) => histogram.is_stale(),
+        };
+        if !accept(source, time, is_marker) || last == Some(time) {
+            continue;
+        }
+        last = Some(time);
+        match value {
+            Value::Float(value) => series.floats.push(time, value, start),
+            Value::Histogram(value) => series.histograms.push(time, value, start),
+        }
+    }
+    series
+}

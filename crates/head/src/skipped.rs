@@ -1,0 +1,74 @@
+//! Removes skipped series from a batch and maps positions back to the original batch.
+
+use std::collections::BTreeMap;
+
+use varve_wire::batch::{SeriesId, WriteBatch};
+
+use crate::AppendOutcome;
+
+/// The reason a series is removed from a batch before it is proposed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SkipReason {
+    /// The series exceeds a limit.
+    Refused,
+    /// The other server of the HA pair already sends the series. Holds the series' reference, or 0
+    /// if it has none yet.
+    Duplicate(u64),
+}
+
+/// Series that are not proposed, by position in the batch.
+pub(crate) type SkippedSeries = BTreeMap<usize, SkipReason>;
+
+/// The mapping from positions in the proposed batch to positions in the original batch.
+#[derive(Default)]
+pub(crate) struct PositionMap {
+    /// Original position of each series in the proposed batch.
+    sent: Vec<u32>,
+    /// One item per new series in the original batch: its reference if it was skipped, or `None` if
+    /// it was proposed.
+    new: Vec<Option<u64>>,
+    /// Position and sample count of each refused series.
+    pub(crate) refused: Vec<(u32, u32)>,
+}
+
+impl PositionMap {
+    /// Removes the skipped series from `batch` and returns the position mapping.
+    pub(crate) fn remove(skipped: &SkippedSeries, batch: &mut WriteBatch) -> Self {
+        let mut positions = Self::default();
+        let all = std::mem::take(&mut batch.series);
+        // A batch has at most `MAX_SERIES` series, far below 2^32.
+        for (position, series) in (0u32..).zip(all) {
+            let reason = skipped.get(&(position as usize));
+            if matches!(series.id, SeriesId::New(_)) {
+                positions.new.push(reason.map(|reason| match reason {
+                    SkipReason::Refused => 0,
+                    SkipReason::Duplicate(reference) => *reference,
+                }));
+            }
+            match reason {
+                None => {
+                    positions.sent.push(position);
+                    batch.series.push(series);
+                }
+                Some(SkipReason::Refused) => {
+                    let count =
+                        series.floats.len() + series.histograms.len() + series.exemplars.len();
+                    let count = u32::try_from(count).unwrap_or(u32::MAX);
+                    positions.refused.push((position, count));
+                }
+                Some(SkipReason::Duplicate(_)) => {}
+            }
+        }
+        positions
+    }
+
+    /// Rewrites `outcome` to refer to positions in the original batch.
+    pub(crate) fn restore(&self, outcome: &mut AppendOutcome) {
+        let sent = |p: &mut u32| *p = self.sent.get(*p as usize).copied().unwrap_or(*p);
+        outcome.unknown.iter_mut().for_each(sent);
+        outcome.refusals.iter_mut().for_each(|r| sent(&mut r.series));
+        let mut references = std::mem::take(&mut outcome.references).into_iter();
+        let of = |known: &Option<u64>| known.or_else(|| references.next()).unwrap_or(0);
+        outcome.references = self.new.iter().map(of).collect();
+    }
+}

@@ -1,0 +1,175 @@
+//! `varve tools import`: imports Prometheus TSDB blocks, or data from a running Prometheus.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use varve_model::TenantId;
+use varve_runtime::config::HumanDuration;
+use varve_runtime::{Clock, SystemClock};
+
+use super::{CommandError, Context, PrintFn, RemoteRead};
+use crate::import::{Import, ImportOptions, Job, Outcome, Plan, SkippedBlock};
+use crate::{Location, Scratch};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The source of an import.
+#[derive(Debug)]
+pub enum ImportSource {
+    /// A directory or bucket URL that contains blocks. Blocks are imported whole.
+    Blocks(String),
+    /// A running Prometheus server.
+    Server(RemoteRead),
+}
+
+/// The retention periods of a tenant. A period of 0 is unlimited.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// The `retention` limit, which applies to all data.
+    pub total: HumanDuration,
+    /// The `raw_retention` limit, after which only rollups are kept.
+    pub raw: HumanDuration,
+}
+
+/// Imports `source` and prints the progress, followed by the skipped blocks and a summary.
+///
+/// Prints a warning first if blocks are older than the `retention` of their tenant.
+///
+/// # Errors
+/// Fails if the source cannot be read. Also fails, after importing everything else, if a
+/// planned block could not be imported. Running the import again resumes it.
+pub async fn import(
+    context: Context,
+    source: ImportSource,
+    options: ImportOptions,
+    retention: &dyn Fn(&TenantId) -> Retention,
+) -> Result<(), CommandError> {
+    let Context { catalog, bucket_client, data_dir, print } = context;
+    let scratch = Scratch::create(&data_dir.join("import"))?;
+    // This scratch directory holds the data that is downloaded from a server until it is imported.
+    let fetched = Scratch::create(&data_dir.join("fetch"))?;
+    let (name, location) = match &source {
+        ImportSource::Blocks(path) => (path, Location::open(path, &bucket_client)?),
+        ImportSource::Server(server) => {
+            server.fetch(fetched.path(), print).await?;
+            (&server.url, Location::Dir(fetched.path().to_owned()))
+        }
+    };
+    let import = Arc::new(Import::new(location, catalog, Arc::new(SystemClock), scratch, options));
+    let Plan { jobs, mut skipped } = import.plan().await?;
+    let blocks = || jobs.iter().flat_map(|job| &job.blocks);
+    let series = blocks().map(|block| block.meta.stats.num_series).sum();
+    print(&format!("{name}: {} blocks to import", blocks().count()))?;
+    for warning in retention_warnings(&jobs, retention) {
+        print(&warning)?;
+    }
+
+    let mut progress = Progress { total_jobs: jobs.len(), ..Progress::default() };
+    let work = Arc::clone(&import).run(jobs, |job, outcome| {
+        // A failure to print progress does not stop the import.
+        let _ = print(&progress.record(job, outcome));
+    });
+    tokio::select! {
+        () = work => {}
+        never = report_series_read(&import, series, print) => match never? {},
+    }
+    let Progress { samples, imported, already_imported, failed, .. } = progress;
+    let failures = failed.len();
+    skipped.extend(failed);
+    for SkippedBlock { path, reason } in &skipped {
+        print(&format!("skipped {path}: {reason}"))?;
+    }
+    print(&format!(
+        "{samples} samples imported from {imported} blocks; {already_imported} already imported, \
+         {} skipped",
+        skipped.len()
+    ))?;
+    match failures {
+        0 => Ok(()),
+        n => Err(format!("failed to import {n} blocks; run the command again to retry").into()),
+    }
+}
+
+/// The effect of retention on an imported block.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Expiry {
+    Deleted,
+    RolledUp,
+}
+
+/// Returns warnings about blocks that are older than a retention period, one for each tenant and
+/// period.
+fn retention_warnings(jobs: &[Job], retention: &dyn Fn(&TenantId) -> Retention) -> Vec<String> {
+    let now = SystemClock.now_ms();
+    let mut expired: BTreeMap<(&TenantId, Expiry), (HumanDuration, usize)> = BTreeMap::new();
+    for block in jobs.iter().flat_map(|job| &job.blocks) {
+        let Retention { total, raw } = retention(&block.tenant);
+        let age = now.saturating_sub(block.meta.max_time);
+        let periods = [(Expiry::Deleted, total), (Expiry::RolledUp, raw)];
+        let is_exceeded = |(_, period): &(_, HumanDuration)| (1..=age).contains(&period.as_ms());
+        if let Some((expiry, period)) = periods.into_iter().find(is_exceeded) {
+            expired.entry((&block.tenant, expiry)).or_insert((period, 0)).1 += 1;
+        }
+    }
+    let warnings = expired.into_iter().map(|((tenant, expiry), (period, blocks))| match expiry {
+        Expiry::Deleted => format!(
+            "tenant {tenant} keeps samples for {period}: {blocks} blocks are older, and the next \
+             compactor run will delete their samples (see the `retention` limit)"
+        ),
+        Expiry::RolledUp => format!(
+            "tenant {tenant} keeps raw samples for {period}: {blocks} blocks are older, and will \
+             be kept as rollups only; existing rollup windows are not changed (see the \
+             `raw_retention` limit)"
+        ),
+    });
+    warnings.collect()
+}
+
+/// Periodically prints the number of series read. Returns only if printing fails.
+async fn report_series_read(
+    import: &Import,
+    total: u64,
+    print: PrintFn,
+) -> Result<Infallible, CommandError> {
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        print(&format!("{} of {total} series read", import.series_read()))?;
+    }
+}
+
+/// Totals over the finished jobs. `imported` and `already_imported` count source blocks.
+#[derive(Default)]
+struct Progress {
+    total_jobs: usize,
+    finished_jobs: usize,
+    samples: u64,
+    imported: usize,
+    already_imported: usize,
+    failed: Vec<SkippedBlock>,
+}
+
+impl Progress {
+    /// Records the outcome of a job and returns its progress line.
+    fn record(&mut self, job: &Job, outcome: Outcome) -> String {
+        self.finished_jobs += 1;
+        let (name, blocks) = (job.name(), job.blocks.len());
+        let result = match outcome {
+            Outcome::Imported { samples, .. } => {
+                self.samples += samples;
+                self.imported += blocks;
+                format!("{samples} samples")
+            }
+            Outcome::AlreadyImported => {
+                self.already_imported += blocks;
+                "already imported".to_owned()
+            }
+            Outcome::Failed(error) => {
+                self.failed.push(SkippedBlock { path: name.clone(), reason: error.to_string() });
+                error.to_string()
+            }
+        };
+        format!("{} of {}: {name}: {result}", self.finished_jobs, self.total_jobs)
+    }
+}

@@ -1,0 +1,37 @@
+//! The commands of `varve tools`, without their command-line flags.
+//!
+//! Each command runs to completion, reports its progress line by line through a [`PrintFn`]
+//! function, and returns an error if the process should exit with a failure status.
+
+mod export;
+mod import;
+mod rebuild;
+mod remote_read;
+
+use std::path::PathBuf;
+
+use varve_bucket::{BucketConfig, Catalog};
+
+pub use self::export::export;
+pub use self::import::{ImportSource, Retention, import};
+pub use self::rebuild::rebuild_catalogs;
+pub use self::remote_read::RemoteRead;
+pub use crate::compare::{CompareOptions, compare};
+
+/// The error of a command. Its message is shown to the user.
+pub type CommandError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A function that writes one line of command output.
+pub type PrintFn = fn(&str) -> Result<(), CommandError>;
+
+/// The storage and output of a command that works on Varve's bucket.
+pub struct Context {
+    /// The catalog of Varve's bucket.
+    pub catalog: Catalog,
+    /// Client settings for other buckets, such as an import source or an export destination.
+    pub bucket_client: BucketConfig,
+    /// The directory in which scratch directories are created.
+    pub data_dir: PathBuf,
+    /// The output of the command.
+    pub print: PrintFn,
+}

@@ -1,0 +1,42 @@
+//! `varve tools bucket rebuild-catalog`: rebuilds catalogs from the blocks in the bucket.
+
+use varve_bucket::catalog::rebuild::rebuild_catalog;
+use varve_model::TenantId;
+
+use super::{CommandError, Context};
+
+/// Rebuilds the catalogs of `tenants`, or of all tenants if the list is empty.
+///
+/// Prints one line for each tenant and one for each skipped directory.
+///
+/// # Errors
+/// Fails if the bucket cannot be read or written.
+pub async fn rebuild_catalogs(
+    context: Context,
+    mut tenants: Vec<TenantId>,
+) -> Result<(), CommandError> {
+    let Context { catalog, print, .. } = context;
+    if tenants.is_empty() {
+        tenants = catalog.tenants().await?;
+    }
+    if tenants.is_empty() {
+        return print(&format!("{} contains no tenants", catalog.bucket().url()));
+    }
+    for tenant in tenants {
+        let rebuilt = rebuild_catalog(&catalog, &tenant).await?;
+        print(&format!(
+            "tenant {tenant}: version {} lists {} blocks ({} replaced, {} deleted, {} not \
+             committed, {} directories skipped)",
+            rebuilt.version,
+            rebuilt.blocks,
+            rebuilt.replaced.len(),
+            rebuilt.removed.len(),
+            rebuilt.uncommitted.len(),
+            rebuilt.skipped.len()
+        ))?;
+        for (dir, reason) in rebuilt.skipped {
+            print(&format!("tenant {tenant}: skipped {dir}: {reason}"))?;
+        }
+    }
+    Ok(())
+}

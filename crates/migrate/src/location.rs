@@ -1,0 +1,205 @@
+//! The location of Prometheus TSDB blocks: a local directory or a bucket.
+//!
+//! Local directories are accessed directly. Opening one as a bucket would leave files in it that
+//! Prometheus does not recognize.
+
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use prometheus::Registry;
+use tokio::runtime::Handle;
+use varve_bucket::{Bucket, BucketConfig, BucketError, ObjectPath};
+use varve_tsdb::block::{BlockFiles, LocalFiles, META_JSON};
+
+use crate::error::Result;
+use crate::scratch::TempDir;
+use crate::{MigrateError, Scratch};
+
+/// Suffix of the directory of a block that is still being written.
+const TEMP_SUFFIX: &str = ".tmp-for-creation";
+/// Name of the tombstones file.
+const TOMBSTONES: &str = "tombstones";
+/// Maximum size of a `meta.json`.
+const MAX_META_BYTES: u64 = 64 << 20;
+
+/// A directory or bucket that contains TSDB blocks. Paths within it are separated by `/`.
+#[derive(Clone, Debug)]
+pub enum Location {
+    /// A local directory.
+    Dir(PathBuf),
+    /// An object storage bucket.
+    Bucket(Bucket),
+}
+
+impl Location {
+    /// Opens a local path, or a bucket URL in the format of `bucket.url`.
+    ///
+    /// # Errors
+    /// Fails if the directory does not exist or the URL is invalid.
+    pub fn open(location: &str, config: &BucketConfig) -> Result<Self> {
+        let path = location.strip_prefix("file://").unwrap_or(location);
+        if path.contains("://") {
+            return Ok(Self::Bucket(Bucket::open(location, config, &Registry::new())?));
+        }
+        if !Path::new(path).is_dir() {
+            let detail = "no such directory".to_owned();
+            return Err(MigrateError::Location { location: location.to_owned(), detail });
+        }
+        Ok(Self::Dir(path.into()))
+    }
+
+    /// Returns the sorted names of the subdirectories of `path`.
+    pub(crate) async fn dirs(&self, path: &str) -> Result<Vec<String>> {
+        let mut names = match self {
+            Self::Bucket(bucket) => bucket.list_dir(&object(path)).await?.dirs,
+            Self::Dir(root) => {
+                let dir = root.join(path);
+                let list = || -> io::Result<Vec<String>> {
+                    let mut names = Vec::new();
+                    for entry in std::fs::read_dir(&dir)? {
+                        let entry = entry?;
+                        if entry.path().is_dir() {
+                            names.extend(entry.file_name().into_string());
+                        }
+                    }
+                    Ok(names)
+                };
+                list().map_err(MigrateError::io("list", &dir))?
+            }
+        };
+        names.sort();
+        Ok(names)
+    }
+
+    /// Reads a small file, or returns `None` if it does not exist.
+    pub(crate) async fn get(&self, path: &str) -> Result<Option<Vec<u8>>> {
+        match self {
+            Self::Bucket(bucket) => match bucket.get(&object(path), MAX_META_BYTES).await {
+                Ok(bytes) => Ok(Some(bytes.into())),
+                Err(error) if error.is_not_found() => Ok(None),
+                Err(error) => Err(error.into()),
+            },
+            Self::Dir(root) => match std::fs::read(root.join(path)) {
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(MigrateError::io("read", &root.join(path))(error)),
+            },
+        }
+    }
+
+    /// Creates the directory in which a new block is written.
+    ///
+    /// If the destination is a bucket, the directory is created in `scratch`. Otherwise, it is a
+    /// temporary directory inside the destination, which Prometheus removes if it is left behind.
+    pub(crate) fn begin(&self, id: &str, scratch: &Scratch) -> Result<TempDir> {
+        match self {
+            Self::Bucket(_) => scratch.create_dir(),
+            Self::Dir(root) => TempDir::create(root.join(format!("{id}{TEMP_SUFFIX}"))),
+        }
+    }
+
+    /// Publishes a written block atomically and durably. Blocks the calling thread.
+    pub(crate) fn finish(&self, block: TempDir, id: &str, runtime: &Handle) -> Result<()> {
+        let files = files(block.path())?;
+        match self {
+            Self::Bucket(bucket) => {
+                // Upload `meta.json` last, because Thanos discovers a block by that file. Skip the
+                // tombstones file, which Thanos does not use.
+                for name in files.iter().filter(|name| *name != TOMBSTONES) {
+                    let path = object(&format!("{id}/{name}"));
+                    runtime.block_on(bucket.put_file(&path, &block.path().join(name)))?;
+                }
+            }
+            Self::Dir(root) => {
+                let synced = files.iter().map(String::as_str).chain(["chunks", ""]);
+                for name in synced {
+                    sync(&block.path().join(name))?;
+                }
+                let path = root.join(id);
+                std::fs::rename(block.path(), &path)
+                    .map_err(MigrateError::io("move the block to", &path))?;
+                sync(root)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the files of the block at `path`. Reading them blocks the calling thread.
+    pub(crate) fn block(&self, path: &str) -> Box<dyn BlockFiles> {
+        match self {
+            Self::Dir(root) => Box::new(LocalFiles::new(root.join(path))),
+            Self::Bucket(bucket) => {
+                let (bucket, dir) = (bucket.clone(), path.to_owned());
+                Box::new(BucketFiles { bucket, dir, runtime: Handle::current() })
+            }
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Dir(path) => path.display().fmt(f),
+            Self::Bucket(bucket) => f.write_str(bucket.url()),
+        }
+    }
+}
+
+/// Lists the files of a written block, with `meta.json` last.
+fn files(block: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for (dir, prefix) in [(block.join("chunks"), "chunks/"), (block.to_owned(), "")] {
+        for entry in std::fs::read_dir(&dir).map_err(MigrateError::io("list", &dir))? {
+            let entry = entry.map_err(MigrateError::io("list", &dir))?;
+            if entry.path().is_file() {
+                names.push(format!("{prefix}{}", entry.file_name().to_string_lossy()));
+            }
+        }
+    }
+    names.sort_by_key(|name| (name == META_JSON, name.clone()));
+    Ok(names)
+}
+
+fn sync(path: &Path) -> Result<()> {
+    let synced = std::fs::File::open(path).and_then(|file| file.sync_all());
+    synced.map_err(MigrateError::io("sync", path))
+}
+
+fn object(path: &str) -> ObjectPath {
+    ObjectPath::from_parts(path.split('/').filter(|part| !part.is_empty()))
+}
+
+/// The files of a block in a bucket.
+struct BucketFiles {
+    bucket: Bucket,
+    dir: String,
+    runtime: Handle,
+}
+
+impl BucketFiles {
+    fn path(&self, file: &str) -> ObjectPath {
+        object(&format!("{}/{file}", self.dir))
+    }
+}
+
+impl BlockFiles for BucketFiles {
+    fn size(&self, file: &str) -> io::Result<u64> {
+        let info = self.runtime.block_on(self.bucket.head(&self.path(file)));
+        Ok(info.map_err(to_io_error)?.size)
+    }
+
+    fn read(&self, file: &str, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let path = self.path(file);
+        let bytes = self.runtime.block_on(self.bucket.get_range(&path, range));
+        Ok(bytes.map_err(to_io_error)?.into())
+    }
+}
+
+fn to_io_error(error: BucketError) -> io::Error {
+    match error.is_not_found() {
+        true => io::Error::new(io::ErrorKind::NotFound, error),
+        false => io::Error::other(error),
+    }
+}

@@ -1,0 +1,18 @@
+//! Prefetching for selectors. Selectors are evaluated sequentially, but the data for later ones can
+//! be fetched while the first is being evaluated.
+
+use super::context::Context;
+use crate::plan::Plan;
+
+/// Maximum number of selectors that are prefetched in addition to the first one.
+const MAX_PREFETCHED: usize = 3;
+
+/// Starts prefetching for the selectors that read different data than the first one.
+pub(crate) fn start(ctx: &Context<'_>, plan: &Plan) {
+    let leaves = plan.leaves().into_iter();
+    let mut requests = leaves.map(|leaf| ctx.request(leaf.node_id, leaf.selection));
+    let Some(first) = requests.next() else { return };
+    for request in requests.filter(|r| r.selection != first.selection).take(MAX_PREFETCHED) {
+        ctx.source.prefetch(request);
+    }
+}

@@ -1,0 +1,107 @@
+//! The fast path of `rate`, `increase` and `delta` for series that contain only floats.
+//!
+//! The fast path does not handle histograms, start timestamps or annotations. It first finds the
+//! windows of several steps, and then runs the division-heavy arithmetic of [`rate`] for all of
+//! these steps with SIMD.
+//!
+//! [`rate`]: super::rate
+
+use fearless_simd::{Level, dispatch};
+
+use super::rate::{Extrapolation, Kind, Resets, zero};
+use super::window::Bounds;
+use super::{RangeSeries, Scope};
+use crate::eval::sample_stats::Counts;
+use crate::plan::{Grid, RangeCall, RangeFn, RangeFrom};
+
+/// Number of steps that are computed together.
+const LANES: usize = 16;
+
+/// Returns whether [`rates`] supports this call and series.
+pub(super) fn supports(call: &RangeCall, s: &RangeSeries, resets: &Resets) -> bool {
+    matches!(call.func, RangeFn::Rate | RangeFn::Increase | RangeFn::Delta)
+        && call.source.extended.is_none()
+        && s.histograms.is_empty()
+        && (!resets.starts || s.floats.starts.is_empty())
+}
+
+/// The extrapolation inputs for up to [`LANES`] steps. Times are in milliseconds.
+#[derive(Default)]
+struct Lanes {
+    to_start: [f64; LANES],
+    sampled: [f64; LANES],
+    to_end: [f64; LANES],
+    /// Number of intervals between samples, or 0 if the step has no result.
+    gaps: [f64; LANES],
+    first: [f64; LANES],
+    increase: [f64; LANES],
+}
+
+impl Lanes {
+    /// Computes the results and writes them to the cells of the steps that have one.
+    #[inline(always)]
+    fn extrapolate(&self, range_seconds: f64, kind: Kind, cells: &mut [f64]) {
+        let Self { to_start, sampled, to_end, gaps, first, increase } = self;
+        let mut results = [0.0; LANES];
+        for i in 0..LANES {
+            let extrapolation =
+                Extrapolation::of_millis(to_start[i], sampled[i], to_end[i], gaps[i]);
+            results[i] = increase[i]
+                * extrapolation.factor(range_seconds, kind, zero(first[i], increase[i]));
+        }
+        for ((cell, result), gaps) in cells.iter_mut().zip(results).zip(gaps) {
+            *cell = if *gaps > 0.0 { result } else { *cell };
+        }
+    }
+}
+
+/// Computes the result of each step, writes it to `cells` and counts the samples. Steps without a
+/// result are left unchanged.
+///
+/// `omitted` receives a time range and its sample indexes, and returns how many samples rollups
+/// omitted in that range.
+pub(super) fn rates(
+    scope: &Scope<'_>,
+    (call, grid): (&RangeCall, Grid),
+    (s, resets): (&RangeSeries, &Resets),
+    mut omitted: impl FnMut((i64, i64), std::ops::Range<usize>) -> usize,
+    counts: &mut Counts,
+    cells: &mut [f64],
+) {
+    let (source, kind) = (&call.source, Kind::of(call.func));
+    let stored = matches!(source.from, RangeFrom::Series { .. });
+    let (times, values) = (&s.floats.times[..], &s.floats.values[..]);
+    let (mut window, mut seen, mut pending_resets) = (Bounds::default(), 0, &resets.all[..]);
+    let (mut lanes, level) = (Lanes::default(), Level::new());
+    for (cells, steps) in cells.chunks_mut(LANES).zip((0..).step_by(LANES)) {
+        for (lane, step) in (0..cells.len()).zip(steps..) {
+            let end = source.lookup.of(grid.time(step));
+            let start = end.saturating_sub(source.range);
+            let (lo, hi) = window.advance(times, start, end);
+            if stored {
+                counts.touched[step] += (hi - lo) as u64;
+                counts.read[step] += (hi - seen.max(lo)) as u64;
+            }
+            seen = hi;
+            if hi - lo < 2 {
+                lanes.gaps[lane] = 0.0;
+                continue;
+            }
+            let mut increase = values[hi - 1] - values[lo];
+            // The list of resets is always empty for `delta`, which does not correct for them.
+            if !pending_resets.is_empty() {
+                pending_resets = &pending_resets
+                    [pending_resets.iter().take_while(|reset| reset.at <= lo).count()..];
+                let within = pending_resets.iter().take_while(|reset| reset.at < hi);
+                within.for_each(|reset| increase += reset.correction);
+            }
+            let gaps = hi - lo - 1 + omitted((start, end), lo..hi);
+            lanes.to_start[lane] = (times[lo] - start) as f64;
+            lanes.sampled[lane] = (times[hi - 1] - times[lo]) as f64;
+            lanes.to_end[lane] = (end - times[hi - 1]) as f64;
+            lanes.gaps[lane] = gaps as i64 as f64;
+            (lanes.first[lane], lanes.increase[lane]) = (values[lo], increase);
+        }
+        dispatch!(level, _ => lanes.extrapolate(scope.range_seconds, kind, cells));
+    }
+}

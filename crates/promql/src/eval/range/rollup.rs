@@ -1,0 +1,257 @@
+//! Range functions over series that contain rollup windows.
+//!
+//! A range consists of complete rollup windows and raw samples. A rollup window keeps some of its
+//! raw samples and omits the others. Most functions process the kept samples like raw samples,
+//! together with the number of [omitted](OmittedCounts) samples. Functions that depend on all
+//! values read the summary [`columns`](super::columns) instead.
+//!
+//! A range may start or end inside a rollup window, or a function may need data that rollups do not
+//! store. The result is then approximated from the nearest complete windows and annotated.
+
+use std::ops::Range;
+
+use varve_model::rollup::{Resolution, Windows};
+use varve_model::{Error, TimeRange};
+
+use super::columns::{ColumnFn, Columns};
+use super::window::Bounds;
+use super::{Output, RangeSeries, Scope, Window, WindowCursor, changes, fast_rate, rate};
+use crate::annotations::Annotation;
+use crate::ast::{BinaryOp, Span};
+use crate::eval::histogram::scaled;
+use crate::eval::row::Row;
+use crate::eval::sample_stats::Counts;
+use crate::plan::{Grid, RangeCall, RangeFn, RangeSource, RollupAccess};
+
+/// Counts of the data that rollups omitted from a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OmittedCounts {
+    pub(crate) floats: usize,
+    pub(crate) histograms: usize,
+    /// Number of changes or resets, depending on the function being evaluated.
+    pub(crate) events: usize,
+}
+
+/// A cursor that moves a range window forward over a series with rollup windows.
+pub(super) struct RollupCursor<'a> {
+    windows: &'a Windows,
+    floats: OmittedCounter,
+    histograms: OmittedCounter,
+    /// For each rollup window, the number of changes or resets that are not visible in its kept
+    /// samples. Only set for `changes` and `resets`.
+    hidden_events: Vec<usize>,
+    bounds: Bounds,
+    slide: WindowCursor<'a>,
+    /// Whether all ranges start and end on rollup window boundaries.
+    is_aligned: bool,
+}
+
+/// The state for counting the omitted floats or histograms.
+#[derive(Default)]
+struct OmittedCounter {
+    /// Total number of samples summarized by the rollup windows of the current range.
+    in_windows: usize,
+    /// The index ranges of the raw samples between rollup windows.
+    raw: Vec<Range<usize>>,
+}
+
+impl OmittedCounter {
+    fn new(times: &[i64], windows: &[TimeRange]) -> Self {
+        let (mut raw, mut from) = (Vec::new(), i64::MIN);
+        let after = TimeRange::new(i64::MAX, i64::MAX);
+        for window in windows.iter().copied().chain([after]) {
+            if from < window.start && !times.is_empty() {
+                let up_to = |end: i64| times.partition_point(|t| *t <= end);
+                raw.extend(Some(up_to(from)..up_to(window.start)).filter(|r| !r.is_empty()));
+            }
+            from = window.end;
+        }
+        Self { in_windows: 0, raw }
+    }
+
+    /// Returns the number of samples that the rollup windows of a range omitted.
+    ///
+    /// `before` and `now` are the window indexes of the previous and current range. `indexes` are
+    /// the samples present in the current range.
+    fn omitted(
+        &mut self,
+        counts: &[u32],
+        (before, now): ((usize, usize), (usize, usize)),
+        indexes: Range<usize>,
+    ) -> usize {
+        let sum = |from: usize, to: usize| {
+            let counts = counts.get(from..to).unwrap_or_default();
+            counts.iter().map(|n| *n as usize).sum::<usize>()
+        };
+        self.in_windows = self.in_windows + sum(before.1, now.1) - sum(before.0, now.0);
+        let within =
+            |r: &Range<usize>| r.end.min(indexes.end).saturating_sub(r.start.max(indexes.start));
+        let raw: usize = self.raw.iter().map(within).sum();
+        self.in_windows.saturating_sub(indexes.len() - raw)
+    }
+}
+
+impl<'a> RollupCursor<'a> {
+    /// Creates a cursor for the ranges of `source` on `grid`.
+    pub(super) fn new(
+        (s, windows): (&'a RangeSeries, &'a Windows),
+        (source, grid): (&RangeSource, &Grid),
+    ) -> Self {
+        let ranges = source.ranges(grid);
+        Self {
+            windows,
+            floats: OmittedCounter::new(&s.floats.times, &windows.ranges),
+            histograms: OmittedCounter::new(&s.histograms.times, &windows.ranges),
+            hidden_events: Vec::new(),
+            bounds: Bounds::default(),
+            slide: WindowCursor::new(s),
+            is_aligned: ranges.is_aligned(Resolution::Hour)
+                || ranges.is_aligned(windows.resolution()),
+        }
+    }
+
+    /// Counts the changes or resets per rollup window that are not visible in the kept samples.
+    fn count_hidden_events(&mut self, func: RangeFn, s: &RangeSeries) {
+        let Windows { ranges, changes, decreases, .. } = self.windows;
+        let mut slide = WindowCursor::new(s);
+        let hidden_events = |(range, all): (&TimeRange, &u32)| {
+            let retained = slide.within(range.end, (range.start, range.end), (0, 0));
+            (*all as usize).saturating_sub(changes::visible_changes(&retained, None).unwrap_or(0))
+        };
+        self.hidden_events = match func {
+            RangeFn::Changes => ranges.iter().zip(changes).map(hidden_events).collect(),
+            RangeFn::Resets => decreases.iter().map(|n| *n as usize).collect(),
+            _ => Vec::new(),
+        };
+    }
+
+    /// Returns the range window for the step at `time`, and whether it covers exactly the requested
+    /// range.
+    pub(super) fn window(&mut self, source: &RangeSource, time: i64) -> (Window<'a>, bool) {
+        let end = source.lookup.of(time);
+        let requested = (end.saturating_sub(source.range), end);
+        let range = if self.is_aligned { requested } else { self.nearest_aligned(requested) };
+        let mut window = self.slide.within(time, range, source.margins());
+        let moved = self.advance(range);
+        let hidden_events = self.hidden_events.get(moved.1.0..moved.1.1).unwrap_or_default();
+        window.omitted.events = hidden_events.iter().sum();
+        // Functions over anchored and smoothed ranges do not use the sample counts.
+        if source.extended.is_none() {
+            let (f, h) = (&window.floats, &window.histograms);
+            let (f, h) = (f.first..f.first + f.len(), h.first..h.first + h.len());
+            window.omitted.floats = self.floats.omitted(&self.windows.floats, moved, f);
+            window.omitted.histograms = self.histograms.omitted(&self.windows.histograms, moved, h);
+        }
+        (window, range == requested)
+    }
+
+    /// Advances to a range and returns the rollup window indexes of the previous and the new range.
+    fn advance(&mut self, (start, end): (i64, i64)) -> ((usize, usize), (usize, usize)) {
+        let before = self.bounds.last();
+        (before, self.bounds.advance_by(&self.windows.ranges, |range| range.end, start, end))
+    }
+
+    /// Counts each rollup window of the current range as one sample in the statistics.
+    pub(super) fn count(&self, counts: &mut Counts, step: usize, seen: usize) -> usize {
+        let (lo, hi) = self.bounds.last();
+        counts.touched[step] += (hi - lo) as u64;
+        counts.read[step] += (hi - seen.clamp(lo, hi)) as u64;
+        hi
+    }
+
+    /// Returns the annotation for an approximate result.
+    pub(super) fn approximate(&self, metric: &str, span: Span) -> Annotation {
+        Annotation::approximate(self.windows.resolution(), metric, span)
+    }
+
+    /// Returns the nearest range that does not split a rollup window.
+    fn nearest_aligned(&self, (start, end): (i64, i64)) -> (i64, i64) {
+        let (first, last) = (self.windows.split_by(start), self.windows.split_by(end));
+        let nearest = |t: i64, cut: Option<TimeRange>| match cut {
+            Some(window) if t - window.start < window.end - t => window.start,
+            Some(window) => window.end,
+            None => t,
+        };
+        match (nearest(start, first), nearest(end, last), last.or(first)) {
+            (from, to, Some(window)) if from >= to => (window.start, window.end),
+            (from, to, _) => (from, to),
+        }
+    }
+}
+
+/// Evaluates the function for one series at all steps and writes the results to `row`.
+pub(super) fn cells(
+    scope: &Scope<'_>,
+    (call, grid): (&RangeCall, Grid),
+    (s, windows, resets): (&RangeSeries, &Windows, &rate::Resets),
+    param: impl Fn(usize, usize) -> f64,
+    (counts, scratch): (&mut Counts, &mut Vec<f64>),
+    row: &mut Row,
+) -> Result<(), Error> {
+    let (source, func) = (&call.source, call.func);
+    let mut rollup = RollupCursor::new((s, windows), (source, &grid));
+    if rollup.is_aligned && fast_rate::supports(call, s, resets) {
+        let omitted = |range, indexes| {
+            let moved = rollup.advance(range);
+            rollup.floats.omitted(&windows.floats, moved, indexes)
+        };
+        fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
+        return Ok(());
+    }
+    let access = RollupAccess::of(func);
+    let complete = access.exact && windows.has(access.needs);
+    let column_fn = ColumnFn::of(func).filter(|_| complete);
+    let mut columns =
+        column_fn.map(|func| Columns::new(func, s, windows, !rollup.floats.raw.is_empty()));
+    rollup.count_hidden_events(func, s);
+    let reads_samples = columns.is_none() && !matches!(func, RangeFn::Count | RangeFn::Present);
+    let (mut annotated, mut seen) = (false, 0);
+    for step in 0..grid.steps {
+        scope.ctx.check()?;
+        let (window, is_exact) = rollup.window(source, grid.time(step));
+        if window.is_empty() || reads_samples && !window.has_samples() {
+            continue;
+        }
+        super::count(counts, grid, source, step, &window);
+        if !reads_samples {
+            seen = rollup.count(counts, step, seen);
+        }
+        let length = window.end - window.start;
+        let scope = Scope { range_seconds: length as f64 / 1000.0, ..*scope };
+        let rolled_up = window.omitted != OmittedCounts::default();
+        if (!is_exact || rolled_up && !complete) && !std::mem::replace(&mut annotated, true) {
+            scope.annotate(rollup.approximate(scope.metric(), scope.span));
+        }
+        let output = match &mut columns {
+            Some(columns) => {
+                columns.apply(&scope, &window, rollup.bounds.last(), param(0, step))?
+            }
+            None => super::apply(&scope, call, &window, resets, |i| param(i, step), scratch)?,
+        };
+        let share = source.range as f64 / length as f64;
+        match output {
+            Output::Empty => {}
+            Output::Float(v) if is_exact || !scales_with_range(func) => row.floats[step] = v,
+            Output::Float(v) => row.floats[step] = v * share,
+            Output::Histogram(h) if is_exact || !scales_with_range(func) => {
+                row.set_histogram(step, h);
+            }
+            Output::Histogram(h) => row.set_histogram(step, scaled(&h, BinaryOp::Mul, share)),
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the function's result is proportional to the length of the range.
+fn scales_with_range(func: RangeFn) -> bool {
+    matches!(
+        func,
+        RangeFn::Increase
+            | RangeFn::Delta
+            | RangeFn::Resets
+            | RangeFn::Changes
+            | RangeFn::Sum
+            | RangeFn::Count
+            | RangeFn::Integral
+    )
+}

@@ -1,0 +1,40 @@
+//! Finds the selectors that are only used by `count` or `group`, so that the order of their series
+//! is irrelevant.
+//!
+//! Storage can skip sorting for them. Sorting a million label sets takes longer than reading their
+//! samples.
+
+use std::collections::HashSet;
+
+use super::common::CommonSubexprs;
+use super::{Input, NodeId, Occurrence, Op, Plan};
+use crate::ast::AggregateOp;
+
+impl Plan {
+    /// Returns the selectors whose series may arrive in any order. Common subexpressions are
+    /// excluded, because other nodes use their rows too.
+    pub(crate) fn unordered_selectors(&self, common: &CommonSubexprs) -> HashSet<NodeId> {
+        let (mut unordered_selectors, mut inputs) = (HashSet::new(), vec![Input::Node(&self.root)]);
+        while let Some(input) = inputs.pop() {
+            let node = match input {
+                Input::Node(node) => Some(node),
+                Input::Range(source) => source.subquery(),
+            };
+            let Some(node) = node else { continue };
+            inputs.extend(node.inputs());
+            if let Op::Aggregate(a) = &node.op
+                && matches!(a.op, AggregateOp::Count | AggregateOp::Group)
+                // The annotations of a smoothed selector depend on the order of its series.
+                && matches!(&a.arg.op, Op::Select(select) if !select.smoothed)
+                && !is_occurrence(a.arg.id, &common.all)
+            {
+                unordered_selectors.insert(a.arg.id);
+            }
+        }
+        unordered_selectors
+    }
+}
+
+fn is_occurrence(node_id: NodeId, all: &[Occurrence]) -> bool {
+    all.iter().any(|common| common.node_id == node_id || is_occurrence(node_id, &common.nested))
+}

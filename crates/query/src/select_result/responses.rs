@@ -1,0 +1,96 @@
+//! The undecoded responses of all sources to a select.
+
+use varve_block::{EncodedRollup, EncodedSeries};
+use varve_model::{Error, ErrorKind};
+use varve_promql::source::Reservation;
+use varve_store_rpc::in_process::SelectPart;
+
+use crate::late::LateSeries;
+use crate::resolution_plan::ResolutionPlan;
+
+/// Series, grouped by the `SelectPart` in which they arrived.
+pub(crate) type Parts<T = EncodedSeries> = Vec<Vec<T>>;
+
+/// The responses of all sources to one or more selects, with their chunks still encoded.
+#[derive(Default)]
+pub(crate) struct SelectResponses {
+    /// Series with raw samples.
+    pub(super) raw: Parts,
+    /// Series with rollups.
+    pub(super) rollups: Parts<EncodedRollup>,
+    /// The resolution chosen for each time range.
+    pub(super) resolutions: ResolutionPlan,
+    /// The series that are read raw in ranges where other series use rollups.
+    pub(super) late: LateSeries,
+    /// The memory reservations for the responses.
+    pub(super) charges: Vec<Reservation>,
+}
+
+impl SelectResponses {
+    /// Collects the parts that all sources have sent.
+    pub(crate) fn new(
+        parts: impl IntoIterator<Item = (Vec<SelectPart>, Reservation)>,
+        resolutions: ResolutionPlan,
+    ) -> Self {
+        let mut responses = Self { resolutions, ..Self::default() };
+        parts.into_iter().for_each(|part| responses.add(part));
+        responses
+    }
+
+    fn add(&mut self, (parts, charge): (Vec<SelectPart>, Reservation)) {
+        for SelectPart { series, rollups, .. } in parts {
+            self.raw.push(series);
+            if !rollups.is_empty() {
+                self.rollups.push(rollups);
+            }
+        }
+        self.charges.push(charge);
+    }
+
+    /// Adds the raw samples of the series that have late samples.
+    pub(crate) fn add_late(
+        &mut self,
+        parts: impl IntoIterator<Item = (Vec<SelectPart>, Reservation)>,
+        late: LateSeries,
+    ) {
+        parts.into_iter().for_each(|part| self.add(part));
+        self.late = late;
+    }
+
+    /// Adds the responses for another selector.
+    ///
+    /// # Errors
+    /// Fails if they were read from a later catalog version in which more raw samples have expired.
+    pub(crate) fn merge(&mut self, other: Self) -> Result<(), Error> {
+        if self.charges.is_empty() {
+            *self = other;
+            return Ok(());
+        }
+        if self.resolutions != other.resolutions {
+            let text = "raw samples expired during the query; retry it";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        self.raw.extend(other.raw);
+        self.rollups.extend(other.rollups);
+        self.charges.extend(other.charges);
+        Ok(())
+    }
+
+    /// Returns the series with raw samples, in arrival order.
+    pub(crate) fn raw(&self) -> impl Iterator<Item = &EncodedSeries> {
+        self.raw.iter().flatten()
+    }
+
+    /// Returns the number of series received, before merging.
+    pub(crate) fn series(&self) -> u64 {
+        let raw = self.raw.iter().map(Vec::len).sum::<usize>();
+        (raw + self.rollups.iter().map(Vec::len).sum::<usize>()) as u64
+    }
+
+    /// Returns the total size of the encoded sample values, in bytes.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        let rollups = self.rollups.iter().flatten().flat_map(|s| &s.chunks);
+        let chunks = self.raw().flat_map(|s| &s.chunks).chain(rollups);
+        chunks.map(|c| c.values.len() as u64).sum()
+    }
+}

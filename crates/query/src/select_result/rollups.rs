@@ -1,0 +1,142 @@
+//! Combines rollup windows and raw samples for series that use both in different time ranges.
+
+use varve_block::EncodedRollup;
+use varve_block::merge::Merger;
+use varve_model::rollup::{Resolution, Rollup, Windows};
+use varve_model::{Column, Error, FloatSamples, HistogramSamples, Labels, TimeRange, TimeRanges};
+use varve_promql::source::Reservation;
+
+use super::decode_cost;
+use super::numbers::GroupedSeries;
+use crate::late::LateSeries;
+use crate::resolution_plan::ResolutionPlan;
+
+/// Memory size of a sample with its start timestamp.
+const SAMPLE_BYTES: usize = 24;
+/// Memory size of a window with all columns.
+const WINDOW_BYTES: usize = 96;
+
+/// The handling of windows that extend beyond the ends of the selected range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// Return these windows whole.
+    Windows,
+    /// Return only the kept samples that are within the range.
+    Range,
+}
+
+/// The float and histogram samples of a series.
+pub(super) type Samples = (FloatSamples, HistogramSamples);
+
+/// The encoded rollups of all series in a select result.
+pub(super) struct RollupSeries {
+    series: GroupedSeries<EncodedRollup>,
+    times: Vec<ResolutionTimes>,
+    late: LateSeries,
+}
+
+/// The time ranges in which the rollups of one resolution are used.
+struct ResolutionTimes {
+    resolution: Resolution,
+    times: TimeRanges,
+    /// The time ranges to use instead of `times` for series that have late samples.
+    late: TimeRanges,
+}
+
+impl RollupSeries {
+    pub(super) fn new(
+        series: GroupedSeries<EncodedRollup>,
+        plan: &ResolutionPlan,
+        late: LateSeries,
+        (range, extent): (TimeRange, Extent),
+    ) -> Self {
+        let times_of = |resolution: Resolution| {
+            let times = plan.of(resolution);
+            let times = match extent {
+                Extent::Range => times.intersection(&range.into()),
+                Extent::Windows => {
+                    times.intersection(&whole_windows(times, resolution, range).into())
+                }
+            };
+            let late = times.without(&late.times);
+            (!times.is_empty()).then_some(ResolutionTimes { resolution, times, late })
+        };
+        let times = Resolution::ALL.into_iter().filter_map(times_of).collect();
+        Self { series, times, late }
+    }
+
+    /// Returns the cost of decoding a series, as an equivalent number of float samples.
+    pub(super) fn decode_cost(&self, series: usize) -> usize {
+        let all = self.series.of(series);
+        all.map(|one| one.chunks.iter().map(decode_cost).sum::<usize>() + window_count(one)).sum()
+    }
+
+    /// Decodes the rollups of a series and returns its windows. Updates `raw` by adding the samples
+    /// that the rollups retain and removing the raw samples that the windows cover.
+    pub(super) fn join(
+        &self,
+        series: usize,
+        labels: &Labels,
+        raw: &mut Samples,
+        merger: &mut Merger,
+        reserved: &mut Reservation,
+    ) -> Result<Windows, Error> {
+        if self.series.of(series).next().is_none() {
+            return Ok(Windows::default());
+        }
+        let is_late = !self.late.is_empty() && self.late.has(labels.hash64());
+        let mut parts = Vec::new();
+        for ResolutionTimes { resolution, times, late } in &self.times {
+            let times = if is_late { late } else { times };
+            let Some((first, last)) = times.as_slice().first().zip(times.as_slice().last()) else {
+                continue;
+            };
+            let hull = TimeRange::new(first.start, last.end);
+            for one in self.series.of(series).filter(|one| one.resolution == *resolution) {
+                reserved.grow(decoded_bytes(one))?;
+                let Rollup { floats, histograms, mut windows } = one.decode_with(merger, hull)?;
+                reserved.grow(histograms.memory() + windows.histogram_sums.memory())?;
+                windows.keep(times);
+                let (floats, histograms) = (floats.within(times), histograms.within(times));
+                parts.push(Rollup { floats, histograms, windows });
+            }
+        }
+        // Blocks respond in any order. Sort the parts by time, so that their columns can simply be
+        // appended.
+        parts.sort_by_key(|part| part.windows.ranges.first().copied());
+        let (mut windows, mut kept) = (Vec::new(), Samples::default());
+        for part in parts {
+            kept = (kept.0.merge(part.floats), kept.1.merge(part.histograms));
+            windows.push(part.windows);
+        }
+        let windows = Windows::join(windows);
+        let alone = |t| windows.containing(t).is_none();
+        let (floats, histograms) = std::mem::take(raw);
+        *raw = (
+            kept.0.merge(floats.filter_times(alone)),
+            kept.1.merge(histograms.filter_times(alone)),
+        );
+        Ok(windows)
+    }
+}
+
+/// Returns the number of windows in a rollup.
+fn window_count(of: &EncodedRollup) -> usize {
+    // Each window has three integers: its number and two counts.
+    of.windows.iter().map(|row| row.windows.count / 3).sum()
+}
+
+/// Returns the memory size of a rollup's decoded floats and windows, in bytes.
+fn decoded_bytes(of: &EncodedRollup) -> usize {
+    let samples = of.chunks.iter().map(|c| c.count as usize).sum::<usize>();
+    SAMPLE_BYTES * samples + WINDOW_BYTES * window_count(of)
+}
+
+/// Expands `range` to whole windows, after clamping it to the extent of `times`.
+fn whole_windows(times: &TimeRanges, resolution: Resolution, range: TimeRange) -> TimeRange {
+    let Some((first, last)) = times.as_slice().first().zip(times.as_slice().last()) else {
+        return TimeRange::new(0, 0);
+    };
+    let (start, end) = (range.start.max(first.start), range.end.min(last.end));
+    TimeRange::new(resolution.window(start.saturating_add(1)).start, resolution.window(end).end)
+}

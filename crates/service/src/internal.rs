@@ -1,0 +1,85 @@
+//! Queries and writes that Varve issues itself, for example during rule evaluation.
+
+use prost::Message;
+use varve_model::{Error, Labels, Series, TenantId, stale_nan};
+use varve_promql::parse::parse_expr;
+use varve_promql::value::Value;
+use varve_wire::prompb::RequestV2;
+use varve_wire::remote_write::{Protocol, RawRequest};
+
+use crate::{Caller, ClusterOptions, InstantQuery, Querier, Query, Stats, Writer};
+
+/// A sample for [`write_samples`]. A value of `None` is a staleness marker.
+pub type OutputSample = (Labels, Option<Value>);
+
+/// Builds an instant query at `time_ms` with the tenant's limits and default options.
+///
+/// `partial_response` allows a result that lacks unreachable federated clusters.
+///
+/// # Errors
+/// Fails if `text` is not valid PromQL or the tenant's limits are unavailable.
+pub fn internal_query(
+    querier: &dyn Querier,
+    tenant: &TenantId,
+    text: &str,
+    time_ms: i64,
+    partial_response: bool,
+) -> Result<InstantQuery, Error> {
+    let expr =
+        parse_expr(text, &querier.parse_options()).map_err(|e| Error::invalid(e.to_string()))?;
+    let query = Query {
+        text: text.to_owned(),
+        expr,
+        timeout: None,
+        lookback: None,
+        start_timestamps: None,
+        max_source_resolution: None,
+        clusters: ClusterOptions { partial_response: Some(partial_response), replica_labels: None },
+        limits: querier.query_limits(tenant)?,
+        stats: Stats::None,
+        analyze: false,
+        caller: Caller::default(),
+    };
+    Ok(InstantQuery { query, time: time_ms })
+}
+
+/// Writes samples with the timestamp `time_ms`, without attributing them to a sender.
+///
+/// On success, the samples are durable and visible to the next query.
+///
+/// # Errors
+/// Fails if the write fails or any sample is refused. Other samples may have been written.
+pub async fn write_samples(
+    writer: &dyn Writer,
+    tenant: &TenantId,
+    samples: impl IntoIterator<Item = OutputSample>,
+    time_ms: i64,
+) -> Result<(), Error> {
+    let mut request = RequestV2::new();
+    let mut is_empty = true;
+    for (labels, value) in samples {
+        let mut series = Series { labels, ..Series::default() };
+        match value {
+            None => series.floats.push(time_ms, stale_nan(), 0),
+            Some(Value::Float(value)) => series.floats.push(time_ms, value, 0),
+            Some(Value::Histogram(histogram)) => series.histograms.push(time_ms, histogram, 0),
+        }
+        request.push(&series, &[], None);
+        is_empty = false;
+    }
+    if is_empty {
+        return Ok(());
+    }
+    let message = request.finish().encode_to_vec();
+    let mut admission = writer.admit(tenant);
+    admission.memory.grow(2 * message.len() as u64).map_err(|failure| failure.error)?;
+    let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed);
+    let result = writer.write_results(tenant.clone(), request).await;
+    if let Some(failure) = result.failure {
+        return Err(failure.error);
+    }
+    match result.refused.samples {
+        0 => Ok(()),
+        _ => Err(Error::execution(result.refused.message)),
+    }
+}

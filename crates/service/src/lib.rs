@@ -1,0 +1,41 @@
+//! Interfaces between Varve's public APIs and the roles that implement them.
+//!
+//! The HTTP API, the Thanos StoreAPI and the ruler call these traits. No type in this crate
+//! depends on a transport.
+//!
+//! | Trait | Purpose | Implemented by |
+//! |---|---|---|
+//! | [`Writer`] | Ingests samples. | `varve-distributor` |
+//! | [`Querier`] | Evaluates queries and lists series. | `varve-querier` |
+//! | [`Rules`] | Lists and manages rule groups. | `varve-ruler` |
+//! | [`PushStore`] | Accepts metrics from batch jobs. | `varve-pushgateway` |
+//! | [`Senders`] | Reports the status of senders. | `varve-sender-monitor` |
+//! | [`Admin`] | Reports readiness and runs maintenance operations. | `varve` |
+
+mod admin;
+mod internal;
+mod pushes;
+mod querier;
+mod rules;
+mod senders;
+mod writer;
+
+use std::sync::{Arc, OnceLock};
+
+pub use admin::{Admin, CompactionReport, DeletionReceipt, Settings};
+pub use internal::{OutputSample, internal_query, write_samples};
+pub use pushes::{Push, PushStore};
+pub use querier::{
+    Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, Querier, Query,
+    QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
+    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage,
+};
+pub use rules::{BackfillReport, BackfilledAlert, Rules};
+pub use senders::Senders;
+pub use varve_wire::v1::Cardinality;
+pub use writer::{Admission, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer};
+
+/// A shared slot that is empty until its service has started.
+///
+/// The HTTP listener starts before the roles do, and returns 503 for routes whose slot is empty.
+pub type ServiceSlot<T> = Arc<OnceLock<Arc<T>>>;

@@ -1,0 +1,37 @@
+//! The [`PushStore`] trait: the interface behind the Pushgateway API.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use varve_model::{Error, TenantId};
+use varve_push::Family;
+
+/// A store for metrics that batch jobs push, compatible with the Prometheus Pushgateway.
+#[async_trait]
+pub trait PushStore: Send + Sync {
+    /// Stores a group of metrics. Its samples are written immediately, and again every minute
+    /// until the group is deleted.
+    ///
+    /// # Errors
+    /// Fails if the samples cannot be written or the group cannot be stored.
+    async fn push(&self, tenant: TenantId, push: Push) -> Result<(), Error>;
+
+    /// Deletes the group with the given grouping labels. Deleting an unknown group succeeds.
+    async fn delete_group(
+        &self,
+        tenant: TenantId,
+        labels: BTreeMap<String, String>,
+    ) -> Result<(), Error>;
+}
+
+/// One push request from a batch job.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Push {
+    /// Grouping labels, which identify the group and are added to all of its series.
+    pub labels: BTreeMap<String, String>,
+    /// The pushed metric families.
+    pub families: Vec<Family>,
+    /// Whether the push replaces all metrics of the group (`PUT`) rather than only the families
+    /// with the same names (`POST`).
+    pub replaces_all: bool,
+}

@@ -1,0 +1,49 @@
+//! Converts groups and rules to the types of the rules API.
+
+use varve_wire::v1;
+
+use crate::group::{GroupRunner, GroupState, RuleState};
+use crate::rules::{Group, Kind, Rule};
+use varve_alerting::alerts::Alert;
+
+impl GroupRunner {
+    /// Returns the group's rules, alerts and last evaluation.
+    pub(crate) fn to_api(&self) -> v1::RuleGroup {
+        let (group, state) = (self.group(), self.state());
+        let Group { key, interval, limit, rules, .. } = &*group;
+        let GroupState { rules: states, started_ms, duration, .. } = state;
+        v1::RuleGroup {
+            name: key.name.clone(),
+            file: match &key.each {
+                Some(each) => format!("{} ({}={:?})", key.file, each.label, each.value),
+                None => key.file.clone(),
+            },
+            interval: *interval as f64 / 1_000.0,
+            limit: *limit as i64,
+            rules: rules.iter().zip(states).map(|(rule, state)| rule_to_api(rule, state)).collect(),
+            last_evaluation_ms: started_ms,
+            evaluation_time: duration.as_secs_f64(),
+        }
+    }
+}
+
+fn rule_to_api(rule: &Rule, state: RuleState) -> v1::Rule {
+    let mut api_rule = v1::Rule {
+        name: rule.name.clone(),
+        query: rule.expr.clone(),
+        labels: rule.labels.clone().into_iter().collect(),
+        last_error: state.error.unwrap_or_default(),
+        last_evaluation_ms: state.started_ms,
+        evaluation_time: state.duration.as_secs_f64(),
+        ..v1::Rule::default()
+    };
+    if let Kind::Alert { durations, raw_annotations, .. } = &rule.kind {
+        api_rule.alerting = true;
+        api_rule.annotations = raw_annotations.clone().into_iter().collect();
+        api_rule.duration = durations.for_ms as f64 / 1_000.0;
+        api_rule.keep_firing_for = durations.keep_firing_for_ms as f64 / 1_000.0;
+        let active = state.alerts.into_values().filter(Alert::is_active);
+        api_rule.alerts = active.map(Into::into).collect();
+    }
+    api_rule
+}

@@ -1,0 +1,114 @@
+//! The queries and writes of rule evaluation.
+
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream, StreamExt};
+use varve_model::{Error, Labels, TenantId};
+use varve_promql::parse::Options;
+use varve_promql::value::{InstantSample, QueryValue, Value};
+use varve_service::{
+    InstantQuery, OutputSample, Querier, QueryResponse, Writer, internal_query, write_samples,
+};
+
+use crate::rules::{ForEachValue, Strategy};
+
+/// The in-process querier and distributor.
+#[derive(Clone)]
+pub(crate) struct Storage {
+    pub(crate) querier: Arc<dyn Querier>,
+    pub(crate) writer: Arc<dyn Writer>,
+}
+
+/// The tenant and options with which a group's expressions are evaluated.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) strategy: Strategy,
+    /// A label that is added to all results.
+    pub(crate) each: Option<&'a ForEachValue>,
+}
+
+impl Scope<'_> {
+    /// Converts a query response to samples. Fails if the result is incomplete and the strategy is
+    /// `abort`.
+    fn samples(self, response: QueryResponse<QueryValue>) -> Result<Vec<InstantSample>, Error> {
+        let coverage = response.coverage.as_deref().unwrap_or_default();
+        let coverage: serde_json::Value = serde_json::from_str(coverage).unwrap_or_default();
+        let is_strict = self.strategy != Strategy::Warn;
+        if is_strict && coverage["quarantined_blocks"].as_u64().is_some_and(|blocks| blocks > 0) {
+            let message =
+                response.warnings.first().map_or("query result is incomplete", String::as_str);
+            return Err(Error::execution(message));
+        }
+        let mut samples = match response.value {
+            QueryValue::Vector(samples) => samples,
+            QueryValue::Scalar { time_ms, value } => {
+                let value = Value::Float(value);
+                vec![InstantSample { labels: Labels::empty(), time_ms, value }]
+            }
+            QueryValue::String { .. } | QueryValue::Matrix(_) => {
+                return Err(Error::execution("rule result is not a vector or scalar"));
+            }
+        };
+        if let Some(ForEachValue { label, value }) = self.each {
+            for sample in &mut samples {
+                sample.labels = sample.labels.builder().set(label, value).build();
+            }
+        }
+        Ok(samples)
+    }
+}
+
+impl Storage {
+    /// Returns the PromQL parser options.
+    pub(crate) fn parse_options(&self) -> Options {
+        self.querier.parse_options()
+    }
+
+    /// Evaluates an expression at `at_ms`.
+    ///
+    /// # Errors
+    /// Fails if the query fails, the result is neither a vector nor a scalar, or the result is
+    /// incomplete and the strategy is `abort`.
+    pub(crate) async fn query(
+        &self,
+        scope: Scope<'_>,
+        text: &str,
+        at_ms: i64,
+    ) -> Result<Vec<InstantSample>, Error> {
+        let query = self.build_query(scope, text, at_ms)?;
+        scope.samples(self.querier.instant(scope.tenant.clone(), query).await?)
+    }
+
+    /// Evaluates several expressions lazily, in order. Data that they share is read only once.
+    pub(crate) fn query_all<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        texts: impl Iterator<Item = &'a str>,
+        at_ms: i64,
+    ) -> BoxStream<'a, Result<Vec<InstantSample>, Error>> {
+        let queries = texts.map(|text| self.build_query(scope, text, at_ms));
+        match queries.collect::<Result<Vec<_>, Error>>() {
+            Ok(queries) => {
+                let responses = self.querier.instant_batch(scope.tenant, queries);
+                responses.map(move |response| scope.samples(response?)).boxed()
+            }
+            Err(error) => stream::repeat_with(move || Err(error.clone())).boxed(),
+        }
+    }
+
+    fn build_query(&self, scope: Scope<'_>, text: &str, time: i64) -> Result<InstantQuery, Error> {
+        let partial_response = scope.strategy == Strategy::Warn;
+        internal_query(&*self.querier, scope.tenant, text, time, partial_response)
+    }
+
+    /// Writes samples with the timestamp `at_ms`; see [`write_samples`].
+    pub(crate) async fn write(
+        &self,
+        tenant: &TenantId,
+        samples: impl IntoIterator<Item = OutputSample>,
+        at_ms: i64,
+    ) -> Result<(), Error> {
+        write_samples(&*self.writer, tenant, samples, at_ms).await
+    }
+}

@@ -1,0 +1,121 @@
+//! The built-in sender alerts as they appear in the rules API and in the cluster status.
+
+use std::collections::BTreeMap;
+
+use varve_alerting::alerts::{self, Alerts, Condition};
+use varve_model::{Error, Labels, TenantId};
+use varve_promql::value::{InstantSample, QueryValue};
+use varve_service::{Querier, internal_query};
+use varve_wire::v1;
+
+use crate::{Options, collision, growth, liveness};
+
+/// A built-in alert.
+pub(crate) struct BuiltinAlert {
+    pub(crate) name: &'static str,
+    impact: &'static str,
+    remedy: &'static str,
+}
+
+pub(crate) const ALERTS: [BuiltinAlert; 4] = [
+    BuiltinAlert {
+        name: liveness::DOWN_ALERT,
+        impact: "dashboards and alerts have no recent data from this sender",
+        remedy: "check that the sender is running, and check its log for remote write errors; if \
+                 it was decommissioned, remove it with the command shown on the Health page",
+    },
+    BuiltinAlert {
+        name: liveness::BEHIND_ALERT,
+        impact: "dashboards and alerts have no recent data from this sender",
+        remedy: "check the Senders page for refused samples",
+    },
+    BuiltinAlert {
+        name: collision::ALERT,
+        impact: "queries mix up the series of these clusters",
+        remedy: "give each cluster a unique value of the external label cluster",
+    },
+    BuiltinAlert {
+        name: growth::ALERT,
+        impact: "ingesters use more memory, and queries of these series are slower",
+        remedy: "find the metric on the Series page and drop it with the write_relabel_configs \
+                 limit",
+    },
+];
+
+/// Returns a PromQL expression with which users can inspect the condition of an alert.
+///
+/// The expression is for display only. The monitor evaluates the alert from distributor statistics
+/// or from its own, more detailed queries.
+pub(crate) fn display_expr(alert: &str, options: &Options) -> String {
+    let present =
+        |range: &str| format!("count by (cluster, prometheus) (present_over_time(up[{range}]))");
+    match alert {
+        collision::ALERT => collision::DISPLAY_EXPR.to_owned(),
+        growth::ALERT => growth::display_expr(options.series_growth_threshold),
+        _ => format!("{} unless {}", present("7d"), present(&options.down_after.to_string())),
+    }
+}
+
+/// Returns the labels and condition of a built-in alert, or `None` if the labels are invalid.
+pub(crate) fn alert(
+    (name, severity): (&str, &str),
+    (cluster, prometheus): (&str, &str),
+    summary: String,
+    value: String,
+) -> Option<(Labels, Condition)> {
+    let pairs = [
+        ("alertname", name),
+        ("severity", severity),
+        ("cluster", cluster),
+        ("prometheus", prometheus),
+    ];
+    let annotations = BTreeMap::from([("summary".to_owned(), summary)]);
+    Some((Labels::from_pairs(pairs).ok()?, Condition { annotations, value }))
+}
+
+/// Evaluates the query of a built-in alert at `now`. Partial results are accepted.
+pub(crate) async fn query(
+    querier: &dyn Querier,
+    tenant: &TenantId,
+    expr: &str,
+    now: i64,
+) -> Result<Vec<InstantSample>, Error> {
+    let query = internal_query(querier, tenant, expr, now, true)?;
+    match querier.instant(tenant.clone(), query).await?.value {
+        QueryValue::Vector(samples) => Ok(samples),
+        _ => Err(Error::execution("query result is not a vector")),
+    }
+}
+
+/// Presents a tenant's active alerts as a rule group with one rule for each alert name.
+pub(crate) fn rule_group(alerts: &Alerts, options: &Options) -> v1::RuleGroup {
+    let mut rules: BTreeMap<&str, v1::Rule> = BTreeMap::new();
+    for alert in alerts.values().filter(|alert| alert.is_active()) {
+        let name = alert.labels.get("alertname");
+        let rule = rules.entry(name).or_insert_with(|| v1::Rule {
+            name: name.to_owned(),
+            query: display_expr(name, options),
+            alerting: true,
+            ..v1::Rule::default()
+        });
+        rule.alerts.push(alert.clone().into());
+    }
+    let rules = rules.into_values().collect();
+    let (name, file) = ("senders".to_owned(), "varve".to_owned());
+    v1::RuleGroup { name, file, rules, interval: 30.0, ..v1::RuleGroup::default() }
+}
+
+/// Returns one cluster problem for each of a tenant's active alerts.
+pub(crate) fn problems(tenant: &str, alerts: &Alerts) -> Vec<v1::ClusterProblem> {
+    let mut problems = Vec::new();
+    for BuiltinAlert { name, impact, remedy } in ALERTS {
+        let conditions = alerts::active_conditions(alerts, name).into_values();
+        let summaries = conditions.flat_map(|condition| condition.annotations.into_values());
+        problems.extend(summaries.map(|summary| v1::ClusterProblem {
+            summary,
+            impact: impact.to_owned(),
+            remedy: format!("{remedy} (tenant {tenant})"),
+        }));
+    }
+    problems
+}

@@ -1,0 +1,90 @@
+//! Detects Kubernetes clusters that write with the same external labels
+//! (`SenderLabelCollision`). Their series collide, and no query can separate them.
+//!
+//! A cluster is identified by the creation time of its `kube-system` namespace, which
+//! kube-state-metrics exports.
+
+use std::collections::BTreeMap;
+
+use varve_alerting::alerts::Conditions;
+use varve_model::date::CivilTime;
+use varve_model::{Error, TenantId};
+use varve_promql::value::{InstantSample, Value};
+use varve_service::Querier;
+
+use crate::builtin;
+
+pub(crate) const ALERT: &str = "SenderLabelCollision";
+/// The expression that is displayed for the alert.
+pub(crate) const DISPLAY_EXPR: &str = r#"count by (cluster, prometheus) (count_values by (cluster, prometheus) ("created", kube_namespace_created{namespace="kube-system"} or kube_namespace_created{exported_namespace="kube-system"})) > 1"#;
+/// The query for the creation time of each `kube-system` namespace. The second selector covers
+/// Prometheus servers that scrape without `honor_labels`.
+const CREATED_EXPR: &str = r#"kube_namespace_created{namespace="kube-system"}
+    or kube_namespace_created{exported_namespace="kube-system"}"#;
+
+/// Returns an alert for each external label set that several clusters of the tenant use.
+pub(crate) async fn find(
+    querier: &dyn Querier,
+    tenant: &TenantId,
+    now: i64,
+) -> Result<Conditions, Error> {
+    Ok(collisions(&builtin::query(querier, tenant, CREATED_EXPR, now).await?))
+}
+
+fn collisions(series: &[InstantSample]) -> Conditions {
+    // For each external label set, map the creation time of each cluster to the kube-state-metrics
+    // instance that reported it.
+    let mut label_sets: BTreeMap<(&str, &str), BTreeMap<i64, &str>> = BTreeMap::new();
+    for InstantSample { labels, value, .. } in series {
+        if let Value::Float(seconds) = value {
+            let name = (labels.get("cluster"), labels.get("prometheus"));
+            label_sets.entry(name).or_default().insert(*seconds as i64, labels.get("instance"));
+        }
+    }
+    label_sets.retain(|_, clusters| clusters.len() > 1);
+    let alert = |((cluster, prometheus), clusters): ((&str, &str), BTreeMap<i64, &str>)| {
+        let describe = |(created, instance): (&i64, &&str)| {
+            let created = CivilTime::from_unix(*created);
+            format!("one created at {created}Z (kube-state-metrics at {instance})")
+        };
+        let descriptions: Vec<String> = clusters.iter().map(describe).collect();
+        let count = clusters.len();
+        let summary = format!(
+            "{count} Kubernetes clusters write as cluster {cluster:?}, prometheus {prometheus:?}, \
+             so their series collide: {}. Give each cluster a unique label. With \
+             kube-prometheus-stack, set prometheusSpec.externalLabels: {{cluster: NAME}}.",
+            descriptions.join(", ")
+        );
+        builtin::alert((ALERT, "critical"), (cluster, prometheus), summary, count.to_string())
+    };
+    label_sets.into_iter().filter_map(alert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_model::Labels;
+
+    use super::*;
+
+    #[test]
+    fn clusters_with_equal_external_labels_collide() {
+        let series = |cluster, instance, created: f64| {
+            let pairs = [("cluster", cluster), ("prometheus", "m/k8s"), ("instance", instance)];
+            let labels = Labels::from_pairs(pairs).unwrap();
+            InstantSample { labels, time_ms: 0, value: Value::Float(created) }
+        };
+        let (one, other) = (1_700_000_000.0, 1_710_000_000.0);
+        // No collision: two pods report the same cluster, and a second cluster has a different
+        // label.
+        let distinct = [series("a", "1", one), series("a", "2", one), series("b", "1", other)];
+        assert_eq!(collisions(&distinct), BTreeMap::new());
+        let alerts =
+            collisions(&[series("", "10.0.0.1:8080", one), series("", "10.0.0.9:8080", other)]);
+        let (labels, alert) = alerts.first_key_value().unwrap();
+        assert_eq!((labels.get("prometheus"), &*alert.value), ("m/k8s", "2"));
+        let text = &alert.annotations["summary"];
+        for part in ["2023-11-14T22:13:20Z", "10.0.0.1:8080", "10.0.0.9:8080", "externalLabels"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Tracks the senders that write to the cluster and alerts on their problems.
+//!
+//! One node with the ruler role (the owner) polls all distributors for per-sender statistics
+//! and evaluates the built-in alerts. It saves its state in the bucket, so that the next owner
+//! can continue. Other nodes fetch the sender list from the owner.
+//!
+//! | Alert | Condition | Module |
+//! |---|---|---|
+//! | `SenderDown` | No samples arrive. | `liveness` |
+//! | `SenderBehind` | Only old samples arrive. | `liveness` |
+//! | `SenderLabelCollision` | Several clusters use the same external labels. | `collision` |
+//! | `SenderCardinalitySpike` | The series count grows quickly. | `growth` |
+
+mod builtin;
+mod collision;
+mod growth;
+mod liveness;
+mod metrics;
+mod monitor;
+mod rpc;
+mod tracker;
+
+pub use liveness::StaleClusters;
+pub use monitor::{Deps, Options, SenderMonitor};

@@ -1,0 +1,282 @@
+//! The task that polls the distributors, and the routing of requests to the node that tracks the
+//! senders (the owner).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio::sync::watch;
+use varve_alerting::Notifier;
+use varve_alerting::alerts::Alerts;
+use varve_bucket::Bucket;
+use varve_cluster::{Address, Pool, RoleMembersFn};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_runtime::config::HumanDuration;
+use varve_runtime::{Clock, ShutdownToken};
+use varve_service::{Querier, Senders};
+use varve_wire::v1;
+
+use crate::builtin::{self, BuiltinAlert};
+use crate::liveness::{StaleClusters, stale_clusters};
+use crate::metrics::Metrics;
+use crate::tracker::Tracker;
+use crate::{collision, growth, rpc};
+
+/// The key that determines which ruler node is the owner. It must be the same in all versions of
+/// Varve.
+const OWNERSHIP_KEY: &str = "senders";
+/// Interval between checks of whether a poll is due.
+const TICK: Duration = Duration::from_secs(5);
+/// Maximum number of tenants that are queried concurrently.
+const TENANT_CONCURRENCY: usize = 8;
+/// Number of poll intervals between two checks of series growth.
+const POLLS_PER_GROWTH_CHECK: i64 = 4;
+/// Timeout for all queries of one poll. `SenderDown` must fire even if queries hang.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The settings of a [`SenderMonitor`], taken from the `ruler` section.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Time without samples after which a sender is down (`ruler.sender_down_after`).
+    pub down_after: HumanDuration,
+    /// Minimum hourly series growth that fires an alert (`ruler.series_growth_threshold`).
+    /// 0 disables the alert.
+    pub series_growth_threshold: u64,
+    /// Minimum time before a firing alert is sent again (`ruler.resend_delay`).
+    pub resend_delay: HumanDuration,
+}
+
+/// The dependencies of a [`SenderMonitor`].
+pub struct Deps {
+    /// The querier for the label collision and series growth checks.
+    pub querier: Arc<dyn Querier>,
+    /// The notifier that sends the built-in alerts.
+    pub notifier: Arc<Notifier>,
+    /// The bucket that stores the owner's state.
+    pub bucket: Bucket,
+    /// The live nodes with the ruler role, among which the owner is chosen.
+    pub rulers: RoleMembersFn,
+    /// The live nodes with the distributor role.
+    pub distributors: RoleMembersFn,
+    /// Connections to other nodes.
+    pub pool: Arc<Pool>,
+    /// The source of the current time.
+    pub clock: Arc<dyn Clock>,
+    /// The registry for the per-sender metrics.
+    pub registry: Registry,
+}
+
+/// The sender monitor. Any node can report the status of senders. Only the owner tracks them and
+/// sends their alerts.
+pub struct SenderMonitor {
+    options: Options,
+    deps: Deps,
+    metrics: Metrics,
+    /// The tracking state, or `None` if this node is not the owner. The lock is held for a whole
+    /// poll.
+    tracker: tokio::sync::Mutex<Option<Tracker>>,
+    /// The alerts of the last poll by tenant, readable without waiting for the current poll.
+    alerts: Mutex<BTreeMap<String, Alerts>>,
+    stale_clusters: watch::Sender<Option<StaleClusters>>,
+}
+
+impl SenderMonitor {
+    /// Creates a monitor. It polls periodically only while [`Self::run`] is running.
+    ///
+    /// # Errors
+    /// Fails if the metrics are already registered.
+    pub fn new(options: Options, deps: Deps) -> Result<Self, prometheus::Error> {
+        Ok(Self {
+            metrics: Metrics::new(&deps.registry)?,
+            options,
+            deps,
+            tracker: tokio::sync::Mutex::default(),
+            alerts: Mutex::default(),
+            stale_clusters: watch::Sender::new(None),
+        })
+    }
+
+    /// Fetches the senders periodically and updates the stale clusters. On the owner, this also
+    /// polls the distributors and sends alerts. Returns on shutdown.
+    pub async fn run(&self, shutdown: ShutdownToken) {
+        let work = async {
+            let mut next_poll_ms = i64::MIN;
+            loop {
+                let now = self.deps.clock.now_ms();
+                if now >= next_poll_ms {
+                    next_poll_ms = now.saturating_add(self.poll_interval_ms());
+                    self.update_stale_clusters(now).await;
+                }
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        shutdown.token().run_until_cancelled(work).await;
+    }
+
+    /// Subscribes to the set of clusters that have not sent recent samples.
+    ///
+    /// The value is `None` until [`Self::run`] has finished its first attempt to fetch the
+    /// senders. A failed attempt keeps the previous set, which is initially empty.
+    pub fn stale_clusters(&self) -> watch::Receiver<Option<StaleClusters>> {
+        self.stale_clusters.subscribe()
+    }
+
+    /// Returns the tenant's built-in alerts as a rule group, or `None` if the tenant has none
+    /// or this node is not the owner.
+    pub fn rule_group(&self, tenant: &TenantId) -> Option<v1::RuleGroup> {
+        let by_tenant = self.alerts.lock();
+        let alerts = by_tenant.get(tenant.as_str()).filter(|alerts| !alerts.is_empty())?;
+        Some(builtin::rule_group(alerts, &self.options))
+    }
+
+    /// Returns one problem for each active built-in alert. Empty unless this node is the owner.
+    pub fn problems(&self) -> Vec<v1::ClusterProblem> {
+        let by_tenant = self.alerts.lock();
+        by_tenant.iter().flat_map(|(tenant, alerts)| builtin::problems(tenant, alerts)).collect()
+    }
+
+    /// Returns the senders of all tenants, acting as the owner. Handles the `Watched` RPC.
+    ///
+    /// Polls the distributors and sends alerts first if a poll is due. Never forwards the
+    /// request, even if this node considers another node to be the owner.
+    ///
+    /// # Errors
+    /// Fails if the saved state cannot be read from the bucket.
+    pub async fn local_senders(&self) -> Result<Vec<v1::Sender>, Error> {
+        let now = self.deps.clock.now_ms();
+        let mut guard = self.tracker.lock().await;
+        let tracker = match &mut *guard {
+            Some(tracker) => tracker,
+            empty @ None => {
+                let (down_after, metrics) = (self.options.down_after.as_ms(), self.metrics.clone());
+                empty.insert(Tracker::load(&self.deps.bucket, now, down_after, metrics).await?)
+            }
+        };
+        if tracker.is_poll_due(now, self.poll_interval_ms()) {
+            self.poll(tracker, now).await;
+        }
+        Ok(tracker.senders(now))
+    }
+
+    /// Stops tracking `sender`, acting as the owner. Handles the `Forget` RPC.
+    ///
+    /// # Errors
+    /// Returns `NotFound` if the sender is unknown. Fails if the saved state cannot be read.
+    pub async fn forget_local(&self, sender: &v1::Sender) -> Result<(), Error> {
+        self.local_senders().await?;
+        let now = self.deps.clock.now_ms();
+        let mut tracker = self.tracker.lock().await;
+        match tracker.as_mut().is_some_and(|tracker| tracker.forget(sender, now)) {
+            true => Ok(()),
+            false => Err(Error::new(ErrorKind::NotFound, "sender not found")),
+        }
+    }
+
+    fn poll_interval_ms(&self) -> i64 {
+        (self.options.down_after.as_ms() / 10).clamp(1, 30_000)
+    }
+
+    fn remote_owner(&self) -> Option<Address> {
+        (self.deps.rulers)().remote_owner(OWNERSHIP_KEY).cloned()
+    }
+
+    async fn update_stale_clusters(&self, now: i64) {
+        let stale = match self.all_senders().await {
+            Ok(senders) => stale_clusters(&senders, now - self.options.down_after.as_ms()),
+            Err(error) => {
+                tracing::warn!(%error, "failed to fetch the status of senders");
+                self.stale_clusters.borrow().clone().unwrap_or_default()
+            }
+        };
+        self.stale_clusters.send_replace(Some(stale));
+    }
+
+    /// Returns the senders of all tenants. Drops the local state if another node is the owner.
+    async fn all_senders(&self) -> Result<Vec<v1::Sender>, Error> {
+        let Some(owner) = self.remote_owner() else { return self.local_senders().await };
+        *self.tracker.lock().await = None;
+        self.alerts.lock().clear();
+        rpc::senders(&self.deps.pool, &owner).await
+    }
+
+    /// Polls the distributors, evaluates and sends the alerts, and saves the state.
+    async fn poll(&self, tracker: &mut Tracker, now: i64) {
+        let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
+        tracker.record_reports(rpc::poll_distributors(&self.deps.pool, &distributors).await, now);
+        if tokio::time::timeout(QUERY_TIMEOUT, self.query_tenants(tracker, now)).await.is_err() {
+            tracing::debug!("sender checks timed out, skipping the remaining tenants");
+        }
+        let by_tenant = tracker.update_alerts(now);
+        let timing = (self.poll_interval_ms(), self.options.resend_delay.as_ms());
+        for alerts in by_tenant.values_mut() {
+            for BuiltinAlert { name, .. } in builtin::ALERTS {
+                let named =
+                    alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
+                let expr = builtin::display_expr(name, &self.options);
+                self.deps.notifier.send_due(named, now, timing, &expr);
+            }
+        }
+        let previous = std::mem::replace(&mut *self.alerts.lock(), by_tenant.clone());
+        let changed = count_active(by_tenant) != count_active(&previous);
+        tracker.save(&self.deps.bucket, now, changed).await;
+    }
+
+    /// Checks each tenant for label collisions and, if it is time, for series growth.
+    async fn query_tenants(&self, tracker: &mut Tracker, now: i64) {
+        let threshold = self.options.series_growth_threshold;
+        let growth_interval = POLLS_PER_GROWTH_CHECK * self.poll_interval_ms();
+        let check_growth = threshold > 0 && tracker.start_growth_check(now, growth_interval);
+        // Query only local series, because federated clusters monitor their own senders.
+        let local = self.deps.querier.local_querier();
+        let querier = local.as_ref().unwrap_or(&self.deps.querier);
+        let check = |tenant| async move {
+            let collisions = collision::find(&**querier, &tenant, now).await;
+            let spikes = match check_growth {
+                true => Some(growth::find(&**querier, &tenant, now, threshold).await),
+                false => None,
+            };
+            (collisions, spikes, tenant)
+        };
+        let checks = stream::iter(tracker.tenants().into_iter().map(check));
+        let mut results = checks.buffer_unordered(TENANT_CONCURRENCY);
+        while let Some((collisions, spikes, tenant)) = results.next().await {
+            match collisions {
+                Ok(collisions) => tracker.set_collisions(&tenant, collisions),
+                Err(error) => {
+                    tracing::debug!(%tenant, %error, "failed to check for label collisions");
+                }
+            }
+            match spikes {
+                Some(Ok(spikes)) => tracker.set_spikes(&tenant, spikes),
+                Some(Err(error)) => {
+                    tracing::debug!(%tenant, %error, "failed to check for series growth");
+                }
+                None => {}
+            }
+        }
+    }
+}
+
+fn count_active(by_tenant: &BTreeMap<String, Alerts>) -> usize {
+    by_tenant.values().flat_map(BTreeMap::values).filter(|alert| alert.is_active()).count()
+}
+
+#[async_trait]
+impl Senders for SenderMonitor {
+    async fn senders(&self, tenant: TenantId) -> Result<Vec<v1::Sender>, Error> {
+        let mut senders = self.all_senders().await?;
+        senders.retain(|sender| sender.tenant == tenant.as_str());
+        Ok(senders)
+    }
+
+    async fn forget_sender(&self, sender: v1::Sender) -> Result<(), Error> {
+        match self.remote_owner() {
+            Some(owner) => rpc::forget(&self.deps.pool, &owner, sender).await,
+            None => self.forget_local(&sender).await,
+        }
+    }
+}

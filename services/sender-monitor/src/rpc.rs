@@ -1,0 +1,65 @@
+//! gRPC calls to the distributors and to the node that tracks the senders (the owner).
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tonic::Status;
+use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool};
+use varve_model::{Error, ErrorKind};
+use varve_wire::v1::ruler_client::RulerClient;
+use varve_wire::v1::writers_client::WritersClient;
+use varve_wire::{status, v1};
+
+/// Timeout for fetching senders, so that one unresponsive node does not stall polling.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Fetches the sender statistics of all `distributors` concurrently, keyed by address.
+/// Distributors that fail to respond are skipped.
+pub(crate) async fn poll_distributors(
+    pool: &Pool,
+    distributors: &[Address],
+) -> Vec<(String, Vec<v1::Sender>)> {
+    let responses = join_all(distributors.iter().map(|address| poll_distributor(pool, address)));
+    let mut reports = Vec::new();
+    for (address, response) in distributors.iter().zip(responses.await) {
+        match response {
+            Ok(senders) => reports.push((address.to_string(), senders)),
+            Err(error) => {
+                tracing::debug!(%address, %error, "failed to fetch senders from distributor");
+            }
+        }
+    }
+    reports
+}
+
+async fn poll_distributor(pool: &Pool, address: &Address) -> Result<Vec<v1::Sender>, Error> {
+    let mut client = WritersClient::new(channel(pool, address)?);
+    let response = with_timeout(client.senders(v1::SendersRequest {})).await;
+    Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner().senders)
+}
+
+/// Fetches the senders of all tenants from the owner.
+pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<Vec<v1::Sender>, Error> {
+    let mut client = ruler_client(pool, owner)?;
+    let response = with_timeout(client.watched(v1::SendersRequest {})).await;
+    Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner().senders)
+}
+
+/// Requests that the owner stop tracking `sender`.
+pub(crate) async fn forget(pool: &Pool, owner: &Address, sender: v1::Sender) -> Result<(), Error> {
+    let response = ruler_client(pool, owner)?.forget(sender).await;
+    response.map(drop).map_err(|e| status::error("ruler", &e))
+}
+
+fn ruler_client(pool: &Pool, address: &Address) -> Result<RulerClient<Channel>, Error> {
+    Ok(RulerClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE))
+}
+
+fn channel(pool: &Pool, address: &Address) -> Result<Channel, Error> {
+    pool.channel(address).map_err(|e| Error::new(ErrorKind::Unavailable, e.to_string()))
+}
+
+async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let timed_out = |_| Status::deadline_exceeded(format!("timed out after {TIMEOUT:?}"));
+    tokio::time::timeout(TIMEOUT, call).await.map_err(timed_out)?
+}

@@ -1,0 +1,412 @@
+//! The statistics and alerts of every sender. The node that tracks the senders (the owner) holds
+//! this state and saves it in the bucket as JSON.
+//!
+//! All times are in milliseconds since the epoch.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use varve_alerting::alerts::{self, Alert, Alerts, Conditions, Durations};
+use varve_bucket::Bucket;
+use varve_bucket::paths::{self, ObjectPath};
+use varve_model::{Error, TenantId};
+use varve_wire::v1;
+
+use crate::metrics::Metrics;
+use crate::{collision, growth, liveness};
+
+/// Time without samples after which a sender is no longer tracked.
+const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
+/// Interval between saves while the number of active alerts does not change.
+const SAVE_INTERVAL_MS: i64 = 5 * 60_000;
+/// Maximum size of the saved state.
+const MAX_OBJECT_BYTES: u64 = 64 << 20;
+
+/// The tenant and external labels that identify a sender.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct SenderId {
+    tenant: String,
+    cluster: String,
+    prometheus: String,
+    replica: String,
+}
+
+impl SenderId {
+    fn new(sender: &v1::Sender) -> Self {
+        let v1::Sender { tenant, cluster, prometheus, replica, .. } = sender.clone();
+        Self { tenant, cluster, prometheus, replica }
+    }
+
+    /// Returns the label values of the per-sender metrics.
+    fn label_values(&self) -> [&str; 4] {
+        [&self.tenant, &self.cluster, &self.prometheus, &self.replica]
+    }
+}
+
+/// A sender's statistics, accumulated over all distributors and across their restarts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct SenderStats {
+    /// Timestamp of the newest sample.
+    newest_ms: i64,
+    /// Time of the last write request.
+    seen_ms: i64,
+    samples: u64,
+    /// Number of refused samples by reason.
+    refused: BTreeMap<String, u64>,
+    last_refusal: String,
+    /// Samples per second between the last two polls.
+    #[serde(skip)]
+    rate: f64,
+}
+
+/// Alert conditions that currently hold, by tenant.
+pub(crate) type ConditionsByTenant = BTreeMap<String, Conditions>;
+
+/// The contents of `senders.json`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct SavedState {
+    saved_ms: i64,
+    senders: Vec<(SenderId, SenderStats)>,
+    alerts: BTreeMap<String, Vec<Alert>>,
+    forgotten: Vec<(SenderId, i64)>,
+}
+
+/// The state of all senders. Dropping it removes the per-sender metrics.
+pub(crate) struct Tracker {
+    /// Time at which this node started tracking.
+    started_ms: i64,
+    /// Time at which the previous owner last saved the state. Senders were not monitored between
+    /// this time and `started_ms`, so that gap does not count as downtime.
+    previous_owner_until_ms: i64,
+    down_after_ms: i64,
+    polled_ms: i64,
+    saved_ms: i64,
+    growth_checked_ms: i64,
+    senders: BTreeMap<SenderId, SenderStats>,
+    /// Senders that were forgotten on request, with the time of the request. Distributors keep
+    /// reporting these senders until they restart.
+    forgotten: BTreeMap<SenderId, i64>,
+    alerts: BTreeMap<String, Alerts>,
+    /// The result of each tenant's last label collision check.
+    collisions: ConditionsByTenant,
+    /// The result of each tenant's last series growth check.
+    spikes: ConditionsByTenant,
+    /// The last reported sample and refusal counters, by distributor address and sender.
+    counters: HashMap<(String, SenderId), (u64, BTreeMap<String, u64>)>,
+    metrics: Metrics,
+}
+
+fn path() -> ObjectPath {
+    paths::rules_state().join("senders.json")
+}
+
+impl Tracker {
+    /// Loads the state that the previous owner saved. A missing or invalid object is treated as
+    /// an empty state.
+    pub(crate) async fn load(
+        bucket: &Bucket,
+        now: i64,
+        down_after_ms: i64,
+        metrics: Metrics,
+    ) -> Result<Self, Error> {
+        let saved = match bucket.get(&path(), MAX_OBJECT_BYTES).await {
+            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
+            Err(error) if error.is_not_found() => SavedState::default(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Self::new(saved, now, down_after_ms, metrics))
+    }
+
+    fn new(saved: SavedState, now: i64, down_after_ms: i64, metrics: Metrics) -> Self {
+        let by_labels = |alerts: Vec<Alert>| -> Alerts {
+            alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect()
+        };
+        let alerts = saved.alerts.into_iter().map(|(tenant, list)| (tenant, by_labels(list)));
+        let alerts: BTreeMap<String, Alerts> = alerts.collect();
+        let active = |name: &str| -> ConditionsByTenant {
+            let conditions = |of_tenant| alerts::active_conditions(of_tenant, name);
+            alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
+        };
+        Self {
+            started_ms: now,
+            previous_owner_until_ms: saved.saved_ms,
+            down_after_ms,
+            polled_ms: now,
+            saved_ms: now,
+            growth_checked_ms: i64::MIN,
+            senders: saved.senders.into_iter().collect(),
+            forgotten: saved.forgotten.into_iter().collect(),
+            collisions: active(collision::ALERT),
+            spikes: active(growth::ALERT),
+            alerts,
+            counters: HashMap::new(),
+            metrics,
+        }
+    }
+
+    /// Returns whether `interval_ms` has passed since the last poll, or no distributor has
+    /// reported a sender yet.
+    pub(crate) fn is_poll_due(&self, now: i64, interval_ms: i64) -> bool {
+        self.counters.is_empty() || now >= self.polled_ms + interval_ms
+    }
+
+    /// Records the result of a poll. `reports` has the address of each distributor and the senders
+    /// that it reported.
+    pub(crate) fn record_reports(&mut self, reports: Vec<(String, Vec<v1::Sender>)>, now: i64) {
+        let elapsed_seconds = (now - self.polled_ms).max(1) as f64 / 1_000.0;
+        self.polled_ms = now;
+        self.senders.values_mut().for_each(|stats| stats.rate = 0.0);
+        // A counter that has decreased was reset by a restart of the distributor.
+        let increase = |now: u64, before: u64| if now < before { now } else { now - before };
+        for (distributor, senders) in reports {
+            for sender in senders {
+                let id = SenderId::new(&sender);
+                let refused: BTreeMap<String, u64> = sender.refused.into_iter().collect();
+                let key = (distributor.clone(), id.clone());
+                let previous = self.counters.insert(key, (sender.samples, refused.clone()));
+                let (samples_before, refused_before) = previous.unwrap_or_default();
+                if self.forgotten.get(&id).is_some_and(|at| sender.seen_ms <= *at) {
+                    continue;
+                }
+                let values = id.label_values();
+                let stats = self.senders.entry(id.clone()).or_default();
+                let new = increase(sender.samples, samples_before);
+                stats.samples += new;
+                self.metrics.samples.with_label_values(&values).inc_by(new);
+                stats.rate += new as f64 / elapsed_seconds;
+                for (reason, count) in refused {
+                    let new = increase(count, refused_before.get(&reason).copied().unwrap_or(0));
+                    if new > 0 {
+                        stats.last_refusal.clone_from(&sender.last_refusal);
+                        let [tenant, cluster, prometheus, replica] = values;
+                        let values = [tenant, cluster, prometheus, replica, &reason];
+                        self.metrics.refused.with_label_values(&values).inc_by(new);
+                    }
+                    *stats.refused.entry(reason).or_default() += new;
+                }
+                stats.newest_ms = stats.newest_ms.max(sender.newest_ms);
+                stats.seen_ms = stats.seen_ms.max(sender.seen_ms);
+            }
+        }
+        self.forgotten.retain(|_, at| now - *at < FORGET_AFTER_MS);
+        self.senders.retain(|id, stats| {
+            let is_recent = now - stats.seen_ms < FORGET_AFTER_MS;
+            if !is_recent {
+                self.metrics.remove(id.label_values(), stats.refused.keys());
+            }
+            is_recent
+        });
+        for (id, stats) in &self.senders {
+            let lag = (now - stats.newest_ms) as f64 / 1_000.0;
+            self.metrics.lag.with_label_values(&id.label_values()).set(lag);
+        }
+    }
+
+    /// Returns the tenants that have at least one sender.
+    pub(crate) fn tenants(&self) -> BTreeSet<TenantId> {
+        self.senders.keys().filter_map(|sender| TenantId::new(&sender.tenant).ok()).collect()
+    }
+
+    /// Replaces the tenant's label collisions and logs the new ones.
+    pub(crate) fn set_collisions(&mut self, tenant: &TenantId, collisions: Conditions) {
+        let current = self.collisions.entry(tenant.to_string()).or_default();
+        for (_, new) in collisions.iter().filter(|(labels, _)| !current.contains_key(*labels)) {
+            tracing::warn!(%tenant, "{}", new.annotations.values().next().map_or("", |text| text));
+        }
+        *current = collisions;
+        let total: usize = self.collisions.values().map(BTreeMap::len).sum();
+        self.metrics.collisions.set(total as i64);
+    }
+
+    /// Returns whether a series growth check is due. If so, records `now` as the time of the last
+    /// check.
+    pub(crate) fn start_growth_check(&mut self, now: i64, interval_ms: i64) -> bool {
+        let is_due = now >= self.growth_checked_ms.saturating_add(interval_ms);
+        if is_due {
+            self.growth_checked_ms = now;
+        }
+        is_due
+    }
+
+    /// Replaces the tenant's cardinality spikes.
+    pub(crate) fn set_spikes(&mut self, tenant: &TenantId, spikes: Conditions) {
+        let gauge = &self.metrics.growth;
+        for labels in self.spikes.remove(tenant.as_str()).unwrap_or_default().keys() {
+            let values = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
+            let _ = gauge.remove_label_values(&values);
+        }
+        for (labels, spike) in &spikes {
+            let values = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
+            gauge.with_label_values(&values).set(spike.value.parse().unwrap_or(0.0));
+        }
+        if !spikes.is_empty() {
+            self.spikes.insert(tenant.to_string(), spikes);
+        }
+    }
+
+    /// Returns whether a sender has sent nothing for too long, counting only monitored time.
+    fn is_down(&self, stats: &SenderStats, now: i64) -> bool {
+        let idle_ms = if stats.seen_ms < self.started_ms {
+            (self.previous_owner_until_ms - stats.seen_ms).max(0) + now - self.started_ms
+        } else {
+            now - stats.seen_ms
+        };
+        idle_ms > self.down_after_ms
+    }
+
+    /// Stops tracking a sender until it writes again, and returns whether it was tracked.
+    /// An empty `replica` matches all replicas of the server.
+    pub(crate) fn forget(&mut self, sender: &v1::Sender, now: i64) -> bool {
+        let target = SenderId::new(sender);
+        let compared = if target.replica.is_empty() { ..3 } else { ..4 };
+        let matches = |id: &SenderId, _: &mut _| {
+            id.label_values()[compared] == target.label_values()[compared]
+        };
+        let mut was_tracked = false;
+        for (id, stats) in self.senders.extract_if(.., matches) {
+            self.metrics.remove(id.label_values(), stats.refused.keys());
+            self.forgotten.insert(id, now);
+            (self.saved_ms, was_tracked) = (i64::MIN, true);
+        }
+        was_tracked
+    }
+
+    /// Returns the status of the senders of all tenants.
+    pub(crate) fn senders(&self, now: i64) -> Vec<v1::Sender> {
+        let status = |(id, stats): (&SenderId, &SenderStats)| {
+            let SenderId { tenant, cluster, prometheus, replica } = id.clone();
+            v1::Sender {
+                tenant,
+                cluster,
+                prometheus,
+                replica,
+                newest_ms: stats.newest_ms,
+                seen_ms: stats.seen_ms,
+                samples: stats.samples,
+                refused: stats.refused.clone().into_iter().collect(),
+                last_refusal: stats.last_refusal.clone(),
+                rate: stats.rate,
+                down: self.is_down(stats, now),
+            }
+        };
+        self.senders.iter().map(status).collect()
+    }
+
+    /// Updates the alerts from the latest statistics and checks, and returns them by tenant.
+    pub(crate) fn update_alerts(&mut self, now: i64) -> &mut BTreeMap<String, Alerts> {
+        let mut by_tenant = liveness::find(&self.senders(now), now, self.down_after_ms);
+        // Include tenants without conditions, so that their alerts resolve.
+        for tenant in self.alerts.keys() {
+            by_tenant.entry(tenant.clone()).or_default();
+        }
+        for (tenant, conditions) in self.collisions.iter().chain(&self.spikes) {
+            by_tenant.entry(tenant.clone()).or_default().extend(conditions.clone());
+        }
+        for (tenant, conditions) in by_tenant {
+            let tenant_alerts = self.alerts.entry(tenant).or_default();
+            alerts::update(tenant_alerts, &conditions, now, Durations::default());
+        }
+        &mut self.alerts
+    }
+
+    /// Saves the state if `alerts_changed`, if a sender was forgotten, or if the save interval
+    /// has passed. Errors are logged.
+    pub(crate) async fn save(&mut self, bucket: &Bucket, now: i64, alerts_changed: bool) {
+        let is_empty = self.senders.is_empty() && self.forgotten.is_empty();
+        if is_empty || !alerts_changed && now < self.saved_ms.saturating_add(SAVE_INTERVAL_MS) {
+            return;
+        }
+        let alerts = self.alerts.iter().filter(|(_, alerts)| !alerts.is_empty());
+        let alerts = alerts.map(|(tenant, map)| (tenant.clone(), map.values().cloned().collect()));
+        let state = SavedState {
+            saved_ms: now,
+            senders: self.senders.clone().into_iter().collect(),
+            forgotten: self.forgotten.clone().into_iter().collect(),
+            alerts: alerts.collect(),
+        };
+        let json = serde_json::to_vec(&state).unwrap_or_default();
+        match bucket.put(&path(), Bytes::from(json)).await {
+            Ok(()) => self.saved_ms = now,
+            Err(error) => tracing::warn!(%error, "failed to save the state of senders"),
+        }
+    }
+}
+
+impl Drop for Tracker {
+    fn drop(&mut self) {
+        self.metrics.reset();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::liveness::stale_clusters;
+
+    const MINUTE: i64 = 60_000;
+
+    fn sender(replica: &str, samples: u64, seen_ms: i64) -> v1::Sender {
+        let (tenant, cluster) = ("t".to_owned(), "eu".to_owned());
+        let replica = replica.to_owned();
+        v1::Sender {
+            tenant,
+            cluster,
+            replica,
+            samples,
+            seen_ms,
+            newest_ms: seen_ms,
+            ..Default::default()
+        }
+    }
+
+    fn tracker() -> Tracker {
+        let metrics = Metrics::new(&prometheus::Registry::new()).unwrap();
+        Tracker::new(SavedState::default(), 0, 5 * MINUTE, metrics)
+    }
+
+    #[test]
+    fn sender_downtime_survives_a_restart_and_excludes_unmonitored_time() {
+        let mut tracker = tracker();
+        (tracker.previous_owner_until_ms, tracker.started_ms) = (20 * MINUTE, 30 * MINUTE);
+        let seen = |minute| SenderStats { seen_ms: minute * MINUTE, ..SenderStats::default() };
+        let cases =
+            [(seen(10), 30), (seen(18), 32), (seen(18), 34), (seen(31), 35), (seen(31), 37)];
+        let down = cases.map(|(stats, now)| tracker.is_down(&stats, now * MINUTE));
+        assert_eq!(down, [true, false, true, false, true]);
+    }
+
+    #[test]
+    fn ha_pair_alerts_only_when_both_replicas_are_down() {
+        let mut tracker = tracker();
+        let firing = |tracker: &mut Tracker, minute: i64| {
+            let alerts = tracker.update_alerts(minute * MINUTE);
+            alerts.values().flat_map(BTreeMap::values).filter(|a| a.is_firing()).count()
+        };
+        tracker.record_reports(
+            vec![("d1".into(), vec![sender("a", 60, MINUTE), sender("b", 60, MINUTE)])],
+            MINUTE,
+        );
+        assert_eq!(tracker.senders(MINUTE)[0].rate, 1.0);
+        // The distributor restarts, which resets its counters.
+        let minute = 8 * MINUTE;
+        tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], minute);
+        let senders = tracker.senders(minute);
+        assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
+        assert_eq!(firing(&mut tracker, 8), 0);
+        assert_eq!(stale_clusters(&senders, minute - MINUTE).len(), 0);
+        tracker.record_reports(vec![], 14 * MINUTE);
+        assert_eq!(firing(&mut tracker, 14), 1);
+        assert_eq!(stale_clusters(&tracker.senders(14 * MINUTE), 9 * MINUTE).len(), 1);
+        let now = 15 * MINUTE;
+        assert!(tracker.forget(&sender("a", 0, 0), now) && tracker.forget(&sender("b", 0, 0), now));
+        assert_eq!(firing(&mut tracker, 15), 0);
+        // The distributor still reports a forgotten sender. It reappears only after a new write.
+        tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], 16 * MINUTE);
+        assert_eq!((tracker.senders(16 * MINUTE).len(), firing(&mut tracker, 16)), (0, 0));
+        let now = 17 * MINUTE;
+        tracker.record_reports(vec![("d1".into(), vec![sender("a", 30, now)])], now);
+        assert_eq!(tracker.senders(now)[0].samples, 10);
+    }
+}

@@ -1,0 +1,159 @@
+//! The services of the ruler role: the ruler, the Pushgateway and the sender monitor.
+//!
+//! Each runs in its own task, so a slow bucket or write in one does not delay the others. They
+//! share the `Ruler` gRPC service, which is dispatched here.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use tonic::{Request, Response, Status};
+use varve_cluster::{RoleMembers, RoleMembersFn};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_pushgateway::Pushgateway;
+use varve_ruler::Ruler;
+use varve_sender_monitor::SenderMonitor;
+use varve_service::{Querier, Writer};
+use varve_wire::status::status;
+use varve_wire::v1;
+
+use super::{STAGE_LISTENERS, SharedDeps};
+use crate::cli::Failure;
+use crate::config::Role;
+
+/// The services of the ruler role.
+///
+/// A querier without the ruler role also creates these services in order to serve their HTTP APIs,
+/// but does not start their background tasks.
+#[derive(Clone)]
+pub(crate) struct RulerServices {
+    pub(super) ruler: Arc<Ruler>,
+    pub(super) pushgateway: Arc<Pushgateway>,
+    pub(super) sender_monitor: Arc<SenderMonitor>,
+}
+
+impl RulerServices {
+    pub(super) fn new(
+        shared: &SharedDeps,
+        writer: Arc<dyn Writer>,
+        querier: Arc<dyn Querier>,
+    ) -> Result<Self, Failure> {
+        let config = &shared.config.ruler;
+        let rulers = members(shared, Role::Ruler);
+        let notifier = Arc::new(config.notifier(&shared.url, &shared.registry)?);
+
+        let deps = varve_pushgateway::Deps {
+            writer: Arc::clone(&writer),
+            bucket: shared.bucket.clone(),
+            rulers: Arc::clone(&rulers),
+            pool: Arc::clone(&shared.pool),
+            clock: Arc::clone(&shared.clock),
+        };
+        let pushgateway = Arc::new(Pushgateway::new(config.push_ttl.as_ms(), deps));
+
+        let options = varve_sender_monitor::Options {
+            down_after: config.sender_down_after,
+            series_growth_threshold: config.series_growth_threshold,
+            resend_delay: config.resend_delay,
+        };
+        let deps = varve_sender_monitor::Deps {
+            querier: Arc::clone(&querier),
+            notifier: Arc::clone(&notifier),
+            bucket: shared.bucket.clone(),
+            rulers: Arc::clone(&rulers),
+            distributors: members(shared, Role::Distributor),
+            pool: Arc::clone(&shared.pool),
+            clock: Arc::clone(&shared.clock),
+            registry: shared.registry.clone(),
+        };
+        let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
+
+        let monitor = Arc::clone(&sender_monitor);
+        let deps = varve_ruler::Deps {
+            querier,
+            writer,
+            notifier,
+            bucket: shared.bucket.clone(),
+            rulers,
+            pool: Arc::clone(&shared.pool),
+            clock: Arc::clone(&shared.clock),
+            paused_clusters: sender_monitor.stale_clusters(),
+            builtin_group: Box::new(move |tenant| monitor.rule_group(tenant)),
+            registry: shared.registry.clone(),
+        };
+        let ruler = Arc::new(varve_ruler::start(config.clone(), deps)?);
+        Ok(Self { ruler, pushgateway, sender_monitor })
+    }
+
+    /// Starts the background tasks. They stop in the same shutdown stage as the listeners, so that
+    /// ingesters still accept their final writes.
+    pub(super) fn spawn(&self, shared: &SharedDeps) {
+        let Self { ruler, pushgateway, sender_monitor } = self.clone();
+        let token = shared.shutdown.register(STAGE_LISTENERS, "sender-monitor");
+        tokio::spawn(async move { sender_monitor.run(token).await });
+        let token = shared.shutdown.register(STAGE_LISTENERS, "pushgateway");
+        tokio::spawn(async move { pushgateway.run(token).await });
+        let token = shared.shutdown.register(STAGE_LISTENERS, "ruler");
+        tokio::spawn(async move { ruler.run(token).await });
+    }
+
+    /// Returns the current problems with rules, Alertmanagers and senders.
+    pub(super) fn problems(&self) -> Vec<v1::ClusterProblem> {
+        [self.ruler.problems(), self.sender_monitor.problems()].concat()
+    }
+}
+
+fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
+    let cluster = shared.cluster.clone();
+    Arc::new(move || RoleMembers {
+        local_node: cluster.node().unwrap_or(0),
+        nodes: cluster.live_nodes(role.name()),
+    })
+}
+
+fn to_status(error: Error) -> Status {
+    status(error.kind, error.message)
+}
+
+#[async_trait]
+impl v1::ruler_server::Ruler for RulerServices {
+    async fn groups(
+        &self,
+        request: Request<v1::GroupsRequest>,
+    ) -> Result<Response<v1::GroupsResponse>, Status> {
+        let tenant = TenantId::new(&request.into_inner().tenant);
+        let tenant = tenant.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
+        Ok(Response::new(v1::GroupsResponse { groups: self.ruler.local_groups(&tenant) }))
+    }
+
+    async fn reload(
+        &self,
+        _: Request<v1::ReloadRequest>,
+    ) -> Result<Response<v1::ReloadResponse>, Status> {
+        self.ruler.reload().await;
+        Ok(Response::new(v1::ReloadResponse {}))
+    }
+
+    async fn watched(
+        &self,
+        _: Request<v1::SendersRequest>,
+    ) -> Result<Response<v1::SendersResponse>, Status> {
+        let senders = self.sender_monitor.local_senders().await.map_err(to_status)?;
+        Ok(Response::new(v1::SendersResponse { senders }))
+    }
+
+    async fn pushed(
+        &self,
+        request: Request<v1::PushedRequest>,
+    ) -> Result<Response<v1::ReloadResponse>, Status> {
+        self.pushgateway.reload_group(&request.into_inner().object).await.map_err(to_status)?;
+        Ok(Response::new(v1::ReloadResponse {}))
+    }
+
+    async fn forget(
+        &self,
+        request: Request<v1::Sender>,
+    ) -> Result<Response<v1::ReloadResponse>, Status> {
+        self.sender_monitor.forget_local(&request.into_inner()).await.map_err(to_status)?;
+        Ok(Response::new(v1::ReloadResponse {}))
+    }
+}

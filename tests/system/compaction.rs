@@ -1,0 +1,171 @@
+//! Tests the compaction of two-hour blocks into daily blocks, with concurrent compactors, a killed
+//! compactor and unreadable blocks. Compaction must not change query results.
+
+use std::fs;
+use std::path::PathBuf;
+use std::thread;
+
+use serde_json::Value;
+use varve_tests::http::{Response, get};
+use varve_tests::remote_write::{body, send, series};
+use varve_tests::varve::Varve;
+
+use crate::BINARY;
+
+/// The start of the data: midnight UTC, in milliseconds.
+const T0: i64 = 1_699_920_000_000;
+const DAY: i64 = 86_400_000;
+const DAYS: i64 = 3;
+/// The interval between samples, in milliseconds.
+const STEP: i64 = 600_000;
+
+/// Starts a process and ships three days of samples as two-hour blocks.
+fn start_with_blocks(dir: &std::path::Path, config: &str) -> Varve {
+    let config =
+        format!("ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n{config}");
+    let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    for day in 0..DAYS {
+        // A day excludes its start and includes its end.
+        let times = (1..=DAY / STEP).map(|i| T0 + day * DAY + i * STEP);
+        let points: Vec<(i64, f64)> = times.map(|t| (t, (t / STEP % 77) as f64)).collect();
+        let all = ["a", "b", "c"].map(|id| series(&[("__name__", "load"), ("id", id)], &points));
+        assert_eq!(send(&varve.write_url(), "anonymous", body(all.into())).status / 100, 2);
+    }
+    assert_eq!(varve.ship().len() as i64, 12 * DAYS);
+    varve
+}
+
+/// Returns the results of three queries over the whole time range.
+fn query_results(varve: &Varve) -> Vec<Value> {
+    let (start, end) = ((T0 / 1000).to_string(), ((T0 + DAYS * DAY) / 1000).to_string());
+    let run = |query: &str| {
+        let params = [("query", query), ("start", &start), ("end", &end), ("step", "1800")];
+        let response = get(&varve.url("/api/v1/query_range"), &params);
+        assert_eq!(response.status, 200, "{query}: {}", response.body);
+        response.json()
+    };
+    vec![run("load"), run("sum(rate(load[2h]))"), run("count_over_time(load[3d])")]
+}
+
+fn blocks(varve: &Varve) -> Vec<Value> {
+    let response = get(&varve.url("/api/v1/status/tsdb/blocks"), &[]).json();
+    response["data"]["blocks"].as_array().expect("the blocks are a list").clone()
+}
+
+#[test]
+fn concurrent_compaction_into_days_preserves_results() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = start_with_blocks(dir.path(), "");
+    let before = query_results(&varve);
+    let bucket = varve.data_dir().join("bucket");
+    let compactor = |name: &str| {
+        Varve::new(BINARY, name, dir.path()).roles("compactor").bucket(&bucket.to_string_lossy())
+    };
+
+    // One compactor exits after uploading its output, before the commit.
+    let mut killed = compactor("killed").env("VARVE_FAILPOINTS", "compactor.before-commit=exit");
+    killed.start();
+    assert_eq!(killed.try_compact(&[]).status, 0);
+    killed.wait_for_exit();
+    assert_eq!(blocks(&varve).len() as i64, 12 * DAYS);
+    assert_eq!(query_results(&varve), before);
+
+    // Three compactors run concurrently, including the restarted one.
+    killed.set_env("VARVE_FAILPOINTS", "");
+    killed.start();
+    let other = compactor("other").started();
+    thread::scope(|scope| {
+        for process in [&varve, &killed, &other] {
+            scope.spawn(|| process.compact(&[]));
+        }
+    });
+    let compacted = blocks(&varve);
+    assert_eq!(compacted.len() as i64, DAYS, "{compacted:?}");
+    let sources = |b: &Value| b["compaction"]["sources"].as_array().map_or(0, Vec::len);
+    assert!(compacted.iter().all(|b| sources(b) == 12), "{compacted:?}");
+    assert_eq!(query_results(&varve), before);
+    assert_eq!(
+        varve.compact(&[("force", "true")]),
+        Vec::<Value>::new(),
+        "no compaction work remains"
+    );
+    varve.kill();
+    varve.start();
+    assert_eq!(query_results(&varve), before);
+
+    let other = Varve::new(BINARY, "no-compactor", dir.path()).roles("distributor,ingester");
+    let response = other.started().try_compact(&[]);
+    assert_eq!(response.status, 404);
+    assert!(response.body.contains("does not have the compactor role"), "{}", response.body);
+}
+
+/// Applies `change` to a block's samples file and returns the block ID.
+fn corrupt(varve: &Varve, block: &Value, change: fn(&mut Vec<u8>)) -> String {
+    let id = block["ulid"].as_str().expect("the block has an ID").to_owned();
+    let block_dir: PathBuf = varve.data_dir().join("bucket/anonymous/blocks").join(&id);
+    let path = block_dir.join("samples.parquet");
+    let mut bytes = fs::read(&path).expect("read the samples file");
+    change(&mut bytes);
+    fs::write(&path, bytes).expect("write the corrupt samples file");
+    id
+}
+
+#[test]
+fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = start_with_blocks(dir.path(), "");
+    let id = corrupt(&varve, &blocks(&varve)[14], |bytes| bytes[10] ^= 1);
+    let query_day = |varve: &Varve, day: i64| -> Response {
+        let time = ((T0 + (day + 1) * DAY) / 1000).to_string();
+        let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time)];
+        get(&varve.url("/api/v1/query"), &params)
+    };
+    let count = |response: &Response| response.json()["data"]["result"][0]["value"][1].clone();
+    assert_eq!(query_day(&varve, 1).status, 500);
+
+    let reports = varve.compact(&[]);
+    assert_eq!(reports[0]["quarantined"][0]["ulid"], id.as_str(), "{reports:?}");
+    assert_eq!(blocks(&varve).len() as i64, DAYS + 1);
+    let check = |varve: &Varve| {
+        let response = query_day(varve, 1);
+        assert_eq!(count(&response), "132", "{}", response.body);
+        let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
+        let fragments =
+            ["from 2023-11-15T04:10:00Z to 2023-11-15T06:00:00Z", &id, "samples.parquet"];
+        assert!(fragments.iter().all(|part| warning.contains(part)), "{warning}");
+        assert!(response.headers["x-varve-coverage"].contains("\"complete\":false"));
+        for day in [0, 2] {
+            let response = query_day(varve, day);
+            assert_eq!(
+                (count(&response), &response.json()["warnings"]),
+                ("144".into(), &Value::Null)
+            );
+        }
+    };
+    check(&varve);
+    assert_eq!(
+        varve.compact(&[("force", "true")]),
+        Vec::<Value>::new(),
+        "the quarantined block is not retried"
+    );
+    let quarantined: Vec<Value> =
+        blocks(&varve).into_iter().filter(|b| b["quarantineReason"].is_string()).collect();
+    assert_eq!((quarantined.len(), &quarantined[0]["ulid"]), (1, &id.as_str().into()));
+    varve.kill();
+    varve.start();
+    check(&varve);
+
+    // No rollup covers the quarantined block, so it does not expire with the other raw samples.
+    varve.kill();
+    let varve = varve.config("limits: {inline: {defaults: {raw_retention: 30d}}}\n").started();
+    assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
+    check(&varve);
+}
+
+#[test]
+fn block_with_an_empty_file_is_quarantined() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let varve = start_with_blocks(dir.path(), "");
+    let id = corrupt(&varve, &blocks(&varve)[14], Vec::clear);
+    assert_eq!(varve.compact(&[])[0]["quarantined"][0]["ulid"], id.as_str());
+}

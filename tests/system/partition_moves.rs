@@ -1,0 +1,88 @@
+//! Tests partition moves while ingesters join and leave under concurrent writes and queries
+//! ([`crate::workload`]). No acknowledged sample may be lost, and every query result must be complete.
+
+use std::path::Path;
+use std::thread;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use varve_tests::seed::seed;
+use varve_tests::varve::status;
+
+use crate::cluster::{A, B, Cluster};
+use crate::random_kills::random_delay;
+use crate::workload::{CONFIG, Workload};
+
+/// Builds a cluster whose ingesters ship slowly, so that queries overlap with partition moves.
+fn cluster(dir: &Path) -> Cluster {
+    let config = format!("cluster: {{partitions: 4}}{CONFIG}");
+    let mut cluster = Cluster::with_split_roles(dir, &config, 2);
+    for ingester in &mut cluster.all[..=B] {
+        ingester.set_env("VARVE_FAILPOINTS", "ship.before-build=sleep(200)");
+    }
+    cluster
+}
+
+#[test]
+fn ingesters_join_and_leave_without_data_loss() {
+    let seed = seed("ingesters_join_and_leave_without_data_loss");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut cluster = cluster(dir.path());
+    for index in (0..cluster.all.len()).filter(|index| *index != B) {
+        cluster.all[index].start();
+    }
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
+    workload.wait_for_progress(&threads);
+    cluster.all[B].start();
+    cluster.settle();
+    for drained in [A, B] {
+        workload.wait_for_progress(&threads);
+        let number = cluster.drain(drained);
+        workload.wait_for_progress(&threads);
+        // The process exits once no other node needs its data.
+        cluster.all[drained].wait_for_exit();
+        workload.wait_for_progress(&threads);
+        // After a restart with the same data directory, it joins as a new node.
+        cluster.all[drained].start();
+        cluster.settle();
+        let node = status(&cluster.all[drained]).expect("get the cluster status").node;
+        assert!(node > number, "new node number {node} is not greater than {number}");
+    }
+    workload.wait_for_progress(&threads);
+    workload.finish(threads);
+    workload.compare("moved");
+    cluster.ship();
+    workload.compare("shipped");
+}
+
+#[test]
+#[ignore = "long tier"]
+fn partition_move_survives_crash_of_either_ingester() {
+    let seed = seed("partition_move_survives_crash_of_either_ingester");
+    let mut random = StdRng::seed_from_u64(seed);
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut cluster = cluster(dir.path()).started();
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
+    // `drained` leaves and rejoins. `victim` is killed during both moves.
+    for (drained, victim) in [(A, A), (B, A)] {
+        workload.wait_for_progress(&threads);
+        cluster.drain(drained);
+        thread::sleep(random_delay(&mut random, 0..4000));
+        cluster.all[victim].kill();
+        workload.assert_running(&threads);
+        cluster.all[victim].launch();
+        cluster.all[drained].wait_for_exit();
+        workload.wait_for_progress(&threads);
+        cluster.all[drained].start();
+        thread::sleep(random_delay(&mut random, 0..4000));
+        cluster.all[victim].kill();
+        workload.assert_running(&threads);
+        cluster.all[victim].start();
+        cluster.settle();
+    }
+    workload.wait_for_progress(&threads);
+    workload.finish(threads);
+    workload.compare("moved");
+    cluster.ship();
+    workload.compare("shipped");
+}

@@ -1,0 +1,85 @@
+//! Tests the Pushgateway API, with the Prometheus Python client and with handwritten requests.
+
+use std::process::Command;
+use std::time::Duration;
+
+use varve_tests::http::{self, Response};
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+
+use crate::BINARY;
+
+const PUSH_SCRIPT: &str = r#"
+import sys
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, push_to_gateway, pushadd_to_gateway
+registry = CollectorRegistry()
+Gauge("backup_size_bytes", "Size.", ["db"], registry=registry).labels("a b").set(5)
+Histogram("backup_seconds", "Time.", registry=registry, buckets=[1]).observe(2)
+push_to_gateway(sys.argv[1], job="dir/x", grouping_key={"instance": "db-1"}, registry=registry)
+more = CollectorRegistry()
+Counter("backup_runs", "Runs.", registry=more).inc()
+pushadd_to_gateway(sys.argv[1], job="dir/x", grouping_key={"instance": "db-1"}, registry=more)
+"#;
+
+fn call(varve: &Varve, method: &str, path: &str, body: &str) -> Response {
+    let method = method.parse().expect("parse the HTTP method");
+    http::send(http::client().request(method, varve.url(path)).body(body.to_owned()))
+}
+
+/// Returns the sorted metric names that a job currently has.
+fn names(varve: &Varve, job: &str) -> Vec<String> {
+    let query = format!("count by (__name__) ({{job={job:?}}})");
+    let response = http::get(&varve.url("/api/v1/query"), &[("query", &query)]).json();
+    let series = response["data"]["result"].as_array().cloned().unwrap_or_default();
+    let name = |s: &serde_json::Value| s["metric"]["__name__"].as_str().map(str::to_owned);
+    let mut names: Vec<String> = series.iter().filter_map(name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn pushed_metrics_persist_until_deleted() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let pushed = Command::new("python3").args(["-c", PUSH_SCRIPT, &varve.url("")]).output();
+    let pushed = pushed.expect("run python3");
+    assert!(pushed.status.success(), "{}", String::from_utf8_lossy(&pushed.stderr));
+    let mut expected = vec![
+        "backup_runs_total",
+        "backup_seconds_bucket",
+        "backup_seconds_count",
+        "backup_seconds_sum",
+        "backup_size_bytes",
+        "push_failure_time_seconds",
+        "push_time_seconds",
+    ];
+    let found = names(&varve, "dir/x");
+    let is_not_created = |name: &&String| !name.ends_with("_created");
+    assert_eq!(found.iter().filter(is_not_created).collect::<Vec<_>>(), expected);
+
+    // The pushed group survives a restart and is written again.
+    varve.kill();
+    varve.start();
+    let count_query = "count_over_time(backup_size_bytes{db=\"a b\",instance=\"db-1\"}[5m])";
+    wait_for("the group is written again", Duration::from_secs(90), || {
+        let response = http::get(&varve.url("/api/v1/query"), &[("query", count_query)]).json();
+        (response["data"]["result"][0]["value"][1] != "1").then_some(())
+    });
+
+    let path = "/metrics/job@base64/ZGlyL3g=/instance/db-1";
+    assert_eq!(call(&varve, "PUT", path, "only_this 1\n").status, 200);
+    expected = vec!["only_this", "push_failure_time_seconds", "push_time_seconds"];
+    assert_eq!(names(&varve, "dir/x"), expected);
+    for (path, body, expected_error) in [
+        ("/metrics/job/a", "a 1 1700000000000\n", "timestamps"),
+        ("/metrics/job/a", "a 1", "end of input"),
+        ("/metrics/job@base64/=", "a 1\n", "job name is required"),
+    ] {
+        let response = call(&varve, "POST", path, body);
+        assert_eq!(response.status, 400, "{}", response.body);
+        assert!(response.body.contains(expected_error), "{}", response.body);
+    }
+    assert_eq!(call(&varve, "DELETE", path, "").status, 202);
+    assert_eq!(call(&varve, "DELETE", "/metrics/job/nobody", "").status, 202);
+    assert_eq!(names(&varve, "dir/x"), Vec::<String>::new());
+}

@@ -1,0 +1,34 @@
+//! Generators for the pages in `docs/reference`, and a check that all text refers to real settings.
+//!
+//! Each generator is a test that fails if its page is stale. `make reference` runs these tests with
+//! `VARVE_BLESS=1`, which rewrites the pages.
+
+mod cli;
+mod configuration;
+mod metrics;
+mod setting_names;
+mod source;
+
+#[path = "../../../services/varve/src/config/deprecated.rs"]
+mod deprecated;
+
+pub(crate) use deprecated::DEPRECATED_KEYS;
+
+/// Asserts that `docs/reference/<name>` has the given content. With `VARVE_BLESS`, writes it first.
+fn assert_page(name: &str, expected: &str) {
+    let path = source::root().join("docs/reference").join(name);
+    if std::env::var_os("VARVE_BLESS").is_some() {
+        std::fs::write(&path, expected).expect("write the page");
+    }
+    let actual = std::fs::read_to_string(&path).unwrap_or_default();
+    let difference = actual.lines().zip(expected.lines()).find(|(a, b)| a != b);
+    assert!(
+        actual == expected,
+        "docs/reference/{name} is stale; run `make reference`. First difference: {difference:#?}"
+    );
+}
+
+/// Escapes text for a cell of a Markdown table.
+fn table_cell(text: &str) -> String {
+    text.replace('|', "\\|")
+}
