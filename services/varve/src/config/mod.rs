@@ -108,7 +108,7 @@ pub(crate) struct ServerConfig {
     /// address is used.
     pub advertise_address: String,
     /// Path of a web configuration file with TLS settings and basic auth users for the HTTP API.
-    /// The format is that of Prometheus' `--web.config.file`. The file is reloaded when it changes.
+    /// The format matches Prometheus' `--web.config.file`. The file is reloaded when it changes.
     pub web_config_file: Option<PathBuf>,
     /// Maximum size of a write request body before decompression. The per-tenant limit
     /// `max_request_bytes` may be lower.

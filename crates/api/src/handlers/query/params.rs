@@ -71,7 +71,7 @@ impl QueryParams<'_> {
         Ok(RangeQuery { query: self.query()?, start, end, step })
     }
 
-    /// Returns whether the request asks for a cost comparison. Always false if cost limits are
+    /// Returns whether the request enables a cost comparison. Always false if cost limits are
     /// disabled.
     pub(crate) fn cost(&self) -> Result<bool, ApiError> {
         match self.form.get("cost") {

@@ -87,7 +87,7 @@ pub(crate) fn push_text(out: &mut String, ms: i64, text: &[u8]) {
     out.push(']');
 }
 
-/// Appends a scalar result. The format differs from that of a sample: the value has no exponent,
+/// Appends a scalar result. Scalars and samples differ in format: the value has no exponent,
 /// and the time has no trailing zeros.
 pub(crate) fn push_scalar(out: &mut String, ms: i64, v: f64) {
     out.push('[');
