@@ -1,5 +1,5 @@
-//! Measures the CPU time of threads and processes, which is less sensitive to other load than wall
-//! time.
+//! Measures the CPU time of threads and processes. Other load on the machine affects CPU time less
+//! than it affects wall time.
 
 use std::time::Duration;
 

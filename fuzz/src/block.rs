@@ -1,6 +1,7 @@
 //! Fuzz checks for blocks: arbitrary `block.json` files, and corrupted block files.
 //!
-//! Checksums are recomputed after the corruption, so that it reaches the decoders.
+//! Checksums are recomputed after a file is corrupted, so that the corrupt data passes verification
+//! and reaches the decoders.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -47,13 +48,13 @@ impl BlockFiles for MemFiles {
     }
 }
 
-/// Reads the golden block after corrupting one of its files.
+/// Reads the test block in `crates/block/testdata` after corrupting one of its files.
 ///
-/// The first input byte selects the file. Each following group of three bytes is a little-endian
-/// offset and a mask to XOR at that offset.
+/// The first input byte selects the file. Each following group of three bytes is a 16-bit
+/// little-endian offset and a mask to XOR at that offset.
 pub fn files(bytes: &[u8]) {
-    // The reader converts panics in the Parquet library to errors, but libFuzzer's panic hook would
-    // abort first.
+    // Replace libFuzzer's panic hook, which aborts on every panic. The reader catches panics in the
+    // Parquet library and converts them to errors, so these panics are not failures.
     static QUIET: Once = Once::new();
     QUIET.call_once(|| std::panic::set_hook(Box::new(|_| {})));
 
@@ -93,8 +94,8 @@ pub fn files(bytes: &[u8]) {
 
 /// Recomputes the checksums of a corrupted file.
 ///
-/// Each golden file has one page checksum. It is located by searching for the 8 hex digits of the
-/// original pages' CRC.
+/// Each file of the test block stores one CRC for its data pages, as 8 hex digits. This function
+/// finds that CRC by searching for its original value.
 fn fix_checksums(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     let Some(meta) = entry.files.get_mut(name) else {
         return;

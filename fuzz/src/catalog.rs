@@ -1,5 +1,7 @@
-//! Fuzz checks for the catalog. Regardless of the content of any object, reads, commits, garbage
-//! collection and rebuilds must succeed or return an error.
+//! Fuzz checks for the catalog, which lists a tenant's blocks in the bucket.
+//!
+//! Regardless of the content of any catalog object, reads, commits, garbage collection and rebuilds
+//! must succeed or return an error.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_128;
 const NOW_MS: i64 = 238_889 * WINDOW_MS;
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
 
-/// Valid objects that the fuzzer mutates.
+/// A valid catalog manifest. The fuzzer mutates this object and the valid objects that follow.
 const MANIFEST: &str = concat!(
     r#"{"format":2,"tenant":"t","version":1,"token":"a","created_ms":1720000800000,"#,
     r#""causes":[{"ship":{"partition":1,"window_end":1720000800000,"cut":3}}],"#,
@@ -34,7 +36,8 @@ const DELETION: &str = concat!(
     r#"{"format":3,"deletion":{"name":"01ARZ3NDEKTSV4RRFFQ69G5FAV","start":0,"end":1720000800000,"#,
     r#""version":1,"selectors":[[["__name__","=~","up|down"],["job","!=","a"]]]}}"#
 );
-/// Returns a valid block entry as JSON, for insertion into a manifest or leaf.
+/// Returns a valid block entry as JSON, for insertion into the `blocks` list of `MANIFEST` or
+/// `LEAF`.
 fn entry() -> String {
     let json = include_bytes!("../../crates/block/testdata/block-v1/block.json");
     let meta = varve_block::BlockMeta::from_json(json).expect("the golden block.json is valid");
@@ -93,7 +96,9 @@ async fn exercise_catalog(choice: usize, text: Vec<u8>) {
         }
         1 => {
             let name = format!("{ID}-{:032x}.json", xxh3_128(&text));
-            // Use the leaf's own block count, so that it is not rejected only for a count mismatch.
+            // The manifest records the number of blocks in each block list (leaf) that it
+            // references. Use the fuzzed leaf's actual count, so that a mismatch does not cause an
+            // early rejection.
             let leaf: Option<serde_json::Value> = serde_json::from_slice(&text).ok();
             let blocks = leaf.and_then(|l| l["blocks"].as_array().map(Vec::len)).unwrap_or(0);
             manifest = format!(

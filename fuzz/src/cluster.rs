@@ -1,5 +1,7 @@
-//! Fuzz checks for the cluster table. A decoded table must round-trip, and its topology must have
-//! the same number of partitions.
+//! Fuzz checks for the cluster table, which lists the nodes and their partitions.
+//!
+//! A decoded table must round-trip, and the `Topology` built from it must have the same number of
+//! partitions.
 
 use varve_cluster::{Table, Topology};
 

@@ -1,7 +1,8 @@
-//! Fuzz checks for head recovery: arbitrary records in a WAL segment, and corrupted seal files.
+//! Fuzz checks for the recovery of an ingester's recent data (the head) after a restart.
 //!
-//! All checksums are valid, so that the corruption reaches the decoders. Opening the partition may
-//! fail, but nothing may panic.
+//! The inputs are arbitrary records in a WAL segment, and corrupted seal files, which store the
+//! head's chunks on local disk. All checksums are valid, so that the corrupt data reaches the
+//! decoders. Opening the partition may fail, but nothing may panic.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -50,7 +51,8 @@ async fn open(disk: &SimDisk) -> Option<Arc<Partition>> {
     Partition::open(dir, disk, part, HeadConfig::default(), clock, metrics).await.ok()
 }
 
-/// Reads from, appends to, cuts and seals a recovered partition.
+/// Runs the main operations on a recovered partition: reading, appending, selecting samples for
+/// upload (cutting) and writing them to local files (sealing).
 async fn exercise_partition(partition: &Partition) {
     for series in partition.select(&tenant(), &[], TimeRange::ALL) {
         let _ = series.map(|series| series.decode(TimeRange::ALL).is_ok());
@@ -78,8 +80,9 @@ fn put(disk: &SimDisk, path: &Path, bytes: &[u8]) {
 
 /// Recovers a partition from a WAL segment with arbitrary records for partitions 0 and 1.
 ///
-/// Each record in the input starts with three bytes: its kind, its payload length, and its index
-/// relative to the expected one. The payload follows.
+/// Each record in the input consists of three bytes and a payload. The bytes are the record kind,
+/// the payload length and a selector. Selectors up to 250 use the next log index, 251 to 254 use an
+/// unexpected index, and 255 assigns the record to partition 1.
 pub fn log(bytes: &[u8]) {
     let (mut records, mut count, mut next) = (Vec::new(), 0u32, 1u64);
     let mut rest = bytes;
@@ -154,10 +157,11 @@ fn record(out: &mut Vec<u8>, (partition, kind, index): (u32, u8, u64), payload: 
     out.resize(out.len().next_multiple_of(8), 0);
 }
 
-/// Recovers a small, twice-sealed partition after corrupting one of its files.
+/// Recovers a small partition after corrupting one of its seal files. The partition has been sealed
+/// (written to local files) twice.
 ///
-/// The first input byte selects the file. Each following group of three bytes is a little-endian
-/// offset and a mask to XOR at that offset.
+/// The first input byte selects the file. Each following group of three bytes is a 16-bit
+/// little-endian offset and a mask to XOR at that offset.
 pub fn seal(bytes: &[u8]) {
     static GOLDEN: OnceLock<Vec<(PathBuf, Vec<u8>)>> = OnceLock::new();
     let golden = GOLDEN.get_or_init(|| runtime().block_on(golden()));
@@ -207,8 +211,10 @@ fn fix_checksums(file: &mut [u8]) {
     file[footer + 24..footer + 28].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Returns the WAL and seal files of a partition with all series types, an unshipped cut, and
-/// entries after the last seal.
+/// Returns the valid WAL and seal files that the fuzzer corrupts.
+///
+/// The partition has all series types, samples that were selected for upload but not uploaded (an
+/// unshipped cut), and WAL entries after the last seal.
 async fn golden() -> Vec<(PathBuf, Vec<u8>)> {
     let disk = SimDisk::new(0);
     let partition = open(&disk).await.expect("failed to open the partition");

@@ -1,5 +1,7 @@
-//! Fuzz checks for PromQL. No input may panic or overflow the stack. The single-line and multi-line
-//! output of a parsed query must parse to the same tree.
+//! Fuzz checks for PromQL. No input may cause a panic or a stack overflow.
+//!
+//! Printing a parsed query, on one line or on several, and parsing it again must produce the same
+//! syntax tree.
 
 use varve_promql::parse::{
     Options, parse_expr, parse_metric, parse_metric_selector, parse_series_desc,

@@ -1,7 +1,7 @@
-//! Fuzz checks for write batches, remote write and remote read.
+//! Fuzz checks for remote write requests, remote read requests and Varve's internal write batches.
 //!
-//! Arbitrary input must not panic, decoded batches must round-trip, and the hand-written request
-//! decoders must agree with the generated ones.
+//! Arbitrary input must not cause a panic, and decoded batches must round-trip. The handwritten
+//! request decoders must agree with the decoders that are generated from the protobuf definitions.
 
 use prost::Message;
 use varve_model::TenantId;
@@ -14,7 +14,8 @@ use varve_wire::remote_write::{Budget, DecodeError, Fingerprints, RawSeries, v1,
 /// Maximum decoded size of a request, in bytes. Exceeding it is an expected error.
 const BUDGET: usize = 16 << 20;
 
-/// Decodes the input as a write batch, and also as the uncompressed columns of one.
+/// Checks that any accepted write batch round-trips. The input is decoded both unchanged and with
+/// the header of an uncompressed batch prepended.
 pub fn batch(bytes: &[u8]) {
     let plain = [&[VERSION, FORM_PLAIN], bytes].concat();
     for bytes in [bytes, &plain] {

@@ -14,8 +14,8 @@ use crate::{BINARY, exclusive_machine};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Writes eight `broken` series per cluster to the first node that accepts them. `state` returns
-/// the value for each alert number.
+/// Writes eight series of the metric `broken` per cluster, using the first node that accepts the
+/// request. `state` maps a series' `id` label (0 to 7) to its sample value.
 fn write(nodes: &[Varve], clusters: &[&str], state: impl Fn(usize) -> f64) {
     let now = SystemClock.now_ms();
     let alerts_of = |cluster: &&str| {
@@ -49,7 +49,8 @@ fn notification_counts(receiver: &Receiver) -> BTreeMap<String, (usize, usize)> 
     notified
 }
 
-/// Returns the `activeAt` time of each `Broken` alert. Any node reports the alerts of all rulers.
+/// Returns the `activeAt` time of each `Broken` alert. Querying one node is enough, because every
+/// node reports the alerts of all rulers.
 fn active_since(nodes: &[Varve]) -> BTreeMap<String, String> {
     let response = http::get(&nodes[0].url("/api/v1/alerts"), &[]).json();
     let alerts = response["data"]["alerts"].as_array().expect("alerts is an array").clone();
@@ -143,8 +144,8 @@ fn alerts_notify_once_despite_ruler_crashes_and_sender_outage() {
         let notified = notification_counts(&receiver);
         (notified.len() == 17 && notified.values().all(|count| count.1 > 0)).then_some(())
     });
-    // An Alertmanager that missed a resolution would send another firing notification during this
-    // time.
+    // Wait longer than `group_interval`. An Alertmanager that missed a resolved alert would send
+    // another firing notification during the wait.
     std::thread::sleep(Duration::from_secs(12));
     let now = notification_counts(&receiver);
     assert!(now.values().all(|count| *count == (1, 1)), "{now:?}");

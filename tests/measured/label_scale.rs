@@ -1,8 +1,8 @@
-//! Measures label and series requests over 10,000 blocks: their results, the CPU time until the
-//! first and the last byte, and the peak memory.
+//! Tests label and series requests over 10,000 blocks. Checks the results, the CPU time until the
+//! first and the last byte of the response, and the peak memory.
 //!
-//! Varve writes one block. The test links its files into new blocks in other windows, and then
-//! rebuilds the catalog.
+//! Varve writes only one block. The test creates the other blocks by hard-linking that block's
+//! files and assigning other time ranges, and then rebuilds the catalog.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,8 @@ const BLOCKS: u128 = 10_000;
 const WINDOW: i64 = 7_200_000;
 /// Number of blocks per window.
 const PARTITIONS: u128 = 4;
-/// Number of series per block. It is large enough for the block to have a separate vocabulary file.
+/// Number of series per block. With this many series, a block stores its label names and values in
+/// a separate file (the vocabulary file).
 const SERIES: usize = 2000;
 /// Maximum CPU time until the first result arrives, in units of `cpu_baseline()`. The limits are
 /// about four times the values measured on the two-core machine of benches/results/labels.md.

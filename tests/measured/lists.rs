@@ -22,8 +22,8 @@ const MIB: u64 = 1 << 20;
 const SERIES: usize = 90_000;
 /// Length in bytes of the `id` label, which distinguishes the series.
 const ID_LEN: usize = 1000;
-/// Number of clients that stop reading. Their streams share one internal connection and must not
-/// block it.
+/// Number of clients that stop reading their response. All responses pass through one connection
+/// between the querier and the store, and these clients must not block that connection.
 const SLOW_CLIENTS: u64 = 8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SELECTOR: [(&str, &str); 1] = [("match[]", "long")];
@@ -76,8 +76,8 @@ impl Fixture {
 
         let bucket = store.data_dir().join("bucket");
         let querier = |name: &str, timeout: &str| {
-            // Otherwise, memory freed in the last second stays resident, which inflates the
-            // measurement on fast machines.
+            // Make the allocator return freed memory to the OS immediately. By default, freed
+            // memory stays resident for a second, which inflates the measurement on fast machines.
             let varve = Varve::new(BINARY, name, dir).env("MIMALLOC_PURGE_DELAY", "0");
             let config = format!("querier: {{timeout: {timeout}}}\n");
             varve.roles("querier").bucket(&bucket.to_string_lossy()).config(&config).started()
@@ -215,7 +215,8 @@ fn long_lists_are_streamed_with_bounded_memory() {
     });
     assert!(slow.read_to_end().is_err(), "a truncated response appeared complete");
 
-    // A source that fails mid-response aborts the response.
+    // If the store becomes unreachable in the middle of a response, the querier aborts the
+    // response.
     for (path, params) in [("series", &SELECTOR[..]), ("label/id/values", &[])] {
         for encoding in ["identity", "gzip"] {
             let path = format!("/api/v1/{path}");

@@ -153,13 +153,15 @@ fn fast_senders_are_throttled_within_memory_bound() {
     );
 }
 
-/// Delays each of the first 20 WAL syncs by half a second.
+/// Simulates a slow disk by delaying each of the first 20 WAL syncs by half a second. Excess writes
+/// must be refused, and must succeed when retried.
 ///
-/// Switching segments takes several syncs, so a write may wait for two seconds. That is well below
-/// the `distributor.request_timeout` of ten seconds.
+/// Switching WAL segments takes several syncs, so a write may wait for two seconds. That is well
+/// below the `distributor.request_timeout` of ten seconds.
 ///
-/// The memory bound is the same as for fast senders, plus the WAL queue and 64 MiB for the samples
-/// that arrive in the two seconds between seals.
+/// The memory bound is computed as in the test with fast senders. It additionally covers the WAL
+/// queue, and 64 MiB for the samples that arrive in the two seconds before they are written to
+/// local files (sealed).
 #[test]
 fn slow_disk_throttles_writes_within_memory_bound() {
     let _guard = exclusive_machine();
@@ -208,11 +210,11 @@ fn slow_disk_throttles_writes_within_memory_bound() {
     }
 }
 
-/// The bucket is first slow, then unavailable until the disk is full, and then available again. The
-/// sample timestamps span many two-hour windows.
+/// Writes continuously while the bucket is first slow, then unavailable until the disk is full, and
+/// then available again. The sample timestamps span many two-hour windows.
 ///
-/// All data fits on the 64 MiB disk. The memory bound covers these samples in their uncompressed
-/// form, which is twice as large, and one block being built.
+/// The disk holds 64 MiB. The memory bound allows twice that amount, which covers the uncompressed
+/// samples and one block under construction.
 #[test]
 #[ignore = "long tier"]
 fn slow_and_unavailable_bucket_loses_no_samples_within_memory_bound() {
@@ -366,12 +368,13 @@ fn burst_of_new_series_stays_within_memory_bound() {
     background.assert_complete(&varve);
 }
 
-/// Repeatedly replaces all pods, so that all series are new and the old series stop. Old series
-/// leave the head after their last window is shipped.
+/// Simulates repeated rollouts. Each rollout replaces all pods, which ends all series and starts a
+/// new generation of series. Old series must leave the head after their last samples are shipped.
 ///
-/// The peak memory bound covers two generations, the old and the new, at 3 KiB per series. Once
-/// memory settles, each removed series may use only a small fraction of that. The distributor
-/// caches its reference for a while, and the allocator retains some freed memory.
+/// The peak memory bound covers two generations, the old and the new, at 3 KiB per series. After
+/// each rollout, memory may grow by at most 512 bytes per removed series, plus 16 MiB. Some growth
+/// is expected, because the distributor caches series references for a while and the allocator
+/// retains some freed memory.
 #[test]
 #[ignore = "long tier"]
 fn series_churn_releases_memory_of_old_series() {

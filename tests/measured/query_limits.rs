@@ -27,7 +27,7 @@ fn client(tenant: &str) -> Client {
     Client::new(tenant, Duration::from_secs(120))
 }
 
-/// Writes 200 series for half an hour to each tenant.
+/// Writes 200 series with half an hour of samples to each tenant.
 fn fill(varve: &Varve, tenants: &[&str]) {
     for tenant in tenants {
         let body = long_request("load", (SERIES, SAMPLES), T0);
@@ -136,8 +136,8 @@ fn overloading_tenant_does_not_starve_other_tenants() {
             let response = range(&client, &varve, "count(load)", &[]);
             assert_eq!(response.status, 200, "{}", response.body);
             let passed = done.load(Ordering::Relaxed) - before;
-            // One more query may finish before this request arrives, and one while its response is
-            // sent.
+            // Allow for two more queries: one may finish before this request arrives, and one while
+            // the response is being sent.
             assert!(
                 passed <= 3,
                 "turn {turn}: {passed} queries of the overloading tenant ran first"
@@ -228,10 +228,10 @@ fn canceled_query_stops_and_releases_memory() {
         ));
         assert_stopped(&format!("{tenant}, timeout"), canceled_at, before);
     };
-    // Many windows within one series.
+    // Cancel a query that spends its time on many range windows of each series.
     check("a", EXPENSIVE_QUERY);
-    // Many series at each step. The query has nine terms, because a fast machine finishes one
-    // before the cancellation.
+    // Cancel a query that spends its time on many series at each step. The query is a sum of nine
+    // terms, because a fast machine would finish a single term before the cancellation.
     let term = |tenth| format!("quantile(0.{tenth}, (load @ {}) * time())", T0 / 1000 + 1);
     check("wide", &(1..=9).map(term).collect::<Vec<_>>().join(" + "));
 }

@@ -32,16 +32,17 @@ fn program() -> Option<PathBuf> {
 }
 
 impl Alertmanager {
-    /// Starts an Alertmanager that is clustered with `peers`. Returns `None` if it is not
+    /// Starts an Alertmanager that is clustered with `peers`. Returns `None` if Alertmanager is not
     /// installed.
     ///
-    /// It notifies `receiver` immediately when an alert fires, and within ten seconds when the
-    /// alert resolves.
+    /// The Alertmanager notifies `receiver` immediately when an alert fires, and within ten seconds
+    /// when the alert resolves.
     ///
-    /// The second of two peers waits for `peer-timeout`, checks whether the first has notified, and
-    /// then sends the state from before the wait. `group_interval` must therefore be much longer
-    /// than that timeout. Otherwise, the first peer could report an alert as resolved during the
-    /// wait, and the second would then report it as firing.
+    /// In a cluster, the second peer waits for `--cluster.peer-timeout` before it notifies. If the
+    /// first peer has not sent the same notification by then, the second peer sends the alert state
+    /// that it saw before waiting. `group_interval` must therefore be much longer than the peer
+    /// timeout. Otherwise, the first peer could report an alert as resolved during the wait, and
+    /// the second peer would then report the alert as firing.
     pub fn start(name: &str, dir: &Path, receiver: &Receiver, peers: &[Self]) -> Option<Self> {
         let program = program()?;
         let config = dir.join(format!("{name}.yml"));

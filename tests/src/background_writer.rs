@@ -27,7 +27,7 @@ pub struct WriteStats {
     pub max_latency: Duration,
 }
 
-/// A thread that writes samples as [`TENANT`] and records them in a ledger.
+/// A thread that writes samples as [`TENANT`] and records which samples were acknowledged.
 pub struct BackgroundWriter {
     ledger: Arc<Ledger>,
     counter: EventCounter,

@@ -53,7 +53,9 @@ pub fn compare_data(ours: &Value, oracle: &Value) -> Result<(), String> {
     }
 }
 
-/// Compares annotations, ignoring their order. The sample count in monotonicity annotations is also
+/// Compares two lists of warnings or infos, ignoring their order.
+///
+/// The annotation about non-monotonic histogram buckets includes a sample count. That count is also
 /// ignored, because Prometheus doubles it at each step (docs/reference/known-limitations.md).
 fn compare_annotations(a: &Value, b: &Value) -> Result<(), String> {
     let strip_count = |text: &str| match (text.split_once(", over "), text.split_once(" samples "))

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::traffic::{Sample, T0, TICK_MS, api_value, labels};
 
-/// The lookback delta of instant selectors (five minutes), in ticks.
+/// The lookback delta of instant selectors (five minutes), in ticks of `TICK_MS` milliseconds.
 const LOOKBACK: i64 = 300_000 / TICK_MS;
 
 /// A logical clock that orders the events of all writers and readers.
@@ -39,7 +39,7 @@ pub struct Ledger {
     samples: Mutex<BTreeMap<Sample, SampleEvents>>,
 }
 
-/// The event numbers that enclose a query.
+/// The start and end of a query, as event numbers from an `EventCounter`.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryInterval {
     /// An event number taken before the query was sent.
@@ -93,8 +93,8 @@ impl Ledger {
         Totals { acknowledged, unacknowledged: all.len() - acknowledged, series }
     }
 
-    /// Checks the raw samples with ticks in `(from, to]` and returns the number of samples in
-    /// `data`.
+    /// Checks that the query result `data` contains the correct raw samples for the ticks in
+    /// `(from, to]`. Returns the number of samples in `data`.
     ///
     /// # Errors
     /// Describes the first sample that is missing, has the wrong value or was never sent.
@@ -186,8 +186,8 @@ impl Ledger {
         }
     }
 
-    /// Checks and returns the result of a query that counts the samples with ticks in `(from, to]`,
-    /// excluding stale markers.
+    /// Checks the result of a query that counts the samples with ticks in `(from, to]`, and returns
+    /// the count. Stale markers are not counted.
     ///
     /// # Errors
     /// Fails if the count is below the number of acknowledged samples or above the number of sent

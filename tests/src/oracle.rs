@@ -82,8 +82,8 @@ impl Oracle {
         format!("{}/api/v1/write", self.url)
     }
 
-    /// Appends one sample per step to every generated series, and returns the number of samples.
-    /// All arguments are in milliseconds.
+    /// Appends one sample per `step` between `start` and `end` to each of the oracle's synthetic
+    /// series. Returns the number of appended samples. All arguments are in milliseconds.
     pub fn generate(&mut self, start: i64, end: i64, step: i64) -> usize {
         let (start, end, step) = (start.to_string(), end.to_string(), step.to_string());
         let params = [("start", start.as_str()), ("end", &end), ("step", &step)];

@@ -73,8 +73,10 @@ fn packages() -> Vec<Value> {
     metadata["packages"].as_array().expect("metadata has a package list").clone()
 }
 
-/// Each test binary links its package with all dependencies, and test binaries run one at a time.
-/// CONTRIBUTING.md must therefore list each one with a justification.
+/// CONTRIBUTING.md must list every test binary and explain why it is needed.
+///
+/// Test binaries are expensive: each one is linked with all dependencies of its package, and Cargo
+/// runs them one at a time.
 #[test]
 fn test_binaries_are_justified_in_contributing_guide() {
     let text = read(&root().join("CONTRIBUTING.md"));

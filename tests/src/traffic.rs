@@ -15,17 +15,18 @@ use varve_wire::prompb::{RequestV2, compress, request_v1};
 
 use crate::client;
 
-/// The identity of a sample: its series number and tick.
+/// The identity of a sample: its series number and its tick. A tick is a time step of `TICK_MS`
+/// milliseconds, counted from `T0`.
 pub type Sample = (u32, i64);
 
-/// The length of a tick, in milliseconds.
+/// The length of a tick, in milliseconds. Each series has at most one sample per tick.
 pub const TICK_MS: i64 = 30_000;
 /// The timestamp of tick 0, in milliseconds.
 pub const T0: i64 = 1_700_000_000_000 / TICK_MS * TICK_MS;
 /// The number of active series per writer.
 const ACTIVE_SERIES: usize = 16;
-/// The age in ticks at which a delayed sample is discarded. Samples that are more than two hours
-/// late would be refused.
+/// The maximum time for which the generator holds back a sample, in ticks. Older samples are never
+/// sent, because Varve would refuse samples that are more than two hours late.
 const MAX_DELAY_TICKS: i64 = 200;
 
 /// Returns the timestamp of `tick`, in milliseconds.

@@ -135,8 +135,10 @@ impl Varve {
         self
     }
 
-    /// Starts the process as the replacement for a cluster's only node, whose disk was lost. Runs
-    /// `varve cluster forget` so that the process does not wait for `node` to return.
+    /// Starts the process as the replacement for `node`, which was the cluster's only node and has
+    /// lost its disk.
+    ///
+    /// Runs `varve cluster forget`, so that the process does not wait for `node` to return.
     pub fn started_replacing(mut self, node: u64) -> Self {
         self.launch();
         let node = node.to_string();
@@ -258,7 +260,8 @@ impl Varve {
         self.url("/api/v1/write")
     }
 
-    /// Ships all samples immediately and returns the IDs of the new blocks.
+    /// Uploads all in-memory samples to the bucket as blocks, and returns the IDs of the new
+    /// blocks.
     pub fn ship(&self) -> Vec<String> {
         let response = self.try_ship();
         assert_eq!(response.status, 200, "failed to ship: {}", response.body);
@@ -273,12 +276,12 @@ impl Varve {
         response.json()["data"]["tenants"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Requests pending compactor work and returns the response without checking it.
+    /// Like `compact`, but returns the HTTP response without checking its status.
     pub fn try_compact(&self, params: &[(&str, &str)]) -> Response {
         http::post(&self.url("/api/v1/admin/compact"), params)
     }
 
-    /// Requests immediate shipping and returns the response without checking it.
+    /// Like `ship`, but returns the HTTP response without checking its status.
     pub fn try_ship(&self) -> Response {
         http::post(&self.url("/api/v1/admin/ship"), &[])
     }

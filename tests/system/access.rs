@@ -18,8 +18,8 @@ use crate::BINARY;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes a token file for each user and returns the `auth` configuration section. Each user is a
-/// name and the rest of the user's YAML fields.
+/// Writes a token file for each user and returns the `auth` configuration section. Each element of
+/// `users` is a user name and that user's remaining settings as YAML.
 fn auth_config(dir: &Path, users: &[(&str, &str)]) -> String {
     let user = |(name, rest): &(&str, &str)| {
         let path = dir.join(format!("{name}.token"));
@@ -44,8 +44,9 @@ fn instant_query(varve: &Varve, user: &str, query: &str) -> Vec<Value> {
     response.json()["data"]["result"].as_array().cloned().unwrap_or_default()
 }
 
-/// Prometheus writes over HTTPS with basic auth. The user's `cluster` label overrides the label
-/// that Prometheus sends. The server then picks up a renewed certificate.
+/// Prometheus writes over HTTPS with basic auth. The `cluster` label that is configured for the
+/// user overrides the label that Prometheus sends. The test also checks that Varve loads a renewed
+/// certificate without a restart.
 #[test]
 fn prometheus_writes_over_tls_with_basic_auth() {
     let dir = tempfile::tempdir().expect("create a directory");

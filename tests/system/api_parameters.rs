@@ -1,6 +1,8 @@
-//! Sends unusual and invalid parameters to Varve and to the oracle. The status, error type, error
-//! text, annotations and data must match. Each parameter of each read route is tested with every
-//! value in the list for its type.
+//! Sends unusual and invalid parameters to Varve and to Prometheus (the oracle). The status, error
+//! type, error text, annotations and data must match.
+//!
+//! This file has a list of test values for each parameter type, such as times and durations. Every
+//! parameter of every read endpoint is tested with all values for its type.
 
 use std::time::Duration;
 
@@ -269,7 +271,8 @@ fn unusual_parameters_are_handled_like_prometheus() {
                 let mut params: Vec<(&str, &str)> = base.to_vec();
                 params.retain(|(name, _)| name != parameter);
                 if !base.iter().any(|(name, _)| *name == "query") {
-                    // A start after the end is a known difference
+                    // Send no other time bound, so that the start is never after the end. Varve
+                    // handles that case differently from Prometheus
                     // (docs/reference/known-limitations.md).
                     params.retain(|(name, _)| !matches!(*name, "start" | "end"));
                 }

@@ -174,11 +174,12 @@ fn invalid_requests(protocol: &'static str) -> Vec<Case> {
     cases
 }
 
-/// A description, the labels, the timestamp offset from now in milliseconds, and substrings that
-/// the error message must contain.
+/// A test case for an invalid series: a description, the labels, the timestamp offset from now in
+/// milliseconds, and substrings that the error message must contain.
 type SeriesCase = (&'static str, Vec<(String, String)>, i64, Vec<&'static str>);
 
-/// Returns series that are refused individually.
+/// Returns test cases in which only the invalid series is refused and the rest of the request is
+/// stored.
 fn series_cases() -> Vec<SeriesCase> {
     let to_owned_pairs = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
         pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect()
@@ -383,8 +384,8 @@ fn tenant_ids_are_validated_and_tenants_are_isolated() {
         &["unsupported character"],
     );
 
-    // Each tenant is written with one method (header, basic auth user, path or the default) and
-    // read with all methods.
+    // Write to each tenant with a different way of selecting it: the header, the basic auth user,
+    // the path or the default. Then read each tenant by header, user and path.
     assert_eq!(send(&varve.write_url(), "alpha", one(1.0)).status, 204);
     assert_eq!(post(&varve, &[beta], one(2.0)).status, 204);
     let by_path = http::client().post(varve.url("/tenant/gamma/api/v1/write")).body(one(3.0));

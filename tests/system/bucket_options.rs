@@ -1,6 +1,7 @@
-//! Tests buckets that are configured only through environment variables, with plain HTTP endpoints,
-//! proxies and keys. While a bucket is unavailable, the log, a metric and `/-/ready` report the
-//! error.
+//! Tests object storage settings that come only from environment variables, such as plain HTTP
+//! endpoints, proxies and access keys.
+//!
+//! Also tests that the log, a metric and `/-/ready` report the error while a bucket is unavailable.
 
 use std::time::Duration;
 

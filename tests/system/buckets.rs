@@ -17,7 +17,8 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 const SERIES: i64 = 50;
-/// The number of samples per series in the first ship. The rest, up to `ALL`, are written later.
+/// The number of samples per series that are written before blocks are first shipped. The remaining
+/// samples, up to `ALL`, are written later.
 const SHIPPED: i64 = 200;
 const ALL: i64 = 210;
 /// The end of a two-hour window, in milliseconds.
@@ -87,7 +88,8 @@ fn config(bucket: &str) -> String {
     format!("ingester: {{shipped_retention: 0}}\n{bucket}")
 }
 
-/// Writes and ships the first samples. This part also works with an in-memory bucket.
+/// Writes and ships the first `SHIPPED` samples of each series. No restart is involved, so this
+/// function also works with an in-memory bucket.
 fn write_and_ship(varve: &Varve) {
     write(varve, (0..SHIPPED).filter(|i| i % 7 != 3));
     write(varve, (0..SHIPPED).filter(|i| i % 7 == 3));
@@ -98,8 +100,11 @@ fn write_and_ship(varve: &Varve) {
     assert_eq!(varve.ship(), Vec::<String>::new(), "a second ship creates no blocks");
 }
 
-/// Runs the whole lifecycle on a persistent bucket and returns the replacement node. `bucket` is
-/// the configuration section of the first node, and `replacement_bucket` is the section of its replacement.
+/// Tests writing, shipping, a crash and a node replacement on a persistent bucket. Returns the
+/// replacement node.
+///
+/// `bucket` and `replacement_bucket` are the `bucket` configuration sections of the first node and
+/// of its replacement.
 fn check_lifecycle(dir: &Path, bucket: &str, replacement_bucket: &str) -> Varve {
     let mut varve = Varve::new(BINARY, "first", dir).config(&config(bucket)).started();
     write_and_ship(&varve);
@@ -110,8 +115,9 @@ fn check_lifecycle(dir: &Path, bucket: &str, replacement_bucket: &str) -> Varve 
     assert_eq!(assert_samples("killed and restarted", &varve, ALL), 2);
     varve.kill();
 
-    // Cut numbers are derived from the clock in seconds, so the replacement must not cut in the
-    // same second as the first node. In production, a replacement takes longer than that.
+    // Each batch of shipped blocks (a cut) is numbered from the clock, in seconds. The replacement
+    // must therefore not ship in the same second as the first node. In production, replacing a node
+    // always takes longer than that.
     let killed_at = Instant::now();
     let replacement = Varve::new(BINARY, "second", dir).config(&config(replacement_bucket));
     let mut replacement = replacement.started_replacing(1);

@@ -238,7 +238,8 @@ fn stock_prometheus_writes_and_logs_refusal_reasons() {
     }
 }
 
-/// Without a maximum connection age, a load balancer could never move a sender to a new process.
+/// Varve closes connections that are older than `server.max_connection_age`, without failing any
+/// request. Otherwise, a load balancer could never move a sender to a new process.
 #[test]
 fn old_connections_are_closed_without_failing_requests() {
     let dir = tempfile::tempdir().expect("create a directory");

@@ -25,7 +25,8 @@ fn start_with_blocks(dir: &std::path::Path, config: &str) -> Varve {
         format!("ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n{config}");
     let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
     for day in 0..DAYS {
-        // A day excludes its start and includes its end.
+        // Time ranges exclude their start and include their end, so the sample at midnight belongs
+        // to the previous day.
         let times = (1..=DAY / STEP).map(|i| T0 + day * DAY + i * STEP);
         let points: Vec<(i64, f64)> = times.map(|t| (t, (t / STEP % 77) as f64)).collect();
         let all = ["a", "b", "c"].map(|id| series(&[("__name__", "load"), ("id", id)], &points));
@@ -155,7 +156,8 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     varve.start();
     check(&varve);
 
-    // No rollup covers the quarantined block, so it does not expire with the other raw samples.
+    // The quarantined block has no rollup to replace it, so it is kept when the other raw samples
+    // expire.
     varve.kill();
     let varve = varve.config("limits: {inline: {defaults: {raw_retention: 30d}}}\n").started();
     assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));

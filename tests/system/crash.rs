@@ -1,6 +1,8 @@
-//! Crashes the process at each failpoint of sealing and shipping. After a restart, every
-//! acknowledged sample must be present exactly once. Garbage collection must delete the objects
-//! that the crash left in the bucket.
+//! Crashes the process at each step of writing samples to local files (sealing) and of uploading
+//! them as blocks (shipping).
+//!
+//! After a restart, every acknowledged sample must be present exactly once. Garbage collection must
+//! delete the objects that the crash left in the bucket.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,8 +18,9 @@ use crate::replicas::delete_dir;
 
 const T0: i64 = 1_700_000_000_000;
 
-/// Uses short intervals for seals and garbage collection, so that the test can observe the deletion
-/// of orphans. Compaction is effectively disabled.
+/// A configuration with short intervals for sealing and garbage collection, so that the test can
+/// observe the deletion of blocks that were uploaded but never committed (orphans). Compaction is
+/// effectively disabled.
 const CONFIG: &str = "ingester: {shipped_retention: 0, seal_interval: 2s}\ncompactor: {interval: 1s, compaction_delay: 10000d}\ncatalog: {max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s, commit_timeout: 1s}\n";
 
 const FAILPOINTS: [&str; 12] = [
@@ -101,7 +104,8 @@ fn crash_at_any_failpoint_loses_and_duplicates_no_samples() {
         varve.set_env("VARVE_FAILPOINTS", &format!("{failpoint}=exit"));
         varve.start();
         let acknowledged = write(&varve, 100, 200);
-        // Periodic seals reach the `seal.*` failpoints. The others require a ship.
+        // The periodic seal triggers the `seal.*` failpoints. The other failpoints are reached only
+        // when blocks are shipped, so request that now.
         if !failpoint.starts_with("seal.") {
             let response = varve.try_ship();
             assert_ne!(
@@ -137,8 +141,8 @@ fn crash_at_any_failpoint_loses_and_duplicates_no_samples() {
     }
 }
 
-/// Writes and syncs to open files still succeed after the directory is deleted, but the data would
-/// be lost on restart.
+/// Varve must stop acknowledging writes when its data directory is deleted. The OS still accepts
+/// writes and syncs on the open files, but that data would be lost on restart.
 #[test]
 fn writes_fail_after_the_data_directory_is_deleted() {
     let dir = tempfile::tempdir().expect("create a directory");

@@ -65,7 +65,8 @@ impl Fixture {
         http::post(&self.varve.url(&format!("/api/v1/admin/tsdb/{route}")), params)
     }
 
-    /// Deletes the samples of matching series in a range of minutes. Returns the receipt ID.
+    /// Deletes the samples of matching series in a range of minutes. Returns the ID under which the
+    /// API reports the deletion's progress.
     fn delete(&self, selector: &str, minutes: std::ops::Range<i64>) -> String {
         let second = |minute: i64| ((T0 + minute * MINUTE) / 1000).to_string();
         let (start, end) = (second(minutes.start + 1), second(minutes.end));
@@ -145,7 +146,8 @@ fn deleted_series_is_absent_from_label_values() {
     assert_eq!(fixture.post("delete_series", &[("match[]", "{id=")]).status, 400);
 }
 
-/// Deletions run concurrently with ships and writes.
+/// Deletes samples while other threads write samples and ship blocks. Only the selected samples may
+/// disappear.
 #[test]
 fn deletion_during_shipping_keeps_other_samples() {
     let dir = tempfile::tempdir().expect("create a directory");

@@ -10,9 +10,10 @@ use varve_tests::differ::servers::{ServerPair, Targets};
 
 use crate::BINARY;
 
-/// The first seed, unless `VARVE_SEED` overrides it. The seed is fixed because new random queries
-/// occasionally find an existing bug, which should not fail an unrelated change. Use `varve-differ`
-/// to explore other seeds.
+/// The first seed, unless `VARVE_SEED` overrides it.
+///
+/// The seed is fixed because new random queries occasionally find an existing bug, which should not
+/// fail the CI run of an unrelated change. Use `varve-differ` to explore other seeds.
 const SEED: u64 = 8400;
 
 /// The location of the samples that a round queries.

@@ -274,9 +274,12 @@ fn queries_over_three_clusters_match_a_single_server() {
     assert_eq!(found["latency"], expected, "{found}");
 }
 
-/// Splits the series across five clusters by the value of one label, which federation adds back.
-/// Two clusters have the same value. Random queries must return the same results as a single server
-/// with all series.
+/// Random queries over five federated clusters must return the same results as a single server that
+/// has all series.
+///
+/// The series are assigned to clusters by the value of one label. That label is removed before
+/// writing, and federation adds it back. Two clusters share a label value and store the same
+/// series.
 #[test]
 fn random_queries_over_five_clusters_match_a_single_server() {
     const LABEL: &str = "a";
@@ -306,8 +309,8 @@ fn random_queries_over_five_clusters_match_a_single_server() {
     let (numbers, options) = (0..varve_testkit::cases(400, 2000), Options::default());
     let round = Round { seed, numbers, options, broken: false, threads: 3 };
     let mut report = round::run(&targets, &data, &round);
-    // Regression cases: remote clusters returned annotations about custom buckets that the full
-    // query never evaluates.
+    // Regression cases. For these queries, remote clusters used to return annotations about custom
+    // histogram buckets that a single server does not return.
     for number in [16076, 20693, 26674, 30021, 42188] {
         report.merge(round::run(
             &targets,
@@ -320,7 +323,7 @@ fn random_queries_over_five_clusters_match_a_single_server() {
     assert!(report.with_data * 100 >= report.queries * 50, "{}", report.summary());
 }
 
-/// Merging the clusters' partial results would give a wrong result for these queries. Random
+/// Tests aggregations that cannot be computed by merging one partial result per cluster. Random
 /// queries rarely cover these cases.
 #[test]
 fn aggregations_with_unmergeable_partial_results_are_correct() {
@@ -352,8 +355,8 @@ fn aggregations_with_unmergeable_partial_results_are_correct() {
     }
 }
 
-/// As in Mimir, the header lists several tenants, and the `__tenant_id__` label distinguishes their
-/// series.
+/// Tests queries over several tenants. As in Mimir, the `X-Scope-OrgID` header lists the tenants,
+/// and the `__tenant_id__` label identifies the tenant of each series.
 #[test]
 fn multi_tenant_queries_match_a_single_server() {
     let dir = tempfile::tempdir().expect("create a directory");
@@ -484,7 +487,8 @@ fn truncated_response_of_a_cluster_is_discarded() {
     assert!(partial.body.contains("is missing from this result"), "{}", partial.body);
 }
 
-/// A cluster with another version or other features may interpret a query differently.
+/// A remote cluster with different PromQL features must return raw samples instead of evaluating
+/// subexpressions, because it might interpret them differently.
 #[test]
 fn cluster_with_different_promql_features_sends_raw_samples() {
     let dir = tempfile::tempdir().expect("create a directory");
@@ -506,7 +510,8 @@ fn cluster_with_different_promql_features_sends_raw_samples() {
     );
 }
 
-/// The remote cluster's clock does not affect the result, and its list of metrics is not cached.
+/// A metric that is new in a remote cluster must be visible immediately, even if that cluster's
+/// clock is one hour ahead. The remote list of metrics must not be cached.
 #[test]
 fn new_metric_is_visible_despite_remote_clock_skew() {
     if varve_testkit::dependency::require("faketime").is_none() {

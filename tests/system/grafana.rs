@@ -27,13 +27,15 @@ fn grafana_requests_match_prometheus() {
     let [start, end] = [now - 60, now].map(|seconds| seconds.to_string());
     let (range, limit) = (&[("start", &*start), ("end", &*end)], &[("limit", "40000")]);
 
-    // The health check, and the probe for exemplar support, which sends times in milliseconds.
+    // Send Grafana's health check and its probe for exemplar support. The probe specifies times in
+    // milliseconds.
     assert_eq!(check(post, "query", &[&[("query", "1+1"), ("time", "4")]])["result"][1], "2");
     let in_ms =
         [("query", "test"), ("start", &format!("{start}000")), ("end", &format!("{end}000"))];
     assert_eq!(check(get, "query_exemplars", &[&in_ms]), json!([]));
 
-    // The metrics browser and template variables. UTF-8 label names are escaped in paths.
+    // Send the requests of the metrics browser and of template variables. UTF-8 label names are
+    // escaped in paths.
     let all = &[("match[]", "{__name__!=\"\"}")];
     let utf8_name = &[("match[]", "{\"odd.metric_total\"}")];
     let lists: [(Method, &str, &[_]); 8] = [
@@ -56,7 +58,8 @@ fn grafana_requests_match_prometheus() {
     let panel = [("query", "sum by (job) (gen_decimal)"), ("step", "0.5"), ("timeout", "60s")];
     assert_ne!(check(post, "query_range", &[&panel, range])["result"], json!([]));
 
-    // The alerting pages, and the feature flag that enables rule editing in Grafana.
+    // Check the feature flag that enables rule editing in Grafana, and the endpoints of Grafana's
+    // alerting pages.
     let features = &get(&ours("status/buildinfo"), &[]).json()["data"]["features"];
     assert_eq!(features["ruler_config_api"], "true", "{features}");
     for (path, list) in [("rules", "groups"), ("alerts", "alerts")] {

@@ -91,8 +91,8 @@ impl Fixture {
     }
 }
 
-/// Returns all samples of a server by remote read. It requests chunks, which preserve the sign of
-/// zero.
+/// Returns all samples of a server by remote read. Requests the streamed chunk format, because the
+/// sampled format does not distinguish `-0.0` from `0.0`.
 fn read(url: &str) -> SamplesBySeries {
     let body = request(&[STREAMED], vec![matcher("__name__", ".+")], (0, i64::MAX / 2));
     decode(&post(url, body, None))
@@ -180,7 +180,7 @@ fn import_and_export_preserve_all_samples() {
             );
         }
     }
-    // Imported blocks are still recognized after they have been compacted.
+    // Repeating an import adds nothing, even after the imported blocks have been compacted.
     let text = fixture.import(&kind_dir(&blocks, "out-of-order"), &["--tenant", "out-of-order"]);
     assert!(text.contains("0 samples imported from 0 blocks; 2 already imported"), "{text}");
     for (kind, external) in kinds {
@@ -220,8 +220,8 @@ fn killed_import_resumes_without_duplicates() {
         copy(&block.path, &source, &id, |_| {});
         samples += block.series().iter().map(Series::len).sum::<usize>() as u64;
     }
-    // The import exits after committing the first of four blocks, before it sees the commit
-    // succeed.
+    // Crash the import right after it commits the first of four blocks, before it learns that the
+    // commit succeeded.
     let killed = fixture.run("import", &source, &["--jobs", "1"], "catalog.after-manifest=exit");
     assert!(!killed.ok, "{}", killed.text);
     assert!(!fixture.listed("anonymous").is_empty());

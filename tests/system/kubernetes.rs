@@ -19,7 +19,8 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 const SCRAPE_DURATION: Duration = Duration::from_secs(65);
-/// The minimum number of expressions. At least `MIN_WITH_DATA` of them must return data.
+/// The minimum number of expressions in `queries.promql`. At least `MIN_WITH_DATA` of them must
+/// return data.
 const MIN_EXPRESSIONS: usize = 150;
 const MIN_WITH_DATA: usize = 130;
 

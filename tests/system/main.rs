@@ -1,7 +1,7 @@
 //! System tests that run the Varve binary with real external dependencies.
 //!
-//! All tests are in one test program, so the product is linked once and tests that wait can run
-//! concurrently with others.
+//! All tests share one test binary. Varve is therefore linked only once, and tests that mostly wait
+//! can run concurrently with other tests.
 //!
 //! Tests that measure CPU time, memory or latency belong in `tests/measured`.
 

@@ -1,5 +1,7 @@
-//! Tests the open file limit. Connections beyond the limit are refused with an explanation, while
-//! the WAL and shipping continue to work. An empty server has few open files.
+//! Tests Varve with a low open file limit.
+//!
+//! Connections beyond the limit must be refused with an explanation, while the WAL and shipping
+//! continue to work. A server without data must need only a few open files.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -31,8 +33,8 @@ fn write_wrapper_script(dir: &Path) -> String {
     script.to_string_lossy().into_owned()
 }
 
-/// Returns the response that the server sent before any request, or `None` if the connection is
-/// still open.
+/// Returns the error response that the server sends on a refused connection without waiting for a
+/// request. Returns `None` if the connection is still open.
 fn read_refusal(mut stream: &TcpStream) -> Option<String> {
     stream.set_read_timeout(Some(Duration::from_millis(1))).expect("set the read timeout");
     let mut response = String::new();

@@ -28,7 +28,7 @@ pub(crate) fn series(url: &str, selector: &str) -> Vec<String> {
 }
 
 #[test]
-fn python_sdk_needs_only_the_endpoint() {
+fn python_sdk_exports_with_only_the_endpoint_configured() {
     let has_sdk =
         Command::new("python3").args(["-c", "import opentelemetry.exporter.otlp"]).output();
     if !has_sdk.is_ok_and(|out| out.status.success()) {

@@ -1,7 +1,7 @@
 //! Tests the web UI in a real browser with data from three clusters.
 //!
-//! The UI is opened at `/`, behind a proxy that strips its prefix, and behind a proxy that does
-//! not.
+//! The UI is opened directly at `/`, behind a reverse proxy that strips a path prefix, and behind a
+//! reverse proxy that keeps the prefix.
 
 use std::path::Path;
 use std::process::Command;

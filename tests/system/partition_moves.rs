@@ -63,7 +63,8 @@ fn partition_move_survives_crash_of_either_ingester() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut cluster = cluster(dir.path()).started();
     let (workload, threads) = Workload::start(cluster.urls(), seed);
-    // `drained` leaves and rejoins. `victim` is killed during both moves.
+    // The ingester `drained` leaves the cluster and then rejoins. Each step moves partitions, and
+    // the ingester `victim` is killed during both steps.
     for (drained, victim) in [(A, A), (B, A)] {
         workload.wait_for_progress(&threads);
         cluster.drain(drained);

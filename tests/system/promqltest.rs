@@ -1,13 +1,13 @@
 //! Runs Prometheus' PromQL test scripts, and Varve's own, against five backends:
 //!
 //! - in-memory series,
-//! - rollups, for the queries that can use them,
-//! - a head,
-//! - shipped blocks, and
+//! - downsampled data (rollups), for the queries that can use it,
+//! - an ingester's head,
+//! - blocks in a bucket, and
 //! - the running binary, over HTTP.
 //!
-//! Every evaluation must return the result that its script expects, in each variation that
-//! Prometheus' test runner tries.
+//! Every evaluation must return the result that its script expects. As in Prometheus' test runner,
+//! instant queries are also repeated with `@` modifiers and as range queries.
 //!
 //! Prometheus' scripts come from its Go module (`varve_testkit::conformance`). The binary is
 //! started with the command in docs/development/promql-conformance.md.
@@ -21,17 +21,17 @@ use varve_tests::varve::Varve;
 use crate::BINARY;
 
 #[test]
-fn scripts_pass_over_memory() {
+fn promql_scripts_pass_on_in_memory_series() {
     check(&mut Memory::new(), "memory");
 }
 
 #[test]
-fn scripts_pass_over_rollups() {
+fn promql_scripts_pass_on_rollups() {
     check(&mut Memory::rolled_up(), "rollups");
 }
 
 #[test]
-fn scripts_pass_over_head() {
+fn promql_scripts_pass_on_ingester_head() {
     let mut services = Services::head();
     check(&mut services, "head");
     let (heads, blocks) = services.series_sent();
@@ -39,7 +39,7 @@ fn scripts_pass_over_head() {
 }
 
 #[test]
-fn scripts_pass_over_shipped_blocks() {
+fn promql_scripts_pass_on_shipped_blocks() {
     let mut services = Services::blocks();
     check(&mut services, "blocks");
     let (heads, blocks) = services.series_sent();
@@ -47,7 +47,7 @@ fn scripts_pass_over_shipped_blocks() {
 }
 
 #[test]
-fn scripts_pass_over_http() {
+fn promql_scripts_pass_through_http_api() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path())
         .with_documented_args("docs/development/promql-conformance.md")

@@ -57,7 +57,7 @@ fn pushed_metrics_persist_until_deleted() {
     let is_not_created = |name: &&String| !name.ends_with("_created");
     assert_eq!(found.iter().filter(is_not_created).collect::<Vec<_>>(), expected);
 
-    // The pushed group survives a restart and is written again.
+    // The pushed metrics survive a restart, and Varve continues to write samples for them.
     varve.kill();
     varve.start();
     let count_query = "count_over_time(backup_size_bytes{db=\"a b\",instance=\"db-1\"}[5m])";

@@ -1,5 +1,5 @@
-//! Tests the `query-cost` feature: per-tenant read limits, lower limits in a request, and estimated
-//! and actual costs.
+//! Tests the `query-cost` feature: per-tenant read limits, request parameters that lower these
+//! limits, and the reporting of estimated and actual query costs.
 
 use std::time::Duration;
 

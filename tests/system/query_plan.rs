@@ -37,11 +37,12 @@ fn explain_estimates_match_analyze_measurements() {
     );
 }
 
-/// A selector that exceeds the prefetch limit is read again when it is evaluated.
+/// While the first selector of a query is evaluated, the data of later selectors is prefetched. If
+/// that data exceeds the prefetch limit, it is discarded and read again when it is needed.
 #[test]
 fn later_selectors_are_prefetched_within_a_memory_limit() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    // The prefetch limit is a sixteenth of this limit: 64 KiB.
+    // The prefetch limit is a sixteenth of `max_memory_per_query`, which is 64 KiB here.
     let config = "querier: {reads: {max_memory_per_query: 1MiB}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     let client = Client::new("anonymous", std::time::Duration::from_secs(60));

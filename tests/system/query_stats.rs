@@ -13,7 +13,7 @@ use crate::BINARY;
 
 const SAMPLES: usize = 900;
 
-/// Queries that each count samples in a different way.
+/// Queries that cover the different ways in which Prometheus counts samples in its statistics.
 const QUERIES: [&str; 23] = [
     "load",
     "load offset 2m",

@@ -1,9 +1,11 @@
-//! Sends `kill -9` at random times while the [`crate::workload`] runs, and checks that no acknowledged
-//! sample is lost.
+//! Sends `kill -9` at random times while the [`crate::workload`] runs, and checks that no
+//! acknowledged sample is lost.
 //!
-//! Seals, cuts, ships and garbage collection run continuously, so that kills interrupt them.
-//! Failpoints prolong some of these steps. The printed seed determines the timing of the kills, and
-//! `VARVE_SEED` replays it.
+//! Background work runs continuously, so that the kills interrupt it: writing samples to local
+//! files, uploading blocks and garbage collection. Failpoints prolong some of these steps.
+//!
+//! A seed determines the timing of the kills. To replay a run, set `VARVE_SEED` to the printed
+//! seed.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -67,7 +69,8 @@ fn killing_a_single_process_loses_no_acknowledged_sample() {
     let (workload, threads) = Workload::start(urls, seed);
     let mut ready = Vec::new();
     for round in 0..ROUNDS {
-        // Every fifth kill may happen before any write has succeeded. The others happen under load.
+        // In every fifth round, kill the process without waiting for a successful write. In the
+        // other rounds, wait until the process is under load.
         if round % 5 > 0 {
             workload.wait_for_progress(&threads);
         }

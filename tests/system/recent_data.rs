@@ -32,8 +32,8 @@ const EDGE_CASE_SERIES: [&[(&str, &str)]; 5] = [
     &[("__name__", "z_last")],
 ];
 
-/// Starts Varve and the oracle and writes the same samples to both. On return, the newest samples
-/// are just in the past.
+/// Starts Varve and the oracle and writes the same samples to both. The samples have future
+/// timestamps, so this function waits until the newest timestamp has passed.
 pub(crate) fn start(dir: &Path, tenant: &str) -> Option<(Varve, Oracle)> {
     let varve = Varve::new(BINARY, "varve", dir).started();
     let url = varve.url(&format!("/tenant/{tenant}/api/v1/write"));
@@ -90,8 +90,10 @@ fn sorted(lines: impl Iterator<Item = String>) -> Vec<String> {
     lines
 }
 
-/// Float histograms are excluded. Prometheus' handler reuses their buffers for the next series, so
-/// it returns the buckets of later series.
+/// `/federate` must return the same output as in Prometheus.
+///
+/// Float histograms are not compared. Prometheus' handler reuses their buffers for the next series,
+/// and therefore returns the buckets of the wrong series.
 #[test]
 fn federate_output_matches_prometheus() {
     let dir = tempfile::tempdir().expect("create a temporary directory");

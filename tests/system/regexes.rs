@@ -1,8 +1,8 @@
 //! Checks that Varve accepts, rejects and matches regular expressions as Prometheus does, in
 //! matchers and in `label_replace`.
 //!
-//! The known differences (docs/reference/known-limitations.md) are asserted too, so that a fix also
-//! updates that page.
+//! The known differences are asserted too. Fixing one of them fails the test, as a reminder to
+//! update docs/reference/known-limitations.md.
 
 use varve_model::{Labels, Series};
 use varve_promql::parse::quote;

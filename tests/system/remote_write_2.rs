@@ -163,7 +163,7 @@ fn assert_start_timestamps(varve: &Varve, start: i64, end: i64) {
 }
 
 #[test]
-fn written_headers_are_exact() {
+fn written_headers_count_only_accepted_data() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let now = now_ms();

@@ -93,8 +93,10 @@ fn cached_dashboard_results_are_never_stale() {
     assert_eq!([refresh("5m"), refresh("5m")], [missed, hit], "deleted");
 }
 
-/// Before the comparison, each range query is run from two steps before its start to the middle of
-/// its range, so that part of its result is cached.
+/// Random queries must match Prometheus when part of their result comes from the cache.
+///
+/// To fill the cache, each range query first runs over an overlapping range: from two steps before
+/// its start to the middle of its range.
 #[test]
 fn partially_cached_random_queries_match_prometheus() {
     let seed = seed::from_env().unwrap_or(19);

@@ -1,5 +1,7 @@
-//! Tests rollups in a running server. Rollups must not change query results, even with late
-//! samples, and series must remain after their raw samples expire.
+//! Tests downsampled data (rollups) in a running server.
+//!
+//! Rollups must not change query results, even if samples arrive late. Series must remain queryable
+//! after their raw samples expire.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +22,7 @@ const HOURS: i64 = 6;
 /// Start of a two-hour window.
 const T0: i64 = 1_700_000_000_000 / WINDOW_MS * WINDOW_MS;
 const END: i64 = T0 + HOURS * 60 * MINUTE;
-/// Limits that create rollups of both resolutions for every completed day.
+/// Limits that create five-minute and one-hour rollups for every completed day.
 const ROLLUP_LIMITS: &str = "rollups_after: 1d, rollups_5m_min_samples: 0";
 
 /// Queries, each with the resolutions that it reads when evaluated at [`END`].
@@ -133,7 +135,8 @@ fn rollups_return_same_results_as_raw_samples() {
     }
     assert_eq!((server.results(END), server.results(off_grid)), before);
 
-    // Rate queries from Grafana panels use rollups with the chart's data sources.
+    // With the Grafana data sources of the Helm chart, rate queries from panels are served from
+    // rollups.
     for (interval, resolution) in [("5m", "5m"), ("1h", "1h")] {
         let sources = include_str!("../../charts/varve/datasources.yaml");
         assert!(sources.contains(&format!("timeInterval: {interval}}}")));
@@ -203,8 +206,11 @@ fn evenings(days: std::ops::Range<i64>) -> Vec<(i64, f64)> {
     days.flat_map(evening).map(|t| (t, (t / MINUTE % 1009) as f64)).collect()
 }
 
-/// Daily rollups are merged into weeks and quarters, split for late samples, and merged again.
-/// Results must not change in these steps, when raw samples expire, or when the catalog is rebuilt.
+/// Compaction merges daily rollups into weekly and quarterly blocks. It splits these blocks to add
+/// late samples, and then merges them again.
+///
+/// Query results must not change during these steps, when raw samples expire, or when the catalog
+/// is rebuilt.
 #[test]
 fn merging_rollups_into_weeks_preserves_results() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -242,8 +248,8 @@ fn merging_rollups_into_weeks_preserves_results() {
     assert_eq!(results(&server), before);
 }
 
-/// Imports the history of another cluster after raw samples of that time range have expired. The
-/// history has one new series and additional days of an existing series.
+/// Imported history that is older than the raw retention period must be kept as rollups. The
+/// imported data has one new series and additional days of an existing series.
 #[test]
 fn history_imported_after_raw_expiry_becomes_rollups() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().expect("create a temporary directory"));
@@ -275,7 +281,8 @@ fn history_imported_after_raw_expiry_becomes_rollups() {
     }
 }
 
-/// A deletion covers part of a window and has not been erased yet when the rollups are merged.
+/// Deletes one sample from a rollup window, and merges the rollups before the sample has been
+/// erased from the blocks. All other samples must remain.
 #[test]
 fn merged_rollups_lose_only_deleted_samples() {
     let dir = tempfile::tempdir().expect("create a temporary directory");

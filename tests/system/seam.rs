@@ -1,6 +1,9 @@
-//! Tests the seam between heads and blocks. The test ships at least 100 times, while a failpoint
-//! delays queries between pinning a catalog version and reading the heads. No query may miss a
-//! sample or return one twice.
+//! Tests queries that run while samples move from ingester memory (the heads) to blocks. No query
+//! may miss a sample or return one twice.
+//!
+//! A query first selects (pins) a version of the block catalog and then reads the heads. A
+//! failpoint delays queries between these two steps, while the test ships blocks at least 100
+//! times.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::thread;
@@ -32,8 +35,8 @@ fn write(varve: &Varve, i: i64) {
     assert_eq!(response.status / 100, 2, "write {i}: {}", response.body);
 }
 
-/// Queries all samples up to the acknowledged sample `i` and checks their values. Returns the
-/// number of times that the query pinned a newer catalog version.
+/// Queries all samples up to the acknowledged sample `i` and checks their values. Returns how often
+/// the query had to switch to a newer catalog version.
 fn check(url: &str, i: i64) -> Result<u64, String> {
     let time = format!("{}", (T0 + i * STEP) / 1000);
     let params = [("query", "seam[1d]"), ("time", time.as_str())];
@@ -94,7 +97,8 @@ fn queries_see_each_sample_once_while_shipping() {
     };
     thread::scope(|scope| {
         let readers: Vec<_> = (0..3).map(|_| scope.spawn(read)).collect();
-        // Ship at least `SHIPS` times, and continue until a query has had to pin a newer version.
+        // Ship at least `SHIPS` times, and continue until a query has had to switch to a newer
+        // catalog version.
         for i in 1.. {
             write(&varve, i);
             acknowledged.store(i, Ordering::SeqCst);

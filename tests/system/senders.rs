@@ -1,5 +1,5 @@
-//! Tests sender monitoring: label collisions, senders that are down, behind or refused, and
-//! cardinality spikes.
+//! Tests the monitoring of remote write senders. Covers senders with identical external labels,
+//! senders that are down or lagging, refused samples and cardinality spikes.
 
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ fn label_collision_and_sender_down_alerts_fire() {
     let output = varve.cluster(&["status"]).expect("run `varve cluster status`");
     assert!(output.contains("No samples have been received from Prometheus"), "{output}");
 
-    // Forget the sender as documented, without the replica label.
+    // Remove the sender from monitoring as the documentation describes, without specifying the
+    // replica label.
     let forget = varve.url("/api/v1/admin/senders/forget");
     assert_eq!(http::post(&forget, &[("prometheus", "monitoring/k8s")]).status, 200);
     assert_eq!(http::get(&varve.url("/api/v1/senders"), &[]).body.matches("k8s").count(), 0);
@@ -116,7 +117,7 @@ fn cardinality_spike_is_reported() {
         let sample = series(&labels, &[(SystemClock.now_ms() - ago_s * 1000, size)]);
         assert_eq!(send(&varve.write_url(), "anonymous", body(vec![sample])).status, 204);
     };
-    // Write the scrape sizes of an hour ago and of now.
+    // Write the number of scraped series per job, both for one hour ago and for now.
     ["shop", "node"].iter().for_each(|job| write(job, 3660, 500.0));
     write("node", 0, 600.0);
     write("shop", 0, 9_000.0);

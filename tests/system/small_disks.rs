@@ -1,5 +1,5 @@
-//! Tests volumes that other files have almost filled. Refusing a write must immediately trigger the
-//! work that frees disk space.
+//! Tests an ingester on a volume that other files have almost filled. When the ingester refuses a
+//! write for lack of space, it must immediately start freeing disk space.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use varve_tests::write_load;
 use crate::BINARY;
 
 const T0: i64 = 1_700_000_000_000;
-/// Timeout for a write. It is much shorter than the seal interval.
+/// Timeout for a write, including retries. It is much shorter than `ingester.seal_interval`, so the
+/// test fails if only the periodic seal frees space.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of series per request. A request uses about 350 KB of the WAL.
 const SERIES: usize = 200;
@@ -63,8 +64,9 @@ fn check_writes_continue(mib: u64, free: u64, segment: u64) {
 
 #[test]
 fn writes_continue_with_little_free_space() {
-    // The ingester first reserves too much space for the data in memory, and then reaches the high
-    // watermark.
+    // These volumes cover two reasons for refusing writes. Either the space that the ingester
+    // reserves for storing its in-memory data exceeds the free space, or disk usage reaches
+    // `ingester.disk_high_watermark`.
     check_writes_continue(300, 100, 64);
     check_writes_continue(2 << 10, 110, 64);
     check_writes_continue(20 << 10, 1030, 8);

@@ -60,7 +60,7 @@ fn instant_query(varve: &Varve, base: i64, query: &str) -> Response {
 const LARGE_REQUEST_SERIES: usize = 60;
 
 /// Writes a request that uses about 350 KB of disk. Its series are new, have incompressible labels,
-/// and are identified by the label `k`. Their samples follow `base`.
+/// and are identified by the label `k`. Their timestamps are one and two seconds after `base`.
 fn write_large(varve: &Varve, base: i64, k: usize) -> Response {
     let name = k.to_string();
     let all = (0..LARGE_REQUEST_SERIES).map(|n| {
@@ -102,11 +102,11 @@ fn assert_all_stored(stage: &str, varve: &Varve, base: i64, acknowledged: &[usiz
     }
 }
 
-/// Writes large requests, numbered from `first`, until they are refused for longer than two disk
-/// checks. Returns the last refusal.
+/// Writes large requests, numbered from `first`, until writes have been refused for more than twice
+/// `DISK_CHECK_INTERVAL`. Returns the last refusal.
 ///
-/// A shorter refusal may be temporary, because the ingester estimates its disk usage conservatively
-/// between checks.
+/// A shorter period of refusals does not prove that the disk is full, because the ingester
+/// overestimates its disk usage between checks.
 fn fill_disk(varve: &Varve, base: i64, first: usize, acknowledged: &mut Vec<usize>) -> Response {
     let mut since = None;
     for k in first..first + 1000 {
@@ -209,8 +209,9 @@ fn full_disk_refuses_writes_and_recovers() {
 /// Fills a 64 MiB disk with new series during a bucket outage, and checks that the process recovers
 /// afterwards.
 ///
-/// A seal writes the labels of these series once more, and a block writes them twice. The ingester
-/// must have reserved enough space for both.
+/// Recovery needs disk space beyond the WAL. Writing the series to local files (sealing) stores
+/// another copy of their labels, and building a block stores two more. The ingester must have
+/// reserved enough space for both steps.
 fn check_small_disk(name: &str, base: i64) {
     let remote = ProxiedBucket::start();
     let config = format!(
@@ -247,12 +248,12 @@ fn check_small_disk(name: &str, base: i64) {
 }
 
 #[test]
-fn small_disk_recovers_after_bucket_outage() {
+fn full_disk_of_old_samples_recovers_after_bucket_outage() {
     check_small_disk("a closed window", T0);
 }
 
 #[test]
-fn small_disk_recovers_while_window_is_open() {
+fn full_disk_of_recent_samples_recovers_after_bucket_outage() {
     check_small_disk("an open window", SystemClock.now_ms() - 600_000);
 }
 
@@ -336,7 +337,8 @@ fn bucket_outage_loses_no_samples() {
     assert_eq!(complete_or_error("back, killed and restarted", &varve, 200), blocks);
 }
 
-/// The bucket has a block from the previous day, and the head has the last hour.
+/// Queries over recent samples must succeed during a bucket outage. The bucket has a block from the
+/// previous day, and the ingester has the samples of the last hour in memory.
 #[test]
 fn recent_samples_are_queryable_during_bucket_outage() {
     let remote = ProxiedBucket::start();
@@ -366,8 +368,8 @@ fn recent_samples_are_queryable_during_bucket_outage() {
 
     remote.proxy.reconnect();
     wait_for("the warning disappears", TIMEOUT, || (!warns(&varve)).then_some(()));
-    // The last hour moves to a block that is missing from the last catalog version that a query
-    // used.
+    // Ship the last hour to a new block. The locally saved catalog version does not list that
+    // block, so a query must not silently return an incomplete result.
     assert_eq!(varve.ship().len(), 1);
     remote.proxy.disconnect();
     varve.kill();

@@ -23,7 +23,8 @@ const DAY: i64 = 24 * HOUR;
 /// The start of the data: midnight UTC, in milliseconds.
 const T0: i64 = 1_699_920_000_000;
 const END: i64 = T0 + 4 * DAY;
-/// The scrape interval in milliseconds. The shortest range selectors contain two scrapes.
+/// The scrape interval in milliseconds. It is chosen so that the shortest range selectors of the
+/// panels cover two scrapes.
 const INTERVAL: i64 = 150_000;
 /// The time ranges to query, each as a length in milliseconds and a step in seconds.
 const SPANS: [(i64, i64); 3] = [(HOUR, 60), (DAY, 1800), (40 * DAY, 6 * 3600)];

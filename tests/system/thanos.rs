@@ -1,10 +1,13 @@
-//! Tests interoperability with Thanos. Varve and a Thanos querier are endpoints of each other. The
-//! querier also reads from the sidecars of an HA pair and from a store gateway over exported
-//! blocks. A second test runs a Thanos ruler that queries and writes to Varve.
+//! Tests interoperability with Thanos.
+//!
+//! In the first test, Varve and a Thanos querier query each other. The querier also reads from the
+//! sidecars of an HA pair, and from a store gateway that serves blocks exported from Varve:
 //!
 //! ```text
 //! Varve (eu) ◀──▶ Thanos querier ──▶ two sidecars (edge), a store gateway (us)
 //! ```
+//!
+//! The second test runs a Thanos ruler that queries Varve and writes its results to Varve.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -143,8 +146,8 @@ fn thanos_and_varve_query_each_other() {
     write(&varve.write_url(), 1, &[]);
     for (number, name) in REGIONS.iter().enumerate() {
         write(&theirs.write_url(), number, &[("region", name)]);
-        // Series from Thanos already have a `region` label, which becomes `original_region`.
-        // Varve's own series do not come back through Thanos.
+        // Series from Thanos already have a `region` label, which Varve renames to
+        // `original_region`. Varve must not receive its own series a second time through Thanos.
         let labels = [("region", "thanos"), ("original_region", name)];
         let labels = if number == 1 { &[("region", "eu")][..] } else { &labels };
         write(&ours.write_url(), number, labels);
@@ -156,8 +159,9 @@ fn thanos_and_varve_query_each_other() {
         (all.len() == 4 && all.iter().all(|one| one["lastError"].is_null())).then_some(())
     });
     assert_results_match(&varve.url(""), &ours, QUERIES);
-    // Thanos rejects selectors that have only external labels. After a counter reset, it also
-    // extrapolates further than Prometheus, because it adds the values from before the reset.
+    // Skip the queries that Thanos handles differently from Prometheus. Thanos rejects selectors
+    // that match only on external labels. After a counter reset, it also extrapolates further,
+    // because it adds the values from before the reset.
     let is_comparable =
         |query: &&str| *query != "{region=\"edge\"}" && !query.contains("requests_total");
     assert_results_match(&querier.url(), &theirs, QUERIES.into_iter().filter(is_comparable));

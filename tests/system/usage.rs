@@ -1,5 +1,6 @@
-//! Tests the storage usage API. Usage by metric, cluster and time must match the written data in
-//! memory, after shipping and after compaction. Nothing may be counted twice.
+//! Tests the storage usage API. The reported usage by metric, cluster and time range must match the
+//! written data, without counting anything twice. The checks run with the data in memory, after
+//! shipping and after compaction.
 
 use std::path::Path;
 use std::time::Duration;
@@ -115,7 +116,8 @@ fn size(dir: &Path) -> u64 {
 #[test]
 fn reported_usage_matches_written_data() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    // Shipped samples also stay in memory for a while.
+    // With the default settings, shipped samples also stay in memory for a while. They must not be
+    // counted twice.
     let limits = dir.path().join("limits.yaml");
     std::fs::write(&limits, "defaults: {}\n").expect("write limits");
     let config = format!(

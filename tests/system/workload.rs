@@ -1,5 +1,5 @@
 //! A self-checking workload for fault injection tests. Writer threads record every acknowledgment,
-//! reader threads check every query result, and one thread triggers ships.
+//! reader threads check every query result, and one thread repeatedly makes Varve ship blocks.
 //!
 //! Regardless of the injected faults, a query must either fail or return a complete result. That
 //! result contains every acknowledged sample and no sample that was never sent.
@@ -28,8 +28,11 @@ const RECHECK_DELAY: Duration = Duration::from_secs(3);
 /// Maximum steps per range query. The API allows 11,000 points, as in Prometheus.
 const MAX_STEPS: i64 = 10_000;
 
-/// Configuration that makes background work frequent: seven seals per second, two cuts and ships
-/// per window, garbage collection every second, and small WAL segments.
+/// A configuration that makes background work frequent.
+///
+/// Samples are written to local files (sealed) about seven times per second, and each two-hour
+/// window is shipped up to twice per second. Garbage collection runs every second, and WAL segments
+/// are small.
 pub(crate) const CONFIG: &str = "
 limits: {inline: {defaults: {partitions: 65536, out_of_order_window: 96h}}}
 distributor: {request_timeout: 500ms, retry_after: 1s}
@@ -38,7 +41,7 @@ compactor: {interval: 1s}
 catalog: {max_staleness: 100ms, max_pin_duration: 5s, deletion_delay: 10s, orphan_min_age: 40s, commit_timeout: 1s}
 ";
 
-/// The endpoints for writes, queries and ships.
+/// The URLs for writing samples, running queries and triggering shipping.
 #[derive(Clone)]
 pub(crate) struct Urls {
     pub(crate) write: String,
@@ -119,8 +122,10 @@ impl Workload {
         (StopGuard(workload), threads)
     }
 
-    /// Returns the current tick. There are 20 ticks per second, so a two-hour window passes in 12
-    /// seconds.
+    /// Returns the current tick, which determines the timestamp of new samples.
+    ///
+    /// A tick lasts 50 ms in real time but represents 30 seconds of sample time, so the workload
+    /// fills a two-hour window in 12 seconds.
     fn tick(&self) -> i64 {
         self.started_at.elapsed().as_millis() as i64 / 50 + 1
     }
@@ -193,7 +198,8 @@ impl Workload {
                 response.status == 0 || response.headers.contains_key("retry-after");
             assert!(has_retry_advice, "503 response without Retry-After: {}", response.body);
             thread::sleep(Duration::from_millis(20));
-            // Most failed batches are retried. The outcome of the others stays unknown.
+            // Retry 80% of the failed batches. The samples of the other batches may or may not have
+            // been stored, and queries may return either outcome.
             if traffic.chance(0.8) {
                 pending = Some(batch);
             }
@@ -219,8 +225,9 @@ impl Workload {
         }
     }
 
-    /// Runs one query over the last `span` ticks and checks its result. Returns the number of
-    /// points, or the response if the query failed.
+    /// Runs one query over the last `span` ticks and checks its result. `shape` selects the kind of
+    /// query, as in `send_query`. Returns the number of points, or the response if the query
+    /// failed.
     fn query(
         &self,
         client: &Client,
@@ -260,8 +267,10 @@ impl Workload {
         Ok(count)
     }
 
-    /// Queries a writer's samples at the ticks in `(from, to]`. Shape 0 selects the raw samples,
-    /// shape 1 counts them, and shape 2 is a range query with one step per tick.
+    /// Queries a writer's samples at the ticks in `(from, to]`.
+    ///
+    /// `shape` selects the kind of query: 0 returns the raw samples, 1 counts them, and 2 is a
+    /// range query with one step per tick.
     fn send_query(
         &self,
         client: &Client,
@@ -316,8 +325,8 @@ impl Workload {
         let before = done();
         wait_for("writes and queries succeed", WAIT_TIMEOUT, || {
             self.assert_running(threads);
-            // Wait for two, because one request may have completed earlier without being counted
-            // yet.
+            // Wait for two successes of each kind. The first may belong to a request that completed
+            // before this call but had not been counted yet.
             done().iter().zip(before).all(|(now, before)| *now > before + 1).then_some(())
         });
     }
@@ -344,7 +353,8 @@ impl Workload {
         sum
     }
 
-    /// Checks the whole time range of every writer with every query shape.
+    /// Verifies all samples of every writer, using each of the three kinds of query in
+    /// `send_query`.
     pub(crate) fn compare(&self, step: &str) {
         let mut points = 0;
         let clients = clients();

@@ -1,4 +1,5 @@
-//! `varve-cost` measures the cost of writing, storing and querying metrics in Varve and its peers.
+//! `varve-cost` measures the cost of writing, storing and querying metrics in Varve and in
+//! comparable systems, such as Prometheus and VictoriaMetrics.
 //!
 //! Each subcommand runs one benchmark. See `README.md`.
 

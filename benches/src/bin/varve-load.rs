@@ -131,7 +131,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Returns the feeds to send and the timestamp of their first sample.
+/// Returns one sequence of requests per connection, and the timestamp of the first sample.
 fn feeds(flags: &Flags) -> io::Result<(Vec<Box<dyn Feed>>, i64)> {
     let starts_now = flags.speed.0.is_some_and(|times| times <= 1.0);
     let start = |length_ms: i64| {

@@ -34,7 +34,8 @@ pub struct Bench {
     pub label: String,
     /// Number of connections that the load generator opens.
     pub connections: usize,
-    /// Interval between Varve's seals, in seconds.
+    /// Interval at which Varve writes in-memory samples to local files (`ingester.seal_interval`),
+    /// in seconds.
     pub seal_seconds: u64,
     /// Number of rounds of the write benchmark.
     pub rounds: usize,
@@ -95,7 +96,8 @@ impl Bench {
         }
     }
 
-    /// Returns the servers rotated by `rotation` positions, so that each gets to run first.
+    /// Returns the list of servers, rotated by `rotation` positions. Benchmarks vary the rotation
+    /// so that the same server does not always run first.
     pub fn rotated_servers(&self, rotation: usize) -> Vec<Kind> {
         let mut kinds = self.servers.clone();
         let by = rotation % kinds.len().max(1);

@@ -1,7 +1,7 @@
 //! Measures stored bytes per sample.
 //!
-//! The size includes labels, indexes and the catalog. All data is in one two-hour window, as it
-//! would be when Varve ships it.
+//! The size includes labels, indexes and Varve's block catalog. All samples lie in one two-hour
+//! window, which is the time range that Varve uploads as one block.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::clock::now_ms;
 use crate::load::recorded;
 use crate::scrape;
 
-/// Length of an ingestion window.
+/// Length of the time window that Varve uploads as one block, in milliseconds.
 const WINDOW_MS: i64 = 2 * 3600 * 1000;
 /// Number of scrapes in one window at a 15 s interval.
 const SCRAPES: u64 = 480;
@@ -107,8 +107,8 @@ pub fn run(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) 
 }
 
 fn datasets(file: Option<&Path>, series: u32) -> io::Result<Vec<Dataset>> {
-    // Use the latest complete window. Its start timestamp belongs to the previous window, so add 6
-    // ms to keep the first scrape inside despite jitter.
+    // Use the latest complete window. A sample exactly at the window's start belongs to the
+    // previous window, so start 6 ms later to allow for up to 5 ms of jitter.
     let start =
         |length: i64| ((now_ms() - length).div_euclid(WINDOW_MS) * WINDOW_MS + 6).to_string();
     let mut all = Vec::new();

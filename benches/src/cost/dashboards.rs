@@ -127,13 +127,15 @@ pub const PANELS: [Panel; 40] = [
 ];
 
 impl Panel {
-    /// Returns the request path and query string, for `hours` of data that end at `end_ms`.
+    /// Returns the path and query string of the panel's request. The server has `hours` of data
+    /// that end at `end_ms`, and the query range is limited to that data.
     pub fn path(&self, end_ms: i64, hours: u32) -> String {
         let (end, query) = (end_ms / 1000, escape(self.expr));
         match self.hours {
             0 => format!("/api/v1/query?query={query}&time={end}"),
             panel_hours => {
-                // Skip the first step, whose lookback window is incomplete, and use whole steps.
+                // Skip the first step, because its lookback window is incomplete. Round the range
+                // down to whole steps.
                 let range_seconds = i64::from(panel_hours.min(hours)) * 3600;
                 let step = i64::from(self.step);
                 let start = end - (range_seconds / step - 1).max(1) * step;

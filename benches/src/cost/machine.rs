@@ -30,8 +30,9 @@ pub fn date() -> String {
 
 /// Returns the version of a binary.
 ///
-/// Prefers the Go module version, because binaries built from a module do not report one. Falls
-/// back to the first line of `--version`, and then to the Debian package version.
+/// Prefers the module version from `go version -m`, because Go binaries that were built from a
+/// downloaded module do not print their version. Falls back to the first line of `--version`, and
+/// then to the Debian package version.
 pub fn version(program: &Path) -> String {
     let first_line = |mut command: Command| {
         let output = command.output().ok()?;
@@ -66,7 +67,7 @@ pub fn total_cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let fields = text.lines().next().unwrap_or_default().split_ascii_whitespace().skip(1);
     let ticks: Vec<u64> = fields.filter_map(|f| f.parse().ok()).collect();
-    // user, nice, system, (idle, iowait), irq, softirq, steal
+    // Sum the columns user, nice, system, irq, softirq and steal. Skip idle and iowait.
     let used = [0, 1, 2, 5, 6, 7].iter().filter_map(|i| ticks.get(*i)).sum::<u64>();
     Duration::from_millis(10 * used)
 }

@@ -1,8 +1,11 @@
 //! Measures memory per active series.
 //!
-//! Each run sends 45 simulated minutes at a constant, accelerated rate. The series are either
-//! constant, replaced at 10% of the pods per hour, or replaced all at once. Varve seals every ten
-//! simulated minutes and ships all data once.
+//! Each run sends 45 simulated minutes of samples at a constant rate that is faster than real time.
+//! There are three scenarios: the pods never change, 10% of them are replaced per hour, or all are
+//! replaced at once.
+//!
+//! Varve writes its in-memory samples to local files every ten simulated minutes, and uploads all
+//! data to the bucket once.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -13,7 +16,8 @@ use super::process::{self, RssSampler};
 use super::report::Report;
 use super::server::{Kind, Server};
 
-/// Length of a run, in simulated seconds. The rollout and the ship use the same clock.
+/// Length of a run, in simulated seconds. `ROLLOUT_AT_SECONDS` and `SHIP_AT_SECONDS` are also in
+/// simulated seconds.
 const RUN_SECONDS: u64 = 45 * 60;
 const ROLLOUT_AT_SECONDS: u64 = 22 * 60;
 const SHIP_AT_SECONDS: u64 = 32 * 60;
@@ -78,7 +82,8 @@ impl Change {
     }
 }
 
-/// The resident memory of one run, in bytes. `points` is a plot of megabytes over seconds.
+/// The resident memory of one run, in bytes. `points` has the time series to plot, as pairs of
+/// seconds and megabytes.
 struct MemoryUsage {
     before: u64,
     peak: u64,

@@ -1,6 +1,7 @@
-//! Cost benchmarks, which compare Varve with its peers on the same machine and load.
+//! Cost benchmarks, which compare Varve with similar systems on the same machine and load.
 //!
-//! Each benchmark has its own module. They share these modules:
+//! Each benchmark has its own module. In this diagram, arrows lead from shared modules to the
+//! modules that use them:
 //!
 //! ```text
 //! bench, server, process ─▶ write | memory | bytes | restart | freshness | replicas

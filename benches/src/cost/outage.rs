@@ -15,7 +15,8 @@ use super::scrape_target;
 use super::server::{Kind, Server, Setup, free_ports};
 use crate::clock::now_ms;
 
-/// A sender has caught up if its latest sample is younger than this (two scrape intervals).
+/// Maximum age of a sender's latest sample for the sender to count as caught up, in milliseconds.
+/// It equals two scrape intervals.
 const CAUGHT_UP_WITHIN_MS: i64 = 60_000;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 

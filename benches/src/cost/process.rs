@@ -169,7 +169,8 @@ pub fn evict(dir: &Path) -> io::Result<()> {
             evict(&path)?;
             continue;
         }
-        // This reads nothing, but advises the kernel to drop the file's cached pages.
+        // With `count=0`, `dd` reads nothing and only advises the kernel to drop the file's cached
+        // pages.
         let mut command = Command::new("dd");
         command.arg(format!("if={}", path.display())).args(["iflag=nocache", "count=0"]);
         command.stderr(Stdio::null()).status()?;

@@ -34,8 +34,8 @@ pub struct Params {
 }
 
 impl Params {
-    /// Returns the hours of data that stay in Varve's head. Prometheus' head holds up to the same
-    /// amount.
+    /// Returns the number of most recent hours that Varve keeps in memory instead of in blocks.
+    /// Prometheus' head holds at most the same number of hours.
     fn head_hours(&self) -> u64 {
         u64::from((self.hours / 8).clamp(1, 3))
     }
@@ -149,7 +149,8 @@ fn load(bench: &Bench, params: Params, setup: Setup, end_ms: i64) -> io::Result<
     if kind == Kind::Victoria {
         server.flush()?;
     }
-    // Prometheus checks its head for compaction once a minute. Varve seals within ten seconds.
+    // Wait for background work to start. Prometheus checks whether to compact its head once a
+    // minute, and Varve writes its in-memory samples to local files within ten seconds.
     let wait_seconds = if kind == Kind::Prometheus { 90 } else { 15 };
     std::thread::sleep(Duration::from_secs(wait_seconds));
     server.wait_idle(Duration::from_secs(900));

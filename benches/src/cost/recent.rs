@@ -1,8 +1,11 @@
 //! Measures the cost of queries over the last hour.
 //!
-//! One hour is loaded so that Varve's head is in a typical state: five ten-minute periods are
-//! sealed, and the last is open. The benchmark then runs the [`PANELS`] queries over that hour, and
-//! the label requests that Grafana sends for dashboard variables.
+//! The benchmark loads one hour of samples so that Varve's ingester is in a typical state. The
+//! first 50 minutes have been written to local files (sealed) in ten-minute periods, and the last
+//! ten minutes are still in memory.
+//!
+//! It then runs the [`PANELS`] queries over that hour, and the label requests that Grafana sends
+//! for dashboard variables.
 
 use std::io;
 use std::thread::sleep;
@@ -16,7 +19,7 @@ use super::timing::{Timing, geometric_mean};
 use crate::clock::now_ms;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Length of the period between two seals, in seconds of sample time.
+/// The time range of the samples that Varve writes to local files in one step (a seal), in seconds.
 const SEAL_PERIOD_SECONDS: u32 = 600;
 const LABEL_ENDPOINTS: [&str; 3] = ["labels", "label/__name__/values", "label/pod/values"];
 
@@ -27,7 +30,7 @@ pub struct Params {
     pub series: u32,
     /// Scrape interval and query step, in seconds.
     pub interval: u32,
-    /// Whether Varve ships the first half of the hour before it is queried.
+    /// Whether Varve uploads the first half of the hour to its bucket before the queries run.
     pub half_shipped: bool,
     /// Number of warm repetitions of each query.
     pub repetitions: usize,

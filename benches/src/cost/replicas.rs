@@ -1,4 +1,5 @@
-//! Measures the cost of three replicas, compared with Thanos Receive and Cortex.
+//! Measures the cost of ingesting samples with a replication factor of three, compared with Thanos
+//! Receive and Cortex.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -131,7 +132,8 @@ fn loopback_bytes() -> io::Result<f64> {
     text.trim().parse().map_err(io::Error::other)
 }
 
-/// Returns a command for a binary whose path still resolves after the working directory changes.
+/// Returns a command that runs the binary at `path`. A relative path is made absolute, so that it
+/// remains valid if the command's working directory is changed.
 fn command_for(path: &Path) -> io::Result<Command> {
     Ok(Command::new(if path.exists() { std::path::absolute(path)? } else { path.to_owned() }))
 }

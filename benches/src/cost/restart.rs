@@ -1,8 +1,8 @@
 //! Measures the recovery time after `kill -9`.
 //!
-//! By default, the server has a million series with ten minutes of samples. Nothing is sealed, so
-//! the whole WAL is replayed. The benchmark measures the time from process start until the server
-//! is ready, and until a query over all targets returns a complete result.
+//! By default, the server has a million series with ten minutes of samples. All samples are only in
+//! the WAL, so the server must replay all of it. The benchmark measures the time from process start
+//! until the server is ready, and until a query over all targets returns a complete result.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,9 +1,12 @@
 //! Starts, flushes and measures the servers under comparison.
 //!
 //! Each server gets free loopback ports and its own data directory. Servers use their default
-//! settings, except for limits and timers that accelerated time would trigger. Varve acknowledges
-//! writes after `fdatasync`. VictoriaMetrics acknowledges before anything is on disk (it flushes
-//! every few seconds), and Prometheus before it syncs its WAL.
+//! settings, except for limits and timers that would be triggered by sending samples faster than
+//! real time.
+//!
+//! The servers differ in durability. Varve acknowledges writes after `fdatasync`. VictoriaMetrics
+//! acknowledges before anything is on disk (it flushes every few seconds), and Prometheus
+//! acknowledges before it syncs its WAL.
 
 use std::io;
 use std::net::TcpListener;
@@ -47,9 +50,11 @@ pub struct Setup {
     pub dir: PathBuf,
     /// Number of partitions (Varve only).
     pub partitions: u32,
-    /// Interval between seals, in seconds (Varve only).
+    /// Interval at which in-memory samples are written to local files (`ingester.seal_interval`),
+    /// in seconds (Varve only).
     pub seal_seconds: u64,
-    /// Time that shipped samples stay in memory, in seconds (Varve only).
+    /// Time that samples stay in memory after they are uploaded to the bucket, in seconds (Varve
+    /// only).
     pub shipped_retention_seconds: u64,
     /// Whether results caches are enabled.
     pub caches: bool,
@@ -208,8 +213,8 @@ impl Server {
 
     /// Completes all pending and deferred storage work.
     ///
-    /// Varve cuts and ships all samples. VictoriaMetrics flushes and merges its data into one part.
-    /// Prometheus writes a snapshot that includes its head as a block.
+    /// Varve uploads all samples to its bucket as blocks. VictoriaMetrics flushes and merges its
+    /// data into one part. Prometheus writes a snapshot that includes its head as a block.
     ///
     /// # Errors
     /// Fails if a request fails or returns a status other than 2xx.
@@ -282,8 +287,9 @@ impl Server {
 
 /// Returns Varve's configuration file.
 ///
-/// The long `ingester.cut_delay` ensures that only the forced ship cuts windows. Otherwise,
-/// accelerated samples would be cut into fragments that do not occur in real time.
+/// The long `ingester.cut_delay` ensures that Varve builds blocks only when the benchmark requests
+/// it. Otherwise, samples that are sent faster than real time would be split into unrealistically
+/// small blocks.
 fn varve_yaml(setup: &Setup, http: u16, grpc: u16) -> String {
     let data: &Path = &setup.dir.join("data");
     format!(

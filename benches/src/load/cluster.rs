@@ -1,4 +1,5 @@
-//! Generates the feeds of the synthetic cluster.
+//! Generates the remote write requests of the synthetic cluster, as one sequence (`Feed`) per
+//! connection.
 //!
 //! Pods are grouped into batches, which are assigned to connections round-robin. Each batch
 //! produces one request per scrape from a template. When pods are replaced, the batch sends an
@@ -16,7 +17,7 @@ use super::template::{Builder, Template};
 /// The bits of Prometheus' stale marker, a special NaN that marks the end of a series.
 pub const STALE: u64 = 0x7FF0_0000_0000_0002;
 
-/// The amount of synthetic load and its division into requests and connections.
+/// The amount of synthetic load, and how it is split into requests and connections.
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     /// The cluster to simulate.
@@ -36,7 +37,8 @@ pub fn feeds(plan: &LoadPlan) -> Vec<Box<dyn Feed>> {
     let pods = (plan.request_samples / POD_SERIES).max(1) as u32;
     let numbers: Vec<u32> = (0..plan.spec.pods).collect();
     let chunks: Vec<&[u32]> = numbers.chunks(pods as usize).collect();
-    // Build the feeds in parallel, because the templates of a million series take seconds.
+    // Build the feeds in parallel, because compressing the request templates for a million series
+    // takes several seconds.
     std::thread::scope(|scope| {
         let spawn_builder = |first: usize| {
             let assigned: Vec<&[u32]> =
@@ -62,7 +64,8 @@ struct ClusterFeed {
     encoder: snap::raw::Encoder,
     /// The scrape number and batch index of the next request.
     position: (u64, usize),
-    /// Extra requests to send before the next batch, with their sample counts.
+    /// Requests with stale markers or native histograms that must be sent before the next batch,
+    /// with their sample counts.
     extra: VecDeque<(Vec<u8>, u64)>,
     /// The body of the most recently returned extra request.
     extra_body: Vec<u8>,

@@ -146,8 +146,8 @@ pub fn pod(service: &str, random: &mut Random) -> Vec<ExposedSeries> {
     all
 }
 
-/// Draws a mean increment from a range of three orders of magnitude, to model services of different
-/// sizes.
+/// Returns a random mean increment per scrape. The values span three orders of magnitude, to model
+/// services of different sizes.
 fn mean(random: &mut Random) -> u16 {
     let maximum = [4, 40, 400, 4000][random.below(4) as usize];
     1 + random.below(maximum) as u16

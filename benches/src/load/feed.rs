@@ -8,7 +8,8 @@ pub struct Request<'a> {
     pub body: &'a [u8],
     /// Number of samples in the request.
     pub samples: u64,
-    /// Timestamp of the newest sample, in Unix milliseconds. A paced sender waits for this time.
+    /// Timestamp of the newest sample, in Unix milliseconds. If the send rate is limited, this
+    /// timestamp determines when the request is sent.
     pub newest_ms: i64,
     /// Zero-based number of the scrape that the request belongs to.
     pub scrape: u64,

@@ -70,7 +70,8 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// Returns the generation of a pod at a scrape.
+    /// Returns the generation of pod number `pod` at the given scrape. The generation changes each
+    /// time the pod is replaced.
     ///
     /// The low 24 bits count replacements by churn. Bit 24 is set after the rollout.
     pub fn generation(&self, pod: u32, scrape: u64) -> u32 {
@@ -101,7 +102,8 @@ impl Pod {
         Self { number, generation, random, values: exposed.iter().map(|e| e.value).collect() }
     }
 
-    /// Encodes the labels of each series again and passes them to `each`, in order.
+    /// Calls `each` with the protobuf-encoded labels of each series, in the same order as
+    /// `Pod::new`.
     pub fn labels(&self, spec: &ClusterSpec, each: impl FnMut(&[u8])) {
         let (_, exposed) = exposed(spec, self.number, self.generation);
         encode(spec, self.number, self.generation, &exposed, each);

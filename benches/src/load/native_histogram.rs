@@ -23,7 +23,8 @@ pub struct NativeHistogram {
 }
 
 impl NativeHistogram {
-    /// Creates the native histogram series of a pod. Their number averages `mean_count` per pod.
+    /// Creates the native histogram series of a pod. `mean_count` is the average number of series
+    /// per pod and may be fractional.
     pub fn for_pod(pod: &Pod, spec: &ClusterSpec, mean_count: f64) -> Vec<Self> {
         let stream = u64::from(pod.number()) << 32 | u64::from(pod.generation());
         let mut random = Random::new(spec.seed ^ 0x4157, stream);
@@ -47,7 +48,7 @@ impl NativeHistogram {
     /// Advances the histogram by one scrape and appends the encoded series to `out`.
     pub fn step(&mut self, time: i64, out: &mut Vec<u8>) {
         for _ in 0..self.random.below(12) {
-            // Sum two draws, so that the middle buckets get the most observations.
+            // Add two random numbers, so that the middle buckets get the most observations.
             let half = BUCKETS as u32 / 2;
             let bucket = self.random.below(half) + self.random.below(half + 1);
             self.buckets[bucket as usize] += 1;

@@ -1,4 +1,5 @@
-//! Generates feeds from recorded scrapes, optionally keeping only every n-th scrape of each target.
+//! Generates remote write requests from recorded scrapes, optionally keeping only every n-th scrape
+//! of each target.
 //!
 //! All timestamps are shifted by the same number of milliseconds, which preserves their jitter.
 //! Each target uses its own connection.
@@ -10,9 +11,10 @@ use super::feed::{Feed, Request};
 use super::protobuf;
 use crate::scrape::RecordedSeries;
 
-/// Builds one feed per target, with at most `samples` samples per request.
+/// Builds one sequence of requests per target, with at most `samples` samples per request.
 ///
-/// A `thin` of 15 keeps scrapes 1, 16, 31 and so on. The earliest sample is shifted to `start_ms`.
+/// Only every `thin`-th scrape is kept. For example, 15 keeps scrapes 1, 16, 31 and so on.
+/// Timestamps are shifted so that the earliest sample is at `start_ms`.
 pub fn feeds(
     all: &[RecordedSeries],
     thin: usize,

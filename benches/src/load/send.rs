@@ -1,4 +1,4 @@
-//! Sends feeds to a server, each over its own connection.
+//! Sends sequences of remote write requests (feeds) to a server, each over its own connection.
 //!
 //! Like Prometheus, each connection sends one request at a time. It retries 5xx responses and
 //! connection errors, and drops requests that fail with another status.
@@ -15,8 +15,8 @@ const HEADERS: &str = "Content-Encoding: snappy\r\nContent-Type: application/x-p
     X-Prometheus-Remote-Write-Version: 0.1.0\r\nUser-Agent: varve-load\r\n";
 /// The minimum and maximum backoff between retries.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(5));
-/// Maximum number of scrapes by which one connection may lead another. This keeps their timestamps
-/// close, like the targets of one Prometheus server.
+/// Maximum number of scrapes by which one connection may be ahead of another. The limit keeps the
+/// timestamps of all connections close together, as with the targets of one Prometheus server.
 const MAX_LEAD_SCRAPES: u64 = 4;
 
 /// Options for [`send`].
@@ -28,8 +28,8 @@ pub struct SendOptions {
     pub headers: String,
     /// Send rate as a multiple of real time, or `None` to send as fast as the server accepts.
     pub speed: Option<f64>,
-    /// The sample timestamp that corresponds to the start of sending when `speed` is set, in Unix
-    /// milliseconds.
+    /// The sample timestamp that is due when sending starts, in Unix milliseconds. Used only if
+    /// `speed` is set.
     pub first_ms: i64,
     /// The first scrape to send. Earlier scrapes are generated but not sent.
     pub first_scrape: u64,

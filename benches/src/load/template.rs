@@ -3,14 +3,16 @@
 //! Consecutive scrapes differ only in their values and timestamps, and both have a fixed length in
 //! this encoding. A template is therefore a snappy block with placeholders for these bytes.
 //!
-//! The compressor works on symbols instead of bytes:
+//! The placeholders must appear uncompressed (as snappy literals), so that they can be overwritten.
+//! To ensure this, the compressor replaces each input byte with a 32-bit symbol before it searches
+//! for repetitions:
 //!
-//! - Each constant byte is its own symbol.
-//! - Each byte of a value gets a unique symbol, so values are always emitted as literals.
-//! - All timestamps of one target share six symbols. Only the first timestamp is a literal and the
-//!   others copy it, as with a regular compressor.
+//! - A constant byte is represented by its own value.
+//! - Each byte of a sample value gets a unique symbol, so values are always emitted as literals.
+//! - All timestamps of one target share six symbols, one per byte. Only the first timestamp is a
+//!   literal and the others copy it, as with a regular compressor.
 //!
-//! The size of the output is within a few percent of the output of `snap`. See the tests.
+//! The size of the output is within a few percent of the output of the `snap` crate. See the tests.
 
 use super::protobuf::{SAMPLE_BYTES, SAMPLE_HEAD, TIME_BYTES, TIME_TAG, series_head};
 
@@ -25,11 +27,11 @@ pub struct Template {
     times: Vec<(u32, u32, u8)>,
 }
 
-/// The first timestamp symbol. Lower symbols are constant bytes.
+/// The first symbol that represents a timestamp byte. Lower symbols represent constant bytes.
 const FIRST_TIME_SYMBOL: u32 = 256;
-/// The first value symbol.
+/// The first symbol that represents a byte of a sample value.
 const FIRST_VALUE_SYMBOL: u32 = 1 << 24;
-/// Maximum distance of a snappy copy.
+/// Maximum distance of a back-reference (a copy) in the snappy output, in bytes.
 const MAX_COPY_OFFSET: usize = 65_535;
 const HASH_BITS: u32 = 15;
 
@@ -82,7 +84,8 @@ fn hash(window: &[u32]) -> usize {
     (word.wrapping_mul(0x9E37_79B1) >> (32 - HASH_BITS)) as usize
 }
 
-/// Compresses with greedy matching at every position, like snappy without its skipping heuristic.
+/// Compresses `symbols` into the snappy format, using greedy matching. Unlike the standard
+/// compressor, it searches for a match at every position, even in incompressible data.
 fn compress(symbols: &[u32], table: &mut [u32], out: &mut Template) {
     let (mut pos, mut literal) = (0, 0);
     while let Some(window) = symbols.get(pos..pos + 4) {

@@ -26,7 +26,8 @@ pub enum Kind {
     RarePages,
     /// A duration in seconds with nanosecond precision, drawn independently for each scrape.
     Nanoseconds,
-    /// The first bucket of a histogram. It draws the observations for the whole histogram.
+    /// The first bucket of a histogram. Advancing it also generates the observations for the other
+    /// series of the histogram.
     FirstBucket,
     /// Any other bucket of a histogram, or its count.
     Bucket,
@@ -67,7 +68,8 @@ impl Value {
 
     /// Advances the series by one scrape and returns its value.
     ///
-    /// The series of one histogram must be stepped consecutively with the same `observed`.
+    /// For a histogram, call this method on all its series consecutively, starting with the first
+    /// bucket, and pass the same `observed`.
     #[inline]
     pub fn step(&mut self, random: &mut Random, observed: &mut Observations) -> f64 {
         let mean = u32::from(self.mean);
@@ -118,7 +120,8 @@ impl Value {
         self.current * 4096.0
     }
 
-    /// Advances a bucket. All buckets use the same dither, which keeps their counts cumulative.
+    /// Adds a bucket's share of the observations and returns its new count. All buckets round with
+    /// the same random offset (`dither`), which keeps their counts cumulative.
     fn bucket(&mut self, observed: &Observations) -> f64 {
         self.current += (observed.count * f64::from(self.fraction) + observed.dither).floor();
         self.current

@@ -65,11 +65,13 @@ impl UserDatabase {
             if let Some(path) = &user.token_file {
                 let token = files.read_text(path)?;
                 let token = token.trim();
-                if token.len() < 16 || user.name.is_empty() {
-                    let path = path.display();
+                let path = path.display();
+                if user.name.is_empty() {
+                    return Err(format!("the entry of `users` with token_file {path} has no name"));
+                }
+                if token.len() < 16 {
                     return Err(format!(
-                        "invalid token_file {path}: the token must have at least 16 characters, \
-                         and its user entry must have a name"
+                        "invalid token_file {path}: the token must have at least 16 characters"
                     ));
                 }
                 tokens.insert(digest(&SHA256, token.as_bytes()).as_ref().to_vec(), users.len());

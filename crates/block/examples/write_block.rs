@@ -1,6 +1,7 @@
-//! Writes a small block that uses every kind of data to a directory: `cargo run -p varve-block
-//! --example write_block DIR`. `tests/open_formats.py` reads the block with third-party Parquet
-//! readers.
+//! Writes a small block with floats, histograms, exemplars and metadata to a directory.
+//!
+//! Run it with `cargo run -p varve-block --example write_block DIR`. The script
+//! `tests/open_formats.py` can then read the block with third-party Parquet readers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Writes two windows of data from three scrape targets. Every tenth series is a histogram.
+/// Writes four hours of data from three scrape targets. Every tenth series is a histogram.
 fn write(dir: &std::path::Path) -> Result<(), Box<dyn std::error::Error>> {
     let range = TimeRange::new(0, 2 * WINDOW_MS);
     let spec = BlockSpec::new(Ulid::from_parts(1, 1), TenantId::anonymous(), range);

@@ -1,8 +1,8 @@
-//! Digests of a block's series, label names and label values.
+//! Digests (hashes) of a block's series, label names and label values.
 //!
 //! Consecutive blocks often have the same label sets, and even more often the same values for
-//! labels such as `job`. The catalog stores these digests, so a query over many blocks reads only
-//! one block per distinct digest.
+//! labels such as `job`. The catalog stores these digests, so a request for series or labels needs
+//! to read only one of the blocks that have the same digest.
 
 use std::collections::BTreeMap;
 

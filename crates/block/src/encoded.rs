@@ -1,7 +1,8 @@
-//! Series whose samples are still encoded. Blocks and heads return series in this form, locally or
-//! over the network, and the caller merges them.
+//! Series whose samples are still encoded.
 //!
-//! A chunk holds either the float or the histogram samples of one series in one two-hour window.
+//! Blocks and ingester heads return series in this form, locally or over the network, and the
+//! caller decodes and merges them. A chunk holds either the float or the histogram samples of one
+//! series in one two-hour window.
 
 use bytes::Bytes;
 use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
@@ -16,8 +17,11 @@ pub enum ChunkKind {
     Float = 0,
     /// Native histograms, encoded by [`chunk::encode_histograms`].
     Histogram = 1,
-    /// Floats and their timestamps in the [`chunk::FloatStream`] encoding, with empty `times` and
-    /// `starts`. This kind must not leave the process; see [`EncodedChunk::into_stored`].
+    /// Floats and their timestamps in the in-memory `FloatStream` encoding. The chunk's `times` and
+    /// `starts` are empty.
+    ///
+    /// Convert such a chunk with `EncodedChunk::into_stored` before storing it or sending it to
+    /// another process.
     Stream = 2,
 }
 
@@ -37,11 +41,14 @@ pub struct EncodedChunk {
     pub max_time: i64,
     /// The number of samples.
     pub count: u32,
-    /// Timestamps encoded by [`chunk::encode_times`]. Chunks may share these bytes, even if they
-    /// use different parts of them.
+    /// The timestamps, encoded by `chunk::encode_times`. Several chunks may share one encoded
+    /// sequence, and each chunk may use a different part of it.
     pub times: Bytes,
-    /// A bitmap of the timestamps from `min_time` to `max_time` that have a sample, least
-    /// significant bit first. It is empty if all of them do. Only rollups omit samples.
+    /// A bitmap that selects this chunk's timestamps from `times`, or empty if the chunk uses all
+    /// timestamps from `min_time` to `max_time`.
+    ///
+    /// There is one bit per timestamp in that range, least significant bit first. Only rollups use
+    /// a bitmap, because they keep only some of the raw samples.
     pub time_mask: Bytes,
     /// The encoded values.
     pub values: Bytes,
@@ -174,7 +181,8 @@ impl EncodedSeries {
         Self { labels, chunks }
     }
 
-    /// Applies [`EncodedChunk::into_stored`] to every chunk.
+    /// Re-encodes any in-memory (`ChunkKind::Stream`) chunks, so that the series can be stored or
+    /// sent to another process.
     #[must_use]
     pub fn into_stored(self) -> Self {
         let Self { labels, chunks } = self;

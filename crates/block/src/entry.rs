@@ -20,7 +20,7 @@ pub struct FileEntry {
     pub footer_crc32c: u32,
 }
 
-/// One block in a catalog manifest. Fields that also exist in [`BlockMeta`] have the same meaning.
+/// The catalog's record of one block. Fields that also exist in `BlockMeta` have the same meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockEntry {
     /// The block format version. See [`crate::BLOCK_VERSION`].
@@ -47,13 +47,17 @@ pub struct BlockEntry {
     /// The IDs of all blocks that were compacted into this one, directly or indirectly.
     #[serde(with = "crate::json::ulids", default)]
     pub sources: Vec<Ulid>,
-    /// The Raft term of the cut that produced the block.
+    /// The Raft term of the log entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub term: u64,
-    /// The Raft log index of the cut that produced the block.
+    /// The Raft log index of the entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub index: u64,
     /// The ingest partition that produced the block.
     pub partition: u32,
-    /// The sequence number of the cut within its partition and window.
+    /// The ID of the *cut*, the set of samples that an ingester shipped as this block. The ID is
+    /// unique within the partition. Compacted blocks have 0, and imported blocks have a hash of
+    /// their source block IDs.
     pub cut: u64,
     /// The creation time in milliseconds since the epoch.
     pub created_ms: i64,
@@ -77,17 +81,18 @@ pub struct BlockEntry {
     /// quarantined block, and queries skip it with a warning.
     #[serde(default, rename = "set_aside", skip_serializing_if = "Option::is_none")]
     pub quarantine_reason: Option<String>,
-    /// The catalog version that the block was built from, or the latest version when the block was
-    /// written.
+    /// The catalog version that the block was built from. For a block of new samples, this is the
+    /// latest version at the time of writing.
     ///
-    /// Deletions up to this version do not affect the block. A rollup includes every raw block in
-    /// its time and hash ranges whose `data_version` is at most the rollup's `source_version`.
+    /// Deletions up to this version do not affect the block. For a rollup, the value also
+    /// determines which raw blocks are included: every raw block in the rollup's time and hash
+    /// ranges whose `data_version` is at most this version.
     #[serde(default, rename = "seen", skip_serializing_if = "is_zero")]
     pub source_version: u64,
-    /// The catalog version up to which no deletion affects the block, if it is later than
-    /// `source_version`. Otherwise 0.
+    /// The catalog version up to which every deletion was either applied to the block or matches
+    /// nothing in it.
     ///
-    /// Each deletion up to this version was either applied to the block or matches nothing in it.
+    /// The value is 0 unless this version is later than `source_version`.
     #[serde(default, rename = "clean", skip_serializing_if = "is_zero")]
     pub clean_version: u64,
     /// The block's files by name, excluding `block.json`.
@@ -136,12 +141,12 @@ impl BlockEntry {
         self.files.values().map(|f| f.size).sum()
     }
 
-    /// Returns whether this block is compacted and holds a significant share of the data in its
-    /// time and hash ranges. The threshold is a quarter of the total size of the overlapping raw
-    /// `blocks`.
+    /// Returns whether this block is compacted and holds at least a quarter of the data in its time
+    /// and hash ranges.
     ///
-    /// For example, the result is `true` for a day that was recompacted with late samples, and
-    /// `false` for a separate block of late samples.
+    /// The block's size is compared with the total size of the raw `blocks` that overlap it. For
+    /// example, the result is `true` for a full day that was compacted again to add late samples.
+    /// It is `false` for a small block that holds only the late samples.
     pub fn has_significant_share<'a>(&self, blocks: impl Iterator<Item = &'a Self>) -> bool {
         let overlapping = blocks.filter(|other| {
             other.range.overlaps(&self.range) && other.matches_hashes(self.min_hash, self.max_hash)
@@ -171,7 +176,8 @@ impl BlockEntry {
         })
     }
 
-    /// Returns whether a deletion may apply to samples in this block. There are no false negatives.
+    /// Returns whether `deletion` may apply to samples in this block. A result of `false`
+    /// guarantees that the block is unaffected.
     pub fn may_be_affected_by(&self, deletion: &Deletion) -> bool {
         let may_match = |matchers: &Vec<Matcher>| self.may_match(matchers, &deletion.range);
         self.source_version.max(self.clean_version) < deletion.version
@@ -254,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn deletions_affect_only_older_matching_blocks() {
+    fn deletion_affects_only_matching_blocks_that_predate_it() {
         let name = |name: &str| vec![Matcher::equal(METRIC_NAME, name)];
         let check =
             |(source_version, clean_version), selectors: Vec<Vec<Matcher>>, range, expected| {

@@ -1,10 +1,10 @@
-//! Cost estimates for selects, computed without reading samples.
+//! Estimates of how much data a series selector reads, computed without reading samples.
 
 use std::ops::AddAssign;
 
 use varve_model::TimeRange;
 
-/// The estimated amount of data that a select would return.
+/// The estimated amount of data that a series selector would return.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Estimate {
     /// The number of series.

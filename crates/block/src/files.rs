@@ -1,7 +1,7 @@
 //! The trait through which block readers fetch byte ranges of a block's files.
 //!
-//! The store-gateway implements it over the cached bucket. [`LocalFiles`] implements it over a
-//! directory, for tools and tests.
+//! The store-gateway's implementation reads from the bucket through a cache. `LocalFiles` reads
+//! from a local directory, for tools and tests.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::{BlockError, Result};
 
-/// Range access to the files of one block.
+/// A source of byte ranges from the files of one block.
 #[async_trait]
 pub trait BlockFiles: Send + Sync {
     /// Reads exactly the bytes in `range` from `file`. A range past the end of the file is an
@@ -20,7 +20,8 @@ pub trait BlockFiles: Send + Sync {
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes>;
 }
 
-/// The files of a block in a local directory. Reads block the calling thread.
+/// The files of a block in a local directory. File I/O is synchronous and blocks the calling
+/// thread.
 #[derive(Clone, Debug)]
 pub struct LocalFiles {
     dir: PathBuf,

@@ -1,10 +1,8 @@
-//! `block.json`, which holds a block's metadata and the checksums of its files.
+//! The `block.json` file, which holds a block's metadata and the checksums of its files.
 //!
-//! The file is a single line and is written after all other files. Tools, catalog rebuilds and
-//! operators read it. Queries do not read it, because the catalog has a [`BlockEntry`] for each
-//! block.
-//!
-//! [`BlockEntry`]: crate::BlockEntry
+//! The file is a single line and is written after all other files. It is read by command-line
+//! tools, by operators and when a catalog is rebuilt. Queries do not read it, because the catalog
+//! has a `BlockEntry` for each block.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +26,8 @@ pub struct FileMeta {
     pub size: u64,
     /// CRC-32C of the whole file.
     pub crc32c: u32,
-    /// The length in bytes of the page indexes and footer at the end of the file. One read of this
-    /// tail lets a reader locate every page.
+    /// The length in bytes of the page indexes and footer at the end of the file. A reader fetches
+    /// these bytes with one request and can then locate every page.
     pub footer_len: u64,
     /// CRC-32C of the last `footer_len` bytes.
     pub footer_crc32c: u32,
@@ -76,13 +74,17 @@ pub struct BlockMeta {
     /// empty for level 0 blocks.
     #[serde(with = "crate::json::ulids", default)]
     pub sources: Vec<Ulid>,
-    /// The Raft term of the cut that produced the block.
+    /// The Raft term of the log entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub term: u64,
-    /// The Raft log index of the cut that produced the block.
+    /// The Raft log index of the entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub index: u64,
     /// The ingest partition that produced the block.
     pub partition: u32,
-    /// The zero-based sequence number of the cut within its partition and window.
+    /// The ID of the *cut*, the set of samples that an ingester shipped as this block. The ID is
+    /// unique within the partition. Compacted blocks have 0, and imported blocks have a hash of
+    /// their source block IDs.
     pub cut: u64,
     /// The creation time in milliseconds since the epoch.
     pub created_ms: i64,
@@ -100,12 +102,12 @@ pub struct BlockMeta {
     /// early Varve builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// The catalog version that the block was built from, or the latest version when it was
-    /// written. 0 means unknown.
+    /// The catalog version that the block was built from, or 0 if it is unknown. For a block of new
+    /// samples, this is the latest version at the time of writing.
     #[serde(default, rename = "seen", skip_serializing_if = "crate::entry::is_zero")]
     pub source_version: u64,
-    /// The catalog version up to which deletions have been applied to the block, if it is later
-    /// than `source_version`. Otherwise 0.
+    /// The catalog version up to which deletions have been applied to the block. The value is 0
+    /// unless this version is later than `source_version`.
     #[serde(default, rename = "clean", skip_serializing_if = "crate::entry::is_zero")]
     pub clean_version: u64,
     /// The block's files by name, excluding `block.json`.

@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 
 use varve_model::{Labels, METRIC_NAME};
 
-/// The labels that take priority in block order, most significant first.
+/// The labels by which the series of a block are sorted first, most significant first.
 pub const SORT_LABELS: [&str; 4] = [METRIC_NAME, "cluster", "namespace", "job"];
 
-/// Compares label sets in block order: by metric name, `cluster`, `namespace` and `job`, and then
-/// by all labels.
+/// Compares label sets in the order in which a block stores its series (*block order*).
 ///
-/// An absent label sorts first. The result is `Equal` only for equal label sets.
+/// Label sets are compared by metric name, `cluster`, `namespace` and `job`, and then by all
+/// labels. An absent label sorts first. The result is `Equal` only for equal label sets.
 pub fn block_order(a: &Labels, b: &Labels) -> Ordering {
     if a == b {
         return Ordering::Equal;

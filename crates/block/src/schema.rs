@@ -17,7 +17,8 @@ pub(crate) const VECTORS: &str = "vectors.parquet";
 /// The footer metadata key for page checksums. The value holds one CRC-32C for every
 /// [`CHECKSUM_BLOCK`] bytes of page data, each written as 8 hexadecimal digits.
 pub(crate) const CHECKSUMS_KEY: &str = "varve.crc32c";
-/// The number of bytes covered by one page checksum. The last block may be shorter.
+/// The number of bytes of page data covered by one checksum. The last checksum of a file may cover
+/// fewer bytes.
 pub(crate) const CHECKSUM_BLOCK: u64 = 64 << 10;
 
 /// The name prefix of the `series.parquet` columns that hold one label each.
@@ -26,9 +27,11 @@ pub(crate) const LABEL_PREFIX: &str = "l_";
 pub(crate) const REST: &str = "rest";
 /// The maximum number of label columns in `series.parquet`.
 pub(crate) const MAX_LABEL_COLUMNS: usize = 100;
-/// The maximum number of samples in a row. Larger windows are split into several rows.
+/// The maximum number of samples in a row. If a series has more samples in one window, they are
+/// split into several rows.
 pub(crate) const MAX_ROW_SAMPLES: usize = 1 << 16;
-/// The `ts_id` of a row whose timestamps are stored inline.
+/// The `ts_id` value of a row that stores its own timestamps instead of referencing
+/// `timestamps.parquet`.
 pub(crate) const INLINE: i32 = -1;
 
 /// Returns the schema of `series.parquet` with the given label columns.

@@ -1,8 +1,9 @@
-//! The [`Bucket`] client: reads, writes, listings and deletes, with metrics, timeouts and retries.
+//! The `Bucket` client: reads, writes, listings and deletes, with metrics, timeouts and retries.
 //!
-//! Only features that behave the same on S3, Azure, GCS, a local directory and memory are used.
-//! That excludes conditional updates, suffix ranges (Azure has none) and any assumption about
-//! listing order. File uploads are in `upload.rs`.
+//! The client uses only features that behave the same on S3, Azure, GCS, a local directory and
+//! memory. It therefore does not use conditional updates or reads of an object's last N bytes
+//! (which Azure lacks), and does not rely on the order of listings. File uploads are in
+//! `upload.rs`.
 
 use std::future::Future;
 use std::ops::Range;
@@ -210,11 +211,12 @@ impl Bucket {
         Ok(())
     }
 
-    /// Creates an object unless it already exists. After an error, the outcome is unknown.
+    /// Creates an object unless it already exists. After an error, the object may or may not have
+    /// been created.
     ///
     /// Exactly one of several concurrent callers gets `Created`, provided that `bytes` is unique to
     /// each caller. If a response is lost and the retry finds an existing object, this method
-    /// compares the object with `bytes` to determine who wrote it.
+    /// compares the object with `bytes` to determine whether its own earlier attempt created it.
     pub async fn put_if_absent(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;

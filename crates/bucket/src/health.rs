@@ -1,9 +1,9 @@
 //! Tracks bucket health from the outcome of the latest requests and of a probe that runs once a
 //! minute.
 //!
-//! Blocks are shipped hours after their first sample, so without the probe a wrong endpoint or key
-//! would be noticed late. The health status is informational only: requests to an unhealthy bucket
-//! are still attempted.
+//! An ingester uploads its first block hours after it starts receiving samples. Without the probe,
+//! a wrong endpoint or access key could go unnoticed until then. The health status is informational
+//! only: requests to an unhealthy bucket are still attempted.
 
 use std::sync::Arc;
 use std::time::Duration;

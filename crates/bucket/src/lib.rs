@@ -1,10 +1,10 @@
 //! Object storage access: paths, retries, caching, the catalog and garbage collection.
 //!
-//! The bucket is the source of truth.
+//! The *bucket* is the object storage location that holds all long-term data of a cluster.
 //!
 //! - [`Bucket`] is a uniform interface to S3, Azure, GCS, a local directory or memory.
-//! - [`catalog::Catalog`] lists a tenant's blocks in immutable, numbered manifests. Each manifest
-//!   is written with create-if-absent.
+//! - [`catalog::Catalog`] lists a tenant's blocks in immutable, numbered versions. Each version is
+//!   created with a write that fails if the version already exists.
 //! - [`FileCache`] reads block files through a memory and disk cache. [`BucketFiles`] reads them
 //!   directly.
 //! - [`paths`] defines every object path. `docs/formats/catalog.md` describes the layout.

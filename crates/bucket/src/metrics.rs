@@ -24,7 +24,7 @@ pub struct Metrics {
     pub(crate) commits: IntCounterVec,
     /// Commit attempts that lost to another committer.
     pub(crate) commit_conflicts: IntCounter,
-    /// Commits that created an already collected version and were retried.
+    /// Commits that were retried because their version number had already been garbage collected.
     pub(crate) void_commits: IntCounter,
     /// LIST requests made to find the newest version.
     pub(crate) catalog_lists: IntCounter,

@@ -1,9 +1,9 @@
 //! Opens the object store for a URL: a local directory, memory, S3, Azure or GCS.
 //!
-//! Each remote store gets two clients. The first has no built-in retries, so that [`crate::Bucket`]
-//! sees and counts every failed attempt and knows when a conditional put was ambiguous. The second
-//! retries internally. It is used for multipart uploads and long listings, which only the client
-//! itself can resume.
+//! Each remote store gets two clients. The first client has no built-in retries. `Bucket` retries
+//! its requests instead, so it can count every failed attempt and detect when the outcome of a
+//! conditional write is unknown. The second client retries internally. It is used for multipart
+//! uploads and long listings, which only the client itself can resume.
 
 use std::collections::HashMap;
 use std::str::FromStr;

@@ -123,7 +123,7 @@ pub fn tenant_of(part: &str) -> Option<TenantId> {
     TenantId::new(&part.replace("%2A", "*")).ok()
 }
 
-/// Returns the directory of a tenant's manifests, hint, floor objects and leaves.
+/// Returns the directory that holds a tenant's catalog.
 pub fn catalog(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("catalog")
 }
@@ -133,7 +133,7 @@ pub fn has_catalog(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("has-catalog")
 }
 
-/// Returns the path of the manifest of `version`.
+/// Returns the path of the manifest, the object that defines catalog version `version`.
 pub fn manifest(tenant: &TenantId, version: u64) -> ObjectPath {
     catalog(tenant).join(&format!("{version:020}.json"))
 }
@@ -145,22 +145,25 @@ pub fn manifest_version(file_name: &str) -> Option<u64> {
     if all_digits { digits.parse().ok() } else { None }
 }
 
-/// Returns the path of the hint, from which the search for the newest version starts.
+/// Returns the path of the hint, an object that holds a recent catalog version number. Readers
+/// start their search for the newest version there.
 pub fn hint(tenant: &TenantId) -> ObjectPath {
     catalog(tenant).join("hint.json")
 }
 
-/// Returns the path of the floor object with this sequence number. Numbers start at 1.
+/// Returns the path of a floor object, which records the highest garbage collected catalog version.
+/// Each update creates a new object with the next `sequence` number, starting at 1.
 pub fn floor(tenant: &TenantId, sequence: u64) -> ObjectPath {
     catalog(tenant).join("floor").join(&format!("{sequence:020}"))
 }
 
-/// Returns the directory of a tenant's leaves.
+/// Returns the directory of a tenant's leaves, the catalog objects that each list the blocks of one
+/// two-hour window.
 pub fn leaves(tenant: &TenantId) -> ObjectPath {
     catalog(tenant).join("leaf")
 }
 
-/// Returns the path of a leaf, given the name from its [`crate::catalog::LeafRef`].
+/// Returns the path of a leaf (the block list of one window), given its `LeafRef::name`.
 pub fn leaf(tenant: &TenantId, name: &str) -> ObjectPath {
     leaves(tenant).join(name)
 }
@@ -179,7 +182,8 @@ pub fn parse_leaf_name(name: &str) -> Option<(Ulid, u128)> {
     Some((Ulid::from_string(id).ok()?, u128::from_str_radix(hash, 16).ok()?))
 }
 
-/// Returns the directory of a tenant's raw horizon records.
+/// Returns the directory of the objects that record up to which time a tenant's raw samples have
+/// expired.
 pub(crate) fn raw_horizons(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("raw-horizon")
 }
@@ -241,7 +245,8 @@ pub fn blocks(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("blocks")
 }
 
-/// Returns the directory that records the cuts of garbage collected blocks.
+/// Returns the directory that records which ingester uploads (*cuts*) have had their blocks garbage
+/// collected. A catalog rebuild uses these records to skip duplicate uploads.
 pub fn gone(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("gone")
 }

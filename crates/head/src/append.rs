@@ -1,8 +1,8 @@
 //! The append path: validates a batch, enforces limits, removes HA duplicates, proposes the batch
 //! to the log and waits until it is applied.
 //!
-//! Limits and deduplication are handled here, before the log. Entries in the log are applied
-//! unconditionally.
+//! Limits and HA deduplication are handled before a batch is written to the log. They are not
+//! checked again when the log entry is applied.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -51,12 +51,13 @@ struct BatchCheck {
     out_of_order: i64,
     /// The first series reference to assign, if this head has not assigned any yet.
     first_reference: Option<u64>,
-    /// Total number of series that the head had removed at the time of the check. The checked
-    /// references stay valid while [`crate::state::State::removals`] has this value.
+    /// Total number of series that the head had removed at the time of the check. Only a removal
+    /// can invalidate a series reference, so the batch's references need no second check while
+    /// [`crate::state::State::removals`] still has this value.
     removals: u64,
     /// New series refused by the series limit.
     skipped: SkippedSeries,
-    /// Number of the tenant's series, including reserved ones.
+    /// Number of the tenant's series, including new series in batches that are not applied yet.
     series: u64,
     reservation: Reservation,
 }
@@ -113,8 +114,8 @@ pub(crate) async fn append(
     Ok(outcome)
 }
 
-/// Adds refusals to `outcome` for series over the limit. `refused` holds the position and sample
-/// count of each series.
+/// Records in `outcome` the series that were refused because of the series limit. `refused` holds
+/// each such series' position in the batch and its sample count.
 fn refuse(
     inner: &Inner,
     refused: &[(u32, u32)],

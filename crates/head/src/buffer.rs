@@ -1,4 +1,4 @@
-//! Buffers for samples that are not yet in a chunk: encoded floats and a histogram column.
+//! Buffers for the float and histogram samples of a series that are not in a chunk yet.
 //!
 //! Readers share a buffer through an `Arc`. The writer copies it only if a reader still holds it
 //! (copy-on-write).
@@ -15,11 +15,12 @@ pub(crate) enum Value {
     Histogram(Arc<Histogram>),
 }
 
-/// Sorted samples of one series. A timestamp never appears in both columns.
+/// The buffered samples of one series, sorted by time. A timestamp has either a float or a
+/// histogram, never both.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffer {
     floats: FloatStream,
-    /// Boxed because most series have no histograms.
+    /// The histogram samples. They are boxed because most series have none.
     histograms: Option<Box<HistogramSamples>>,
     /// Index of the last log entry that added a sample.
     pub(crate) last_index: u64,
@@ -165,7 +166,8 @@ impl Buffer {
     }
 }
 
-/// Returns a copy of `stream` with a sample inserted before its last one.
+/// Returns a copy of `stream` with an out-of-order sample inserted at its sorted position. `time`
+/// must be earlier than the stream's last timestamp.
 fn with_inserted(stream: &FloatStream, time: i64, value: f64, start: i64) -> FloatStream {
     let mut out = FloatStream::default();
     let mut new = Some((time, value, start));

@@ -17,8 +17,8 @@ use crate::sealed::Files;
 use crate::series::Series;
 use crate::state::State;
 
-/// Number of series pages (64 references each) that are counted per lock acquisition. Tests use a
-/// smaller value.
+/// Number of `SeriesMap` pages, with up to 64 series each, that are counted while the state lock is
+/// held. Tests use a smaller value.
 const PAGES_PER_LOCK: usize = if cfg!(test) { 1 } else { 32 };
 
 /// The names with the highest counts seen so far. On a tie, the name that was seen first is kept.

@@ -1,11 +1,12 @@
-//! Chunks: immutable runs of one series' samples, of one kind and within one window.
+//! Chunks: immutable runs of one series' samples. A chunk holds one kind of data (floats,
+//! histograms or exemplars) from one two-hour window.
 //!
-//! A new chunk wraps the buffer that it was created from, so closing a buffer copies no data. The
-//! chunk is encoded later, either in memory or by a seal. After a seal, only the chunk's file
-//! location (a [`crate::sealed::Row`]) stays in memory.
+//! A new chunk wraps the buffer that it was created from, so creating it copies no data. The chunk
+//! is encoded later, either in memory or when a seal writes it to a file. After a seal, only the
+//! chunk's file location (a [`crate::sealed::Row`]) stays in memory.
 //!
-//! Each chunk records the index of the last log entry that added a sample to it. That index
-//! determines which cut the chunk belongs to.
+//! Each chunk records the index of the last log entry that added a sample to it. The chunk belongs
+//! to the first cut of its window that follows this entry in the log.
 
 use std::sync::Arc;
 
@@ -44,7 +45,8 @@ pub(crate) enum Data {
     Sealed(SealedLocation),
 }
 
-/// Encoded timestamps, values and start timestamps, concatenated.
+/// The encoded contents of a chunk: its timestamps, values and start timestamps, concatenated in
+/// one buffer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChunkPayload {
     pub(crate) bytes: Bytes,
@@ -54,7 +56,8 @@ pub(crate) struct ChunkPayload {
     pub(crate) values: u32,
 }
 
-/// The location of a framed chunk in a sealed file. See [`ChunkPayload::framed`].
+/// The location of a chunk in a sealed file. The range covers the chunk's whole frame, including
+/// its checksum. See [`ChunkPayload::framed`].
 #[derive(Clone, Debug)]
 pub(crate) struct SealedLocation {
     pub(crate) file: Arc<SealFile>,
@@ -151,7 +154,8 @@ impl Chunk {
         Ok(encoded.as_ref().map_or_else(ChunkPayload::default, ChunkPayload::new))
     }
 
-    /// Converts the chunk to the form used by in-process readers. Must not be called on exemplars.
+    /// Converts the chunk to the `EncodedChunk` type that queries read. Must not be called on an
+    /// exemplar chunk.
     pub(crate) fn into_encoded(self) -> Result<EncodedChunk> {
         if let (Data::Raw(buffer), Kind::Float) = (&self.data, self.kind)
             && let Some(chunk) = buffer.floats().clone().into_chunk()

@@ -1,7 +1,7 @@
 //! Settings for a partition's head.
 //!
-//! These settings never affect how a log entry is applied. Any value that does is stored in the log
-//! itself.
+//! These settings never affect how a log entry is applied. Values that do affect it, such as the
+//! out-of-order window, are stored in the log itself.
 
 use std::time::Duration;
 

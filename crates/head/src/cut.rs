@@ -10,7 +10,7 @@ pub struct CutKey {
     pub window_end: i64,
 }
 
-/// One cut of one window.
+/// A cut: a set of samples from one two-hour window that is shipped as one block per tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Cut {
     /// End of the window, in milliseconds since the Unix epoch.

@@ -1,10 +1,10 @@
-//! Reads the series of a cut, with their chunks merged, in the order in which blocks store series
-//! (block order).
+//! Reads the series of a cut in order to build a block. Series are returned in the order in which
+//! blocks store them (*block order*), each with its chunks merged.
 //!
-//! The references of the cut's series are collected and sorted once. Their chunks are then fetched
-//! from the state one slice at a time, so shipping needs little memory. A cut's contents do not
-//! change until the cut is released (dropped from the head), which happens only after it is
-//! shipped.
+//! The references of the cut's series are collected and sorted once. Chunks are then fetched from
+//! the head for a limited number of series at a time, so shipping needs little memory. A cut's
+//! contents do not change until the cut is released (dropped from the head), which happens only
+//! after it is shipped.
 
 use std::sync::Arc;
 

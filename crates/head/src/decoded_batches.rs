@@ -16,7 +16,8 @@ use varve_wire::batch::WriteBatch;
 pub(crate) struct DecodedBatch {
     pub(crate) batch: WriteBatch,
     /// Total number of series that the head had removed when the batch's references were validated.
-    /// See [`crate::state::State::removals`].
+    /// If the total has not changed when the batch is applied, the references are still valid. See
+    /// [`crate::state::State::removals`].
     pub(crate) removals: u64,
 }
 

@@ -23,7 +23,8 @@ pub(crate) struct Pair {
     pub(crate) value: Arc<str>,
 }
 
-/// Label pairs by ID. Cheap to clone.
+/// A table of interned label pairs, indexed by pair ID. Cloning it is cheap, because clones share
+/// their pages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dictionary {
     pages: Vec<Arc<Vec<Option<Pair>>>>,

@@ -1,5 +1,5 @@
-//! Digests that detect divergence between replicas. A digest covers the batch outcomes between two
-//! seals and the series present at the second seal.
+//! Digests that detect divergence between replicas. A digest is a hash of the results of all
+//! batches applied between two seals, and of the series that exist at the second seal.
 //!
 //! All replicas apply the same entries, so their digests at the same `Seal` entry must match. A
 //! mismatch means that at least one replica has incorrect state.
@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::AppendOutcome;
 
-/// The digest of a head at a `Seal` entry.
+/// A hash of a head's state at a `Seal` log entry, used to check that replicas agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealDigest {
     /// Log index of the `Seal` entry.

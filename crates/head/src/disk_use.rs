@@ -4,9 +4,9 @@
 //! WAL space is freed only after a seal is written, and sealed files only after a block is built. A
 //! nearly full disk must keep enough space for both steps.
 //!
-//! The estimates are upper bounds. They assume that a label is stored once in a batch, once in a
-//! seal and twice in a block. They also assume that samples are no larger in files than in memory
-//! or in the WAL.
+//! The estimates are upper bounds. They assume that a label is written once to the WAL, once to a
+//! seal, and twice while a block is built. They also assume that samples are no larger in files
+//! than in memory or in the WAL.
 
 use crate::state::State;
 
@@ -19,7 +19,7 @@ const SPOOL_BYTES_PER_SERIES: u64 = 128;
 /// Current and projected disk usage of a partition, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// Size of the WAL entries that no seal covers yet.
+    /// Size of the WAL entries that were written after the last seal.
     pub log: u64,
     /// Size of the sealed files, including the manifest.
     pub sealed: u64,

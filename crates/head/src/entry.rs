@@ -1,7 +1,8 @@
 //! Payloads of the control entries in the log (all entries except sample batches).
 //!
-//! Values that the proposer took from its clock or configuration are stored in the payload, so
-//! applying an entry needs neither. docs/formats/seal.md describes the encoding.
+//! The replica that proposes an entry stores any values from its clock or configuration in the
+//! payload. Applying an entry therefore reads neither the clock nor the configuration.
+//! docs/formats/seal.md describes the encoding.
 
 use std::collections::BTreeMap;
 

@@ -76,8 +76,8 @@ pub enum HeadError {
         /// The tenant that has no catalog version.
         tenant: TenantId,
     },
-    /// Samples were dropped because the other server of an HA pair had already sent them, but that
-    /// server's samples may not be durable.
+    /// The batch's samples were dropped as duplicates of a write from the other server of an HA
+    /// pair, but that write may have failed. The sender must retry.
     #[error(
         "samples were dropped as duplicates of another HA replica's write, but that write failed; \
          retry the request"

@@ -29,8 +29,8 @@ pub(crate) struct SealFile {
 pub(crate) struct Section {
     pub(crate) kind: Kind,
     pub(crate) window: i64,
-    /// A log index that identifies the cut of the section's chunks. It is between the same two cut
-    /// entries as the last entry of each of those chunks.
+    /// A log index from which the cut of the section's chunks can be looked up. It is the highest
+    /// `last_index` of these chunks, which all belong to the same cut.
     pub(crate) index: u64,
 }
 

@@ -1,9 +1,10 @@
 //! HA deduplication: when the servers of an HA pair send the same series, only one server's samples
 //! are stored.
 //!
-//! The leader deduplicates before the log, as it does for limits, so duplicates never reach the log
-//! or other replicas. The deduplication state exists only in the leader's memory. A new leader
-//! restarts from the newest sample of each series and may store one extra duplicate.
+//! The partition's leader removes duplicates before it writes a batch to the log, so duplicates
+//! never reach the log or other replicas. The deduplication state exists only in the leader's
+//! memory. A new leader rebuilds the state from the newest sample of each series, and may store one
+//! duplicate per series.
 
 use std::collections::HashMap;
 
@@ -21,8 +22,9 @@ use crate::{AppendOutcome, HeadError, Result};
 /// Scrape interval assumed for a series with one sample, in milliseconds. The interval is short, so
 /// that the next sample is accepted from any server.
 const INITIAL_INTERVAL_MS: u32 = 5_000;
-/// Margin for pruning the deduplication state. The state of removed series is pruned once the
-/// number of entries exceeds twice the number of series plus this margin.
+/// Number of additional entries that the deduplication state may hold before it is pruned. The
+/// entries of removed series are dropped once the number of entries exceeds twice the number of
+/// series plus this value.
 const PRUNE_SLACK: usize = 1_024;
 
 /// The HA deduplication state of a partition's leader.
@@ -175,7 +177,8 @@ impl RemovedDuplicates<'_> {
             }
         }
         let originals_durable = self.counts == [0; 3] || self.ticket.wait_for_earlier().await;
-        // This batch's own samples are durable, so later batches may rely on them.
+        // This batch's own samples are durable, so later batches may safely drop duplicates of
+        // them.
         self.ticket.succeed();
         if !originals_durable {
             return Err(HeadError::HaOriginalLost);

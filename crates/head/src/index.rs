@@ -1,8 +1,11 @@
 //! The inverted label index of one tenant: label name → value → series references.
 //!
 //! References are assigned in increasing order, so adding a series only appends to postings lists.
-//! A matcher is evaluated against the values of its label. An absent label counts as the empty
-//! value, so matchers that match the empty string filter the results of the other matchers.
+//! A matcher is evaluated against the values of its label.
+//!
+//! An absent label counts as the empty value, which has no postings list. Matchers that match the
+//! empty string are therefore applied last, as filters on the series that the other matchers
+//! selected.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,8 +18,9 @@ use varve_model::{Labels, Matcher};
 use crate::dictionary::{Dictionary, Pair, PairId, Pairs};
 use crate::postings::Postings;
 
-/// Threshold for filtering instead of intersecting. If a matcher's postings are this many times
-/// longer than the current result, the labels of each series in the result are checked directly.
+/// Size ratio above which a matcher is evaluated by checking the labels of each candidate series
+/// instead of intersecting postings. The ratio is the length of the matcher's postings divided by
+/// the number of candidates.
 const PAIR_CHECK_RATIO: usize = 16;
 
 /// An inverted index from label pairs to series.
@@ -267,7 +271,8 @@ fn text_memory(text: &str) -> usize {
     text.len() + 16 + 24
 }
 
-/// Sort ranks of label pairs, indexed by pair ID.
+/// The sort rank of each label pair, indexed by pair ID. Comparing ranks is equivalent to comparing
+/// the pairs' strings.
 pub(crate) struct Ranks(Vec<(u8, u32)>);
 
 impl Ranks {

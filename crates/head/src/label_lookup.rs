@@ -1,10 +1,11 @@
 //! Lists the label names and values of series that may have samples in a time range.
 //!
-//! Without matchers, the results come from the index. A label pair is listed as soon as one of its
-//! series has samples in the range, which usually takes only a few checks.
+//! Without matchers, the results come from the index. For each label pair, the lookup checks the
+//! pair's series until it finds one with samples in the range. This usually takes only a few
+//! checks.
 //!
-//! With matchers, or if too many checked series have no samples in the range, the series are
-//! scanned in slices instead. Both methods hold the state lock only briefly.
+//! With matchers, or if too many checks fail, the lookup scans all matching series instead, a
+//! limited number at a time. Both methods hold the state lock only briefly.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -22,8 +23,10 @@ use crate::tenant::Tenant;
 /// falls back to a scan. Tests use a smaller value.
 const MAX_MISSES: usize = if cfg!(test) { 3 } else { 1 << 14 };
 
-/// Adds the values of label `name` to `page`, or all label names if `name` is `None`. Returns the
-/// tenant's `released_at`.
+/// Adds the values of label `name` to `page`, or all label names if `name` is `None`.
+///
+/// Returns the tenant's `released_at`: the highest catalog version that contains samples that the
+/// head has dropped.
 pub(crate) fn list(
     shared: &Arc<Shared>,
     tenant: &TenantId,
@@ -41,7 +44,8 @@ pub(crate) fn list(
     let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range);
     let mut slice = || {
         slices.read(|dictionary, series| {
-            // Pair IDs can be reused between slices, so this set is per slice.
+            // The lock is released between slices, and a pair ID can then be reused for another
+            // pair. Each slice therefore needs its own set of seen IDs.
             let mut seen = vec![0_u64; dictionary.len().div_ceil(64)];
             let is_new = |pair: &&PairId| {
                 let (word, bit) = (seen.get_mut(**pair as usize / 64), 1 << (**pair % 64));

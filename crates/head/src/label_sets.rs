@@ -1,10 +1,11 @@
-//! Reads the label sets of matching series, one slice of series at a time.
+//! Reads the label sets of matching series in small groups, called slices.
 //!
 //! The reader keeps only the series references. It looks up the labels of each slice on demand
 //! under a short lock, so a slow reader blocks no writer.
 //!
 //! The head may drop a shipped series before its slice is read. Each slice therefore reports a
-//! catalog version whose blocks contain such series.
+//! catalog version whose blocks contain all dropped series, so that the caller can read them from
+//! there.
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ use crate::task::Shared;
 /// Number of series whose labels are looked up per lock acquisition. Tests use a smaller value.
 const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
 
-/// An iterator over the label sets of matching series, in slices. It always yields at least one
-/// slice.
+/// An iterator over the label sets of matching series. Each item is a group of label sets (a
+/// slice), and there is always at least one item.
 pub struct LabelSets {
     shared: Arc<Shared>,
     tenant: TenantId,
@@ -45,10 +46,11 @@ impl LabelSets {
         Self { shared, tenant: tenant.clone(), range, references, done: None }
     }
 
-    /// Calls `visit` with the series of the next slice that may have samples in the range. The
-    /// state lock is held during the call.
+    /// Calls `visit` with the next slice of series, omitting series that have no samples in the
+    /// range. The state lock is held during the call.
     ///
-    /// Returns the tenant's `released_at` catalog version, or `None` after the last slice.
+    /// Returns the highest catalog version that contains samples that the head has dropped (the
+    /// tenant's `released_at`), or `None` after the last slice.
     pub(crate) fn read(&mut self, visit: impl FnOnce(&Dictionary, &[&Series])) -> Option<u64> {
         let left = &self.references[self.done.unwrap_or(0)..];
         if left.is_empty() && self.done.is_some() {

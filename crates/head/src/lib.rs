@@ -1,8 +1,11 @@
-//! The head stores a partition's recent samples. It applies and replays the WAL, seals chunks to
-//! local files, and cuts two-hour windows for shipping as blocks.
+//! The head stores the recent samples of one partition. It is built by applying the partition's
+//! log, which is stored in the write-ahead log (WAL).
 //!
-//! Shipped samples stay readable for a retention period. The head then *releases* them, which means
-//! that it drops them from memory and from its files.
+//! A *seal* writes in-memory chunks to local files, so that the WAL can be purged. A *cut* selects
+//! the samples of a two-hour window that are written to blocks together. The ingester then *ships*
+//! the cut: it builds the blocks, uploads them and commits them to the catalog. After a retention
+//! period, the head *releases* the shipped samples, which drops them from memory and from its
+//! files.
 //!
 //! A [`Partition`] holds series of several tenants and applies its log in order. The effect of an
 //! entry depends only on earlier entries, never on the clock or configuration. docs/formats/seal.md

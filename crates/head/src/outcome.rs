@@ -1,6 +1,7 @@
 //! The outcome of an append, which is returned to the distributor.
 //!
-//! Mirrors `varve.v1.AppendResponse`. Positions refer to the series in the batch as it was sent.
+//! The types mirror the protobuf message `varve.v1.AppendResponse`. A series' position is its index
+//! in the batch that the distributor sent.
 
 /// The reason a sample or series was permanently refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -42,7 +42,7 @@ use crate::{
 /// log. [`Partition::close`] also waits for background work, including a seal in progress.
 pub struct Partition {
     inner: Arc<Inner>,
-    /// The task that applies the log. Dropping the set aborts it.
+    /// The task that applies the log. Dropping the `JoinSet` aborts the task.
     applier: Mutex<JoinSet<()>>,
 }
 
@@ -53,11 +53,11 @@ pub(crate) struct Inner {
     pub(crate) log: Arc<dyn PartitionLog>,
     pub(crate) config: HeadConfig,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Locked while a seal is being written.
+    /// The seal writer, which is locked while a seal is being written.
     pub(crate) sealer: Arc<Mutex<Sealer>>,
-    /// Serializes seal proposals.
+    /// A lock that allows only one seal to be proposed at a time.
     pub(crate) sealing: Mutex<()>,
-    /// Serializes cuts.
+    /// A lock that allows only one cut to be proposed at a time.
     cutting: Mutex<()>,
 }
 
@@ -160,7 +160,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Returns whether a [`Partition::end`] has been applied.
+    /// Returns whether the partition has permanently stopped accepting batches. See
+    /// [`Partition::end`].
     pub fn has_ended(&self) -> bool {
         self.inner.shared.state.read().next_reference == ENDED
     }
@@ -180,9 +181,9 @@ impl Partition {
     /// Returns the matching series like [`Partition::select`], but omits samples that the caller
     /// reads from blocks.
     ///
-    /// A sample is omitted if it is in the blocks of the tenant's catalog `version`, or in blocks
-    /// compacted from them. This prevents reading shipped samples twice while the head still
-    /// retains them.
+    /// A sample is omitted if it is in a block that the tenant's catalog lists at `version`,
+    /// including blocks created by compaction. This prevents reading shipped samples twice while
+    /// the head still retains them.
     pub fn select_excluding_shipped(
         &self,
         version: u64,
@@ -199,7 +200,9 @@ impl Partition {
         LabelSets::new(Arc::clone(&self.inner.shared), tenant, matchers, range)
     }
 
-    /// Adds the label names of the matching series to `page`. Returns the tenant's
+    /// Adds the label names of the matching series to `page`.
+    ///
+    /// Returns the highest catalog version that contains samples that the head has dropped. See
     /// [`HeadRead::released_at`].
     pub fn label_names(
         &self,
@@ -211,7 +214,9 @@ impl Partition {
         label_lookup::list(&self.inner.shared, tenant, (None, matchers), range, page)
     }
 
-    /// Adds the values of label `name` in the matching series to `page`. Returns the tenant's
+    /// Adds the values of label `name` in the matching series to `page`.
+    ///
+    /// Returns the highest catalog version that contains samples that the head has dropped. See
     /// [`HeadRead::released_at`].
     pub fn label_values(
         &self,
@@ -224,8 +229,8 @@ impl Partition {
         label_lookup::list(&self.inner.shared, tenant, (Some(name), matchers), range, page)
     }
 
-    /// Returns the exemplars in `range` of series that match any selector, sorted by labels. Blocks
-    /// while reading sealed files.
+    /// Returns the exemplars in `range` of series that match any selector, sorted by labels. This
+    /// method performs blocking I/O to read sealed files.
     pub fn exemplars(
         &self,
         tenant: &TenantId,
@@ -290,8 +295,8 @@ impl Partition {
         self.inner.seal(Duration::ZERO, true).await
     }
 
-    /// Returns the digest at the last seal, which should be equal on all replicas. Returns `None`
-    /// if that seal was applied more than `within` ago.
+    /// Returns a hash of the head's state at the last seal, which should be equal on all replicas.
+    /// Returns `None` if that seal was applied more than `within` ago.
     pub fn digest(&self, within: Duration) -> Option<SealDigest> {
         let now = self.inner.clock.monotonic();
         self.inner.shared.state.read().digest.done_within(within, now)
@@ -347,8 +352,8 @@ impl Partition {
                 return Ok(None);
             }
             // Derive the cut number from the clock, so that a head that lost its disk does not
-            // reuse a number. With millisecond resolution, even a burst of cuts keeps the numbers
-            // close to the clock.
+            // reuse a number. The clock counts milliseconds, so even many cuts in quick succession
+            // cannot push the numbers far ahead of it.
             let clock = u64::try_from(now).unwrap_or(0);
             clock.max(state.windows.last_number.saturating_add(1))
         };
@@ -364,8 +369,8 @@ impl Partition {
         self.inner.shared.state.read().cut_tenants(cut)
     }
 
-    /// Returns a tenant's series in a cut, in block order. The same cut always yields the same
-    /// contents.
+    /// Returns a tenant's series in a cut, in the order in which blocks store them. The same cut
+    /// always yields the same contents.
     ///
     /// # Errors
     /// `NoCut` if the cut does not exist or has been released.
@@ -434,8 +439,8 @@ impl Inner {
     /// Appends an entry and waits until it is durable and applied.
     pub(crate) async fn propose(&self, kind: EntryKind, payload: Bytes) -> Result<ApplyResult> {
         let (shared, log) = (Arc::clone(&self.shared), Arc::clone(&self.log));
-        // Propose in a separate task. Otherwise, canceling the caller could leave a proposal that
-        // was begun but never registered.
+        // Propose in a separate task, which is not canceled with the caller. Every `begin` must be
+        // followed by `register` or `abandon`.
         let task = tokio::spawn(async move {
             shared.waiters.begin();
             match log.append(kind, payload).await {

@@ -1,7 +1,7 @@
 //! Delivers the result of applying an entry to the task that proposed it.
 //!
-//! A proposer learns its entry's index from the log at about the time the entry is applied. Either
-//! event can happen first.
+//! The log returns an entry's index to the proposer at about the same time as the entry is applied.
+//! The result may therefore be ready either before or after the proposer starts to wait for it.
 
 use std::collections::HashMap;
 

@@ -13,8 +13,8 @@ use crate::kind::Kind;
 use crate::series::Series;
 use crate::state::State;
 
-/// The values returned by a head read, together with the catalog version that contains the samples
-/// that the head has dropped.
+/// The result of a head read: the requested values, and the catalog version needed to read any
+/// samples that the head has already dropped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HeadResult<T> {
     /// The highest catalog version that contains samples that the head has dropped. See

@@ -1,8 +1,8 @@
 //! Read-ahead for sealed chunks.
 //!
-//! Sealed files sort series by metric name in groups of a few thousand, so a select often needs
-//! dozens of adjacent chunks. When a read closely follows the previous one, extra bytes are
-//! buffered to serve the next reads.
+//! A sealed file stores series in groups of a few thousand, and each group is sorted by metric
+//! name. A select therefore often needs dozens of adjacent chunks. If a read starts shortly after
+//! the end of the previous one, extra bytes are buffered to serve the next reads.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const READ_AHEAD_BYTES: usize = 16 << 10;
 /// Maximum gap after the previous chunk for a read to count as sequential. Copying a larger gap
 /// costs more than another system call.
 const MAX_SEQUENTIAL_GAP: u64 = READ_AHEAD_BYTES as u64 / 4;
-/// Size of the allocations that chunks share, in bytes.
+/// Size in bytes of each buffer that returned chunks are copied into. See `ReadAhead::arena`.
 const ARENA_BYTES: usize = 4 << 10;
 
 /// The read-ahead buffers of one reader, one per file.

@@ -17,10 +17,11 @@ const DECODE_QUEUE_LEN: usize = 16;
 /// An entry's term and index, and its decoded command.
 type DecodedEntry = Result<((u64, u64), Command)>;
 
-/// Applies the log entries after `from` until the log subscription has caught up.
+/// Applies all existing log entries after index `from`.
 ///
-/// Returns the subscription, which continues with new entries. If a `Seal` entry was replayed, also
-/// returns the job for the last such entry, because a crash or a full disk interrupted that seal.
+/// Returns the log subscription, which then delivers all new entries. If a `Seal` entry was
+/// replayed, a crash or a full disk must have interrupted that seal. The function then also returns
+/// the job that completes the last such seal.
 ///
 /// # Errors
 /// Fails if an entry cannot be read or applied, or if the subscription ends before catching up.

@@ -1,7 +1,8 @@
-//! The compact in-memory representation of sealed chunks, at 24 bytes each.
+//! The compact in-memory representation of sealed chunks: a 24-byte `Row` per chunk.
 //!
-//! Attributes shared by chunks of one file (kind, window and cut) are stored once in the file's
-//! sections. Timestamps are relative to the window. [`Files::chunk`] reconstructs a full [`Chunk`].
+//! Many chunks of a file have the same kind, window and cut. These attributes are stored once, in a
+//! *section* of the file, and each row refers to its section. Timestamps are relative to the start
+//! of the window. [`Files::chunk`] reconstructs a full [`Chunk`].
 
 use std::sync::Arc;
 
@@ -67,7 +68,8 @@ impl Row {
     }
 }
 
-/// Builds the sections of a file that is being written or opened.
+/// A builder that groups the chunks of a file into sections, one for each combination of kind,
+/// window and cut.
 #[derive(Debug)]
 pub(crate) struct Sections {
     windows: Windows,

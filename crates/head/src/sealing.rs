@@ -1,9 +1,9 @@
-//! Proposes seals and runs the work that follows them.
+//! Proposes seals and writes them in the background.
 //!
-//! Every replica starts the work (writing files and the manifest, then purging the log) when it
-//! applies a `Seal` entry, and finishes it in the background. Only one seal is written at a time;
-//! the next `Seal` entry waits in the log. A replica with a slower disk than the leader therefore
-//! holds at most two seals' worth of data in memory.
+//! When a replica applies a `Seal` entry, it starts a background task that writes the files and the
+//! manifest and then purges the log. Only one seal is written at a time, and the next `Seal` entry
+//! is not applied until that seal is complete. A replica with a slower disk than the leader
+//! therefore holds the data of at most two seals in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,12 @@ use crate::state::{ApplyResult, State};
 
 impl Inner {
     /// Proposes a seal and waits until it is written. The seal drops the cuts that were shipped
-    /// more than `shipped_retention` ago. If `low_space` is set, the seal skips optional writes.
+    /// more than `shipped_retention` ago. If `low_space` is set, the seal writes as little as
+    /// possible.
     pub(crate) async fn seal(&self, shipped_retention: Duration, low_space: bool) -> Result<()> {
         let _one = self.sealing.lock().await;
-        // Wait for a seal started during open or by another proposer.
+        // Wait for any seal in progress. Opening the partition or another replica may have started
+        // one.
         let mut sealer = self.sealer().await;
         sealer.low_space = low_space;
         let now = self.clock.now_ms();

@@ -1,9 +1,12 @@
-//! Selects series from the head as a snapshot that is encoded lazily.
+//! Selects series from the head. The result is a snapshot whose samples are encoded only when they
+//! are read.
 //!
-//! The snapshot is taken in slices, each under a short lock, so selecting a million series does not
-//! block writers. The result reports the `released_at` catalog version that was current for the
-//! last slice. A snapshot stays readable regardless of later appends and seals, even if they drop
-//! its samples from the head.
+//! The snapshot is taken for a small group of series (a slice) at a time, each under a short lock.
+//! Selecting a million series therefore does not block writers. The head may drop shipped samples
+//! between two slices, so the result's `released_at` is the value at the time of the last slice.
+//!
+//! A snapshot stays readable regardless of later appends and seals, even if they drop its samples
+//! from the head.
 
 use std::sync::Arc;
 
@@ -32,10 +35,11 @@ const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
 /// Iteration performs blocking work: it encodes open buffers and reads sealed files. It processes
 /// one series at a time, which bounds memory usage.
 pub struct HeadRead {
-    /// The highest catalog version that contains samples that this head has released (dropped after
-    /// shipping) for the tenant, or 0 if there is none.
+    /// The highest catalog version that contains samples of the tenant that this head has released
+    /// (dropped after shipping), or 0 if there is none.
     ///
-    /// A reader that pinned an older version could miss those samples and must pin a newer version.
+    /// A reader that uses an older catalog version would find these samples neither in the head nor
+    /// in its blocks. Such a reader must switch to a newer version.
     pub released_at: u64,
     slices: std::vec::IntoIter<Slice>,
     slice: Option<Slice>,
@@ -98,7 +102,8 @@ impl HeadRead {
         self.len() == 0
     }
 
-    /// Splits the remaining series into reads of at most `series` each, for parallel processing.
+    /// Splits the remaining series into several reads that can be processed in parallel. `series`
+    /// is the maximum number of series per read.
     pub fn split(self, series: usize) -> impl Iterator<Item = Self> {
         let released_at = self.released_at;
         let share = move |slice: Slice| {
@@ -112,8 +117,8 @@ impl HeadRead {
         self.slice.into_iter().chain(self.slices).flat_map(share)
     }
 
-    /// Sets whether the read is allowed to return only the newest sample of each series in the
-    /// range.
+    /// Sets whether the caller needs only the newest sample of each series in the range. If so, the
+    /// read may omit older samples.
     #[must_use]
     pub fn newest_only(self, newest_only: bool) -> Self {
         Self { newest_only, ..self }

@@ -1,4 +1,4 @@
-//! The in-memory state of one series: two open buffers, unsealed chunks and sealed chunks.
+//! The in-memory state of one series: two sample buffers, unsealed chunks and sealed chunks.
 //!
 //! In-order samples go to the `open` buffer, which covers one window. Out-of-order samples go to
 //! the `late` buffer, which may span several windows. A buffer is closed (converted into chunks)

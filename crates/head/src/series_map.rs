@@ -1,5 +1,5 @@
-//! A map from reference to series, stored in pages of 64 references. A page allocates space only
-//! for the series it contains.
+//! A map from series reference to series. It is divided into pages that each cover 64 consecutive
+//! references. A page allocates space only for the series it contains.
 //!
 //! References are assigned in increasing order, and series created together tend to be removed
 //! together, so most pages are either full or absent. Finding a page takes one lookup in a small

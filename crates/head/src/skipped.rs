@@ -1,4 +1,5 @@
-//! Removes skipped series from a batch and maps positions back to the original batch.
+//! Removes refused and duplicate series from a batch before it is written to the log. The positions
+//! in the append's outcome are then mapped back to the original batch.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,7 @@ pub(crate) struct State {
     /// Index of the last applied entry. `term` is that entry's term.
     pub(crate) applied: u64,
     pub(crate) term: u64,
-    /// Index of the last durable seal.
+    /// Log index of the last `Seal` entry whose files are durable.
     pub(crate) sealed: u64,
     /// The reference for the next new series of any tenant, or [`ENDED`] if batches are no longer
     /// accepted.
@@ -40,8 +40,8 @@ pub(crate) struct State {
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
     /// Memory used by all series after the last seal, in bytes.
     pub(crate) memory_after_seal: usize,
-    /// Total number of series ever removed. Validated references stay valid while this counter is
-    /// unchanged.
+    /// Total number of series ever removed. Only a removal can invalidate a series reference, so
+    /// references need no second check while this counter is unchanged.
     pub(crate) removals: u64,
     /// Digest used to compare replicas.
     pub(crate) digest: Digest,
@@ -139,11 +139,11 @@ impl State {
         self.tenants.values().map(|t| t.memory).sum()
     }
 
-    /// Returns the sealed chunks that must be read before `batch` can be applied.
+    /// Returns the sealed chunks that must be read to check `batch` for duplicate samples.
     pub(crate) fn sealed_for(&self, batch: &WriteBatch) -> Vec<(Chunk, varve_model::Labels)> {
         let mut out = Vec::new();
         let Some(tenant) = self.tenants.get(&batch.tenant) else { return out };
-        // Almost always, all samples are newer than the sealed data.
+        // In the common case, all samples are newer than the sealed data, and no chunk is needed.
         let may_be_sealed = |s: &BatchSeries| {
             s.floats.iter().any(|s| s.time <= tenant.sealed_until)
                 || s.histograms.iter().any(|s| s.time <= tenant.sealed_until)
@@ -207,7 +207,7 @@ impl State {
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
         failpoint!("state.forgets-a-batch", |_| Ok(AppendOutcome::default()));
-        // References only become invalid when a series is removed.
+        // Check the references again only if a series was removed since they were last checked.
         if known_at != Some(self.removals) {
             outcome.unknown = self.unknown(&batch);
             if !outcome.unknown.is_empty() {
@@ -329,7 +329,8 @@ impl State {
         }
     }
 
-    /// Replaces the in-memory chunks of the series in `placement` with their sealed locations.
+    /// Replaces the in-memory chunks that a seal has written with their file locations, which
+    /// `placement` records.
     pub(crate) fn apply_placement(&mut self, id: &TenantId, placement: &Placement) {
         let Some(tenant) = self.tenants.get_mut(id) else { return };
         for placed in placement.iter() {

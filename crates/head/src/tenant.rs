@@ -45,8 +45,9 @@ pub(crate) struct Tenant {
     pub(crate) out_of_order: i64,
     /// The highest catalog version that contains samples that the head has dropped after shipping.
     pub(crate) released_at: u64,
-    /// Reference and newest timestamp of each series whose newest timestamp could not be derived
-    /// from its chunks at the last seal.
+    /// The series whose newest timestamp could not be derived from their chunks at the last seal,
+    /// for example because the newest chunk was released. Each item is a series reference and that
+    /// timestamp.
     pub(crate) newest_overrides: Vec<(u64, i64)>,
     /// Newest timestamp in any sealed chunk, or `i64::MIN` if there is none.
     pub(crate) sealed_until: i64,
@@ -126,8 +127,8 @@ impl Tenant {
         self.by_labels.find(hash, is).copied()
     }
 
-    /// Adds a series. `reference` must be higher than all previous ones. `fill` initializes the
-    /// series with any existing data.
+    /// Adds a series. `reference` must be higher than all previous ones. `fill` is called on the
+    /// new series, so that the caller can add data that was loaded from a seal.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels, fill: impl FnOnce(&mut Series)) {
         let hash = self.hasher.hash_one(labels.as_bytes());
         let mut series = Series::new(reference, hash, self.index.add(reference, labels));
@@ -249,7 +250,8 @@ impl Tenant {
                 Admission::Stored | Admission::AlreadyStored => outcome.histograms += 1,
             }
         }
-        // Exemplars are often older than the scrape that carried them.
+        // Accept exemplars up to two hours before the tenant's newest sample, even with a shorter
+        // out-of-order window. An exemplar is often older than the scrape that carried it.
         let oldest = self.max_time.saturating_sub(self.out_of_order.max(WINDOW_MS));
         for exemplar in batch.exemplars {
             let time = exemplar.timestamp;
@@ -280,7 +282,7 @@ struct ChunkLookup {
     was_cut: bool,
 }
 
-/// The context for admitting one sample.
+/// The state needed to decide whether to store a sample, and to store it.
 struct AdmissionContext<'a> {
     series: &'a mut Series,
     max_time: &'a mut i64,
@@ -307,8 +309,9 @@ impl AdmissionContext<'_> {
             }
             let ChunkLookup { admission, was_cut } = self.in_chunks(time, &value)?;
             match admission.or(buffered) {
-                // A cut already contains this value, and a conflicting value was stored after the
-                // cut. Accept the sample without storing it again.
+                // The sample repeats a value that is already in a cut, but a different value was
+                // stored for this timestamp after that cut. Accept the sample without storing it
+                // again.
                 Some(_) if was_cut => return Ok(Admission::AlreadyStored),
                 Some(admission) => return Ok(admission),
                 None => {}
@@ -325,9 +328,11 @@ impl AdmissionContext<'_> {
 
     /// Looks for an existing sample at `time` in the closed chunks and compares it with `value`.
     ///
-    /// If a shipped chunk has a different value, the new sample is not refused, because merging the
-    /// blocks resolves the conflict. If a chunk in a cut has the same value, the new sample is
-    /// stored again, because a deletion may remove the earlier copy from that cut's block.
+    /// If a shipped chunk has a different value, the new sample is not refused. The conflict is
+    /// resolved when the blocks are merged.
+    ///
+    /// If a chunk in a cut has the same value, the new sample is stored again, because a deletion
+    /// request may remove the earlier copy from that cut's block.
     fn in_chunks(&mut self, time: i64, value: &Value) -> Result<ChunkLookup> {
         let mut lookup = ChunkLookup { admission: None, was_cut: false };
         for chunk in self.series.chunks_at(self.files, time) {
@@ -366,8 +371,8 @@ impl SeriesOutcome {
     }
 }
 
-/// Returns the samples sorted by time. For equal timestamps, floats come first, then the order
-/// sent.
+/// Returns the samples sorted by time. At equal timestamps, floats come before histograms, and
+/// samples of the same type stay in the order in which they were sent.
 fn in_order(
     floats: Samples<f64>,
     histograms: Samples<Arc<Histogram>>,

@@ -1,8 +1,9 @@
 //! Tracks the cuts of each window and maps chunks to cuts.
 //!
-//! A cut contains the samples applied before it that are in no earlier cut of the window. Buffers
-//! are closed at a cut, so the index of a chunk's last entry determines the cut for the whole
-//! chunk. Chunks are never modified.
+//! A cut contains the window's samples that were applied before the cut's log entry and that are in
+//! no earlier cut. A cut converts the window's sample buffers into chunks, so no chunk spans two
+//! cuts. The index of the last log entry that added to a chunk therefore determines its cut, and
+//! chunks never need to be modified.
 
 use std::collections::BTreeMap;
 
@@ -50,14 +51,16 @@ pub(crate) struct Windows {
 }
 
 impl Windows {
-    /// Returns the cut that contains a chunk whose last log entry is `index`, or `None` if the
-    /// chunk is not in a cut yet. The result is the window's first cut after that log index.
+    /// Returns the first cut of the window ending at `end` whose log index is greater than `index`.
+    ///
+    /// This is the cut that contains a chunk whose `last_index` is `index`. Returns `None` if such
+    /// a chunk is not in a cut yet.
     pub(crate) fn cut_at(&self, end: i64, index: u64) -> Option<&CutState> {
         let cuts = &self.by_end.get(&end)?.cuts;
         cuts.get(cuts.partition_point(|c| c.index <= index))
     }
 
-    /// Returns a snapshot that records which cuts are in the tenant's blocks at catalog `version`.
+    /// Returns a snapshot of which cuts the tenant's catalog contains as blocks at `version`.
     /// Version 0 has no blocks. The snapshot can be used without the state lock.
     pub(crate) fn in_blocks(&self, tenant: &TenantId, version: u64) -> CutVisibility {
         let cuts =
@@ -124,7 +127,8 @@ impl Windows {
 pub(crate) struct CutVisibility(BTreeMap<i64, Vec<(u64, bool)>>);
 
 impl CutVisibility {
-    /// Returns whether the chunk with this window and last entry index is in the reader's blocks.
+    /// Returns whether the reader's blocks contain a chunk, given the end of its window and the
+    /// index of the last log entry that added to it.
     pub(crate) fn has(&self, window: i64, index: u64) -> bool {
         let cuts = self.0.get(&window).map_or(&[][..], Vec::as_slice);
         let at = cuts.partition_point(|(cut, _)| *cut <= index);
@@ -133,8 +137,8 @@ impl CutVisibility {
 }
 
 impl CutState {
-    /// Returns whether the tenant's samples in this cut are in the blocks of catalog `version`, or
-    /// in blocks compacted from them.
+    /// Returns whether the tenant's samples in this cut had been committed to the catalog by
+    /// `version`. Their block may since have been compacted.
     fn is_in(&self, tenant: &TenantId, version: u64) -> bool {
         let since = self.shipped.as_ref().and_then(|s| s.versions.get(tenant));
         since.is_some_and(|since| *since <= version)

@@ -39,7 +39,8 @@ enum AnnotationDetail {
     Overlaps(u64),
 }
 
-/// The corrections that were needed to make classic histogram buckets monotonic.
+/// A summary of the corrections made to classic histograms whose cumulative bucket counts decreased
+/// from one bucket to the next.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Monotonicity {
     /// Time of the first correction, in milliseconds since the epoch.
@@ -260,7 +261,8 @@ impl Annotation {
         Self::warning(span, text)
     }
 
-    /// Creates the info for custom buckets that were reduced to their common bounds.
+    /// Creates the info for combining histograms with different custom buckets, which are merged to
+    /// their common bounds.
     pub fn mismatched_custom_buckets(operation: HistogramOperation, span: Span) -> Self {
         let text =
             format!("mismatched custom buckets were reconciled during {}", operation.as_str());
@@ -289,9 +291,9 @@ impl Annotation {
 
     /// Records the span of the expression that emits this annotation.
     ///
-    /// The reported position does not change, and is typically that of an argument. The recorded
-    /// span only affects ordering: the annotation is treated as if it had been added after the
-    /// whole expression was evaluated.
+    /// The reported position does not change, and is typically the position of an argument. The
+    /// recorded span only decides which of several annotations with the same text is kept. For that
+    /// decision, the annotation counts as emitted after the whole expression was evaluated.
     pub fn emitted_by(self, expr: Span) -> Self {
         Self { emitted_by: Some(expr), ..self }
     }
@@ -365,8 +367,9 @@ impl Annotations {
     /// Adds an annotation.
     ///
     /// If two annotations have the same text, the annotation that Prometheus would emit last is
-    /// kept. Annotations that accumulate details keep the first position instead. The order of
-    /// calls does not matter, so subexpressions can be evaluated concurrently.
+    /// kept. Monotonicity and start time overlap annotations are merged instead, and keep the
+    /// position that Prometheus would emit first. The order of calls does not matter, so
+    /// subexpressions can be evaluated concurrently.
     pub fn add(&mut self, annotation: Annotation) {
         let Some(existing) = self.0.get_mut(&annotation.text) else {
             self.0.insert(annotation.text.clone(), annotation);

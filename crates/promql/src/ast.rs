@@ -80,7 +80,8 @@ pub struct VectorSelector {
     pub shift: Shift,
     /// The `anchored` or `smoothed` modifier, if present.
     pub extended: Option<RangeModifier>,
-    /// Whether the selector may match every series. Set for the second argument of `info`.
+    /// Whether the selector is valid even if all of its matchers match the empty string. Set for
+    /// the second argument of `info`.
     pub allows_empty_matchers: bool,
     /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
@@ -149,9 +150,10 @@ pub struct DurationExpr {
 }
 
 impl DurationExpr {
-    /// Returns the value of a literal in milliseconds, or `None` if this is not a literal.
+    /// Returns the value of a literal duration in milliseconds, or `None` if the duration is not a
+    /// literal.
     ///
-    /// As in Prometheus, the value is rounded to nanoseconds and then truncated.
+    /// As in Prometheus, the value is rounded to nanoseconds and then truncated to milliseconds.
     pub fn literal_ms(&self) -> Option<i64> {
         match self.kind {
             DurationKind::Literal { seconds, .. } => {

@@ -94,8 +94,9 @@ pub struct Query {
     pub lookback_ms: Option<i64>,
     /// Overrides [`EngineOptions::start_timestamps`].
     pub start_timestamps: Option<bool>,
-    /// The coarsest rollup resolution that the query may read when finer data is also available.
-    /// `None` allows any resolution that gives the same result as raw samples.
+    /// The coarsest resolution of rollups (downsampled data) that the query may read when finer
+    /// data is also available. `None` allows any resolution that gives the same result as raw
+    /// samples.
     pub max_source_resolution: Option<Resolution>,
     /// Limits on the data read. Only enforced if [`EngineOptions::query_cost`] is enabled.
     pub limits: ReadLimits,
@@ -105,7 +106,8 @@ pub struct Query {
     pub subexpr: Option<Subexpr>,
 }
 
-/// Limits on the data that a query may read, counted as in its statistics. 0 means no limit.
+/// Limits on the series and samples that a query may read. Both are counted in the same way as in
+/// `QueryStats`. 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadLimits {
     /// Maximum number of series, summed over all selectors.
@@ -237,9 +239,11 @@ impl Engine {
         }
     }
 
-    /// Returns the selections that a query will read, or an empty list if the query is invalid.
+    /// Returns the matchers and time range that each selector of a query will read, or an empty
+    /// list if the query is invalid.
     ///
-    /// Selections made by `info` are not included, because they depend on the data.
+    /// The info series that the `info` function reads are not included, because their matchers
+    /// depend on the data.
     pub fn selections(&self, query: &Query) -> Vec<Selection> {
         let plan = parse::parse_expr(&query.text, &self.options.parse)
             .map_err(Error::from)

@@ -12,9 +12,11 @@ use crate::ast::Span;
 pub struct PlanNode {
     /// Name of the operator.
     ///
-    /// This is the PromQL name if there is one, such as `sum`, `rate` or `+`. `select`, `range` and
-    /// `subquery` read data. `once` evaluates a step-invariant subexpression once, and `reuse`
-    /// returns the result of an identical earlier subexpression.
+    /// This is the PromQL name if there is one, such as `sum`, `rate` or `+`. Other names include:
+    ///
+    /// - `select`, `range` and `subquery`: an instant selector, a range selector and a subquery.
+    /// - `once`: a subexpression that has the same value at every step and is evaluated only once.
+    /// - `reuse`: a subexpression that reuses the result of an identical earlier subexpression.
     pub operator: &'static str,
     /// Position of the node's expression in the query.
     pub span: Span,
@@ -33,10 +35,11 @@ pub struct PlanNode {
 /// The cost of a plan node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cost {
-    /// Number of series that the node reads if it is a selector, or produces otherwise. The
-    /// estimated value is an upper bound.
+    /// Number of series. For a selector, these are the series read. For other nodes, these are the
+    /// series produced. The estimated value is an upper bound.
     pub series: u64,
-    /// Number of samples that the node reads if it is a selector, or produces otherwise.
+    /// Number of samples. For a selector, these are the samples read. For other nodes, these are
+    /// the samples produced.
     pub samples: u64,
     /// Number of encoded bytes read from storage.
     pub bytes: u64,

@@ -7,7 +7,8 @@ use std::cmp::Ordering;
 /// milliseconds.
 const RUN_LEN: usize = 1 << 13;
 
-/// Sorts `items` stably, calling `pause` every few milliseconds.
+/// Sorts `items` with a stable sort, and calls `pause` every few milliseconds. The caller can use
+/// `pause` to yield to the runtime or to check for cancellation.
 ///
 /// # Errors
 /// Stops sorting and returns the error if `pause` fails.

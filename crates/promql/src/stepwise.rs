@@ -6,9 +6,10 @@
 use crate::ast::{DurationExpr, Expr, ExprKind, Shift};
 
 impl Expr {
-    /// Returns whether the expression is known to be stepwise.
+    /// Returns whether the expression's value at each step is known to be independent of the start
+    /// and end of the query.
     ///
-    /// This requires that it has no `@` modifier, no duration expression and no experimental
+    /// The expression must have no `@` modifier, no duration expression and no experimental
     /// feature, such as `start()`, `info` or `limitk`.
     pub fn is_stepwise(&self) -> bool {
         let is_literal = |duration: &DurationExpr| duration.literal_ms().is_some();

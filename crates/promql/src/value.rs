@@ -16,7 +16,7 @@ use crate::explain::PlanNode;
 /// The result is bit-for-bit identical to Prometheus. It is infinite beyond the last finite bucket.
 #[must_use]
 pub fn bucket_bound(index: i64, schema: i32) -> f64 {
-    // In every schema, the bounds of larger indexes are outside the range of `f64`.
+    // Beyond this index, bucket bounds are outside the range of `f64` in every schema.
     const MAX_INDEX: i64 = 1 << 20;
     crate::eval::histogram::bounds::exponential(
         index.clamp(-MAX_INDEX, MAX_INDEX) as i32,

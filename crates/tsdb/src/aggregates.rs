@@ -4,8 +4,8 @@ use varve_model::varint::take_varint;
 
 use crate::{Chunk, ChunkError, Encoding, float};
 
-/// The aggregates of a downsampled chunk. Each has one sample per window, at the end of the window.
-/// Histograms have no minimum or maximum.
+/// The aggregates in a downsampled Thanos chunk. Each aggregate is itself a chunk with one sample
+/// per downsampling window, at the end of the window. Histograms have no minimum or maximum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aggregates {
     /// The number of raw samples in each window.

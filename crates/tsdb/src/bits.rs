@@ -13,7 +13,7 @@ pub(crate) struct BitWriter {
 }
 
 impl BitWriter {
-    /// Creates a writer that appends to `header`.
+    /// Creates a writer whose output starts with `header`.
     pub(crate) fn after(header: &[u8]) -> Self {
         Self { bytes: header.to_vec(), free: 0 }
     }

@@ -103,7 +103,8 @@ fn is_appendable(first: &Histogram, previous: &Histogram, h: &Histogram) -> bool
         return false;
     }
     if h.is_stale() || previous.is_stale() {
-        // A staleness marker has no layout, so only markers can follow it.
+        // A staleness marker has no bucket layout. It can follow a histogram with any layout, but
+        // only other markers can follow it.
         return h.is_stale();
     }
     let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();

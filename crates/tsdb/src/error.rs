@@ -9,7 +9,8 @@ pub enum ChunkError {
     /// A varint exceeds 64 bits.
     #[error("varint in chunk exceeds 64 bits")]
     Overlong,
-    /// An XOR value has more than 64 significant bits, or reuses a bit window before one was set.
+    /// An XOR-encoded value is invalid. Its range of changed bits (the bit window) exceeds 64 bits,
+    /// or it reuses the previous window although there is none.
     #[error("chunk has an invalid XOR bit window")]
     Window,
     /// A timestamp is not later than the previous one.
@@ -28,10 +29,10 @@ pub enum ChunkError {
     /// The length or offset of a bucket span exceeds 32 bits.
     #[error("bucket span in chunk exceeds 32 bits")]
     Span,
-    /// The decoded histograms would exceed this many bytes of memory.
+    /// The decoded histograms would exceed the memory limit. Contains the limit in bytes.
     #[error("chunk decodes to more than {0} bytes of histograms")]
     TooLarge(usize),
-    /// The spans of the histogram at this timestamp do not match its number of buckets.
+    /// A histogram's spans do not match its number of buckets. Contains the histogram's timestamp.
     #[error("histogram at time {0} has spans that do not match its number of buckets")]
     SpanMismatch(i64),
 }

@@ -4,8 +4,9 @@
 //! sample's own timestamp. For later samples, it is relative to the previous sample's timestamp.
 //!
 //! A header byte records whether the first sample has a start timestamp. It also records the index
-//! from which every sample stores its own start timestamp. The samples in between reuse the first
-//! start timestamp and take no space.
+//! of the first sample whose start timestamp differs from the first one. Samples before that index
+//! reuse the first start timestamp and take no space. From that index on, every sample stores its
+//! own.
 
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};

@@ -10,7 +10,7 @@ use crate::bits::{BitReader, BitWriter};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Xor {
     bits: u64,
-    /// The leading and trailing zeros of the current bit window.
+    /// The numbers of zero bits before and after the current bit window.
     window: Option<(u32, u32)>,
 }
 

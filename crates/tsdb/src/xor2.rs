@@ -9,7 +9,8 @@
 //! 110   13-bit dod, then the value     11111 dod 0, staleness marker
 //! ```
 //!
-//! A staleness marker has no value bits and does not become the base of the next XOR.
+//! A staleness marker has no value bits. The value after it is XORed with the last value that was
+//! not a staleness marker.
 
 use varve_model::{FloatSamples, is_stale, stale_nan};
 
@@ -19,8 +20,9 @@ use crate::starts::Starts;
 
 /// Offset of the start timestamp header byte.
 const STARTS_AT: usize = 2;
-/// Length in bits of the prefix that starts a new bit window, for a value that has its own prefix.
-/// `JOINT_PREFIX` is the length for a value that shares the timestamp's prefix.
+/// Length in bits of the prefix that announces a new bit window (the range of bits that the XOR
+/// stores). `OWN_PREFIX` applies to a value that is encoded separately from its timestamp.
+/// `JOINT_PREFIX` applies to a value whose change is already signaled by the timestamp's prefix.
 const OWN_PREFIX: u32 = 2;
 const JOINT_PREFIX: u32 = 1;
 
@@ -28,7 +30,7 @@ const JOINT_PREFIX: u32 = 1;
 #[derive(Default)]
 struct Values {
     bits: u64,
-    /// The leading and trailing zeros of the current bit window.
+    /// The numbers of zero bits before and after the current bit window.
     window: Option<(u32, u32)>,
 }
 
@@ -39,7 +41,9 @@ impl Values {
         }
     }
 
-    /// Writes a value with its own prefix. This form is used after a nonzero delta-of-delta.
+    /// Writes a value with a prefix that specifies whether the value is unchanged, changed or a
+    /// staleness marker. This form is used for the second sample and after a nonzero
+    /// delta-of-delta.
     fn put(&mut self, out: &mut BitWriter, value: f64) {
         let delta = value.to_bits() ^ self.bits;
         if is_stale(value) {
@@ -53,10 +57,11 @@ impl Values {
         self.set_base(value);
     }
 
-    /// Writes a nonzero XOR, either within the current bit window or with a new window.
+    /// Writes the nonzero XOR of two values, using either the current bit window or a new one.
     ///
-    /// Starting a new window costs extra bits. The current window is therefore reused if it is only
-    /// slightly too wide. If it is too narrow, it is preferably widened rather than moved.
+    /// Starting a new window costs extra bits, so the current window is reused if it is only
+    /// slightly too wide. If the changed bits do not fit in the current window, the new window also
+    /// covers the current one, unless that wastes too many bits.
     fn put_delta(&mut self, out: &mut BitWriter, delta: u64, prefix: u32) {
         let cost = prefix + 10;
         let (mut leading, mut trailing) = (delta.leading_zeros().min(31), delta.trailing_zeros());
@@ -80,7 +85,7 @@ impl Values {
         out.bits(delta >> trailing, significant);
     }
 
-    /// Reads a value that has its own prefix.
+    /// Reads a value that was written by `put`.
     fn read(&mut self, bits: &mut BitReader<'_>) -> Result<f64, ChunkError> {
         if bits.bits(1)? == 0 {
             return Ok(f64::from_bits(self.bits));

@@ -1,8 +1,9 @@
-//! One compaction: reads the source blocks, writes new blocks to the local disk, uploads them, and
-//! commits the replacement.
+//! Runs one compaction: reads the source blocks, writes new blocks to the local disk, uploads them,
+//! and commits the replacement.
 //!
-//! A compaction can be abandoned at any point. Local files are removed with their directory or at
-//! the next start, and uploaded but uncommitted blocks are collected as orphans.
+//! A compaction can be abandoned at any point. Its local files are removed with their temporary
+//! directory, or when the process next starts. Garbage collection deletes blocks that were uploaded
+//! but never committed.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,8 +29,8 @@ use crate::{CompactionSummary, Compactor};
 
 /// Disk space needed per byte of input, including temporary files.
 const DISK_FACTOR: u64 = 2;
-/// Divisor for the share of the free disk space that one compaction may use, which is at most 1/4.
-/// Ingesters on the same disk may need the rest.
+/// One compaction may use at most `1 / DISK_SHARE` of the free disk space. Ingesters on the same
+/// disk may need the rest.
 const DISK_SHARE: u64 = 4;
 
 /// The outcome of a compaction.
@@ -40,9 +41,9 @@ pub(crate) enum Outcome {
     Conflict,
     /// A source is unreadable and has been quarantined.
     Quarantined(QuarantinedBlock),
-    /// The compaction was postponed, because a deletion must first be applied to one of its source
-    /// rollups. Otherwise the output would lack whole windows while still being recorded as
-    /// covering their raw samples.
+    /// The compaction was postponed, because one of its sources is a rollup that still contains
+    /// deleted samples. Compacting that rollup now would drop every window with a deleted sample,
+    /// although the output would be recorded as covering all raw samples of those windows.
     Postponed,
 }
 
@@ -72,13 +73,15 @@ pub(crate) fn target_like(block: &BlockEntry) -> CompactTarget {
 type LocalBlocks = (Vec<FinishedBlock>, TempDir);
 
 impl Compactor {
-    /// Runs a compaction and commits it. `day` is the end of the day, for logging.
+    /// Runs a compaction and commits its result. `day` is the end time of the day being compacted,
+    /// and is used only for logging.
     ///
-    /// Returns whether the catalog changed, through this compactor or another.
+    /// Returns whether the catalog changed, either through this compaction or because another
+    /// compactor replaced a source block first.
     ///
     /// # Errors
-    /// Fails if the bucket or the disk is unavailable. The change was then either not applied or
-    /// fully applied, since the response to a commit can be lost.
+    /// Fails if the bucket or the disk is unavailable. The replacement is atomic, but it may have
+    /// been committed despite the error, because the response to a commit can be lost.
     pub(crate) async fn compact_blocks(
         &self,
         tenant: &TenantId,
@@ -144,8 +147,9 @@ impl Compactor {
                 self.catalog.bucket().put_file(&path, file).await?;
             }
         }
-        // Set `data_version` to the version of the newest applied deletion. Older rollups still
-        // contain the deleted samples, and this makes them count as outdated for the new blocks.
+        // Set `data_version` to the version of the newest deletion that was applied. Existing
+        // rollups still contain the deleted samples. The higher `data_version` makes those rollups
+        // count as outdated, so that they are rebuilt.
         let data_version = newest_affecting.unwrap_or_default();
         let new_blocks = blocks.into_iter().map(|block| BlockEntry { data_version, ..block.entry });
         let new_blocks: Vec<BlockEntry> = new_blocks.collect();
@@ -284,8 +288,8 @@ impl Compactor {
         Ok(blocks)
     }
 
-    /// Quarantines an unreadable source. A source that has left the catalog counts as a conflict
-    /// instead.
+    /// Quarantines an unreadable source block. If the block is no longer in the catalog, returns
+    /// `Outcome::Conflict` instead.
     async fn quarantine(
         &self,
         tenant: &TenantId,

@@ -1,13 +1,13 @@
 //! Compacts a tenant's blocks one day at a time.
 //!
 //! Compactors do not coordinate. If several compact the same blocks, the first to commit wins. To
-//! make this rare, each processes days and jobs in random order.
+//! make this rare, each compactor processes days and jobs in random order.
 //!
-//! Every compaction drops series that are past their retention, and a day with such series is
-//! compacted for that reason alone.
+//! Every compaction drops series that are past their retention. A day that contains such series is
+//! compacted even if it has no blocks to merge.
 //!
-//! An unreadable block is quarantined, and its day is compacted without it. A block that is only
-//! unreachable is retried in the next run.
+//! A block that is corrupt or has missing files is quarantined, and its day is compacted without
+//! it. After a temporary read error, the day is retried in the next run.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};

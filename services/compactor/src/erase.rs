@@ -1,15 +1,16 @@
 //! Applies deletions by rewriting the blocks that contain deleted samples.
 //!
 //! Rewriting is not urgent, because readers filter out deleted samples and every compaction drops
-//! them. A deletion triggers a rewrite by itself only once it is older than
-//! `compactor.erase_delay`, or on request. Each block that the deletion may affect is then checked,
-//! and is marked clean in the catalog if no series matches. A deletion is complete when no block in
-//! the catalog can contain its samples.
+//! them. Blocks are rewritten just for a deletion only when the deletion is older than
+//! `compactor.erase_delay`, when many deletions are pending, or on request. Each block that the
+//! deletion may affect is then checked. If no series matches, the block is marked as *clean* in the
+//! catalog instead of being rewritten. A deletion is complete when no block in the catalog can
+//! contain its samples.
 //!
 //! Raw blocks are processed first. The affected days are then removed from the rollups and rolled
 //! up again from the remaining raw samples. If the raw samples have expired, each window that
-//! contained a deleted sample is removed from the rollups instead. A rollup is not rewritten for
-//! any other reason until its deletions have been applied.
+//! contained a deleted sample is removed from the rollups instead. Other compactions of a rollup
+//! are postponed until its deletions have been applied.
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -25,7 +26,7 @@ use crate::{CompactionSummary, Compactor, rollups};
 
 /// Maximum number of blocks that are checked concurrently.
 const CHECK_CONCURRENCY: usize = 4;
-/// Maximum number of blocks marked clean in one commit.
+/// Maximum number of blocks that one commit marks as free of deleted samples.
 const MAX_CLEAN_PER_COMMIT: usize = 256;
 
 /// The result of checking a set of blocks against the pending deletions.
@@ -156,14 +157,15 @@ impl Compactor {
         let superseded = || {
             Error::new(
                 ErrorKind::Unavailable,
-                "failed to rewrite block: a newer deletion also affects it",
+                "failed to erase deleted samples: a newer deletion also affects the block",
             )
         };
         is_done.then_some(()).ok_or_else(superseded)
     }
 
-    /// Returns whether `blocks` should be rewritten only to apply deletions. This is the case if
-    /// many deletions are pending, or if one has waited long enough.
+    /// Returns whether it is time to rewrite `blocks` just to apply deletions. This is the case if
+    /// many deletions are pending, or if a deletion that may affect the blocks is older than
+    /// `compactor.erase_delay`.
     fn is_due(&self, deletions: &[ListedDeletion], blocks: &[BlockEntry]) -> bool {
         let before = self.clock.now_ms().saturating_sub(self.config.erase_delay.as_ms());
         let has_waited = |listed: &&ListedDeletion| {
@@ -248,7 +250,9 @@ fn unaffected_ranges(rollup: &BlockEntry, snapshot: &Snapshot) -> Vec<TimeRange>
     rollups::without_days(rollup.range, &deleted.intersection(&raw))
 }
 
-/// Returns whether all raw samples of a rollup are still available.
+/// Returns whether the rollup can be rebuilt from raw samples. This requires that its range ends
+/// after the time up to which raw samples have expired, and that no raw block in its range is
+/// quarantined.
 async fn has_raw(snapshot: &Snapshot, rollup: &BlockEntry) -> Result<bool, Error> {
     let blocks = snapshot.blocks(rollup.range).await?;
     let unreadable =

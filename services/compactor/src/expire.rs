@@ -80,8 +80,8 @@ impl Compactor {
                 continue;
             }
             let ids: Vec<Ulid> = blocks.iter().map(|block| block.id).collect();
-            // If the removed raw blocks have rollups, advance the raw horizon to the end of their
-            // last day, so that queries use the rollups for that whole day.
+            // If the removed raw blocks have rollups, record that raw samples have expired up to
+            // the end of the last affected day. Queries then use the rollups for that whole day.
             let rollups = rest.iter().filter(is_of_tenant).filter(|block| !block.is_raw);
             let rollups: TimeRanges = rollups.map(|block| block.range).collect();
             let raw = oldest

@@ -1,14 +1,18 @@
-//! Compacts blocks, builds rollups, applies retention and deletions, and collects garbage.
+//! The compactor, which merges blocks, builds rollups (downsampled blocks), applies retention and
+//! deletions, and collects garbage.
 //!
-//! ```text
-//! every interval, for each tenant: expire ─▶ compact ─▶ erase ─▶ roll up ─▶ collect garbage
-//!                                  catalog commits                          deletes objects
-//! ```
+//! At every interval, the compactor runs these steps for each tenant:
 //!
-//! Any number of compactors may run concurrently. Their changes are ordinary catalog commits, so
-//! one of two conflicting changes wins. Garbage collection deletes only objects that no catalog
-//! version above the floor references. `plan` selects the blocks to compact, and
-//! [`varve_block::compact()`] merges them.
+//! 1. Remove the blocks that are past their retention.
+//! 2. Merge the blocks of each day. `plan` selects the blocks, and `varve_block::compact` merges
+//!    them.
+//! 3. Rewrite the blocks that contain deleted samples.
+//! 4. Build rollups.
+//! 5. Delete the objects that no remaining catalog version references.
+//!
+//! Only the last step deletes objects from the bucket. The other steps take effect through ordinary
+//! catalog commits. Any number of compactors may therefore run concurrently: if two changes
+//! conflict, only one of them is committed.
 
 mod compaction;
 mod compactor;

@@ -17,11 +17,12 @@ pub struct Retention {
     pub five_minutes: i64,
     /// The retention period of 1-hour rollups. 0 means no separate limit.
     pub hour: i64,
-    /// The age at which a day gets rollups in addition to its raw samples. 0 disables these early
-    /// rollups.
+    /// The age at which a day is rolled up even though its raw samples are still kept. With 0, a
+    /// day is rolled up only when its raw samples are about to expire.
     pub rollups_after: i64,
-    /// The minimum number of samples per series in five minutes for a day to get early 5-minute
-    /// rollups.
+    /// The minimum average number of samples per series in five minutes that a day needs to get
+    /// 5-minute rollups at the age of `rollups_after`. Sparser days get them only when their raw
+    /// samples are about to expire.
     pub min_density: u64,
 }
 
@@ -61,7 +62,8 @@ impl Retention {
         after.into_iter().chain(self.raw()).min()
     }
 
-    /// Returns the filter of the series to keep in a day that ended `age` ago.
+    /// Returns a filter that keeps the series that are still within their retention period, for a
+    /// day that ended `age` milliseconds ago.
     pub(crate) fn filter(&self, age: i64) -> SeriesFilter {
         let stays = |keep: i64| keep <= 0 || age < keep;
         let rules = self.rules.iter().map(|(matchers, keep)| (matchers.clone(), stays(*keep)));

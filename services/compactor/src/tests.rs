@@ -135,8 +135,8 @@ async fn day_is_compacted_after_it_ends() {
     assert_eq!(fixture.blocks().await[1].level, 2);
 }
 
-/// An unreachable block may be intact. It is not quarantined, other days proceed, and the next run
-/// compacts it.
+/// A block that cannot be read because of a temporary bucket error may be intact, so it is not
+/// quarantined. Other days are still compacted, and the next run compacts the block.
 #[tokio::test]
 async fn unreachable_block_is_retried_not_quarantined() {
     let fixture = Fixture::new();
@@ -223,7 +223,8 @@ async fn retention_rules_apply_to_existing_rollups() {
     }
 }
 
-/// Each resolution has its own retention, and finer data waits until the coarser rollups exist.
+/// Raw samples, 5-minute rollups and 1-hour rollups each have their own retention period. Finer
+/// data is not removed until the coarser rollups exist.
 #[tokio::test]
 async fn each_resolution_expires_by_its_own_retention() {
     let fixture = Fixture::new();
@@ -263,8 +264,8 @@ async fn max_bucket_size_removes_the_oldest_blocks() {
     assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
 }
 
-/// A day is rolled up, rolled up again after late samples are compacted, and finally loses its raw
-/// samples.
+/// Follows one day through its lifecycle. The day is rolled up, and is rolled up again after late
+/// samples are compacted. Finally its raw samples expire and only the rollups remain.
 #[tokio::test]
 async fn rollups_track_late_samples_and_outlive_raw_samples() {
     let fixture = Fixture::new();
@@ -328,7 +329,8 @@ async fn deleted_samples_are_erased_from_blocks() {
     assert_eq!((fixture.samples().await, fixture.deletions().await), (vec![1], 0));
 }
 
-/// Unaffected blocks are not rewritten, and an unreadable block does not block the others.
+/// Blocks that a deletion does not affect are not rewritten. An unreadable block does not prevent
+/// the other blocks from being processed.
 #[tokio::test]
 async fn deletions_do_not_rewrite_unaffected_blocks() {
     let fixture = Fixture::new();
@@ -377,8 +379,8 @@ async fn deletion_during_compaction_applies_to_the_new_block() {
     assert_eq!((fixture.samples().await, fixture.deletions().await), (vec![4], 0));
 }
 
-/// Rollups are rebuilt from the remaining raw samples. Once those have expired, the deleted series
-/// are removed from the rollups directly.
+/// After a deletion, rollups are rebuilt from the remaining raw samples. If the raw samples have
+/// expired, the deleted series are removed from the rollups directly.
 #[tokio::test]
 async fn deleted_samples_are_erased_from_rollups() {
     let fixture = Fixture::new();

@@ -1,11 +1,12 @@
-//! The cache of series references. For a cached series, the distributor neither parses nor sends
-//! labels.
+//! The cache of series references, the numeric IDs that ingesters assign to series. For a cached
+//! series, the distributor neither parses nor sends labels.
 //!
-//! The key is the series' 128-bit fingerprint. Each shard has a young and an old map. When the
-//! young map reaches half of the shard's capacity, it replaces the old map. This evicts unused
-//! entries without any bookkeeping per lookup.
+//! The key is the series' *fingerprint*, a 128-bit hash of its encoded labels. Each shard of the
+//! cache has a young and an old map. Entries are inserted into the young map, and a hit in the old
+//! map moves the entry to the young one. When the young map reaches half of the shard's capacity,
+//! it replaces the old map. This evicts unused entries without maintaining an LRU list.
 //!
-//! Each entry records a hash of the tenant's limits, called the generation. An entry from a
+//! Each entry records a hash of the tenant's limits, called the *generation*. An entry from a
 //! different generation counts as a miss.
 
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use parking_lot::Mutex;
 
-/// Number of shards, which reduces lock contention between requests.
+/// Number of shards. Sharding the cache reduces lock contention between requests.
 const SHARDS: usize = 16;
 /// Size of one hash map slot: a key, an entry and a control byte.
 const SLOT_BYTES: u64 = (size_of::<Key>() + size_of::<Entry>() + 1) as u64;
@@ -46,8 +47,8 @@ impl Entry {
     }
 }
 
-/// A fingerprint split into two halves. A `u128` would need 16-byte alignment, which would grow
-/// each key and entry from 40 to 48 bytes.
+/// A cache key: a 128-bit fingerprint stored as two `u64`s. A `u128` would need 16-byte alignment,
+/// which would increase the combined size of a key and its entry from 40 to 48 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Key {
     low: u64,

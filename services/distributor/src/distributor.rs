@@ -21,8 +21,9 @@ pub struct Deps {
     pub limits: watch::Receiver<Arc<Overrides>>,
     /// The clock for timestamp validation and rate limiting.
     pub clock: Arc<dyn Clock>,
-    /// The key for series fingerprints. It must be random and new at every start, because a sender
-    /// that knew it could write to other senders' series.
+    /// The secret key for series fingerprints, the label hashes that identify series in the
+    /// reference cache. The key must be random and new at every start. A sender that knew it could
+    /// craft hash collisions and write to other senders' series.
     pub fingerprint_key: [u8; 16],
     /// The registry for the distributor's metrics.
     pub registry: Registry,

@@ -50,8 +50,8 @@ pub enum WriteError {
         /// The message of the last failed attempt.
         message: String,
     },
-    /// A partition rejected its batch. The kind `TooLarge` is permanent; any other kind is
-    /// unexpected.
+    /// A partition rejected its batch with a non-retryable error. `TooLarge` is the only kind that
+    /// is expected in normal operation.
     #[error("partition {partition} failed: {message}")]
     Failed {
         /// The partition's number.

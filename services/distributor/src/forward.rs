@@ -1,10 +1,10 @@
 //! Forwards batches to their partitions.
 //!
-//! Batches are grouped by route, which is their partition and sender. Routes are sent concurrently,
-//! and the batches of one route are sent in order. Sending continues until the batches are durable
-//! or the request times out.
+//! Batches are grouped by *route*, the combination of their partition and sender. Batches of
+//! different routes are sent concurrently, and the batches of one route are sent in order. Sending
+//! continues until the batches are durable or the request times out.
 //!
-//! If a head no longer knows a reference, the batch is resent with labels. If a partition is
+//! If a head no longer knows a series reference, the batch is resent with labels. If a partition is
 //! unavailable, the batch is retried. Both are safe even if the first attempt was applied, because
 //! writing the same series, timestamp and value is idempotent.
 
@@ -76,8 +76,11 @@ impl Forwarder<'_> {
         out
     }
 
-    /// Sends the batches of one route in order, because the first value for a timestamp wins. After
-    /// a failure, the remaining batches are left for the sender's retry.
+    /// Sends the batches of one route in order. The order matters because the head keeps the first
+    /// value that it receives for a timestamp.
+    ///
+    /// After a failure, the remaining batches are not sent. The sender will retry the whole
+    /// request.
     async fn route(&self, route: Route, batches: Vec<Pending>) -> Outcome {
         let mut out = Outcome::default();
         for pending in batches {
@@ -151,7 +154,8 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Replaces the references that the head does not know with labels.
+    /// Replaces series references with labels, for the series that the head reported as unknown.
+    /// `unknown` holds their positions in the batch.
     fn restore_labels(
         &self,
         partition: u32,

@@ -160,9 +160,9 @@ impl Limits {
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
     }
 
-    /// Returns the generation of the limits: a hash of all settings that determine whether a series
-    /// is valid and which partition it belongs to. Cached references with a different generation
-    /// are ignored.
+    /// Returns the *generation* of the limits: a hash of all settings that determine whether a
+    /// series is valid and which partition it belongs to. The reference cache ignores entries with
+    /// a different generation, so series are validated again after these settings change.
     ///
     /// `partitions` is the number of partitions in the cluster, and `used` is the number that the
     /// tenant uses.

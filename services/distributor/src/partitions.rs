@@ -16,8 +16,8 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::{AppendRequest, AppendResponse};
 
-/// Time without a response from the leader after which an append is also sent to the other
-/// replicas. It is capped at a quarter of the deadline.
+/// Time to wait for the leader's response before an append is also sent to the other replicas. The
+/// delay is capped at a quarter of the call timeout (`deadline`).
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The partitions of the cluster.
@@ -54,15 +54,15 @@ pub struct GrpcPartitions {
     own: Option<Arc<dyn Ingest>>,
     /// The replica ID of each partition's last known leader.
     ///
-    /// The map stores IDs rather than addresses, so an entry does not match any member after the
-    /// partition moves to a new group. Appends then go to the new group's first member, which is
-    /// its initial leader.
+    /// The map stores IDs rather than addresses, so that an entry stops matching when the partition
+    /// moves to a new replica group. Appends then go to the new group's first member, which is its
+    /// initial leader.
     leaders: Mutex<HashMap<u32, u64>>,
 }
 
 impl GrpcPartitions {
-    /// Creates a client that follows `topology`. Both client and server abort calls that take
-    /// longer than `deadline`.
+    /// Creates a client that routes appends according to the latest value of `topology`. Both
+    /// client and server abort calls that take longer than `deadline`.
     pub fn new(
         topology: watch::Receiver<Arc<Topology>>,
         pool: Arc<Pool>,
@@ -71,8 +71,8 @@ impl GrpcPartitions {
         Self { topology, pool, deadline, own: None, leaders: Mutex::default() }
     }
 
-    /// Sets the ingester in this process, which is then called directly instead of over a
-    /// connection (decision 12).
+    /// Sets the ingester that runs in this process. Appends to that ingester are direct function
+    /// calls instead of gRPC requests. See docs/decisions/0012-in-process-selects.md.
     #[must_use]
     pub fn with_in_process(self, own: Option<Arc<dyn Ingest>>) -> Self {
         Self { own, ..self }
@@ -117,8 +117,9 @@ impl GrpcPartitions {
         Ok({ client }.append(request).await?.into_inner())
     }
 
-    /// Periodically sends the append to the group's other members while the presumed leader is
-    /// slow, because one of them may have been elected. Returns the first successful response.
+    /// Periodically sends the append to the other members of the replica group, in case one of them
+    /// has become the leader. This runs while the presumed leader has not responded. Returns the
+    /// first successful response.
     async fn append_to_followers(
         &self,
         (leader, group): (&Address, &Group),

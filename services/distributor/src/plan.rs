@@ -1,7 +1,8 @@
 //! Planning turns a write request into batches for partitions.
 //!
-//! Each series is validated, replaced by its reference if that is cached, and added to its
-//! partition's batch. Series from different HA replicas go into separate batches.
+//! Each series is validated and added to its partition's batch. If the series' reference is cached,
+//! the batch contains the reference instead of the labels. Series from different HA replicas go
+//! into separate batches.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -60,7 +61,8 @@ pub(crate) struct Route {
     pub(crate) partition: u32,
     /// Hash of the sending HA replica's name, or 0 if the sender has no replica label.
     pub(crate) server: u64,
-    /// The sender's ID, or `None` if the IDs are exhausted.
+    /// The sender's ID, or `None` if all 65,536 sender IDs are in use or the batch holds only
+    /// metadata.
     pub(crate) sender: Option<u16>,
 }
 
@@ -86,7 +88,8 @@ impl Planner<'_> {
     /// Decodes and validates the whole request and builds its batches.
     ///
     /// # Errors
-    /// Fails if the request is malformed or too large. Nothing must be sent in that case.
+    /// Fails if the request is malformed or too large. The caller must then not forward any part of
+    /// the request.
     pub(crate) fn plan(&self, request: &RawRequest) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         let families = request.walk(self.fingerprints, |ordinal, raw, budget| {

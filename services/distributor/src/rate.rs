@@ -1,7 +1,8 @@
 //! Per-tenant rate limiting with token buckets.
 //!
-//! A request larger than the burst size is accepted when the bucket is full, and leaves the bucket
-//! in debt. The average rate still holds, and no request is refused forever.
+//! A request larger than the burst size is accepted when the bucket is full, and makes the token
+//! count negative. The average rate is therefore still enforced, and every request can eventually
+//! succeed.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -54,8 +55,8 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Returns tokens to the bucket, so that samples that the sender must retry are not counted
-    /// twice.
+    /// Puts `n` tokens back into the tenant's bucket after a failed request, so that the retried
+    /// samples are not counted twice.
     pub(crate) fn refund(&self, tenant: &TenantId, n: u64) {
         if let Some(bucket) = self.buckets.lock().get_mut(tenant) {
             bucket.tokens += n as f64;
@@ -75,7 +76,8 @@ mod tests {
         assert_eq!(take(20, 0), Ok(()));
         assert_eq!(take(10, 0), Err(Duration::from_secs(1)));
         assert_eq!(take(10, 1), Ok(()));
-        // A request larger than the burst is accepted when the bucket is full, and leaves a debt.
+        // A request larger than the burst is accepted when the bucket is full, and makes the token
+        // count negative.
         assert_eq!(take(50, 3), Ok(()));
         assert_eq!(take(10, 3), Err(Duration::from_secs(4)));
         rates.refund(&tenant, 40);

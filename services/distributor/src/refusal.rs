@@ -34,7 +34,7 @@ pub enum Reason {
     TooManyBuckets,
     /// The exemplar's labels are malformed or too long.
     InvalidExemplar,
-    /// The exemplar is older than all retained exemplars.
+    /// The exemplar is too old relative to the tenant's newest sample.
     ExemplarTooOld,
     /// The metadata's family name is missing or too long.
     InvalidMetadata,
@@ -147,8 +147,8 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    /// Counts `count` refused samples of a series. `detail` is called only if the refusal becomes
-    /// an example.
+    /// Records `count` refused samples of a series. `detail` is called only if the refusal is kept
+    /// as an example for the response.
     pub(crate) fn add(
         &mut self,
         reason: Reason,

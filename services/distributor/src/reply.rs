@@ -1,10 +1,11 @@
-//! Construction of the response to a write request.
+//! Builds the response to a write request.
 //!
-//! Senders retry transient failures and drop data after any other error, so a failure takes
-//! precedence over refusals.
+//! A request can have both failed batches and refused samples. The response then reports the
+//! failure, because senders retry only after a transient failure and drop the data after any other
+//! error.
 //!
-//! Prometheus logs only the first 1,024 bytes of a response. The message therefore puts each reason
-//! before the series and truncates both.
+//! Prometheus logs only the first 1,024 bytes of a response. Each example in the message therefore
+//! starts with the reason, and long descriptions and label sets are truncated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,12 +19,13 @@ use crate::refusal::{Refusal, Refusals};
 use crate::validate::truncate;
 use crate::{Reason, WriteError};
 
-/// Maximum length of a series in a message, in bytes.
+/// Maximum length of a series' formatted labels in a refusal message, in bytes.
 const MAX_SERIES_BYTES: usize = 100;
 /// Maximum length of a refusal's description, in bytes.
 const MAX_DETAIL_BYTES: usize = 200;
 
-/// Converts an error to a failure that includes the retry delay, if a retry can succeed.
+/// Converts an error to a `WriteFailure`. The failure includes a retry delay if the error is caused
+/// by a rate limit, an overload, an unavailable partition or a timeout.
 pub(crate) fn failure(e: &WriteError, retry_after: Duration) -> WriteFailure {
     let (kind, retry_after) = match (e, e.kind()) {
         (WriteError::Rate { retry_after, .. }, kind) => (kind, Some(*retry_after)),

@@ -1,5 +1,8 @@
-//! The registry of senders, which are identified by their external labels. It holds per-sender
-//! statistics and assigns the compact IDs that the reference cache stores.
+//! The registry of senders. A sender is a client that writes samples, such as a Prometheus server,
+//! and is identified by its external labels.
+//!
+//! The registry holds per-sender statistics and assigns the compact sender IDs that the reference
+//! cache stores.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -8,9 +8,11 @@ use varve_model::{Labels, TenantId};
 
 use crate::Limits;
 
-/// How long after a tenant is resharded a moved series may still count toward the series limit in
-/// both its old and its new partition, in milliseconds. After this time, the old partition has
-/// shipped and dropped the series.
+/// Time after a change in a tenant's partition count during which each partition enforces the
+/// tenant's whole series limit instead of a share, in milliseconds.
+///
+/// During this time, a moved series may count toward the limit in both its old and its new
+/// partition. Afterwards, the old partition has shipped and dropped the series.
 const RESHARD_GRACE_MS: i64 = 4 * 3_600_000;
 
 /// Selects `size` of the cluster's `count` partitions for a tenant. The result is sorted and

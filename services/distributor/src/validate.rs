@@ -1,7 +1,8 @@
 //! Validation of series, samples, histograms and exemplars.
 //!
-//! Labels are validated once per series: a cached reference implies that they are valid. Each
-//! refusal includes the offending value and the limit, and its reason identifies the setting.
+//! Labels are validated only on a miss in the reference cache, because only valid series are
+//! cached. Each refusal includes the offending value and the limit, and its reason identifies the
+//! setting.
 
 use std::sync::Arc;
 

@@ -72,7 +72,7 @@ impl Writer for Distributor {
 }
 
 impl Distributor {
-    /// Handles a request and converts every error to a result.
+    /// Handles a request. Errors are logged and reported in the returned `WriteResult`.
     ///
     /// `from_sender` is false for rule results and other internal writes, which do not count toward
     /// sender statistics.
@@ -174,7 +174,8 @@ impl Distributor {
         };
         let mut outcome = forwarder.forward(plan.batches).await;
         outcome.refusals.merge(plan.refusals);
-        // Report dropped samples as written, so that senders do not treat them as lost.
+        // Report samples that relabeling dropped as written, so that senders do not treat them as
+        // lost.
         let [samples, histograms, exemplars] = plan.dropped;
         outcome.samples += samples;
         outcome.histograms += histograms;
@@ -182,7 +183,7 @@ impl Distributor {
         self.metrics.dropped(samples + histograms);
 
         if !outcome.errors.is_empty() {
-            // The sender will retry the whole request.
+            // Refund the rate limit tokens, because the sender will retry the whole request.
             self.rates.refund(tenant, received);
         }
         let retry_after = self.config.retry_after.0;

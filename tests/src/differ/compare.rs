@@ -50,7 +50,8 @@ impl Order {
 pub struct Difference {
     /// A human-readable description.
     pub description: String,
-    /// The cells that differ, or `None` if the difference is not in the result values.
+    /// The positions of the numbers that differ, or `None` if the difference is not in the result
+    /// values.
     cells: Option<Vec<Cell>>,
     /// Whether the results have the same values but a different order.
     order_only: bool,
@@ -77,7 +78,8 @@ fn differs<T>(description: impl Into<String>) -> Result<T, Difference> {
 /// Compares Varve's response (`ours`) with the oracle's.
 ///
 /// # Errors
-/// Returns a description of the first difference, together with all result cells that differ.
+/// Returns a description of the first difference, together with the positions of all numbers that
+/// differ.
 pub fn compare_responses(
     ours: &Response,
     oracle: &Response,
@@ -124,8 +126,10 @@ pub fn compare_responses(
     Ok(())
 }
 
-/// Returns the annotations in sorted order. If there are more than ten, the oracle returns an
-/// arbitrary ten, so only the "annotations omitted" notice is kept.
+/// Returns the annotations in sorted order.
+///
+/// If a query has more than ten annotations, the oracle returns ten arbitrary annotations and an
+/// "annotations omitted" notice. In that case, this function returns only the notice.
 fn annotations(list: &Value) -> Vec<String> {
     let list = list.as_array().map_or(&[][..], Vec::as_slice);
     let mut all: Vec<String> = list.iter().filter_map(|v| v.as_str().map(round_numbers)).collect();
@@ -153,7 +157,7 @@ fn compare_cells(ours: &Value, oracle: &Value) -> Result<(), Difference> {
         format!("\n  {series} at {time} {part}: got {actual}, expected {expected}")
     };
     let first: String = differing.iter().take(4).map(show).collect();
-    let description = format!("{} of {} cells differ{first}", differing.len(), all.len());
+    let description = format!("{} of {} values differ{first}", differing.len(), all.len());
     Err(Difference {
         description,
         cells: Some(differing),
@@ -268,10 +272,11 @@ fn compare_order(ours: &Value, oracle: &Value, order: Order) -> Result<(), Diffe
     Err(Difference { description, cells: None, order_only: true, annotations_only: false })
 }
 
-/// Returns whether `difference` is within the variation of the oracle's own results (the spread).
+/// Returns whether `difference` is no larger than the variation between the oracle's own results.
+/// That variation is called the spread.
 ///
-/// `variants` are oracle responses to equivalent inputs, such as the same data in a different order
-/// and perturbed by one unit in the last place (ULP).
+/// `variants` are the oracle's responses for equivalent inputs. An example is the same data in a
+/// different order, with each float changed by up to one unit in the last place (ULP).
 pub fn within_spread(
     ours: &Response,
     oracle: &Response,
@@ -282,14 +287,13 @@ pub fn within_spread(
     if variants.iter().any(|v| compare_responses(ours, v, order).is_ok()) {
         return true;
     }
-    // The oracle iterates over a hash map to find duplicate series, so repeating the query may name
-    // a different duplicate.
+    // The oracle iterates over a hash map to find duplicate series, so its error message may name a
+    // different series each time the query runs.
     let duplicates = |r: &Response| r.body.contains("found duplicate series");
     if duplicates(ours) && duplicates(oracle) && variants.iter().any(|v| v.body != oracle.body) {
         return true;
     }
-    // If the oracle's order depends on the order of its input series, the values do not determine
-    // it.
+    // Accept a different result order if the oracle's own order varies between equivalent inputs.
     let reordered = |v: &Response| compare_responses(v, oracle, order).is_err_and(|d| d.order_only);
     if difference.order_only && variants.iter().any(reordered) {
         return true;
@@ -309,11 +313,12 @@ pub fn within_spread(
     })
 }
 
-/// Returns whether every annotation that appears in only one of the two responses also varies
-/// between oracle responses.
+/// Returns whether the oracle's own variation explains all differences in warnings and infos.
 ///
-/// This happens when an annotation depends on comparing two sums that differ only by rounding.
-/// Positions are ignored, because perturbing an expression shifts them.
+/// Each annotation that appears in only one of `ours` and `oracle` must also differ between
+/// `oracle` and one of the `variants`. An annotation can vary if it depends on comparing two sums
+/// that differ only by rounding. Query positions are ignored, because the variants may use a
+/// rewritten expression.
 fn annotations_within_spread(ours: &Response, oracle: &Response, variants: &[Response]) -> bool {
     let annotation_set = |r: &Response| -> BTreeSet<String> {
         let json = r.json();
@@ -336,8 +341,8 @@ fn strip_position(annotation: &str) -> &str {
     annotation.rsplit_once(" (").map_or(annotation, |(text, _)| text)
 }
 
-/// Returns whether `value` is within the range of `others`, extended by its own width on both
-/// sides.
+/// Returns whether `value` lies in `[min - width, max + width]`, where `min` and `max` are the
+/// extremes of `others` and `width` is `max - min`.
 fn within_extended_range(value: Option<&String>, others: &[Option<&String>]) -> bool {
     let number = |v: Option<&String>| v.and_then(|v| v.parse::<f64>().ok());
     let Some(value) = number(value).filter(|v| v.is_finite()) else { return false };
@@ -368,7 +373,7 @@ pub fn differs_only_in_ties(
     let by_time = |cells: &Cells| {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for ((_, time, part), v) in cells {
-            // Count each histogram once, using its `count` cell.
+            // A histogram consists of several numbers. Count it only once, at its `count` field.
             if op == AggregateOp::Limitk && !part.is_empty() && part != "count" {
                 continue;
             }
@@ -381,7 +386,8 @@ pub fn differs_only_in_ties(
     all_from_input && by_time(&actual) == by_time(&expected)
 }
 
-/// Returns whether two responses have the same status and have values in the same cells.
+/// Returns whether two responses have the same status and the same series, timestamps and histogram
+/// buckets. The values may differ.
 pub fn same_cell_positions(a: &Response, b: &Response) -> bool {
     let positions = |r: &Response| cells(&r.json()["data"]).into_keys().collect::<Vec<_>>();
     a.status == b.status && positions(a) == positions(b)

@@ -16,9 +16,10 @@ use super::random::Random;
 const T0: i64 = 1_700_000_000_000 / SLICE_MS * SLICE_MS;
 /// The time between the data of consecutive seeds, in milliseconds.
 const SLICE_MS: i64 = 4 * 3_600_000;
-/// How long before the data each series is created with a stale marker, in milliseconds.
+/// The time between the stale marker that creates each series and the start of the data, in
+/// milliseconds.
 const CREATION_OFFSET_MS: i64 = 5 * 3_600_000 / 2;
-/// The number of time slices. Larger seeds wrap around.
+/// The number of time slices. A seed uses the slice `seed % SLICES`.
 const SLICES: u64 = 4000;
 /// The number of scrapes per request. A series does not change its sample type within a request.
 const SCRAPES_PER_REQUEST: usize = 8;
@@ -188,8 +189,8 @@ impl DataGenerator {
                 self.start + i * self.step + if jitter > 0 { random.between(0, jitter) } else { 0 };
             let Some((value, start_time)) = next_value(random, i) else { continue };
             let in_gap = gap >= 0 && i > gap && i <= gap + gap_length;
-            // Half of the gaps start with a stale marker, and most series that end early end with
-            // one.
+            // Half of the gaps start with a stale marker. Most series that end early also get a
+            // stale marker as their last sample.
             let is_stale_marker = in_gap && gap % 2 == 0 && i == gap + 1
                 || i == last && last < self.count && last % 3 > 0;
             if in_gap && !is_stale_marker || random.percent(1) {
@@ -366,7 +367,8 @@ impl DataGenerator {
         }
     }
 
-    /// Adds the info metrics that `info` joins. The `version` label changes partway through.
+    /// Adds the metrics from which the PromQL `info` function takes labels. The `version` label of
+    /// `target_info` changes at a random time.
     fn info_metrics(&mut self) {
         let middle = self.random.between(1, self.count);
         for instance in ["0", "1"] {

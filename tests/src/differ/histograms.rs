@@ -58,8 +58,8 @@ impl Observer {
         new
     }
 
-    /// Resets the histogram and picks a random schema, custom bounds and, sometimes, zero
-    /// threshold.
+    /// Resets the histogram and picks a random schema and random custom bounds. In 30% of calls,
+    /// also picks a new zero threshold.
     pub(crate) fn change_layout(&mut self, random: &mut Random) {
         self.reset();
         self.schema = random.choose(&[0, 1, 2, 3, -1, 0]);

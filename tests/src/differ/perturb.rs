@@ -10,14 +10,15 @@ use varve_promql::parse::{Options, parse_expr};
 /// Factors that scale a result up or down by one machine epsilon.
 const FACTORS: [f64; 2] = [1.0 + f64::EPSILON, 1.0 - f64::EPSILON];
 
-/// Factors that a result is multiplied and then divided by. Rounding yields either the original
-/// value or an adjacent float.
+/// Factors that introduce a rounding error. Multiplying and then dividing a value by one of these
+/// factors yields either the original value or an adjacent float.
 const ROUND_TRIP_FACTORS: [f64; 8] = [1.1, 0.7, 1.3, 0.9, 1.7, 0.3, 1.9, 0.6];
 
 /// A method of perturbing intermediate results.
 #[derive(Clone, Copy)]
 enum Perturbation {
-    /// Scales results by a pattern: all up (0), all down (1) or a mix (2 and above).
+    /// Scales each result by one machine epsilon. The field selects the direction: 0 scales all
+    /// results up, 1 scales all results down, and higher values mix both directions.
     Scale(u32),
     /// Perturbs each sample independently, using the given factor.
     PerSample(f64),
@@ -29,11 +30,11 @@ pub(super) fn scaled_variants(expr: &Expr) -> Vec<String> {
     (0..4).map(|pattern| perturb(expr, Perturbation::Scale(pattern))).collect()
 }
 
-/// Returns variants of `expr` that perturb each sample of an intermediate result independently, so
-/// that values which cancel out no longer do.
+/// Returns variants of `expr` that perturb each sample of an intermediate result independently.
+/// Samples that cancel each other out in `expr` therefore leave a rounding error in the variants.
 ///
-/// If a function has a single vector argument, the sine of that argument determines the direction.
-/// This drops histogram samples.
+/// If a function has a single vector argument, the sign of that argument's sine determines whether
+/// a sample is scaled up or down. Such variants lose histogram samples, because `sin` drops them.
 pub(super) fn per_sample_variants(expr: &Expr) -> Vec<String> {
     ROUND_TRIP_FACTORS.map(|by| perturb(expr, Perturbation::PerSample(by))).into()
 }
@@ -89,7 +90,8 @@ fn perturb_children(expr: &mut Expr, method: Perturbation, count: &mut u32) {
     }
 }
 
-/// Returns the operand of `expr` if it maps a single instant vector sample by sample.
+/// Returns the vector operand of `expr`, if `expr` is a function of one instant vector or a binary
+/// operation between a vector and a scalar.
 fn vector_operand(expr: &Expr) -> Option<Expr> {
     let vector = |e: &&Expr| e.value_type() == ValueType::Vector;
     match &expr.kind {
@@ -117,8 +119,8 @@ fn scale_by_sine(expr: &Expr, operand: &Expr, by: f64) -> Expr {
     parse_expr(&text, &Options::all()).unwrap_or_else(|_| expr.clone())
 }
 
-/// Returns whether `expr` computes floats and drops the metric name, so that scaling it does not
-/// change its labels.
+/// Returns whether `expr` can be multiplied by a factor without changing its labels. Multiplication
+/// drops the metric name, so `expr` must be a float computation that already drops the name.
 fn can_perturb(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Paren(e) => can_perturb(e),

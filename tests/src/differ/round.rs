@@ -20,9 +20,11 @@ use super::servers::{Targets, client};
 use crate::client::Client;
 use crate::http::Response;
 
-/// The number of times a query is repeated to detect nondeterminism in the oracle. The number is
-/// high because, in a range query, `limitk` may select colliding series for nearly all hash map
-/// orders.
+/// The number of times a query is repeated to detect nondeterminism in the oracle.
+///
+/// The oracle's results can depend on hash map iteration order, and some outcomes are rare. For
+/// example, a range query with `limitk` may select series with colliding labels in nearly every
+/// run.
 const ORACLE_REPEATS: usize = 100;
 
 /// The results of a round.
@@ -189,13 +191,14 @@ impl Checker<'_> {
         if spread(&variants) {
             return Verdict::WithinSpread;
         }
-        // Per-sample perturbation can drop samples that it cannot match, so ignore such results.
+        // The per-sample variants can lose samples, such as histograms. Ignore the responses in
+        // which samples are missing.
         let per_sample = expr.iter().flat_map(per_sample_variants).map(query_oracle);
         variants.extend(per_sample.filter(|response| same_cell_positions(oracle, response)));
         if spread(&variants) {
             return Verdict::WithinSpread;
         }
-        // Try the perturbed oracles only now, because they must be started first.
+        // Query the oracles that store perturbed data only now, because starting them is slow.
         variants.extend(self.targets.perturbed_oracles().iter().map(|url| self.send(url, query)));
         if spread(&variants) {
             return Verdict::WithinSpread;

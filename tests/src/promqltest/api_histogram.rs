@@ -16,7 +16,7 @@ pub struct ApiHistogram {
 
 #[derive(Clone, Debug)]
 struct Bucket {
-    /// The inclusive bounds: 0 = upper, 1 = lower, 2 = neither, 3 = both.
+    /// The API's code for which bounds are inclusive: 0 = upper, 1 = lower, 2 = neither, 3 = both.
     bounds: u64,
     lower: f64,
     upper: f64,

@@ -50,7 +50,7 @@ pub struct Memory {
 #[derive(Clone, Default)]
 struct Store {
     series: Arc<Vec<Series>>,
-    /// Whether to serve rollups wherever the selection allows them.
+    /// Whether to return downsampled data (rollups) instead of raw samples where the query permits.
     rolled_up: bool,
     budget: Arc<Unlimited>,
 }
@@ -61,7 +61,8 @@ impl Memory {
         Self { engine: Engine::new(super::options()), store: Store::default() }
     }
 
-    /// Creates an empty backend that serves rollups wherever the selection allows them.
+    /// Creates an empty backend that returns downsampled data (rollups) instead of raw samples
+    /// where the query permits.
     pub fn rolled_up() -> Self {
         let store = Store { rolled_up: true, ..Store::default() };
         Self { store, ..Self::new() }
@@ -127,8 +128,10 @@ fn append(all: &mut Vec<Series>, new: Series) {
     }
 }
 
-/// Returns the reset hint that Prometheus' storage would assign to `current`. Only a histogram that
-/// continues a chunk is known not to be a reset.
+/// Returns the reset hint that Prometheus' storage would assign to `current`.
+///
+/// The hint is `NotCounterReset` only if Prometheus would append `current` to the same chunk as
+/// `previous`.
 fn hint(previous: Option<&Histogram>, current: &Histogram) -> ResetHint {
     match (previous, current.reset_hint) {
         (_, ResetHint::Gauge) => ResetHint::Gauge,
@@ -220,8 +223,8 @@ impl SeriesSource for Store {
     }
 }
 
-/// Returns only the samples in the requested range, so that tests fail if the engine requests too
-/// little.
+/// Returns the samples of `s` that lie in the requested range. Omitting all other samples makes
+/// tests fail if the engine requests too short a range.
 fn samples_in_range(s: &Series, request: &SelectRequest) -> Series {
     let mut out = Series { labels: s.labels.clone(), ..Series::default() };
     for i in (0..s.floats.len()).filter(|i| request.selection.range.contains(s.floats.times[*i])) {

@@ -1,5 +1,7 @@
-//! Emulates reading a rolled-up series. It uses the coarsest windows that a selection allows, and
-//! raw samples where even five-minute windows are unusable.
+//! Emulates reading a series from rollups (downsampled data).
+//!
+//! Each time range is read at the coarsest resolution that the query allows: one-hour windows,
+//! five-minute windows or raw samples.
 
 use std::sync::Arc;
 
@@ -7,7 +9,8 @@ use varve_model::rollup::{Resolution, Rollup, Windows};
 use varve_model::{FloatSamples, HistogramSamples, Series, TimeRange};
 use varve_promql::source::Selection;
 
-/// Returns the kept samples, raw samples and rollup windows of `s` for `selection`.
+/// Returns `s` as a rollup read for `selection` would return it. The `Series` has the samples that
+/// are stored unchanged, and the `Windows` have the aggregates of each window.
 pub(super) fn read_with_rollups(s: &Series, selection: &Selection) -> (Series, Windows) {
     let mut rollup = Rollup::default();
     let hour = |t: i64| Resolution::Hour.window(t);
@@ -22,8 +25,8 @@ pub(super) fn read_with_rollups(s: &Series, selection: &Selection) -> (Series, W
     (Series { labels: s.labels.clone(), floats, histograms }, windows)
 }
 
-/// Adds the windows in `time` at `resolution`, and uses the next finer resolution where they are
-/// unusable.
+/// Adds the samples in `time` to `out`, rolled up to `resolution`. Falls back to the next finer
+/// resolution for the time ranges in which the query cannot use `resolution`.
 fn roll_up(
     s: &Series,
     time: TimeRange,

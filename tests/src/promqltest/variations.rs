@@ -1,5 +1,6 @@
-//! Derives variations of an instant query that must return the same result. Each variation sets `@`
-//! on every selector and is evaluated at a different time.
+//! Derives variations of an instant query that must return the same result as the original. Each
+//! variation fixes the time of every selector with an `@` modifier and is evaluated at a different
+//! time.
 
 use varve_promql::ast::{At, Expr, ExprKind, Shift};
 use varve_promql::parse::{Options, parse_expr};

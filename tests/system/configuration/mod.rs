@@ -179,7 +179,8 @@ fn server_binds_a_bare_port_and_a_host_name() {
     }
 }
 
-/// A Kubernetes manifest can only append the port to a pod's IP address.
+/// An IPv6 listen address is accepted without brackets. A Kubernetes manifest builds the address by
+/// appending the port to the pod's IP address, and cannot add brackets only for IPv6.
 #[test]
 fn ipv6_listen_address_needs_no_brackets() {
     let dir = tempfile::tempdir().expect("create a temporary directory");

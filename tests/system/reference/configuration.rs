@@ -58,7 +58,8 @@ error.
 
 const TABLE_HEADER: &str = "| Key | Default | Description |\n|---|---|---|\n";
 
-// Documents with one element in each list and optional section, to obtain their defaults.
+// Example YAML for the settings that are empty by default. Each list and optional section gets one
+// element, so that the defaults of the element's fields can be read.
 const AUTH_EXAMPLE: &str = "inline: {users: [{}], jwt: {}}";
 const FEDERATION_EXAMPLE: &str = "clusters: [{label_value: '', url: ''}]";
 const LIMITS_EXAMPLE: &str = "
@@ -76,7 +77,7 @@ alerting:
       relabel_configs: [{target_label: ' '}]
       alert_relabel_configs: [{target_label: ' '}]";
 
-/// The size of one part of `ByteSize::memory_share` in a process with 8 GiB.
+/// The value of `ByteSize::memory_share(1)` in a process with 8 GiB of memory, in bytes.
 const MEMORY_PART: u64 = 64 << 20;
 
 /// A key of the configuration file.
@@ -87,7 +88,8 @@ pub(super) struct Setting {
     pub(super) is_map: bool,
     /// The default as Markdown. Empty for a section.
     default: String,
-    /// Whether the key is documented under another path that has the same structure.
+    /// Whether the key is omitted from the page, because another list with the same element type
+    /// already documents it.
     is_repeat: bool,
 }
 
@@ -104,7 +106,8 @@ struct Field {
     docs: String,
     rust_type: String,
     is_required: bool,
-    /// The argument of `ByteSize::memory_share`, if that computes the default.
+    /// The argument of `ByteSize::memory_share`, if the field's default is computed with that
+    /// function.
     memory_parts: Option<u64>,
 }
 
@@ -171,10 +174,10 @@ fn parse_structs(file: &File) -> Vec<Struct> {
     structs
 }
 
-/// Finds the struct that serializes to `value`.
+/// Finds the struct that serializes to `value`, by comparing field names with the keys of `value`.
 ///
-/// Matching by keys works no matter which crate declares the struct, and also for types that are
-/// serialized through another struct. The type name only breaks ties.
+/// This approach works regardless of which crate declares the struct, and also for types that are
+/// serialized through another struct. `rust_type` is used only if several structs match.
 fn find_struct<'a>(structs: &'a [Struct], rust_type: &str, value: &Value) -> Option<&'a Struct> {
     let keys = value.as_object().filter(|keys| !keys.is_empty())?;
     let has_all_keys =
@@ -187,7 +190,8 @@ fn find_struct<'a>(structs: &'a [Struct], rust_type: &str, value: &Value) -> Opt
 struct Collector<'a> {
     structs: &'a [Struct],
     settings: Vec<Setting>,
-    /// The path under which each list element struct was first documented, by file and name.
+    /// For each struct that is used as a list element, the configuration key under which it was
+    /// first documented. The map is keyed by the struct's file and name.
     documented_elements: BTreeMap<(&'a str, &'a str), String>,
 }
 

@@ -33,8 +33,8 @@ the alerts that use these metrics.
 /// A metric as declared in the source code.
 struct Declaration {
     help: String,
-    /// The first label list after the declaration. It belongs to another metric if this one has no
-    /// labels.
+    /// The first list of label names after the declaration in the source code. If this metric has
+    /// no labels, the list belongs to a later metric.
     next_labels: Vec<String>,
 }
 
@@ -111,7 +111,8 @@ fn metrics_page_is_up_to_date() {
 
     let mut page = INTRODUCTION.to_owned();
     for (name, Declaration { help, next_labels }) in &declarations {
-        // A metric without labels is always exported, so all others must have labels.
+        // A metric without labels is always exported, so a metric that is missing from `/metrics`
+        // must have labels.
         let (kind, labels) = match exported.get(name) {
             Some(metric) if metric.labels.is_empty() => (metric.kind.as_str(), &[][..]),
             metric => {

@@ -14,7 +14,8 @@ mod deprecated;
 
 pub(crate) use deprecated::DEPRECATED_KEYS;
 
-/// Asserts that `docs/reference/<name>` has the given content. With `VARVE_BLESS`, writes it first.
+/// Asserts that `docs/reference/<name>` has the given content. If `VARVE_BLESS` is set, overwrites
+/// the file with that content first.
 fn assert_page(name: &str, expected: &str) {
     let path = source::root().join("docs/reference").join(name);
     if std::env::var_os("VARVE_BLESS").is_some() {

@@ -9,7 +9,8 @@ use regex::Regex;
 use super::configuration::{Setting, settings};
 use super::source::{File, files, production_code, string_literals};
 
-/// Dotted names that end in one of these are file names.
+/// File extensions. A dotted name that ends in one of them, such as `ingester.rs`, is a file name
+/// and not a setting.
 const FILE_EXTENSIONS: [&str; 9] = ["json", "log", "md", "proto", "rs", "sh", "ts", "yaml", "yml"];
 
 /// Files that name deprecated settings on purpose.
@@ -26,9 +27,10 @@ impl Checker {
         let mut sections: Vec<&str> =
             settings.iter().filter_map(|s| Some(s.path.split_once('.')?.0)).collect();
         sections.dedup();
-        // Groups 1 and 3 capture context that makes the match part of something else: a URL, a
-        // path, a flag of another program, a function call or a wildcard. `config.` is the prefix
-        // of settings in the chart's values.
+        // Group 2 captures the setting name. Groups 1 and 3 capture an adjacent character which
+        // shows that the text is not a setting, but part of a URL, a path, a flag of another
+        // program, a function call or a wildcard. In the Helm chart's values, settings have the
+        // prefix `config.`.
         let pattern = format!(
             r"([\w./$-])?\b(?:config\.)?((?:{})(?:(?:\[\d*\])?\.[a-z][a-z0-9_]*)+)([A-Z(*/-])?",
             sections.join("|")
@@ -75,7 +77,7 @@ fn user_visible_text() -> Vec<File> {
         let strings: Vec<_> = ui_string.find_iter(&text).map(|string| string.as_str()).collect();
         texts.push(File { path, text: placeholder.replace_all(&strings.join("\n"), " ").into() });
     }
-    // Failpoint names have the same form as settings.
+    // Remove failpoint names, because they are dotted names that look like settings.
     let failpoint = Regex::new(r#"failpoint!\(\s*"[^"]*""#).expect("valid regex");
     for File { path, text } in production_code() {
         let text = failpoint.replace_all(&text, "");
@@ -94,7 +96,8 @@ fn every_mentioned_setting_exists() {
         unknown
             .extend(checker.unknown_settings(&text).iter().map(|name| format!("{path}: {name}")));
     }
-    // The descriptions on the exempt configuration page must be correct too.
+    // The configuration page is exempt because it lists deprecated keys, so check its setting
+    // descriptions separately.
     for Setting { path, description, .. } in &checker.settings {
         let names = checker.unknown_settings(description);
         unknown.extend(names.iter().map(|name| format!("description of {path}: {name}")));

@@ -130,7 +130,7 @@ fn hash_at(text: &str, tick: i64) -> u64 {
 
 /// Returns the value of a gauge series at a tick.
 fn value(name: &str, series: &str, tick: i64) -> f64 {
-    // The era changes every few minutes.
+    // `era` is a pseudorandom number that changes every nine ticks (4.5 minutes).
     let era = hash_at(series, tick / 9);
     match name {
         "up" => f64::from(!era.is_multiple_of(4)),

@@ -14,7 +14,8 @@ use crate::cost::bench::{Bench, log_progress};
 use crate::cost::process::dir_size;
 use crate::cost::server::{Kind, Server};
 
-/// The rollup file that only a few queries read. Its size is reported separately.
+/// The name of the file in a rollup block that stores sums. Only a few queries read it, so its size
+/// is reported separately.
 const SUMS_FILE: &str = "sums.parquet";
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {

@@ -85,8 +85,8 @@ pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
     Ok(vec![Section { title: format!("Compactors: {}", data.describe()), notes, header, rows }])
 }
 
-/// Returns the setup of a Varve server with this dataset compacted and rolled up. Reuses the data
-/// of an earlier run if it exists.
+/// Returns the setup of a Varve server whose bucket has this dataset, already compacted and
+/// downsampled. Reuses the data of an earlier run if it exists.
 pub(super) fn compacted_setup(bench: &Bench, data: &Dataset) -> io::Result<Setup> {
     let setup = setup(bench, Kind::Varve, &compacted_name(data));
     if setup.dir.with_extension("rolled").exists() {
@@ -100,7 +100,8 @@ fn compacted_name(data: &Dataset) -> String {
     format!("{}-rolled", data.name())
 }
 
-/// Removes the marker files, so that the data directory is populated again on its next use.
+/// Removes the marker files that record that the data directory is already populated and compacted.
+/// The next run then rebuilds the directory.
 fn invalidate(setup: &Setup) -> io::Result<()> {
     for marker in ["filled", "rolled"].map(|marker| setup.dir.with_extension(marker)) {
         if marker.exists() {

@@ -12,8 +12,10 @@ use crate::load::kube::{ClusterSpec, POD_SERIES, Pod};
 
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
-/// Datasets start at a multiple of two weeks since the Unix epoch. Thanos downsamples only two-week
-/// blocks to one hour, and aligns them this way.
+/// Two weeks, in milliseconds. Datasets start at a multiple of this duration since the Unix epoch.
+///
+/// Thanos aligns its two-week blocks in the same way, and downsamples only these blocks to one-hour
+/// resolution.
 const TWO_WEEKS_MS: i64 = 14 * DAY_MS;
 /// Maximum jitter of a scrape timestamp in either direction.
 const JITTER_MS: u32 = 5;
@@ -70,7 +72,8 @@ impl Dataset {
                 std::fs::remove_dir_all(&partial)?;
             }
             let days = i64::from(self.days);
-            // End the history more than a day ago, so that every compactor processes its last day.
+            // End the history more than a day ago, so that no compactor skips the last day as too
+            // recent.
             let latest = now_ms() - (days + 2) * DAY_MS;
             let start = latest.div_euclid(TWO_WEEKS_MS) * TWO_WEEKS_MS;
             let block_ms = i64::from(self.block_hours) * HOUR_MS;

@@ -74,21 +74,23 @@ impl Part {
 }
 
 impl Params {
-    /// Returns a month of data at a 60 s interval, in one-day blocks like those that Prometheus
-    /// compacts to.
+    /// Returns a dataset of one month with a 60 s scrape interval. Each block covers one day, as
+    /// after compaction in Prometheus.
     fn month(&self, series: u32) -> Dataset {
         Dataset { series, interval: 60, days: self.days, block_hours: 24 }
     }
 
-    /// Returns a month of data at a 30 s interval, in two-hour blocks like those that ingesters
-    /// ship.
+    /// Returns a dataset of one month with a 30 s scrape interval. Each block covers two hours,
+    /// like the blocks that ingesters upload.
     fn shipped(&self) -> Dataset {
         let series = self.series.first().copied().unwrap_or(1000);
         Dataset { series, interval: 30, days: self.days, block_hours: 2 }
     }
 
-    /// Returns about a year of data at three scrapes per hour. This is the lowest rate at which a
-    /// rollup keeps as many samples per hour as it does for a frequently scraped counter.
+    /// Returns a dataset of about one year with three scrapes per hour.
+    ///
+    /// With three scrapes, a one-hour rollup stores as many samples as it would for a frequently
+    /// scraped counter. A higher scrape rate would only add raw data.
     fn long(&self) -> Dataset {
         Dataset { series: self.long_series, interval: 1200, days: self.long_days, block_hours: 24 }
     }

@@ -1,4 +1,4 @@
-//! Populates a server with a dataset, once.
+//! Loads a dataset into a server, unless an earlier run already did.
 //!
 //! Varve imports the blocks, Prometheus uses them directly, and VictoriaMetrics receives their
 //! samples through remote write.
@@ -28,7 +28,8 @@ pub(super) fn setup(bench: &Bench, kind: Kind, name: &str) -> Setup {
     let flags: &[&str] = match kind {
         Kind::Varve => &[],
         Kind::Victoria => &["-retentionPeriod=100y"],
-        // Disable compaction, so that each day remains one block, as with a longer retention.
+        // Disable compaction, so that each day remains one block. Prometheus would otherwise
+        // merge the blocks, because the retention is long.
         Kind::Prometheus => &[
             "--storage.tsdb.retention.time=100y",
             "--storage.tsdb.min-block-duration=2h",

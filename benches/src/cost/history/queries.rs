@@ -65,7 +65,8 @@ impl Query {
     pub(super) fn path(&self, scope: &QueryScope, parameters: &str) -> String {
         let expr = escape(&self.expr.replace("$pod", &scope.pod));
         let (end, step) = (scope.end_ms / 1000, i64::from(self.step));
-        // The first step covers the start of the history.
+        // Start one step after the beginning of the history, so that the first step has data to
+        // look back on.
         let start = (scope.end_ms - i64::from(scope.days) * DAY_MS) / 1000 + step;
         let times = format!("start={start}&end={end}&step={step}");
         format!("/api/v1/query_range?query={expr}&{times}{parameters}")

@@ -16,7 +16,8 @@ use crate::cost::server::Server;
 const RAW: (&str, &str) = ("raw", "&max_source_resolution=0s");
 const FIVE_MINUTES: (&str, &str) = ("5 min", "&max_source_resolution=5m");
 const ONE_HOUR: (&str, &str) = ("1 h", "&max_source_resolution=1h");
-/// One-hour rollups with a lookback that covers a 20-minute scrape interval.
+/// The name and query parameters for reading one-hour rollups, with a lookback delta that covers a
+/// 20-minute scrape interval.
 const ONE_HOUR_SPARSE: (&str, &str) = ("1 h", "&max_source_resolution=1h&lookback_delta=21m");
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {

@@ -7,7 +7,8 @@ use crate::cost::query_result::{Difference, QueryResult};
 use crate::cost::server::Server;
 use crate::cost::timing::{Timing, geometric_mean};
 
-/// Total time after which a query is no longer repeated against a target.
+/// The time budget for repeating one query against one target, in seconds. Repetitions stop once
+/// their total latency exceeds it.
 const TIME_BUDGET_SECONDS: f64 = 6.0;
 
 /// A server and the extra parameters to query it with.
@@ -84,7 +85,8 @@ impl Measurements {
         self.timings.iter().map(|timing| 1e3 * timing.cpu()).sum()
     }
 
-    /// Returns the maximum of each difference measure over all queries.
+    /// Compares the results of all queries with `other`. Each field of the returned `Difference` is
+    /// the maximum over all queries.
     pub(super) fn difference(&self, other: &Self) -> Difference {
         let mut worst = Difference::default();
         for (ours, theirs) in self.results.iter().zip(&other.results) {

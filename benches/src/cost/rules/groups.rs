@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use crate::load::kube::SERVICES;
 
-/// Each rule is generated once for each of these ranges.
+/// The range selector durations. Each rule template produces one rule per duration.
 const WINDOWS: [&str; 5] = ["2m", "5m", "10m", "15m", "30m"];
 
 /// A group name and ten rule templates, each with a type (`record` or `alert`), name and
@@ -251,7 +251,8 @@ fn group(out: &mut String, (kind, rules): &GroupTemplate, subject: &str, matcher
     let prefix = subject.replace('-', "_");
     for window in WINDOWS {
         for (rule_type, name, expr) in rules {
-            // Skip one rule to leave space for the final rule, which records the evaluation time.
+            // Skip one rule, so that the group has exactly 50 rules after the rule that records the
+            // evaluation time is added.
             if window == "30m" && *name == rules[9].1 {
                 continue;
             }

@@ -45,10 +45,12 @@ pub struct Params {
 /// A running server and its measurements.
 struct MeasuredServer {
     server: Server,
-    /// CPU seconds per minute with writes only. `total_cpu` also includes rule evaluation.
+    /// CPU seconds per minute while the server only receives writes. `total_cpu` is the same
+    /// measurement while the server also evaluates rules.
     write_cpu: f64,
     total_cpu: f64,
-    /// Evaluation durations by group name and start time, both in milliseconds.
+    /// The duration of each evaluation in milliseconds, by group name and by start time in Unix
+    /// milliseconds.
     evaluations: BTreeMap<String, BTreeMap<i64, f64>>,
 }
 
@@ -170,7 +172,8 @@ impl MeasuredServer {
         Ok(())
     }
 
-    /// Returns the sorted lags in seconds, from the scheduled time of each evaluation to its end.
+    /// Returns the lag of each evaluation in seconds, in ascending order. The lag is the time from
+    /// the scheduled start of an evaluation to its end.
     fn lags(&self) -> io::Result<Vec<f64>> {
         let path = instant(EVALUATED).path(now_ms(), 0);
         let response = self.server.get(&path)?.body;

@@ -4,8 +4,8 @@ use varve_model::varint::{VarintError, take_varint, unzigzag};
 
 use super::{ChunkError, VERSION};
 
-/// A cursor that reads a byte slice from the front. The `field` argument of its methods names the
-/// value in errors.
+/// A cursor that reads a byte slice from the front. Its methods take a `field` argument, which is
+/// the name used in the error if the read fails.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -32,8 +32,9 @@ impl<'a> Cursor<'a> {
         Ok(*first)
     }
 
-    /// Advances the cursor by `len` bytes. Returns all input that was unread before the call, not
-    /// only those `len` bytes, so that SIMD code can read ahead.
+    /// Advances the cursor by `len` bytes and returns the input from the old position to the end.
+    ///
+    /// The result can be longer than `len` bytes, which allows SIMD code to read ahead.
     #[inline]
     pub(super) fn advance(
         &mut self,
@@ -67,8 +68,8 @@ impl<'a> Cursor<'a> {
         Ok(u64::from_le_bytes(*word))
     }
 
-    /// Reads `count` (byte, varint) pairs, provided that every varint is a single byte. Otherwise,
-    /// returns `None` and consumes nothing.
+    /// Reads `count` pairs of a byte and a one-byte varint. Returns `None` and consumes no input if
+    /// any varint is longer or the input is too short.
     #[inline]
     pub(super) fn short_pairs(&mut self, count: usize) -> Option<&'a [[u8; 2]]> {
         let (pairs, rest) = self.bytes.split_at_checked(2 * count)?;
@@ -89,7 +90,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Reads the header byte of a column, checks its version and returns its kind.
+    /// Reads the header byte of a column and checks the format version in its high nibble. Returns
+    /// the low nibble, which identifies the column's encoding (its *kind*).
     pub(super) fn read_header(&mut self) -> Result<u8, ChunkError> {
         let byte = self.byte("version")?;
         if byte >> 4 != VERSION {

@@ -1,9 +1,10 @@
-//! Patched frame-of-reference encoding for blocks of up to 128 residuals.
+//! Patched frame-of-reference encoding for blocks of up to 128 integers.
 //!
-//! A block stores a reference value, a bit width, the packed low bits of each residual, and patches
-//! for the few residuals that need more bits. A patch holds the signed bits above the width, so
-//! outliers on either side of the reference are cheap. See Zukowski et al., "Super-Scalar RAM-CPU
-//! Cache Compression", 2006.
+//! The integers are *residuals*: the small values that remain after a transform such as delta
+//! encoding. A block subtracts a reference value from each residual and packs the results with a
+//! fixed bit width. For the few residuals that do not fit, a *patch* stores the remaining high
+//! bits. Patches are signed, so outliers both above and below the reference take little space. See
+//! Zukowski et al., "Super-Scalar RAM-CPU Cache Compression", 2006.
 
 use super::ChunkError;
 use super::bits::{Cursor, bit_length};
@@ -11,7 +12,8 @@ use super::kernels::{Kernels, NARROW};
 use super::pack::{self, BLOCK};
 use varve_model::varint::{put_zigzag, unzigzag, zigzag};
 
-/// The flag in the width byte that indicates that patches follow.
+/// The flag in a block's first byte that is set if the block has patches. The other bits of that
+/// byte hold the bit width.
 const PATCHED: u8 = 0x80;
 
 /// Encoding parameters for a block, with its estimated size.
@@ -25,7 +27,8 @@ pub(super) struct Plan {
     pub(super) bits: u64,
 }
 
-/// Chooses a reference and width that give a small encoding.
+/// Chooses the reference value and bit width for a block of `residuals`, aiming for the smallest
+/// encoding.
 pub(super) fn plan(residuals: &[i64]) -> Plan {
     let (mut min, mut max) = (i64::MAX, i64::MIN);
     for &r in residuals {
@@ -40,7 +43,8 @@ pub(super) fn plan(residuals: &[i64]) -> Plan {
         return unpatched(residuals.len(), min, full);
     }
     let best = plan_from(residuals, min, full);
-    // If most residuals are in a much narrower range, the minimum may be an outlier.
+    // If most residuals are in a much narrower range, the minimum may be an outlier. In that case,
+    // also try the start of the narrower range as the reference.
     let (low, high) = core(residuals);
     if low == min || bit_length(high.wrapping_sub(low) as u64) + 2 > full {
         return best;
@@ -103,7 +107,8 @@ fn plan_from(residuals: &[i64], reference: i64, full: u32) -> Plan {
     for width in (0..full).rev() {
         let more = u64::from(needs[0][width as usize + 1] + needs[1][width as usize + 1]);
         patches += more;
-        // Assume that a residual below the reference needs only 16 bits.
+        // Width 63 adds the residuals that count as 64 bits, which are normally those below the
+        // reference. Assume that each of them needs only 16 bits.
         needed += more * u64::from(if width == 63 { 16 } else { width + 1 });
         if patches * 2 > count {
             break;
@@ -143,8 +148,8 @@ pub(super) fn encode(residuals: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes a block of `count` residuals and adds `base` to each. Entries past `count` are
-/// unspecified.
+/// Decodes a block of `count` residuals into `residuals` and adds `base` to each. The array entries
+/// from index `count` on are left with unspecified values.
 pub(super) fn decode(
     kernels: Kernels,
     from: &mut Cursor<'_>,
@@ -163,10 +168,10 @@ pub(super) fn decode(
     Ok(())
 }
 
-/// Decodes a block of `count` residuals as 32-bit integers.
+/// Decodes a block of `count` residuals as 32-bit integers, if they are small enough.
 ///
-/// Returns an upper bound on the absolute value of any sum of consecutive residuals. If the bound
-/// is 2^31 or more, returns `None` and consumes no input.
+/// Returns an upper bound on the absolute value of any sum of consecutive residuals. If this bound
+/// would be 2^31 or more, returns `None` and consumes no input.
 #[inline(always)]
 pub(super) fn decode_narrow(
     kernels: Kernels,

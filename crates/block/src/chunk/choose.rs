@@ -1,8 +1,8 @@
-//! Selects the integer transform with the smallest estimated encoding.
+//! Selects the transform (such as delta encoding) that compresses a sequence of integers best.
 //!
-//! Inputs of up to 128 values are evaluated in full. Longer inputs are sampled in three segments of
-//! 48 values. The cost of a segment comes from [`block::plan`], so the estimate matches the
-//! encoder.
+//! The size of each candidate is estimated with `block::plan`, which the encoder also uses. Inputs
+//! of up to 128 values are evaluated in full. For longer inputs, only three segments of 48 values
+//! are evaluated.
 
 use super::block;
 use super::pack::BLOCK;
@@ -16,7 +16,10 @@ const SEGMENTS: usize = 3;
 /// The length of each sampled segment.
 const SEGMENT_LEN: usize = 48;
 
-/// A transform that turns offsets from the first value into residuals.
+/// A transform that makes a sequence of integers smaller before it is bit-packed.
+///
+/// The inputs (*offsets*) are the differences between each value and the first value. The outputs
+/// are called *residuals*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transform {
     /// All offsets are zero.
@@ -27,7 +30,7 @@ pub(super) enum Transform {
     Delta,
     /// Delta of deltas, where `step` is the first delta.
     Delta2 { step: i64 },
-    /// Distances from a line through the first value. See [`predict`].
+    /// Differences from a straight line that passes through the first value. See `predict`.
     Linear { slope: i64 },
 }
 
@@ -92,7 +95,8 @@ fn difference(values: &mut [i64]) {
     }
 }
 
-/// Returns the cheapest transform for the given offsets from the first value.
+/// Returns the transform with the smallest estimated encoding. `offsets` holds the difference
+/// between each later value and the first value.
 pub(super) fn transform(offsets: &[i64]) -> Transform {
     let Some(&step) = offsets.first() else { return Transform::Constant };
     if step == 0 && offsets.iter().all(|o| *o == 0) {
@@ -184,7 +188,8 @@ fn slope(offsets: &[i64]) -> i64 {
     scaled.round() as i64
 }
 
-/// Returns the greatest common divisor of the offsets, or 1 if any offset overflowed.
+/// Returns the greatest common divisor of `offsets`, which are the differences between `values` and
+/// `first`. Returns 1 if computing any of these differences overflowed.
 pub(super) fn divisor(first: i64, values: &[i64], offsets: &[i64]) -> i64 {
     let mut divisor = 0u64;
     for offset in offsets {

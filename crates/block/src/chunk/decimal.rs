@@ -1,22 +1,24 @@
-//! Detects whether floats are short decimals, accumulated sums of decimals, or neither.
+//! Converts a column of floats to integers, which compress better.
 //!
-//! A decimal of at most 15 digits is stored as the integer `round(v × 10^e)`. Dividing that by 10^e
-//! restores the exact bits, because both operands are exact and division rounds correctly. The
-//! encoder verifies this for each value.
+//! A decimal `v` with `e` decimal places and at most 15 digits is stored as the integer `round(v ×
+//! 10^e)`. Dividing that integer by 10^e restores the exact bits, because both operands are exact
+//! and division rounds correctly. The encoder verifies the result for each value.
 //!
-//! A sum accumulated in floating point is a few units in the last place (ULPs) away from such a
-//! decimal. That distance is stored as a second, small integer.
+//! A counter that repeatedly adds decimals accumulates rounding errors, so its values are a few
+//! units in the last place (ULPs) away from a short decimal. That distance is stored as a second,
+//! small integer. Columns that fit neither case are stored as raw bits.
 
 use super::bits::bit_length;
 use super::kernels::{MAX_EXPONENT, POWERS};
 use super::runs::{self, Run};
 use varve_model::varint::zigzag;
 
-/// The exclusive upper bound for scaled decimals, which limits them to 15 digits.
+/// The exclusive upper bound on a decimal after it is scaled to an integer. It limits decimals to
+/// 15 digits.
 const MAX_SCALED: f64 = 1e15;
-/// The number of values sampled to choose the exponent.
+/// The number of values that are examined to choose the number of decimal places.
 const SAMPLE_LEN: usize = 32;
-/// The maximum number of decimal places tried for accumulated sums.
+/// The maximum number of decimal places tried for `Form::Sums`.
 const MAX_SUM_EXPONENT: u8 = 12;
 
 /// The integer representation chosen for a column of floats.
@@ -44,8 +46,8 @@ pub(super) fn from_ordered(i: i64) -> f64 {
     f64::from_bits((i ^ ((i >> 63) as u64 >> 1) as i64) as u64)
 }
 
-/// Chooses the integer representation for `values`. Also returns the runs of exceptions, which are
-/// the values that it cannot represent.
+/// Chooses the integer representation for `values`. Also returns the *exceptions*: the values that
+/// this representation cannot store, grouped into runs.
 pub(super) fn detect_form(values: &[f64]) -> (Form, Vec<Run>) {
     if let Some(result) = integers(values) {
         return (result, Vec::new());
@@ -55,7 +57,7 @@ pub(super) fn detect_form(values: &[f64]) -> (Form, Vec<Run>) {
     }
     if let Some(likely) = exponent(values) {
         let mut exponent = likely;
-        // A value outside the sample may have more decimal places.
+        // `exponent` examined only a subset of the values, and others may have more decimal places.
         for _ in 0..3 {
             if let Some(result) = scale(values, exponent, 0) {
                 return result;
@@ -174,8 +176,8 @@ fn exact_integer(v: f64) -> Option<i64> {
     ((i as f64).to_bits() == v.to_bits()).then_some(i)
 }
 
-/// Replaces the placeholders for exceptions at the start of the column with the first regular
-/// value.
+/// Overwrites the placeholder integers of leading exceptions with the first regular value, so that
+/// the placeholders do not hurt compression.
 fn fill_front(integers: &mut [i64], exceptions: &[Run]) {
     let mut front = 0;
     for run in exceptions {
@@ -200,8 +202,8 @@ fn next_exponent(values: &[f64], exponent: u8) -> Option<u8> {
     most
 }
 
-/// Returns the best exponent for encoding the values as accumulated sums. Returns `None` if this
-/// encoding would not be smaller than storing the raw bits.
+/// Returns the best number of decimal places for storing the values as `Form::Sums`. Returns `None`
+/// if that form would not be smaller than the raw bits.
 fn sum_exponent(values: &[f64]) -> Option<u8> {
     let middle = (values.len() - values.len().min(SAMPLE_LEN)) / 2;
     let near = &values[middle..values.len().min(middle + SAMPLE_LEN)];

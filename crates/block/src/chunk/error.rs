@@ -29,7 +29,7 @@ pub enum ChunkError {
         limit: u64,
     },
     /// The timestamps are not strictly increasing.
-    #[error("time {time} is not after {after}")]
+    #[error("timestamps are not strictly increasing: {time} follows {after}")]
     Order {
         /// The out-of-order timestamp.
         time: i64,

@@ -1,8 +1,9 @@
-//! The float column codec. Values are stored as integers, scaled decimals, accumulated sums or
-//! order-preserving raw bits.
+//! The codec for columns of float values.
 //!
-//! [`decimal`](super::decimal) chooses the form. Values that the form cannot represent (NaNs, stale
-//! markers, infinities, -0.0 and rare outliers) are stored bit-exactly as runs of exceptions.
+//! The `decimal` module converts the values to one of four forms: integers, scaled decimals, scaled
+//! decimals with a rounding error, or raw bits. Values that the chosen form cannot represent are
+//! called *exceptions* and are stored separately, bit for bit. Examples are NaNs, stale markers,
+//! infinities, -0.0 and rare outliers.
 
 use super::bits::{Cursor, header_byte};
 use super::decimal::{self, Form};
@@ -18,7 +19,8 @@ const SUMS: u8 = 2;
 const BITS: u8 = 3;
 const EXCEPTIONS: u8 = 8;
 
-/// Bit patterns of common exceptions. The index in this list is the exception's code.
+/// The bit patterns of common special values. When such a value is stored as an exception, its
+/// index in this list replaces its eight bytes.
 const COMMON_EXCEPTIONS: [u64; 7] = [
     varve_model::STALE_NAN_BITS,
     0x7ff8_0000_0000_0001, // the standard NaN in Prometheus
@@ -28,8 +30,8 @@ const COMMON_EXCEPTIONS: [u64; 7] = [
     0xfff0_0000_0000_0000, // -Inf
     0x8000_0000_0000_0000, // -0.0
 ];
-/// The code for an exception that is not in `COMMON_EXCEPTIONS`. The raw bits of the value follow
-/// the code.
+/// The one-byte code for an exceptional value that is not in `COMMON_EXCEPTIONS`. The eight bytes
+/// of the value follow the code.
 const RAW_EXCEPTION: u8 = COMMON_EXCEPTIONS.len() as u8;
 
 /// Encodes a column of floats and appends it to `out`. Every value round-trips bit for bit.
@@ -226,7 +228,8 @@ fn scale(from: &mut Cursor<'_>) -> Result<Scale, ChunkError> {
     Scale::new(exponent).ok_or(invalid)
 }
 
-/// Reads the bits of an exception.
+/// Reads one exception (a value that is stored separately, such as NaN) and returns its bit
+/// pattern.
 fn exception(from: &mut Cursor<'_>) -> Result<u64, ChunkError> {
     let code = from.byte("exception")?;
     match COMMON_EXCEPTIONS.get(usize::from(code)) {

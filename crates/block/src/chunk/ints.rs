@@ -1,8 +1,11 @@
-//! The integer stream codec. It divides out a common divisor, applies a transform that leaves small
-//! residuals, and packs those in patched blocks of 128.
+//! The codec for sequences of integers (*streams*), on which all column codecs are built.
+//!
+//! The encoder subtracts the first value and divides by the greatest common divisor. It then
+//! applies a transform, such as delta encoding, which the `choose` module selects. The resulting
+//! small integers (*residuals*) are bit-packed in blocks of 128.
 //!
 //! A stream does not store its length, so the caller must supply it. All arithmetic wraps, so every
-//! `i64` round-trips under every transform. [`choose`] selects the transform.
+//! `i64` round-trips under every transform.
 
 use std::cell::RefCell;
 
@@ -75,8 +78,8 @@ pub(super) trait Sink {
     /// Consumes the first `len` entries of `block`. The other entries are unspecified.
     fn block(&mut self, block: &[i64; BLOCK], len: usize);
 
-    /// Consumes `base + factor × i` for each of the first `len` entries `i` of `block`. All
-    /// products and results are within ±2^52.
+    /// Consumes the values `base + factor × i`, where `i` is each of the first `len` entries of
+    /// `block`. The decoder guarantees that all products and results are within ±2^52.
     fn narrow(&mut self, block: &[i32; BLOCK], len: usize, base: i64, factor: i64) {
         let wide = block.map(|i| base.wrapping_add(factor.wrapping_mul(i.into())));
         self.block(&wide, len);
@@ -146,8 +149,8 @@ pub(super) fn decode(
 }
 
 thread_local! {
-    /// Reusable scratch blocks. Zeroing new ones would add a tenth to the decoding time of a short
-    /// stream.
+    /// Decoding buffers that are reused by each thread. Zeroing new buffers would make decoding a
+    /// short stream about 10% slower.
     static SCRATCH: RefCell<Scratch> =
         const { RefCell::new(Scratch { narrow: [0; BLOCK], wide: [0; BLOCK] }) };
 }
@@ -219,8 +222,9 @@ impl Stream {
         Ok(Self { kind, uniform, first, divisor, base, index: 0, last, step, slope })
     }
 
-    /// Decodes the next `len` values into `sink` using 32-bit arithmetic plus a base and a factor.
-    /// If they do not fit, returns `false` and consumes nothing.
+    /// Tries to decode the next `len` values into `sink` with 32-bit arithmetic, which is faster.
+    /// If the stream's transform or values do not allow this, returns `false` and consumes no
+    /// input.
     #[inline]
     fn narrow(
         &mut self,
@@ -303,7 +307,8 @@ impl Stream {
     }
 }
 
-/// The linear prediction for one block: the first predicted value (`height`) and a 32-bit slope.
+/// The part of a linear transform's line that covers one block: the predicted first value
+/// (`height`) and a 32-bit slope.
 struct Line {
     height: i64,
     slope: NarrowSlope,

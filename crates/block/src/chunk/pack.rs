@@ -89,7 +89,8 @@ fn words<const W: usize>(bytes: &[u8]) -> [u64; W] {
     words
 }
 
-/// Splits a block into halves of 64 values. A short block has no second half.
+/// Splits the packed input and the output into matching halves of 64 values. A block with at most
+/// 64 values has only one half.
 #[inline(always)]
 fn halves<'a, const W: usize>(
     bytes: &'a [u8],

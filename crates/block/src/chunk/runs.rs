@@ -1,4 +1,5 @@
-//! Exception lists: runs of samples whose value differs from the one stored in the column.
+//! Run-length encoded lists of *exceptions*: samples whose value is stored outside the main column,
+//! such as stale markers.
 //!
 //! A list starts with the number of runs. Each run stores the gap since the previous run, its
 //! length minus one, and a caller-defined payload.

@@ -12,13 +12,13 @@ use varve_model::varint::put_varint;
 /// The column kind that stores absolute times. It suits cumulative counters, whose start timestamp
 /// rarely changes.
 const ABSOLUTE: u8 = 0;
-/// The column kind that stores times relative to the sample's own timestamp. It suits fixed-length
-/// intervals.
+/// The column kind that stores each start timestamp relative to the sample's own timestamp. It
+/// suits samples that each cover an interval of the same length.
 const FROM_OWN: u8 = 1;
-/// The column kind that stores times relative to the previous sample's timestamp. It suits
-/// contiguous intervals.
+/// The column kind that stores each start timestamp relative to the previous sample's timestamp. It
+/// suits samples whose interval starts where the previous one ended.
 const FROM_PREVIOUS: u8 = 2;
-/// The flag set if some samples have no start timestamp.
+/// The flag that is set if some samples have no start timestamp.
 const HAS_MISSING: u8 = 8;
 
 /// Encodes the start timestamps of the samples at `times` and appends them to `out`. Writes nothing
@@ -55,7 +55,8 @@ pub fn encode_starts(starts: &[i64], times: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-/// Returns the time relative to which a column of the given `kind` stores start timestamp `i`.
+/// Returns the time that is subtracted from the start timestamp of sample `i` in a column of the
+/// given `kind`.
 fn origin(kind: u8, times: &[i64], i: usize) -> i64 {
     match kind {
         FROM_OWN => times[i],
@@ -64,8 +65,8 @@ fn origin(kind: u8, times: &[i64], i: usize) -> i64 {
     }
 }
 
-/// Returns each start timestamp relative to its origin for the given `kind`. A sample without a
-/// start timestamp repeats the previous difference.
+/// Returns the integers to store for a column of the given `kind`: each start timestamp minus its
+/// `origin`. For a sample without a start timestamp, the previous integer is repeated.
 fn differences(kind: u8, starts: &[i64], times: &[i64]) -> Vec<i64> {
     let difference = |i: usize| starts[i].wrapping_sub(origin(kind, times, i));
     let first = starts.iter().position(|s| *s != 0).map_or(0, difference);

@@ -1,8 +1,12 @@
-//! An appendable encoding of float samples, which the head uses for a series between two seals.
+//! An appendable encoding of float samples, used for the newest samples in memory.
 //!
-//! A 15 s scrape interval yields 40 samples between seals. As plain columns they take 640 bytes. In
-//! this encoding, a counter takes about 130 bytes and a constant about 80. Each sample has a
-//! control byte, followed by up to three fields:
+//! An ingester's head keeps samples in this encoding until it writes them to disk, about every ten
+//! minutes. At a 15 s scrape interval, a series collects 40 samples in that time. These take 640
+//! bytes as plain columns. In this encoding, they take about 130 bytes for a counter and about 80
+//! bytes for a constant value.
+//!
+//! Each sample has a control byte, followed by up to three fields. In the table, the *step* is the
+//! time since the previous sample.
 //!
 //! | Bits | Field | Values |
 //! |---|---|---|
@@ -129,10 +133,10 @@ impl FloatStream {
         last
     }
 
-    /// Converts the stream to a chunk that must only be read within this process. Returns `None` if
-    /// the stream is empty.
+    /// Converts the stream to an `EncodedChunk`, or returns `None` if the stream is empty.
     ///
-    /// The samples are re-encoded only if some of them have start timestamps.
+    /// The chunk keeps the stream encoding, so it must not be stored or sent to another process.
+    /// The exception is a stream with start timestamps, which is re-encoded as columns.
     pub fn into_chunk(self) -> Option<EncodedChunk> {
         if self.has_starts {
             return EncodedChunk::from_floats(&self.columns());
@@ -183,7 +187,8 @@ impl FloatStream {
     }
 }
 
-/// Encodes a value against the previous one. Returns its control code, payload and payload length.
+/// Encodes a value relative to the previous value. Returns the value's code for the control byte,
+/// the payload and the payload length.
 fn value_code(before: u64, bits: u64) -> (u8, [u8; 8], usize) {
     if before == bits {
         return (0, [0; 8], 0);
@@ -293,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn all_value_and_step_encodings_round_trip() {
+    fn all_value_and_timestamp_encodings_round_trip() {
         let values = [
             0.0,
             -0.0,

@@ -1,8 +1,8 @@
 //! A thread-local, set-associative cache of decoded timestamp columns.
 //!
-//! The series of a scrape target share their timestamps, and adjacent series in a block alternate
-//! between a few targets. Most timestamp columns have therefore been decoded before. The cache is
-//! keyed by the encoded bytes, regardless of their origin.
+//! The series of a scrape target share their timestamps, and adjacent series in a block come from
+//! only a few targets. A query therefore decodes the same timestamp columns many times. The cache
+//! key is the encoded column, so identical columns from different blocks share an entry.
 
 use std::cell::RefCell;
 
@@ -12,7 +12,7 @@ use super::{ChunkError, decode_times};
 
 /// The number of cache sets.
 const SETS: usize = 64;
-/// The number of entries per set. Two hours of 15 s scrapes take 4 KiB per entry.
+/// The number of entries per cache set. An entry for two hours of 15 s scrapes takes 4 KiB.
 const WAYS: usize = 4;
 /// The maximum number of timestamps in a cached column.
 const MAX_CACHED_LEN: usize = 1024;

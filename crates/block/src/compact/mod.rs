@@ -1,10 +1,11 @@
 //! Compaction, which merges several blocks of a tenant into one block, or into a few blocks sharded
 //! by series hash.
 //!
-//! All sources are read sequentially and concurrently, in block order. Usually only one source has
-//! samples for a given series and window, and its rows are copied without re-encoding. Otherwise
-//! the rows are merged sample by sample ([`crate::merge`]). Blocks can therefore be compacted any
-//! number of times, in any grouping and order, without changing query results.
+//! The source blocks are read concurrently, each from its first series to its last. Usually only
+//! one source has samples for a given series and two-hour window, and its rows are copied without
+//! re-encoding. Otherwise, the `merge` module combines the rows sample by sample. Blocks can
+//! therefore be compacted any number of times, in any grouping and order, without changing query
+//! results.
 //!
 //! Raw samples are read and decoded once, even if several resolutions are built from them.
 
@@ -27,7 +28,8 @@ use crate::{BlockReader, FinishedBlock, Layout};
 
 /// The maximum number of source blocks in one compaction.
 pub const MAX_SOURCES: usize = 64;
-/// The maximum number of blocks into which one period of a target is sharded by series hash.
+/// The maximum number of series hash ranges into which the output is split, for each resolution and
+/// time period.
 const MAX_OUTPUTS: u64 = 64;
 /// The maximum number of blocks written in one pass over the sources. To bound memory usage, a
 /// compaction with more output blocks makes several passes.
@@ -39,9 +41,9 @@ const MAX_OUTPUTS_PER_PASS: usize = 4;
 pub struct CompactSpec {
     /// The tenant that owns the blocks.
     pub tenant: TenantId,
-    /// The outputs to build, with at most one target per resolution.
+    /// The outputs to build. Each resolution may appear at most once.
     pub targets: Vec<CompactTarget>,
-    /// The catalog version up to which deletions are applied to the sources.
+    /// The catalog version up to which deletion requests are applied to the source blocks.
     pub clean_version: u64,
     /// The target maximum size of an output block in bytes. Larger inputs are sharded by series
     /// hash into 2, 4, 8 or more blocks.
@@ -62,24 +64,28 @@ pub struct CompactTarget {
     pub resolution: Resolution,
     /// The catalog version that the output blocks are built from.
     ///
-    /// For a rollup, the sources must contain all raw samples that this version has in their time
-    /// range. For raw blocks, the value equals [`CompactSpec::clean_version`].
+    /// For a rollup, the source blocks must contain every raw sample that this catalog version has
+    /// in their time range. For raw blocks, the value equals `CompactSpec::clean_version`.
     pub source_version: u64,
-    /// The sorted time ranges (periods) into which a rollup is split, each with its own blocks.
+    /// The sorted time ranges (*periods*) into which a rollup is split. Each period is written to
+    /// separate blocks.
     ///
-    /// Period boundaries must not split a window, and data outside all periods is dropped. If the
-    /// list is empty, each block covers the full time range.
+    /// Period boundaries must not split a rollup window, and data outside all periods is dropped.
+    /// If the list is empty, each block covers the full time range.
     pub periods: Vec<TimeRange>,
     /// Additional blocks that the output replaces although they are not read as sources.
     pub replaces: Vec<Ulid>,
 }
 
-/// Merges the samples, exemplars and metadata of `sources` into new blocks, one set per target.
+/// Merges the samples, exemplars and metadata of `sources` into new blocks for each target in
+/// `spec`.
 ///
-/// A rollup target has no exemplars and requires sources that cover whole windows. If the sources
-/// include rollups, raw samples only fill in the windows that those lack. Series rejected by the
-/// filter are dropped. On equal timestamps, the greatest sample wins; see
-/// [`crate::merge::merge_chunks`].
+/// Series that `spec.filter` rejects are dropped. If samples have the same timestamp, the greatest
+/// one is kept; see `merge::merge_chunks`.
+///
+/// Rollup blocks have no exemplars, and their sources must cover whole rollup windows. If some
+/// sources are already rollups, raw samples are used only for the windows that those rollups do not
+/// have.
 ///
 /// Each block gets an ID from `new_id` and is written to a subdirectory of `dir` with that name. No
 /// file is fsynced. The returned blocks are ordered by target, time and hash range. Blocks without
@@ -92,11 +98,12 @@ pub struct CompactTarget {
 ///
 /// * 64 MiB of encoded samples, unless a few series are larger than that.
 /// * The footers of each source, and the labels of one row group (at most 262,144 series).
-/// * The [`crate::BlockWriter`] state of at most four blocks, each below `max_bytes`.
+/// * The `BlockWriter` state of at most four blocks, each below `max_bytes`.
 ///
 /// # Errors
-/// [`CompactError::Source`] identifies an unreadable block, so that the caller can retry without
-/// it. After any error, the caller must remove the files left in `dir`.
+///
+/// `CompactError::Source` identifies an unreadable block, so that the caller can retry without it.
+/// After any error, the caller must remove the files left in `dir`.
 pub async fn compact(
     sources: &[BlockReader],
     spec: &CompactSpec,

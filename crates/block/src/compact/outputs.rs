@@ -18,10 +18,10 @@ struct Output {
     writer: BlockWriter,
 }
 
-/// The target, time range and series hash range of one output block.
+/// The plan for one output block: its compaction target, time range and series hash range.
 #[derive(Clone, Debug)]
 pub(super) struct Shard {
-    /// The index into the spec's targets.
+    /// The index of the block's target in `CompactSpec::targets`.
     pub(super) target: usize,
     time: TimeRange,
     hashes: RangeInclusive<u64>,
@@ -35,10 +35,11 @@ pub(super) fn plan_shards(sources: &[BlockReader], spec: &CompactSpec) -> Vec<Sh
         .collect()
 }
 
-/// Plans the output blocks of one target by splitting it by period and by series hash. Each block
-/// has at most about `max_bytes`.
+/// Plans the output blocks of one target by splitting its data by time period and by series hash.
+/// Each block has at most about `max_bytes`.
 ///
-/// The number of hash ranges is a power of two, so the ranges of different compactions nest.
+/// The number of hash ranges is a power of two. If two compactions choose different numbers, each
+/// smaller range is therefore contained in a larger one.
 fn target_shards(
     sources: &[BlockReader],
     target: usize,
@@ -133,7 +134,8 @@ impl Outputs {
                 continue;
             }
             let Part { segments, exemplars, .. } = part;
-            // Segments are in time order, and each belongs to exactly one shard.
+            // Segments are in time order, and no segment crosses the time boundary of an output
+            // block.
             let upto = |time: i64| segments.partition_point(|segment| segment.max_time() <= time);
             let in_range = &segments[upto(shard.time.start)..upto(shard.time.end)];
             let written = writer.push_segments(&series.labels, in_range, exemplars);

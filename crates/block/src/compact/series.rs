@@ -1,5 +1,5 @@
-//! Merges one series from several sources. Rows are copied, except in windows where sources
-//! overlap.
+//! Merges the data of one series from several source blocks. Encoded rows are copied unchanged,
+//! unless several sources have samples in the same two-hour window.
 
 use ulid::Ulid;
 use varve_model::rollup::{Resolution, Rollup};
@@ -15,7 +15,7 @@ use crate::{BlockError, EncodedChunk, EncodedRollup};
 /// A merged series that is ready to be written.
 pub(super) struct CompactSeries {
     pub(super) labels: Labels,
-    /// The data for each target.
+    /// The output data for each compaction target, in the order of `CompactSpec::targets`.
     pub(super) parts: Vec<Part>,
 }
 
@@ -23,7 +23,8 @@ pub(super) struct CompactSeries {
 #[derive(Default)]
 pub(super) struct Part {
     pub(super) segments: Vec<Segment>,
-    /// The source block of each segment. For a merged segment, this is one of its sources.
+    /// The ID of the block that each segment came from. For a segment merged from several blocks,
+    /// this is the ID of one of them.
     blocks: Vec<Ulid>,
     pub(super) exemplars: Vec<Exemplar>,
 }
@@ -38,7 +39,8 @@ struct Samples {
 
 /// Merges series one at a time and builds the requested rollups from their raw samples.
 pub(super) struct SeriesMerger<'a> {
-    /// The targets, with `None` for each target that is not written in this pass.
+    /// The compaction targets. An entry is `None` if the current pass over the sources writes no
+    /// block for that target.
     targets: Vec<Option<&'a CompactTarget>>,
     merger: Merger,
 }
@@ -146,8 +148,8 @@ fn roll_up(
 }
 
 impl Part {
-    /// Splits a rollup into one segment per period of the target. `times` holds the timestamps of
-    /// all samples that the rollup was built from.
+    /// Splits a rollup into one segment for each time range in `target.periods`. `times` holds the
+    /// timestamps of all raw samples that the rollup was built from.
     fn from_rollup(target: &CompactTarget, rollup: Rollup, times: Vec<i64>) -> Self {
         let part = |period: &TimeRange| {
             let times = times.iter().copied().filter(|time| period.contains(*time));
@@ -166,7 +168,8 @@ impl Part {
         self.segments.is_empty() && self.exemplars.is_empty()
     }
 
-    /// Attributes a write error to a source block if one of its rows is corrupt.
+    /// Converts a write error to a compaction error. If a row that was copied from a source block
+    /// is corrupt, the result identifies that block.
     pub(super) fn attribute_error(&self, error: BlockError) -> CompactError {
         let segments = self.segments.iter().zip(&self.blocks);
         let encoded = segments.filter_map(|(segment, block)| match segment {
@@ -177,8 +180,8 @@ impl Part {
     }
 }
 
-/// Blames `error` on the first source block that has an undecodable row, and returns that row's
-/// decoding error. If all rows decode, returns `error` as an output error.
+/// Finds the cause of `error` by decoding `rows`. Returns a source error for the first row that
+/// fails to decode. If all rows decode, returns `error` as an output error.
 fn attribute_error<'a>(
     mut rows: impl Iterator<Item = (Ulid, &'a EncodedChunk)>,
     error: BlockError,

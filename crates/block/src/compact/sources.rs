@@ -1,4 +1,5 @@
-//! A k-way merge that yields each series of the source blocks once, with its data from all of them.
+//! A k-way merge over the source blocks of a compaction. It yields each series once, together with
+//! the data that every block has for that series.
 
 use std::cmp::Ordering;
 use std::future::poll_fn;
@@ -14,8 +15,8 @@ use super::CompactError;
 use crate::read::FullSeries;
 use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 
-/// The total size of encoded samples buffered for all sources. Each source holds its current and
-/// its next batch.
+/// The target size in bytes of the encoded samples buffered for all sources together. Each source
+/// buffers two batches: the current one and the next.
 const READ_BYTES: u64 = 64 << 20;
 /// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
@@ -65,7 +66,8 @@ impl Sources {
         Self { open: blocks.iter().enumerate().map(open).collect(), next: Vec::new() }
     }
 
-    /// Returns the next series in block order. This takes one label comparison per source.
+    /// Returns the next series in `block_order`, or `None` if all sources are exhausted. Each call
+    /// makes one label set comparison per source.
     pub(super) async fn next(&mut self) -> Result<Option<SourceSeries>, CompactError> {
         self.fill().await?;
         for (i, source) in self.open.iter().enumerate() {

@@ -97,10 +97,11 @@ impl Cursor {
         }
     }
 
-    /// Appends the next sample to the float or histogram column.
+    /// Appends the cursor's next sample to `floats` or `hists` and advances the cursor.
     ///
-    /// `follows` is true if the previously merged sample was this sample's predecessor in the same
-    /// chunk. `before` holds the previously merged sample if it is a histogram.
+    /// The other two arguments describe the previously merged sample, which determines a
+    /// histogram's reset hint. `follows` is true if that sample directly precedes this one in the
+    /// same chunk. `before` holds that sample if it is a histogram.
     pub(super) fn merge_next(
         &mut self,
         follows: bool,

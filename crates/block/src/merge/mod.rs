@@ -1,8 +1,8 @@
 //! Merges the chunks of one series into a float column and a histogram column.
 //!
-//! Overlapping chunks are normal. They come from late cuts, replicas and uncompacted blocks. On
-//! equal timestamps, the greatest sample wins (see `precedence.rs`), so results do not depend on
-//! earlier merges.
+//! Chunks often overlap in time, because of late samples, replicas and blocks that are not
+//! compacted yet. If samples have the same timestamp, the greatest one is kept (see
+//! `precedence.rs`). The result therefore does not depend on how the chunks were merged before.
 
 mod cursor;
 mod precedence;
@@ -22,15 +22,16 @@ use crate::{ChunkKind, EncodedChunk, Result, chunk};
 /// Decodes the chunks of **one** series and merges their samples in `range` by time. No timestamp
 /// appears in both returned columns.
 ///
-/// On equal timestamps, the greatest sample wins. Histograms rank above floats, and floats above
-/// stale markers. Samples of the same kind are compared by value and then by their remaining
-/// contents. Chunks from one head never conflict, because the head rejects a different value for a
-/// timestamp that it has not shipped yet.
+/// If samples have the same timestamp, the greatest one is kept. Histograms rank above floats, and
+/// floats above stale markers. Samples of the same kind are compared by value and then by their
+/// remaining contents. Chunks from one ingester head never conflict, because the head rejects a
+/// second value for a timestamp until the first value is shipped to the bucket.
 ///
-/// Reset hints are kept between adjacent samples of a chunk. Across chunks, the two histograms are
-/// compared. The hint of a counter becomes `Unknown` if there was a reset or if there is no
-/// previous histogram. The start of `range` is not a chunk boundary: as in Prometheus' storage, the
-/// first sample keeps its hint.
+/// A histogram keeps its counter reset hint if the previous merged sample is its predecessor in the
+/// same chunk. Otherwise, the hint is computed by comparing the two samples. It becomes `Unknown`
+/// if the counter was reset or if there is no previous histogram. As in Prometheus' storage, the
+/// first sample in `range` does not lose its hint merely because its predecessor is outside the
+/// range.
 pub fn merge_chunks<'a>(
     chunks: impl IntoIterator<Item = &'a EncodedChunk, IntoIter: Clone>,
     range: TimeRange,
@@ -38,8 +39,8 @@ pub fn merge_chunks<'a>(
     Merger::default().merge(chunks, range)
 }
 
-/// A reusable form of [`merge_chunks`] that caches the timestamp vectors shared by consecutive
-/// series.
+/// A merger for many series. It works like `merge_chunks`, but caches the decoded timestamps that
+/// consecutive series share.
 #[derive(Default)]
 pub struct Merger {
     times: TimesCache,
@@ -109,7 +110,8 @@ impl Merger {
                 cursors[loser].at += 1;
                 heap.extend(cursors[loser].next_time().map(|next| Reverse((next, loser))));
             }
-            // Consume this chunk without the heap until another chunk's next timestamp.
+            // Take samples directly from this chunk until reaching the next timestamp of another
+            // chunk. This avoids a heap operation per sample.
             let limit = heap.peek().map_or(i64::MAX, |Reverse((t, _))| *t);
             let cursor = &mut cursors[i];
             loop {
@@ -125,9 +127,11 @@ impl Merger {
         Ok((floats, histograms))
     }
 
-    /// Opens cursors for the last chunks that end before `range`, in order to find the sample that
-    /// precedes the range. Does nothing if an open cursor already has a later sample before the
-    /// range.
+    /// Adds cursors for the last chunks that end before `range`, because one of them may hold the
+    /// sample that directly precedes the range.
+    ///
+    /// Does nothing if an existing cursor already has a sample between the end of those chunks and
+    /// the start of the range.
     fn open_preceding<'a>(
         &mut self,
         chunks: impl Iterator<Item = &'a EncodedChunk> + Clone,

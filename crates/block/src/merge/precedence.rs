@@ -1,4 +1,5 @@
-//! The total order that decides between samples with equal timestamps. The greatest sample wins.
+//! The total order that selects one of several samples with the same timestamp. The greatest sample
+//! is kept.
 //!
 //! The order depends only on the samples' contents. Blocks can therefore be merged in any order and
 //! any number of times with the same result.
@@ -39,7 +40,8 @@ pub(super) fn compare(a: &Sample<'_>, b: &Sample<'_>) -> Ordering {
     values.then(a.start.cmp(&b.start))
 }
 
-/// Returns the class of a value. A stale histogram ranks above a stale float.
+/// Returns the rank of a value's class, from lowest to highest: stale float, stale histogram, NaN,
+/// other float, other histogram.
 fn rank(value: Value<'_>) -> u8 {
     match value {
         Value::Float(v) if is_stale(v) => 0,

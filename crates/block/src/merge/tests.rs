@@ -1,4 +1,5 @@
-//! Tests that compare merging with a naive reference, and tests of reset hints.
+//! Tests for merging chunks. They compare the result with a simple reference implementation and
+//! check the counter reset hints.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,8 @@ fn histogram_chunk(samples: &[(i64, u64)]) -> EncodedChunk {
     EncodedChunk::from_histograms(&column).expect("not empty")
 }
 
-/// A generated chunk: whether it holds histograms, its timestamps and its value.
+/// The description of a generated chunk: whether it holds histograms, its timestamps, and the value
+/// of all its samples.
 type ChunkSpec = (bool, std::collections::BTreeSet<i64>, u64);
 
 fn encode((is_histogram, times, value): &ChunkSpec) -> EncodedChunk {
@@ -120,7 +122,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn stream_chunks_merge_like_stored_chunks(
+    fn in_memory_chunks_merge_like_their_stored_form(
         raw in proptest::collection::vec(
             (proptest::collection::btree_set(0i64..40, 1..20), any::<f64>(), 0i64..2),
             0..6),
@@ -147,7 +149,8 @@ proptest! {
     }
 }
 
-/// A reused merger decodes correctly when many vectors are shared and chunks use slices of them.
+/// One `Merger` is reused for many chunks, each of which uses part of a longer timestamp sequence.
+/// Its cache must not change the decoded timestamps.
 #[test]
 fn reused_merger_returns_correct_timestamps() {
     let chunk = |shift: i64, part: (usize, usize)| {
@@ -205,23 +208,24 @@ fn reset_hints_are_recomputed_across_chunk_boundaries() {
         0,
         &[Unknown, NotCounterReset, NotCounterReset, NotCounterReset],
     );
-    // The start of the range is not a chunk boundary.
+    // The first sample in the range keeps its hint, although its predecessor is outside the range.
     check(std::slice::from_ref(&steady), 2, &[NotCounterReset, NotCounterReset]);
-    // A sample from another chunk is interleaved.
+    // A float from another chunk lies between two histograms, so the second histogram's hint
+    // becomes `Unknown`.
     let gaps = histogram_chunk(&[(1, 1), (2, 2), (4, 4)]);
     let other = float_chunk(&[(3, 0.0)]);
     check(&[gaps.clone(), other], 0, &[Unknown, NotCounterReset, Unknown]);
     let around = float_chunk(&[(3, 0.0), (5, 0.0)]);
     check(&[gaps, around], 3, &[Unknown]);
-    // Hints are derived from the winning sample, not from the discarded one.
+    // If two samples have the same timestamp, hints are derived from the sample that is kept.
     let loser = histogram_chunk(&[(3, 2), (5, 1)]);
     let expected = [Unknown, NotCounterReset, NotCounterReset, NotCounterReset, Unknown];
     check(&[steady.clone(), loser.clone()], 0, &expected);
     check(&[loser, steady.clone()], 3, &[NotCounterReset, Unknown]);
     let reset = histogram_chunk(&[(5, 3), (6, 4)]);
     check(&[steady.clone(), reset.clone()], 3, &[NotCounterReset, Unknown, NotCounterReset]);
-    // If the range starts at the end of a chunk, the first histogram is still compared with that
-    // chunk's last sample, provided that the chunk is passed in.
+    // If the range starts where a chunk ends, the first histogram in the range is still compared
+    // with that chunk's last sample. Without that chunk in the input, the hint is `Unknown`.
     let next = histogram_chunk(&[(5, 5)]);
     check(&[steady.clone(), next.clone()], 4, &[NotCounterReset]);
     check(&[steady.clone(), reset], 4, &[Unknown, NotCounterReset]);
@@ -232,7 +236,7 @@ fn reset_hints_are_recomputed_across_chunk_boundaries() {
 }
 
 #[test]
-fn chunk_uses_only_its_slice_of_a_shared_vector() {
+fn chunk_decodes_only_its_own_range_of_shared_timestamps() {
     let times: Vec<i64> = (1..=9).collect();
     let mut shared = Vec::new();
     chunk::encode_times(&times, &mut shared);
@@ -275,5 +279,8 @@ fn inconsistent_columns_are_reported_as_corrupt() {
     check(&|c| c.times = bytes::Bytes::new(), "chunk");
     let mut backward = Vec::new();
     chunk::encode_times(&[2, 1], &mut backward);
-    check(&|c| c.times = backward.clone().into(), "time 1 is not after 2");
+    check(
+        &|c| c.times = backward.clone().into(),
+        "timestamps are not strictly increasing: 1 follows 2",
+    );
 }

@@ -1,5 +1,5 @@
-//! A cache of decoded timestamp vectors for merging many series. Series that are scraped together
-//! share a vector, so the same few vectors recur.
+//! A cache of decoded timestamp sequences (*vectors*), used when merging many series. Series that
+//! are scraped together share a vector, so the same few vectors are needed repeatedly.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -9,7 +9,8 @@ use foldhash::fast::RandomState;
 
 use crate::{EncodedChunk, Result, chunk};
 
-/// The maximum number of cached vectors, enough for months of two-hour rows.
+/// The maximum number of cached timestamp vectors. At one vector per two hours, this covers several
+/// months.
 const MAX_CACHED_VECTORS: usize = 1 << 11;
 /// The maximum total number of cached timestamps (2 MiB).
 const MAX_CACHED_TIMES: usize = 1 << 18;
@@ -25,8 +26,11 @@ pub(super) struct TimesCache {
     times: usize,
 }
 
-/// The encoded bytes and decoded timestamps of a vector, or `None` until its second use. Holding
-/// the bytes prevents another vector from reusing their address, which is the cache key.
+/// A cache entry with the encoded bytes and decoded timestamps of a vector. The entry is `None`
+/// until the vector is used a second time.
+///
+/// The cache key is the address of the encoded bytes. Holding the bytes prevents another vector
+/// from being allocated at that address.
 type CacheEntry = Option<(Bytes, Vec<i64>)>;
 
 impl TimesCache {

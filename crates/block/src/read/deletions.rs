@@ -1,4 +1,5 @@
-//! Read-time deletion, which removes deleted data from everything that a block reader returns.
+//! Applies deletion requests at read time, so that a block reader never returns deleted data that
+//! is still in the block's files.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -86,8 +87,8 @@ impl BlockReader {
         !self.deletions.is_empty()
     }
 
-    /// Removes the label sets whose samples are all deleted. Samples are read only for series whose
-    /// time span is partly deleted.
+    /// Returns `candidates` without the series whose samples are all deleted. Samples are read only
+    /// if the deletions for a series cover some, but not all, of the block's time range.
     pub(super) async fn drop_deleted_series(&self, candidates: Vec<Labels>) -> Result<Vec<Labels>> {
         let span = TimeRanges::from(self.entry().span());
         let (mut deleted, mut partly_deleted) = (HashSet::new(), Vec::new());

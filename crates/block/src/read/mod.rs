@@ -1,8 +1,8 @@
-//! The block reader, which queries a block with range reads.
+//! The block reader, which queries a block by reading byte ranges of its files.
 //!
-//! With empty caches, a select needs four sequential round trips before its first result. It reads
-//! the footers of all required files, pages of `series.parquet`, pages of `samples.parquet`, and
-//! the shared timestamp vectors.
+//! With empty caches, `BlockReader::select` needs four sequential round trips before its first
+//! result. It reads the footers of all required files, then pages of `series.parquet`, then pages
+//! of `samples.parquet`, and finally the timestamps that several series share.
 //!
 //! Memory usage is bounded by the batch size. The caller must account for the memory of the batches
 //! that it receives.
@@ -53,7 +53,8 @@ use crate::{BlockEntry, BlockError, BlockFiles, Digests, EncodedSeries, Estimate
 
 /// The target size of a `select` batch, in bytes of encoded samples.
 const BATCH_BYTES: u64 = 4 << 20;
-/// The maximum number of series that a block may have for its decoded tables to be cached.
+/// The maximum number of series in a block whose labels and row metadata are cached in decoded form
+/// (see `BlockTables`).
 const MAX_CACHED_SERIES: u64 = 1 << 18;
 /// The Parquet files that a block may have.
 const FILES: [&str; 9] =
@@ -81,16 +82,16 @@ struct Inner {
     entry: BlockEntry,
     files: Arc<dyn BlockFiles>,
     open: [Mutex<Option<Source>>; FILES.len()],
-    /// Whether this block has already served a select. The decoded tables are cached from the
-    /// second select on.
+    /// Whether this reader has already run a `select`. `cached_tables` is loaded on the second
+    /// `select`, so that blocks that are queried only once are not cached.
     selected: AtomicBool,
     cached_tables: OnceLock<Arc<BlockTables>>,
     /// The lock held while loading `cached_tables`, so that only one task loads them.
     loading: Mutex<()>,
     pool: Arc<LabelPool>,
-    /// The cache of timestamp vectors.
+    /// The cache of the timestamp sequences in `timestamps.parquet`.
     vectors: Arc<Mutex<VectorCache>>,
-    /// The cache of integer vectors shared by rollup windows.
+    /// The cache of the integer sequences in `vectors.parquet`, which only rollup blocks have.
     window_vectors: Arc<Mutex<VectorCache>>,
     /// The memory used by footers, in bytes.
     memory: AtomicUsize,
@@ -112,8 +113,8 @@ impl BlockReader {
         &self.inner.entry
     }
 
-    /// Returns the block's digests. Returns `None` if the block has no digests, or if deletions may
-    /// have invalidated them.
+    /// Returns the hashes of the block's series, label names and label values. Returns `None` if
+    /// the block has no digests, or if deletions may have invalidated them.
     pub fn digests(&self) -> Option<&Digests> {
         self.entry().digests.as_ref().filter(|_| !self.has_deletions())
     }
@@ -205,7 +206,8 @@ impl BlockReader {
         }
         let all = samples.metadata.metadata().file_metadata().num_rows().max(1) as f64;
         let share = |whole: u64| (whole as f64 * rows as f64 / all).round() as u64;
-        // For rollups, count the kept samples and main columns, but not the rarely read sums.
+        // For a rollup, count `samples.parquet` and `rollup.parquet`. Skip `sums.parquet`, which
+        // queries rarely read.
         let files = [SAMPLES, ROLLUP].iter().filter_map(|name| entry.files.get(*name));
         let bytes = files.map(|file| file.size).sum();
         let span = (entry.min_time, entry.max_time);
@@ -368,8 +370,8 @@ impl Inner {
         }
     }
 
-    /// Returns the cached decoded tables, loading them on the second select. Returns `None` on the
-    /// first select and for blocks with too many series.
+    /// Returns the block's decoded labels and row metadata, which are loaded and cached on the
+    /// second call. Returns `None` on the first call, and for blocks with too many series to cache.
     async fn cached_tables(
         &self,
         series: &Source,

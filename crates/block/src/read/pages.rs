@@ -25,7 +25,7 @@ const MAX_PAGE: u64 = i32::MAX as u64;
 
 thread_local! {
     /// The zstd decompressor of this thread. It is reused because creating one takes about ten
-    /// microseconds in a virtual machine.
+    /// microseconds when Varve runs in a virtual machine.
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
@@ -193,7 +193,8 @@ impl ValueCollector {
 
 /// Parses a page's header without decompressing its data.
 fn raw_page(file: &str, location: &PageLocation, bytes: Bytes) -> Result<Page> {
-    // Present the page as a complete, uncompressed column chunk.
+    // The Parquet library reads only whole column chunks, so describe this page as a column chunk.
+    // Mark the chunk as uncompressed so that the library does not decompress it.
     let len = i64::try_from(bytes.len()).unwrap_or(i64::MAX);
     let chunk = ColumnChunkMetaData::builder(Arc::clone(&location.column))
         .set_compression(Compression::UNCOMPRESSED)

@@ -1,4 +1,5 @@
-//! Selects from rollup blocks, reading only the requested kept samples and window columns.
+//! Reads series from rollup blocks, fetching only the samples and aggregate columns that a query
+//! needs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,28 +26,29 @@ use crate::{BlockError, ChunkKind, Result};
 pub(super) struct RollupReader {
     chunks: ChunkReader,
     rollup: Source,
-    /// `sums.parquet`, which is absent if no window has data for it.
+    /// The `sums.parquet` file, or `None` if the block omits it because all its columns would be
+    /// empty.
     sums: Option<Source>,
-    /// `vectors.parquet`, which is absent if no vector is shared.
+    /// The `vectors.parquet` file, or `None` if no rows share an integer sequence.
     vectors: Option<Source>,
-    /// The cache of shared vectors.
+    /// The cache of the integer sequences in `vectors.parquet`.
     vector_cache: Arc<Mutex<VectorCache>>,
     pub(super) resolution: Resolution,
     /// Whether the block predates format version 3.
     ///
-    /// Such a block keeps the samples before and after every decrease in value, so it has no
-    /// `falls` and `lost` columns. It also stores sums of squares relative to the window's mean
-    /// instead of its base value.
+    /// Such a block has no `falls` and `lost` columns to summarize decreases in value, because it
+    /// keeps the samples before and after every decrease. It also stores sums of squares relative
+    /// to the window's mean instead of the window's base value (normally its minimum).
     is_pre_v3: bool,
 }
 
 impl BlockReader {
-    /// Streams the series that satisfy all matchers and have windows overlapping `range`, in block
-    /// order.
+    /// Streams the rollups of the series that satisfy all matchers and have windows overlapping
+    /// `range`, in block order.
     ///
-    /// Each series has the parts requested by `needs`, except for parts that the block's resolution
-    /// does not store. The stream ends after the first error. For a raw block, it fails
-    /// immediately.
+    /// Each rollup has the samples and aggregate columns that `needs` requests, if the block's
+    /// resolution stores them. The stream ends after the first error. For a raw block, the stream's
+    /// first item is an error.
     pub fn select_rollups(
         &self,
         matchers: Vec<Matcher>,
@@ -109,8 +111,11 @@ impl RollupReader {
         Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, is_pre_v3 })
     }
 
-    /// Reads the requested parts of the windows that overlap `range` for the given series. Rows are
-    /// located through the cached `table` if it is available.
+    /// Reads the rollups of the `matched` series for the windows that overlap `range`. Only the
+    /// samples and columns in `needs` are read.
+    ///
+    /// `table` is the cached row metadata of `samples.parquet`. If it is `None`, the metadata is
+    /// read from the file.
     pub(super) async fn read(
         &self,
         matched: Vec<MatchedSeries>,
@@ -118,8 +123,9 @@ impl RollupReader {
         range: TimeRange,
         needs: RollupNeeds,
     ) -> Result<Vec<EncodedRollup>> {
-        // Filter rows by their span (the day or week that contains them) instead of their own time
-        // bounds. The first row of a span stores the window columns for the whole span.
+        // Keep every row whose span (the day or week that contains the row) overlaps `range`, even
+        // if the row's own samples do not. The first row of a span stores the aggregates for the
+        // whole span.
         let mut rows = match table {
             Some(table) => table.locate(&matched, &TimeRange::ALL.into())?,
             None => self.chunks.locate(&matched).await?,
@@ -133,13 +139,14 @@ impl RollupReader {
             labels: matched.labels,
             resolution: self.resolution,
             needs,
-            // Most series have one row per block, and the default growth would allocate four.
+            // Most series have one row per block, but an empty `Vec` grows to a capacity of four.
             chunks: Vec::with_capacity(1),
             windows: Vec::with_capacity(1),
             deleted: TimeRanges::EMPTY,
         };
         let mut out: Vec<EncodedRollup> = matched.into_iter().map(new).collect();
-        // Track the series whose min and max must be computed from their kept floats.
+        // For each series, record whether its kept float samples must be read to compute an omitted
+        // min or max column.
         let mut needs_floats = vec![false; out.len()];
         for (row, windows) in rows.iter().zip(windows) {
             needs_floats[row.at] |= windows.lacks_bounds(needs);
@@ -215,7 +222,7 @@ impl RollupReader {
         out.into_iter().map(finish).collect()
     }
 
-    /// Returns the shared vectors with the given IDs.
+    /// Returns the integer sequences with the given IDs from `vectors.parquet`.
     async fn shared(&self, mut ids: Vec<i32>) -> Result<VectorsById> {
         ids.sort_unstable();
         ids.dedup();
@@ -228,13 +235,14 @@ impl RollupReader {
     }
 }
 
-/// An integer vector, stored either inline or in `vectors.parquet`.
+/// A row's sequence of integers, stored either in the row itself or in `vectors.parquet`.
 enum VectorRef {
     Inline(IntegerSlice),
     Shared { id: i32, first: usize, count: usize },
 }
 
-/// Parses a row's vector reference. The ID of a shared vector is appended to `shared`.
+/// Parses a `windows` or `ages` value, which holds either inline integers or a reference to
+/// `vectors.parquet`. For a reference, also appends the vector's ID to `shared`.
 fn parse_vector_ref(bytes: &Bytes, file: &str, shared: &mut Vec<i32>) -> Result<VectorRef> {
     if bytes.is_empty() {
         return Ok(VectorRef::Inline(IntegerSlice::default()));

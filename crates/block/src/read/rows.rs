@@ -17,10 +17,10 @@ pub(super) const LOCATION_COLUMNS: [&str; 3] = ["series", "row", "rows"];
 /// A series that satisfied the matchers.
 #[derive(Clone, Debug)]
 pub(super) struct MatchedSeries {
-    /// The labels selected by the projection.
+    /// The series' labels, limited to the ones that the scan's `LabelProjection` requests.
     pub(super) labels: Labels,
-    /// The series' row number in `series.parquet`. `series`, `row` and `rows` are 0 unless the
-    /// projection includes the location of the samples.
+    /// The series' row number in `series.parquet`. This field, `row` and `rows` are 0 if the scan
+    /// did not request the location of the samples.
     pub(super) series: i64,
     /// The series' first row in `samples.parquet`.
     pub(super) row: i64,
@@ -130,8 +130,8 @@ impl<'a> LabelRows<'a> {
         Ok(Self { projection, columns, rest, names_are_valid })
     }
 
-    /// Returns the column that holds the label of a single-label projection. This is the `rest`
-    /// column if the label has no dedicated column.
+    /// Returns the column to read for `LabelProjection::Only`: the label's dedicated column if it
+    /// has one, and the `rest` column otherwise.
     pub(super) fn only(&self) -> Option<&DictionaryColumn<'a>> {
         self.columns.first().map(|(_, column)| column).or(self.rest.as_ref())
     }

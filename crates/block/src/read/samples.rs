@@ -1,5 +1,5 @@
-//! Reads the rows of `samples.parquet` for matching series, along with their shared timestamp
-//! vectors.
+//! Reads the encoded samples of matching series from `samples.parquet`, along with any timestamps
+//! that their rows reference in `timestamps.parquet`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -31,16 +31,17 @@ const BATCH_ROWS: usize = 1024;
 #[derive(Clone)]
 pub(super) struct ChunkReader {
     pub(super) samples: Source,
-    /// `timestamps.parquet`, which is absent if no vector is shared.
+    /// The `timestamps.parquet` file, or `None` if every row stores its own timestamps.
     pub(super) timestamps: Option<Source>,
     /// The cache of shared timestamp vectors.
     pub(super) vectors: Arc<Mutex<VectorCache>>,
-    /// Whether rows may have a time mask, which selects a subset of a shared timestamp vector. Only
-    /// rollups use time masks.
+    /// Whether rows may have a *time mask*: a bitmap that selects some of the timestamps in a
+    /// shared sequence. Only rollups use time masks.
     pub(super) has_time_masks: bool,
 }
 
-/// A sample row together with its position and its series.
+/// The metadata of a row of `samples.parquet`, with its row number and the series that it belongs
+/// to.
 #[derive(Clone, Copy)]
 pub(super) struct LocatedRow {
     /// The index of the series in the caller's list.
@@ -112,8 +113,11 @@ impl ChunkReader {
         Ok(out.0)
     }
 
-    /// Reads chunks like [`Self::read`], using the cached row table. Only the values are fetched,
-    /// plus inline timestamps and start timestamps if any row has them.
+    /// Reads the chunks that overlap `times`, using the cached row metadata in `table` to locate
+    /// them.
+    ///
+    /// Only the `chunk` column is fetched, plus the `times` and `starts` columns if any row needs
+    /// them.
     pub(super) async fn read_cached(
         &self,
         matched: Vec<MatchedSeries>,
@@ -283,8 +287,9 @@ impl ChunkReader {
         let EncodedColumns { times, values, starts } = parts;
         let (times, time_mask) = match row.ts_id {
             INLINE => (times, Bytes::new()),
-            // With a shared vector, the row's bounds select its timestamps, and its `times` column
-            // holds the time mask, if any.
+            // The row references shared timestamps, of which it uses the range from `min_time` to
+            // `max_time`. Its `times` column is then either empty or a bitmap that selects
+            // timestamps within that range.
             id => (shared.times(id, u64::from(first) + u64::from(count))?, times),
         };
         let (min_time, max_time) = (row.min_time, row.max_time);

@@ -1,9 +1,11 @@
-//! Scans `series.parquet`. Matchers are evaluated once per dictionary key, and labels are built
+//! Finds the matching series in `series.parquet`.
+//!
+//! Matchers are evaluated once per distinct label value (dictionary key), and label sets are built
 //! only for matching rows.
 //!
-//! Large selections are filtered column by column, reading each column only for the rows that still
-//! match. Small selections read all columns at once, because an extra round trip to the bucket
-//! costs more than the extra bytes.
+//! If many rows must be checked, they are filtered column by column, and each column is read only
+//! for the rows that still match. If there are few rows, all columns are read at once, because an
+//! extra round trip to the bucket costs more than the extra bytes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -31,7 +33,8 @@ use crate::{BlockError, Result};
 
 /// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 4096;
-/// The maximum number of selected rows in a row group for which all columns are read at once.
+/// The maximum number of candidate rows in a row group for which all columns are read at once. With
+/// more rows, the columns are read and filtered one at a time.
 const MAX_SINGLE_READ_ROWS: usize = 64 << 10;
 /// The maximum number of dictionary keys that `ColumnFilter::may_match` evaluates in order to skip
 /// a batch. A batch with a wider key range is checked row by row.
@@ -71,7 +74,8 @@ pub(super) struct Plan {
     /// Column indices by label name.
     columns: BTreeMap<String, usize>,
     rest: usize,
-    /// Matchers grouped by column index. Labels without their own column use `rest`.
+    /// The matchers, grouped by the index of the column that holds their label. Matchers on labels
+    /// without a dedicated column are grouped under the `rest` column.
     predicates: Vec<(usize, Vec<Matcher>)>,
     projection: LabelProjection,
 }
@@ -180,7 +184,7 @@ impl Plan {
         let labels = LabelRows::new(batch, &self.projection)?;
         let locations =
             self.projection.has_location().then(|| SampleLocations::new(batch)).transpose()?;
-        // For a single-label projection, return each dictionary key once per batch.
+        // If only one label is requested, skip rows that repeat a dictionary key within this batch.
         let only =
             matches!(self.projection, LabelProjection::Only(_)).then(|| labels.only()).flatten();
         let mut returned = vec![false; only.map_or(0, |column| column.values.len())];
@@ -199,9 +203,10 @@ impl Plan {
     }
 }
 
-/// Returns the rank of a matcher in the evaluation order, lowest first. Cheap and selective
-/// matchers come first: equality on the metric name, which is sorted, and then equality on other
-/// labels.
+/// Returns the rank of a matcher in the evaluation order, lowest first.
+///
+/// Cheap and selective matchers come first. Equality on the metric name is the cheapest, because
+/// series are sorted by name. Equality on other labels is next.
 fn cost(m: &Matcher) -> u8 {
     match (m.name() == METRIC_NAME, m.op()) {
         (true, MatchOp::Equal) => 0,
@@ -247,11 +252,11 @@ impl ColumnFilter {
         Ok(())
     }
 
-    /// Returns whether any row of the batch may match, given the range of dictionary keys in each
-    /// column.
+    /// Returns whether any row of the batch may match. `key_ranges` holds the range of dictionary
+    /// keys that the batch uses in each column.
     ///
-    /// Returns `true` without checking if the key range is large. Metric names are sorted, so their
-    /// key range in a batch is usually small.
+    /// If the range for this filter's column is large, returns `true` without checking. Series are
+    /// sorted by metric name, so the range for that column is usually small.
     pub(super) fn may_match(
         &mut self,
         batch: &RecordBatch,

@@ -170,7 +170,8 @@ impl SequentialReader {
         Err(BlockError::corrupt(SERIES, detail))
     }
 
-    /// Checks the row invariants that the writer relies on when it copies the row.
+    /// Checks that a row is within one two-hour window, the block's time range and the sample
+    /// limit. Compaction copies rows without decoding them, so the writer relies on these checks.
     fn check_row(&self, row: &EncodedChunk) -> Result<()> {
         let (min, max, range) = (row.min_time, row.max_time, self.entry.range);
         let detail = if window_end(min) != window_end(max) || min > max {
@@ -191,9 +192,11 @@ impl SequentialReader {
 
 /// An estimator for the memory needed to read a range of rows.
 struct Sizes {
-    /// For each page of encoded samples, its first row and the total size of the preceding pages.
+    /// One entry per page of encoded samples: the page's first row number, and the total size in
+    /// bytes of all earlier pages.
     pages: Vec<(u64, u64)>,
-    /// The fixed overhead per row in bytes, which dominates for constant series.
+    /// The fixed memory overhead per row in bytes. For series with a constant value, it exceeds the
+    /// size of the encoded samples.
     row: u64,
 }
 

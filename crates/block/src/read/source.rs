@@ -118,7 +118,8 @@ impl Source {
             .collect()
     }
 
-    /// Fetches a range aligned to checksum blocks and verifies it.
+    /// Fetches `range` and verifies the checksum of each 64 KiB segment in it. The range must be
+    /// aligned to these segments.
     async fn fetch_checked(&self, range: Range<u64>) -> Result<Bytes> {
         let bytes = self.files.read(self.name, range.clone()).await?;
         if bytes.len() as u64 != range.end - range.start {
@@ -140,8 +141,8 @@ impl Source {
     }
 }
 
-/// Aligns ranges to checksum blocks and coalesces nearby ones. The result is sorted, disjoint and
-/// covers all input ranges.
+/// Expands `ranges` to whole 64 KiB checksum segments and merges ranges that are close together.
+/// The result is sorted and disjoint, and covers all input ranges.
 fn coalesce_ranges(ranges: &[Range<u64>], pages: u64) -> Vec<Range<u64>> {
     let widen = |r: &Range<u64>| {
         let start = r.start / CHECKSUM_BLOCK * CHECKSUM_BLOCK;

@@ -1,9 +1,9 @@
-//! An in-memory cache of the decoded tables of a block that is queried repeatedly. It holds the
-//! label columns, the label sets built so far, and the row metadata of `samples.parquet`.
+//! An in-memory cache for a block that is queried repeatedly.
 //!
-//! Decoding these columns dominates the cost of a query for a few series, because each column
-//! creates its own decompressor. Loading the columns in full takes several bucket requests, so a
-//! block's first select does not use this cache.
+//! The cache holds the decoded label columns, the label sets built so far, and the row metadata of
+//! `samples.parquet`. Without it, a query for a few series spends most of its time decoding these
+//! columns, because the Parquet library creates a decompressor for each column. Filling the cache
+//! takes several bucket requests, so the first query on a block does not use it.
 
 use std::collections::HashSet;
 use std::ops::{Range, RangeInclusive};
@@ -27,7 +27,7 @@ use super::source::{Source, batches, from_parquet};
 use crate::schema::{LABEL_PREFIX, REST, SAMPLES, SERIES};
 use crate::{BlockError, Result};
 
-/// The number of series per cached batch. A select scans whole batches.
+/// The number of series per cached batch. A query either skips or scans each batch as a whole.
 const SERIES_ROWS: usize = 1024;
 /// The number of sample rows per decoded batch.
 const SAMPLE_ROWS: usize = 4096;
@@ -54,7 +54,7 @@ struct SeriesRows {
     batch: RecordBatch,
     /// The range of dictionary keys in each label column.
     key_ranges: Vec<RangeInclusive<i32>>,
-    /// The label set of each row, built on its first match.
+    /// The label set of each row. A label set is built when its row first matches a query.
     labels: OnceLock<Box<[OnceLock<Labels>]>>,
 }
 

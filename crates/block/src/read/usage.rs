@@ -1,8 +1,9 @@
 //! Per-series storage usage, estimated without reading samples.
 //!
-//! Sample counts come from the row metadata in `samples.parquet`. The size of a row is its share of
-//! the pages that contain it. Row sizes are then scaled so that all series add up to the block
-//! size. The estimate therefore includes labels, shared timestamps and the other files.
+//! Sample counts come from the row metadata in `samples.parquet`. To estimate bytes, the size of
+//! each page is divided evenly among its rows. The row sizes are then scaled so that they add up to
+//! the size of the whole block. The estimate therefore includes labels, shared timestamps and the
+//! other files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! Reads and caches the vectors that rows share: timestamps in `timestamps.parquet`, and the
-//! integers of rollup windows in `vectors.parquet`.
+//! Reads and caches *vectors*: integer sequences that are stored once and referenced by many rows.
+//!
+//! `timestamps.parquet` holds vectors of timestamps. In a rollup block, `vectors.parquet` holds
+//! vectors of window numbers, sample counts and sample ages.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -31,7 +33,7 @@ pub(super) struct VectorCache {
     bytes: usize,
 }
 
-/// The shared vectors needed by one read.
+/// The timestamp sequences from `timestamps.parquet` that one read needs.
 #[derive(Default)]
 pub(super) struct SharedVectors(VectorsById);
 

@@ -99,8 +99,10 @@ fn rows(
     Ok(Some(batches(LABELS, stream)))
 }
 
-/// Adds the label names of a block without `labels.parquet` to `page`. Every label column is used
-/// by at least one series.
+/// Adds the label names to `page`, for a block without `labels.parquet`.
+///
+/// The name of each label column can be added without reading the column, because at least one
+/// series has that label.
 pub(super) async fn names_of_series(source: &Source, page: &mut PageBuilder) -> Result<()> {
     for column in source.metadata.parquet_schema().columns() {
         if let Some(name) = column.name().strip_prefix(LABEL_PREFIX) {

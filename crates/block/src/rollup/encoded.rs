@@ -1,4 +1,4 @@
-//! The encoded rollup of one series, as block readers return it.
+//! The rollup of one series in the encoded form that block readers return, and its decoding.
 
 use std::ops::Range;
 
@@ -10,32 +10,36 @@ use crate::merge::Merger;
 use crate::schema::SAMPLES;
 use crate::{BlockError, EncodedChunk, Result};
 
-/// The encoded rollup of one series, with the parts that the reader requested.
+/// The encoded rollup of one series. It holds only the samples and aggregate columns that were
+/// requested from the block reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedRollup {
     /// The label set of the series.
     pub labels: Labels,
-    /// The window length.
+    /// The length of the rollup's windows: five minutes or one hour.
     pub resolution: Resolution,
-    /// The parts of the rollup that the reader requested.
+    /// The samples and aggregate columns that were requested from the block reader.
     pub needs: RollupNeeds,
-    /// The kept samples in time order. They are also present if they were not requested but a
-    /// requested column is derived from them.
+    /// The raw samples that the rollup stores unchanged (*kept samples*), in time order.
+    ///
+    /// These chunks are read if the caller requested kept samples, or if they are needed to compute
+    /// a requested column such as the minimum.
     pub chunks: Vec<EncodedChunk>,
-    /// The encoded window columns in time order.
+    /// The encoded per-window aggregates, with one entry per Parquet row, in time order.
     pub windows: Vec<EncodedWindows>,
     /// The deleted time ranges. Decoding drops the windows that overlap them.
     pub deleted: TimeRanges,
 }
 
 impl EncodedRollup {
-    /// Decodes the requested parts of the windows that overlap `range`.
+    /// Decodes the windows that overlap `range`. The result has the samples and aggregate columns
+    /// that `self.needs` specifies.
     pub fn decode(&self, range: TimeRange) -> Result<Rollup> {
         self.decode_with(&mut Merger::default(), range)
     }
 
-    /// Decodes like [`EncodedRollup::decode`], reusing the timestamp cache of `merger` across
-    /// series.
+    /// Decodes the windows that overlap `range`, like `decode`. Pass the same `merger` for many
+    /// series, so that timestamps shared by these series are cached.
     pub fn decode_with(&self, merger: &mut Merger, range: TimeRange) -> Result<Rollup> {
         let (floats, histograms) = merger.merge(&self.chunks, TimeRange::ALL)?;
         let mut out = Rollup { floats, histograms, ..Rollup::default() };
@@ -58,7 +62,8 @@ impl EncodedRollup {
         Ok(out)
     }
 
-    /// Returns the time ranges of the whole windows that no deletion overlaps.
+    /// Returns the time ranges that remain after removing every window that overlaps a deleted
+    /// range.
     fn undeleted(&self) -> TimeRanges {
         let window = |time: i64| self.resolution.window(time);
         let windows = |deleted: &TimeRange| {
@@ -69,7 +74,9 @@ impl EncodedRollup {
     }
 
     /// Appends the timestamps of the raw samples that the rollup was built from to `out`.
-    /// Timestamps of omitted samples are included only if the block stores them.
+    ///
+    /// The timestamps of kept samples are always included. The timestamps of the other raw samples
+    /// are included only if the block stores them.
     pub(crate) fn all_times(&self, out: &mut Vec<i64>) -> Result<()> {
         let first = out.len();
         self.chunks.iter().try_for_each(|chunk| chunk.decode_all_times(out))?;
@@ -85,8 +92,10 @@ impl EncodedRollup {
         self.chunks.iter().map(|chunk| chunk.min_time).min()
     }
 
-    /// Decodes the windows that are later than all windows in `out`, and appends them to `out`.
-    /// Fails if a sample is outside `range`, the time range of the block.
+    /// Appends this rollup to `out`, skipping any windows that are not later than the last window
+    /// in `out`.
+    ///
+    /// Fails if a decoded sample is outside `range`, which is the time range of the block.
     pub(crate) fn append_to(&self, out: &mut Rollup, range: TimeRange) -> Result<()> {
         let last = out.floats.times.last().max(out.histograms.times.last());
         let end = last.map_or(i64::MIN, |time| self.resolution.window(*time).end);
@@ -94,7 +103,8 @@ impl EncodedRollup {
             self.decode(TimeRange::new(end, i64::MAX))?;
         if let Some(t) = floats.times.iter().chain(&histograms.times).find(|t| !range.contains(**t))
         {
-            let detail = format!("time {t} is outside ({}, {}]", range.start, range.end);
+            let detail =
+                format!("timestamp {t} is outside the time range ({}, {}]", range.start, range.end);
             return Err(BlockError::corrupt(SAMPLES, detail));
         }
         out.floats.append(&floats, 0..floats.len());
@@ -134,7 +144,8 @@ pub(crate) fn cut(all: Rollup, resolution: Resolution, range: TimeRange) -> Roll
         keep(numbers, &windows);
     }
 
-    // Select samples by window, because a window with only a stale marker has no row.
+    // Use the window of each sample's timestamp instead of `w.ranges`. A window that contains only
+    // a stale marker keeps that marker, but has no entry in `w.ranges`.
     let reaches = |t: &i64| resolution.window(*t).overlaps(&range);
     let within = |times: &[i64]| {
         let from = times.partition_point(|t| *t <= range.start && !reaches(t));

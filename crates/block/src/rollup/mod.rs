@@ -1,8 +1,14 @@
-//! The storage of rollups in blocks. Kept samples are stored in `samples.parquet` like raw samples.
-//! The window columns are stored in the corresponding rows of `rollup.parquet` and `sums.parquet`.
+//! Storage of rollups (downsampled series) in blocks.
 //!
-//! A row covers one series for a time *span*. Coarser resolutions have longer spans, so that each
-//! row has enough samples to compress well.
+//! For each five-minute or one-hour window, a rollup has two kinds of data:
+//!
+//! * *Kept samples* are a few raw samples that are stored unchanged, such as the first sample of
+//!   the window. They are stored in `samples.parquet`, like the samples of a raw block.
+//! * *Window columns* are aggregates such as the count, minimum and sum. They are stored in
+//!   `rollup.parquet` and `sums.parquet`, which have one row for each row of `samples.parquet`.
+//!
+//! A row covers one series for an aligned time range, called its *span*. Coarser resolutions have
+//! longer spans, so that each row has enough samples to compress well.
 
 mod encoded;
 mod windows;
@@ -15,7 +21,8 @@ pub(crate) use self::encoded::cut;
 pub(crate) use self::windows::WindowColumns;
 pub use self::windows::{EncodedWindows, IntegerSlice};
 
-/// Returns all rollup parts that `resolution` provides.
+/// Returns a request for all data that a rollup of `resolution` stores: the kept samples and every
+/// aggregate column.
 pub(crate) fn all_parts(resolution: Resolution) -> RollupNeeds {
     let needs = RollupNeeds {
         samples: true,
@@ -31,8 +38,11 @@ pub(crate) fn all_parts(resolution: Resolution) -> RollupNeeds {
     RollupNeeds { squares: sums, products: sums, ..needs }
 }
 
-/// Returns the span that contains `time`. A span is the aligned time range that a row may cover:
-/// two hours for raw samples, a day for five-minute windows and a week for one-hour windows.
+/// Returns the aligned time range (the *span*) that a Parquet row with a sample at `time` may
+/// cover.
+///
+/// A span is two hours for raw samples, a day for five-minute windows and a week for one-hour
+/// windows.
 pub(crate) fn row_span(resolution: Resolution, time: i64) -> TimeRange {
     let windows = match resolution {
         Resolution::Raw => 1,

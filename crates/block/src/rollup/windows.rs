@@ -1,9 +1,14 @@
 //! The encoding of a rollup's per-window aggregates (the *window columns*) in one Parquet row.
 //!
-//! A column takes no bytes in the common cases: if all changes, decreases or sums are zero, or if
-//! the min and max can be computed from the kept samples. Window numbers, sample counts and sample
-//! ages are usually the same for all series of a scrape target. They are stored as integer vectors,
-//! once per block. The *age* of a sample is the time from the sample to the end of its window.
+//! To save space, a column is stored as zero bytes in these common cases:
+//!
+//! * All of its values are 0, as is typical for the number of changes or decreases.
+//! * It is the minimum or maximum column, and can be computed from the raw samples that the rollup
+//!   stores unchanged (the *kept samples*).
+//!
+//! Window numbers, sample counts and sample ages are usually the same for all series of a scrape
+//! target. Each distinct sequence of these integers (a *vector*) can therefore be stored once per
+//! block. The *age* of a sample is the time from the sample to the end of its window.
 
 use std::sync::Arc;
 
@@ -15,29 +20,37 @@ use varve_model::{FloatSamples, HistogramSamples, ResetHint, TimeRange, nan_max,
 use crate::schema::{ROLLUP, SUMS};
 use crate::{BlockError, Result, chunk};
 
-/// The maximum average number of kept samples per window at which the min and max columns may be
-/// omitted. With more samples, computing the min and max at read time is too slow.
+/// The threshold for omitting the min and max columns, in average kept samples per window.
+///
+/// A reader computes omitted columns from the kept samples. Above this threshold, that computation
+/// is too slow, so the columns are always stored.
 const MAX_SAMPLES_TO_DERIVE_BOUNDS: usize = 4;
 
-/// The window columns of one row, ready for writing. An empty column represents its default value.
+/// The per-window aggregates of one Parquet row, ready for writing.
+///
+/// An empty column means that all values are 0 or, for min and max, that they can be computed from
+/// the kept samples.
 #[derive(Default)]
 pub(crate) struct WindowColumns {
     /// The number of windows.
     pub(crate) count: u32,
-    /// The window numbers, followed by the float counts and the histogram counts.
+    /// Three concatenated lists with one entry per window: the window numbers (end time divided by
+    /// window length), the numbers of float samples and the numbers of histogram samples.
     pub(crate) windows: Vec<i64>,
-    /// The sum of sample ages of each window, followed by the sum of squared ages of each window.
+    /// The sum of the sample ages in each window, followed by the sum of the squared ages in each
+    /// window. The age of a sample is the time from the sample to the end of its window.
     pub(crate) ages: Vec<i64>,
-    /// The encoded columns of `rollup.parquet`: changes, min, max, sum, falls and lost.
+    /// The encoded `changes`, `min`, `max`, `sum`, `falls` and `lost` columns of `rollup.parquet`.
+    /// `falls` counts decreases in value, and `lost` is the counter reset correction for them.
     pub(crate) rollup: [Vec<u8>; 6],
-    /// The encoded columns of `sums.parquet`: squares, products and histograms.
+    /// The encoded `squares`, `products` and `histograms` columns of `sums.parquet`.
     pub(crate) sums: [Vec<u8>; 3],
 }
 
-/// A slice of an encoded integer vector.
+/// A range of elements in an encoded sequence of integers, which several rows may share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IntegerSlice {
-    /// The whole vector, encoded by [`chunk::encode_times`].
+    /// The whole sequence, encoded by `chunk::encode_times`.
     pub encoded: Bytes,
     /// The index at which the slice starts.
     pub first: usize,
@@ -45,24 +58,30 @@ pub struct IntegerSlice {
     pub count: usize,
 }
 
-/// The encoded window columns of one row. A column is empty if it was not requested or has its
-/// default value.
+/// The encoded per-window aggregates of one Parquet row, as read from a block.
+///
+/// A column is empty if it was not requested, or if the writer omitted it. The writer omits columns
+/// that are all 0, and min and max columns that can be computed from the kept samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EncodedWindows {
-    /// The window numbers since the epoch, followed by the float counts and the histogram counts.
+    /// Three concatenated lists with one entry per window: the window numbers (end time divided by
+    /// window length), the numbers of float samples and the numbers of histogram samples.
     pub windows: IntegerSlice,
     /// The sum of sample ages of each window, followed by the sum of squared ages of each window.
     /// The age of a sample is the time from the sample to the end of its window.
     pub ages: IntegerSlice,
-    /// The columns of `rollup.parquet`: changes, min, max, sum, falls and lost.
+    /// The `changes`, `min`, `max`, `sum`, `falls` and `lost` columns of `rollup.parquet`. `falls`
+    /// counts decreases in value, and `lost` is the counter reset correction for them.
     pub rollup: [Bytes; 6],
-    /// The columns of `sums.parquet`: squares, products and histograms.
+    /// The `squares`, `products` and `histograms` columns of `sums.parquet`.
     pub sums: [Bytes; 3],
 }
 
 impl WindowColumns {
-    /// Encodes the windows of a series that are within `span`. `kept` holds the series' kept
-    /// floats.
+    /// Encodes the aggregates of the windows that are within `span`, the time range of one row.
+    ///
+    /// `kept` holds the float samples that the rollup stores unchanged. They determine whether the
+    /// min and max columns can be omitted.
     pub(crate) fn encode(
         resolution: Resolution,
         windows: &Windows,
@@ -116,7 +135,8 @@ impl WindowColumns {
 }
 
 impl EncodedWindows {
-    /// Returns whether a requested min or max column must be computed from the kept samples.
+    /// Returns whether `needs` requires a min or max column that this row does not store. The
+    /// reader must then compute the column from the kept float samples.
     pub(crate) fn lacks_bounds(&self, needs: RollupNeeds) -> bool {
         let [_, min, max, ..] = &self.rollup;
         let lacks = (needs.min || needs.sum) && min.is_empty() || needs.max && max.is_empty();
@@ -125,8 +145,9 @@ impl EncodedWindows {
 
     /// Converts the `squares` column of a block older than format version 3 to the current form.
     ///
-    /// Old blocks store squared distances from the window's mean, whereas current blocks store them
-    /// from its base value (see `Windows::base`). The `sum` column must have been read.
+    /// Old blocks store the sum of squared distances from the window's mean. Current blocks measure
+    /// the distances from the window's base value, which is normally its minimum (see
+    /// `Windows::base`). The `sum` column must have been read.
     pub(crate) fn rebase_squares(mut self) -> Result<Self> {
         let all = self.windows.decode(ROLLUP)?;
         let (count, mut squares, mut sums) = (all.len() / 3, Vec::new(), Vec::new());
@@ -145,8 +166,10 @@ impl EncodedWindows {
         size_of::<Self>() + self.windows.encoded.len() + self.ages.encoded.len() + columns
     }
 
-    /// Decodes the requested columns and appends them to `out`. If the row [lacks
-    /// bounds](Self::lacks_bounds), `kept` must hold its kept floats.
+    /// Decodes the columns that `needs` requests and appends them to `out`.
+    ///
+    /// If `lacks_bounds` returns `true`, `kept` must hold the row's kept float samples, because the
+    /// min and max columns are computed from them.
     pub(crate) fn decode(
         &self,
         resolution: Resolution,
@@ -232,8 +255,8 @@ impl IntegerSlice {
     }
 }
 
-/// Computes the minimum and maximum kept float of each window, with the semantics of
-/// [`Windows::min`] and [`Windows::max`].
+/// Computes the minimum and maximum of the `kept` samples in each window of `ranges`. Both are NaN
+/// for a window that has no values other than NaN.
 fn bounds(ranges: &[TimeRange], kept: &FloatSamples) -> (Vec<f64>, Vec<f64>) {
     let mut at =
         ranges.first().map_or(0, |first| kept.times.partition_point(|t| *t <= first.start));
@@ -286,8 +309,8 @@ fn encode_floats(values: &[f64]) -> Vec<u8> {
     out
 }
 
-/// Decodes a column of floats and appends it to `out`. Empty input yields `defaults`, padded with
-/// zeros.
+/// Decodes a column of `count` floats and appends it to `out`. If `encoded` is empty, appends
+/// `defaults` instead, padded with zeros to `count` values.
 fn append(
     encoded: &Bytes,
     file: &str,
@@ -345,7 +368,8 @@ fn decode_histograms(encoded: &Bytes, out: &mut HistogramSamples) -> Result<()> 
     if out.times.len() != out.values.len() {
         return Err(invalid("histogram sum and timestamp counts do not match"));
     }
-    // Sums are not counters, so derived reset hints do not apply.
+    // The chunk codec derives reset hints by comparing adjacent histograms. These sums are not
+    // samples of a counter, so discard the derived hints.
     let hints = out.values[first..].iter_mut().filter(|h| h.reset_hint != ResetHint::Gauge);
     hints.for_each(|h| Arc::make_mut(h).reset_hint = ResetHint::Unknown);
     Ok(())

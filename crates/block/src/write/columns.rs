@@ -24,7 +24,7 @@ use crate::{BlockError, FileMeta, Result};
 /// The number of rows per written batch.
 const BATCH_ROWS: usize = 8192;
 
-/// A spool that holds the series of a block until the label columns are chosen.
+/// A temporary file that buffers the series of a block until the label columns are chosen.
 pub(super) struct SeriesSpool {
     spool: Spool,
     record: Vec<u8>,

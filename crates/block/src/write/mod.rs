@@ -1,9 +1,9 @@
 //! The block writer, which builds a block in a local directory.
 //!
-//! Each series is pushed once, in block order. Some decisions depend on all series, such as which
-//! labels get columns and which timestamp vectors are shared. The affected data is buffered in
-//! temporary spool files. [`BlockWriter::finish`] converts the spools into the files described in
-//! `docs/formats/block.md`.
+//! Each series is pushed once, sorted by `block_order`. Some decisions depend on all series, such
+//! as which labels get their own column and which timestamp sequences are shared. The affected data
+//! is buffered in temporary files, called *spools*. `BlockWriter::finish` converts the spools into
+//! the files described in `docs/formats/block.md`.
 
 mod columns;
 mod extras;
@@ -50,8 +50,9 @@ pub struct FinishedBlock {
 
 /// A writer for one block.
 ///
-/// It keeps the label names and values, the metadata and about 90 bytes per distinct timestamp
-/// vector in memory. Everything else goes to temporary files in the block's directory.
+/// The writer keeps the label names, label values and metric metadata in memory, plus about 90
+/// bytes per distinct sequence of timestamps. All other data is buffered in temporary files in the
+/// block's directory.
 ///
 /// If the writer is dropped or returns an error, the caller must remove the directory.
 pub struct BlockWriter {
@@ -67,11 +68,12 @@ pub struct BlockWriter {
     vectors: TimesSpool,
     series: SeriesSpool,
     samples: SamplesSpool,
-    /// The rollup spool, or `None` for a raw block.
+    /// The temporary file that buffers rollup aggregates, or `None` for a raw block.
     rollup: Option<RollupSpool>,
-    /// The window columns for the next row.
+    /// The rollup aggregates to store with the next row.
     windows: WindowColumns,
-    /// The timestamps of all raw samples that were rolled up in the time span of the current row.
+    /// In a rollup block, the timestamps of all raw samples in the day or week that the current row
+    /// covers.
     rolled_up: Vec<i64>,
     exemplars: ExemplarWriter,
     metadata: BTreeMap<String, BTreeSet<Metadata>>,
@@ -134,8 +136,10 @@ impl BlockWriter {
         self.push_segments(labels, &[Segment::Rollup(rollup, times)], &[])
     }
 
-    /// Adds a series that consists of several time-ordered segments. Each segment must start after
-    /// the previous one ends, but copied rows of the same window may overlap.
+    /// Adds a series whose samples are given as several segments in time order.
+    ///
+    /// Each segment must start after the previous one ends. The exception is encoded rows copied
+    /// from another block, which may overlap within one window.
     pub(crate) fn push_segments(
         &mut self,
         labels: &Labels,

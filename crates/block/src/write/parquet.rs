@@ -129,9 +129,9 @@ struct ChecksumWriter {
     out: BufWriter<File>,
     size: u64,
     crc32c: u32,
-    /// The CRC-32C of each completed checksum block, in hexadecimal.
+    /// The CRC-32C of each completed 64 KiB segment of the output, in hexadecimal.
     sums: String,
-    /// The running CRC-32C and length of the current checksum block.
+    /// The running CRC-32C and length of the current 64 KiB segment.
     block: (u32, u64),
 }
 
@@ -146,7 +146,8 @@ impl ChecksumWriter {
         self.block = (0, 0);
     }
 
-    /// Takes the checksums of all blocks so far, including a final partial block.
+    /// Returns and clears the checksums of all segments written so far, including an incomplete
+    /// last segment.
     fn take_sums(&mut self) -> String {
         if self.block.1 > 0 {
             self.end_block();

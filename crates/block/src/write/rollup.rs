@@ -1,7 +1,8 @@
 //! The writer for the files that only rollup blocks have.
 //!
 //! `rollup.parquet` and `sums.parquet` hold the per-window aggregates for each row of
-//! `samples.parquet`. `vectors.parquet` holds the integer vectors that their rows share.
+//! `samples.parquet`. `vectors.parquet` holds the integer sequences (*vectors*) that several of
+//! these rows share, such as the sample count of each window.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::rollup::WindowColumns;
 use crate::schema::{ROLLUP, SUMS, VECTORS};
 use crate::{FileMeta, Result, schema};
 
-/// The vector number that marks an absent vector.
+/// The placeholder that is written instead of a vector number if a row's integer sequence is empty.
 const NO_VECTOR: u32 = u32::MAX;
 /// The number of encoded columns in `rollup.parquet`.
 const ROLLUP_COLUMNS: usize = 6;
@@ -30,7 +31,8 @@ const WRITE_BATCH: usize = 16;
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
 
-/// A spool that holds rollup rows until the shared vectors are known.
+/// A temporary file that buffers rollup rows until the writer knows which integer sequences are
+/// shared.
 pub(super) struct RollupSpool {
     dir: PathBuf,
     spool: Spool,
@@ -50,7 +52,7 @@ impl RollupSpool {
         })
     }
 
-    /// Adds the window columns for the next row of `samples.parquet`.
+    /// Adds the per-window aggregates that belong to the next row of `samples.parquet`.
     pub(super) fn add(
         &mut self,
         series: i64,
@@ -76,7 +78,8 @@ impl RollupSpool {
         self.spool.write(&self.record)
     }
 
-    /// Writes the files, omitting optional files that would be empty.
+    /// Writes `rollup.parquet`, and also `sums.parquet` and `vectors.parquet` unless they would be
+    /// empty.
     pub(super) fn write(self, layout: Layout) -> Result<Vec<(String, FileMeta)>> {
         let mut vectors = self.vectors.finish()?;
         let mut written = Vec::from_iter(vectors.write(&self.dir, VECTORS, layout)?);

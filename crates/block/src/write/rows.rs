@@ -1,5 +1,8 @@
-//! Splits a series into rows. A row holds either the floats or the histograms of one aligned time
-//! span (see `row_span`). In a rollup, each span also gets its window columns.
+//! Splits a series into the rows of `samples.parquet`.
+//!
+//! A row holds either the floats or the histograms of one aligned time range, called a *span* (see
+//! `row_span`). In a rollup block, the first row of each span also gets the span's per-window
+//! aggregates.
 
 use std::ops::Range;
 
@@ -14,12 +17,13 @@ use crate::{BlockError, ChunkKind, EncodedChunk, Result, chunk};
 
 /// The maximum encoded size of one row's values in bytes.
 const MAX_CHUNK_BYTES: usize = 1 << 30;
-/// The maximum ratio of raw samples to kept samples at which a row's timestamps are stored as a
-/// bitmap over the raw timestamps (a time mask).
+/// The maximum number of raw samples per kept sample for which a rollup row may use a *time mask*.
+/// A time mask stores the row's timestamps as a bitmap with one bit per raw timestamp.
 const MAX_MASK_SPARSITY: usize = 8;
 
 impl BlockWriter {
-    /// Adds the rows of a segment, ordered by span and then by kind.
+    /// Writes the samples of a segment as rows, in time order. Within one aligned time span, floats
+    /// come before histograms.
     pub(super) fn add_segment(&mut self, series: i64, segment: &Segment) -> Result<()> {
         match segment {
             Segment::Columns(floats, histograms) => {
@@ -121,18 +125,20 @@ impl BlockWriter {
             starts: &self.encoded_starts,
         })?;
         if let Some(rollup) = &mut self.rollup {
-            // The window columns are stored with the first row of a span.
+            // Only the first row of a span stores the aggregates. `take` leaves them empty for
+            // later rows.
             rollup.add(series, window, &std::mem::take(&mut self.windows))?;
         }
         self.count(kind, count, (min_time, max_time));
         Ok(part.end)
     }
 
-    /// Builds a bitmap that selects the kept timestamps from all raw timestamps. Returns `None` if
-    /// the bitmap is unlikely to save space.
+    /// Builds a bitmap that selects `times`, the timestamps that a rollup row keeps, from the
+    /// timestamps of all raw samples. Returns `None` if the bitmap is unlikely to save space.
     ///
-    /// A bitmap helps series whose value occasionally decreases, because their kept timestamps
-    /// differ from those of other series and cannot be shared.
+    /// A rollup keeps extra samples around each decrease in value, so such a series cannot share
+    /// its kept timestamps with other series. With a bitmap, it can share the raw timestamps
+    /// instead.
     fn build_time_mask(&mut self, times: &[i64]) -> Result<Option<TimeMask>> {
         let all = &self.rolled_up;
         let useful_lens = times.len()..times.len().saturating_mul(MAX_MASK_SPARSITY);
@@ -190,8 +196,8 @@ impl BlockWriter {
         self.times = (self.times.0.min(times.0), self.times.1.max(times.1));
     }
 
-    /// Returns the indices of the next row's samples. The row starts at `from` and stays within one
-    /// span.
+    /// Returns the index range of the samples for the next row. The row starts at index `from`, and
+    /// ends at the end of its aligned time span or after `MAX_ROW_SAMPLES` samples.
     fn part(&self, times: &[i64], from: usize) -> Range<usize> {
         let end = row_span(self.spec.resolution, times[from]).end;
         let rest = &times[from..];

@@ -1,6 +1,8 @@
-//! The writer for `samples.parquet`, which has one row per series, window and kind.
+//! The writer for `samples.parquet`, which has one row per series, window and sample kind (float or
+//! histogram).
 //!
-//! Rows are spooled with their encoded values until it is known which timestamp vectors are shared.
+//! Rows are buffered in a temporary file until the writer knows which timestamp sequences are
+//! shared.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,11 +16,11 @@ use crate::{ChunkKind, FileMeta, Result, schema};
 use arrow_array::builder::BinaryBuilder;
 use arrow_array::{ArrayRef, Int32Array, Int64Array};
 
-/// The zstd level for encoded values.
+/// The zstd level for the encoded sample values.
 ///
-/// At level 5 and above, zstd does not apply Huffman coding to bit-packed data. That coding would
-/// save little space and make reads four times slower for 15 s scrapes. The output is also smaller
-/// than at level 1.
+/// Below level 5, zstd applies Huffman coding to bit-packed data. That coding saves little space,
+/// and makes reading 15 s scrapes four times slower. Level 6 avoids it and also produces smaller
+/// output than level 1.
 const CHUNK_LEVEL: i32 = 6;
 /// The page size limit of `samples.parquet` in bytes.
 ///
@@ -35,23 +37,24 @@ const BATCH_BYTES: usize = 8 << 20;
 /// inline or in a shared vector.
 pub(super) struct Row<'a> {
     pub(super) series: i64,
-    /// The end of the row's span.
+    /// The end of the aligned time range that contains the row. See `row_span`.
     pub(super) window: i64,
     pub(super) kind: ChunkKind,
     pub(super) count: u32,
     pub(super) min_time: i64,
     pub(super) max_time: i64,
-    /// The number of the row's timestamp vector.
+    /// The number that `TimesSpool` assigned to the row's sequence of timestamps.
     pub(super) times: u32,
-    /// An alternative representation of the timestamps as a subset of a longer vector.
+    /// The row's timestamps as a bitmap over a longer sequence. The bitmap is used if the longer
+    /// sequence is shared and the row's own sequence is not.
     pub(super) time_mask: Option<&'a TimeMask>,
     pub(super) chunk: &'a [u8],
     pub(super) starts: &'a [u8],
 }
 
-/// A subset of the timestamps of a vector.
+/// A bitmap that selects some of the timestamps in a longer sequence.
 pub(super) struct TimeMask {
-    /// The number of the vector.
+    /// The number that `TimesSpool` assigned to the longer sequence.
     pub(super) whole: u32,
     /// The index of the first selected timestamp.
     pub(super) first: u32,
@@ -59,7 +62,8 @@ pub(super) struct TimeMask {
     pub(super) bits: Vec<u8>,
 }
 
-/// A spool that holds the rows of a block until the shared timestamp vectors are known.
+/// A temporary file that buffers the rows of a block until the writer knows which timestamp
+/// sequences are shared.
 pub(super) struct SamplesSpool {
     spool: Spool,
     record: Vec<u8>,

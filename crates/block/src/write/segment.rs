@@ -101,7 +101,7 @@ fn check_column(
             times.len()
         ));
     } else if let Some(w) = times.windows(2).find(|w| w[0] >= w[1]) {
-        return Err(format!("time {} is not after {}", w[1], w[0]));
+        return Err(format!("timestamps are not strictly increasing: {} follows {}", w[1], w[0]));
     }
     check_times(times, range)
 }
@@ -109,7 +109,10 @@ fn check_column(
 /// Checks that sorted timestamps are within `range`.
 fn check_times(times: &[i64], range: TimeRange) -> Result<(), String> {
     match times.first().into_iter().chain(times.last()).find(|t| !range.contains(**t)) {
-        Some(t) => Err(format!("time {t} is outside ({}, {}]", range.start, range.end)),
+        Some(t) => Err(format!(
+            "timestamp {t} is outside the block's time range ({}, {}]",
+            range.start, range.end
+        )),
         None => Ok(()),
     }
 }

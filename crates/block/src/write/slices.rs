@@ -1,19 +1,19 @@
-//! Detects timestamp vectors that are slices of longer ones.
+//! Detects timestamp sequences (*vectors*) that are a prefix or suffix of a longer one.
 //!
-//! A series that appears later has a suffix of its target's timestamps, and one that disappears has
-//! a prefix. Such a vector needs no storage, because a row can refer to the longer vector and an
-//! offset.
+//! A series that first appears during a block has a suffix of its scrape target's timestamps. A
+//! series that disappears has a prefix. Such a vector needs no storage of its own, because a row
+//! can reference the longer vector and an offset.
 
 use std::cmp::Reverse;
 
 use super::times::Vector;
 use crate::{BlockError, Result};
 
-/// The maximum number of longer vectors that each vector is compared with, among those with the
-/// same first or last timestamp.
+/// The maximum number of longer vectors with which each vector is compared. Only vectors with the
+/// same first or last timestamp are candidates.
 const MAX_CANDIDATES: usize = 4;
-/// The maximum ratio of a vector's length to the length of a slice that refers to it. The limit
-/// exists because readers decode the whole vector.
+/// The maximum factor by which a vector may be longer than a slice that references it. Readers
+/// decode the whole vector, so a much shorter slice would be slow to read.
 const MAX_LENGTH_RATIO: usize = 8;
 
 /// The location of a vector's timestamps: in vector `whole`, starting at index `from`.
@@ -66,8 +66,8 @@ pub(super) fn find(
         |whole: &[i64], part: &[i64]| whole.ends_with(part).then(|| whole.len() - part.len());
     pass(|v| v.last, end_of)?;
     pass(|v| v.first, |whole, part| whole.starts_with(part).then_some(0))?;
-    // A vector that contains a suffix from the first pass may itself be a prefix found in the
-    // second pass. Point such slices at the outermost vector.
+    // A vector can be a suffix of a second vector, which in turn is a prefix of a third. Make such
+    // a vector reference the third one directly.
     for v in 0..slices.len() {
         let Slice { whole, from } = slices[v];
         let outer = slices[whole as usize];
@@ -113,7 +113,7 @@ mod tests {
         check(&[&[1, 2, 3], &[4, 5]], &[(0, 0), (1, 0)]);
         check(&[&[2, 3], &[1, 2, 3], &[1, 2]], &[(1, 1), (1, 0), (1, 0)]);
         check(&[&[1, 3], &[1, 2, 3]], &[(0, 0), (1, 0)]);
-        // A suffix of a prefix.
+        // `[2, 3]` is a suffix of `[1, 2, 3]`, which is a prefix of `[1, 2, 3, 4]`.
         check(&[&[2, 3], &[1, 2, 3], &[1, 2, 3, 4]], &[(2, 1), (2, 0), (2, 0)]);
         check(&[&[3, 4, 9], &[1, 4, 9], &[4, 9]], &[(0, 0), (1, 0), (0, 1)]);
         // A slice must have at least an eighth of the timestamps.

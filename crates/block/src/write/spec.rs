@@ -23,21 +23,27 @@ pub struct BlockSpec {
     pub level: u32,
     /// The resolution: raw, or the window length of a rollup.
     pub resolution: Resolution,
-    /// The catalog version that the block is built from, or the latest version. Deletions up to
-    /// this version have already been applied or predate the samples.
+    /// The catalog version that the block is built from. For a block of new samples, this is the
+    /// latest version.
+    ///
+    /// Each deletion up to this version has already been applied, or is older than the samples.
     pub source_version: u64,
-    /// The catalog version up to which deletions have been applied, if it is later than
-    /// `source_version`. Otherwise 0.
+    /// The catalog version up to which deletions have been applied. The value is 0 unless this
+    /// version is later than `source_version`.
     pub clean_version: u64,
     /// The IDs of all blocks that are compacted into this one, directly or indirectly.
     pub sources: Vec<Ulid>,
-    /// The Raft term of the cut that produces the block.
+    /// The Raft term of the log entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub term: u64,
-    /// The Raft log index of the cut that produces the block.
+    /// The Raft log index of the entry that selected this block's samples for shipping (the *cut*).
+    /// It is 0 for compacted blocks.
     pub index: u64,
     /// The ingest partition that produces the block.
     pub partition: u32,
-    /// The zero-based sequence number of the cut within its partition and window.
+    /// The ID of the *cut*, the set of samples that an ingester ships as this block. The ID is
+    /// unique within the partition. Compacted blocks have 0, and imported blocks have a hash of
+    /// their source block IDs.
     pub cut: u64,
     /// The current time in milliseconds since the epoch.
     pub created_ms: i64,
@@ -77,8 +83,9 @@ impl BlockSpec {
 pub struct Layout {
     /// The maximum number of rows in a row group.
     ///
-    /// Each row group repeats the dictionaries. With 1 million series, a series takes 123 bytes at
-    /// 5,000 rows per group, 9 bytes at 100,000 and 4 bytes at 1 million.
+    /// Larger row groups save space, because each group repeats the label dictionaries. In a block
+    /// with 1 million series, each series takes 123 bytes with 5,000 rows per group, 9 bytes with
+    /// 100,000 rows and 4 bytes with 1 million rows.
     pub row_group_rows: usize,
     /// The maximum number of rows in a page.
     pub page_rows: usize,

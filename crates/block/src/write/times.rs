@@ -1,8 +1,8 @@
-//! Deduplicates timestamp vectors by content.
+//! Deduplicates the timestamp sequences (*vectors*) of a block.
 //!
 //! The series of one scrape target have the same timestamps, or a prefix or suffix of them. A
-//! vector used by at least [`MIN_ROWS_TO_SHARE`] rows is stored once in `timestamps.parquet`. Other
-//! vectors are stored inline in their rows. Only hashes of the vectors stay in memory.
+//! vector used by at least `MIN_ROWS_TO_SHARE` rows is stored once in `timestamps.parquet`. Other
+//! vectors are stored inline in their rows. The writer keeps only hashes of the vectors in memory.
 //!
 //! Vectors copied from other blocks are recognized by their encoded bytes, so each is decoded only
 //! once.
@@ -22,7 +22,8 @@ use super::spool::{Spool, SpoolReader};
 use crate::schema::{self, INLINE};
 use crate::{EncodedChunk, FileMeta, Result, chunk};
 
-/// The minimum number of rows that must use a vector for it to be shared.
+/// The minimum number of rows that must use a timestamp sequence for it to be stored in the shared
+/// file instead of in each row.
 const MIN_ROWS_TO_SHARE: u32 = 4;
 /// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 1024;
@@ -31,7 +32,7 @@ const BATCH_BYTES: usize = 8 << 20;
 /// The read buffer size in bytes for random access to vectors.
 const SEEK_BYTES: usize = 8 << 10;
 
-/// One distinct timestamp vector.
+/// One distinct sequence of timestamps.
 pub(super) struct Vector {
     /// The offset of the encoded vector in the spool.
     pub(super) offset: u64,
@@ -43,19 +44,21 @@ pub(super) struct Vector {
     pub(super) last: i64,
 }
 
-/// A spool that collects the distinct vectors of a block.
+/// A temporary file that collects the distinct timestamp sequences (*vectors*) of a block and
+/// numbers them.
 pub(super) struct TimesSpool {
     spool: Spool,
     vectors: Vec<Vector>,
     ids: HashMap<(u128, u32), u32>,
-    /// Vector numbers of copied chunks, keyed by the hash of their encoded timestamps, first
-    /// timestamp and count.
+    /// The vector number for each chunk that was copied from another block. The key is a hash of
+    /// the chunk's encoded timestamps, first timestamp and sample count.
     copied: HashMap<u128, u32>,
     raw: Vec<u8>,
     encoded: Vec<u8>,
 }
 
-/// The vectors of a block after all rows have been added.
+/// The timestamp sequences (*vectors*) of a block, after the writer has decided which ones are
+/// shared.
 pub(super) struct Times {
     spool: SpoolReader,
     vectors: Vec<Vector>,
@@ -74,7 +77,8 @@ impl TimesSpool {
         Ok(Self { spool, vectors, ids, copied, raw: Vec::new(), encoded: Vec::new() })
     }
 
-    /// Registers one use of an encoded chunk's timestamps and returns their vector number.
+    /// Records that a row uses the timestamps of `chunk`. Returns the number that identifies this
+    /// sequence of timestamps.
     pub(super) fn add_encoded(&mut self, chunk: &EncodedChunk) -> Result<u32> {
         self.raw.clear();
         self.raw.extend_from_slice(&chunk.times);
@@ -92,7 +96,8 @@ impl TimesSpool {
         Ok(id)
     }
 
-    /// Registers one use of the given timestamps and returns their vector number.
+    /// Records that a row uses `times`. Returns the number that identifies this sequence of
+    /// timestamps.
     pub(super) fn add(&mut self, times: &[i64]) -> Result<u32> {
         self.raw.resize(size_of_val(times), 0);
         for (bytes, time) in self.raw.as_chunks_mut().0.iter_mut().zip(times) {
@@ -197,8 +202,8 @@ impl Times {
         file.write(vec![ids, counts, times])
     }
 
-    /// Returns the reference to vector `i`. If the vector is not shared, its encoded timestamps are
-    /// stored in `inline`.
+    /// Returns the reference that a row stores for vector `i`. If the vector is not shared, also
+    /// writes its encoded timestamps to `inline`.
     pub(super) fn resolve(&mut self, i: u32, inline: &mut Vec<u8>) -> Result<TimesRef> {
         inline.clear();
         if let Some(times_ref) = self.shared(i) {

@@ -1,7 +1,8 @@
-//! The distinct label names and values of a block, with their series counts.
+//! The *vocabulary* of a block: its distinct label names and values, with their series counts.
 //!
-//! This vocabulary is the part of a writer's memory that grows with the data. It is written out as
-//! the dictionaries of `series.parquet` and the rows of `labels.parquet`.
+//! The writer holds the vocabulary in memory, so its memory usage grows with the number of distinct
+//! values. The vocabulary is written as the dictionaries of `series.parquet` and the rows of
+//! `labels.parquet`.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -40,7 +41,7 @@ pub(super) struct Name {
 pub(super) struct Vocabulary {
     pub(super) names: Vec<Name>,
     ids: HashMap<Arc<str>, u32>,
-    /// The running digest of all label sets.
+    /// The wrapping sum of the hashes of all label sets added so far.
     series: u64,
 }
 
@@ -164,7 +165,7 @@ fn write_batch(file: &mut FileWriter, batch: &mut Vec<(&str, &str, i64)>) -> Res
     file.write(vec![names, values, series])
 }
 
-/// Returns whether a label name gives a column name that all Parquet readers accept.
+/// Returns whether the column name for label `name` would be accepted by all Parquet readers.
 fn is_column_name(name: &str) -> bool {
     name.len() + LABEL_PREFIX.len() <= 128
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-/:".contains(&b))

@@ -21,7 +21,7 @@ use varve_model::{
 use crate::common::{Input, SMALL, floats, histogram, labels, run};
 
 const RANGE: TimeRange = TimeRange { start: 0, end: 4 * WINDOW_MS };
-/// The number of possible sample timestamps, eight per window.
+/// The number of scrape times in `RANGE`: eight in each two-hour window.
 const SLOTS: i64 = 32;
 
 /// A temporary directory in which a test writes and compacts blocks.
@@ -80,7 +80,7 @@ impl Fixture {
         self.divide(resolution, blocks, (max_bytes, &[]), layout)
     }
 
-    /// Compacts blocks into separate outputs for each period.
+    /// Compacts `blocks` and writes separate output blocks for each time range in `periods`.
     pub(crate) fn divide(
         &mut self,
         resolution: Resolution,
@@ -179,8 +179,8 @@ pub(crate) fn read_with_deletions(blocks: &[FinishedBlock], deletions: &[Deletio
     content
 }
 
-/// Appends a sample chosen by `value`: a special or regular float, or a histogram with a varying
-/// layout.
+/// Appends a test sample to `series`. `value` selects the sample: a regular float, a special float
+/// such as NaN, or one of several histogram variants.
 pub(crate) fn push(series: &mut Input, time: i64, value: u8, start: i64) {
     const FLOATS: [f64; 6] = [1.0, 2.5, -0.0, 0.0, f64::NAN, f64::INFINITY];
     let float = |v| Err::<Arc<Histogram>, f64>(v);
@@ -296,7 +296,8 @@ proptest! {
     }
 }
 
-/// Builds series from two targets that are scraped throughout `windows`.
+/// Builds `series` series from two scrape targets, with samples throughout the given two-hour
+/// windows. The values are pseudo-random and less than `noise`.
 fn scraped(series: usize, windows: std::ops::Range<i64>, noise: u64) -> Vec<Input> {
     let one = |n: usize| {
         let labels = labels(&[("__name__", "m"), ("instance", &n.to_string())]);
@@ -322,7 +323,7 @@ fn compacted_block_is_smaller_than_its_sources() {
     let size = |b: &FinishedBlock, file: &str| b.entry.files[file].size;
     let before = |file: &str| blocks.iter().map(|b| size(b, file)).sum::<u64>();
     assert!(outputs.entry.size() < before("samples.parquet") + before("timestamps.parquet"));
-    // Each timestamp vector is stored once.
+    // Timestamps that several series share are still stored only once after compaction.
     assert!(size(outputs, "timestamps.parquet") < before("timestamps.parquet"));
     assert_eq!(outputs.meta.counts.chunks, 200);
     assert_eq!(read(std::slice::from_ref(outputs)), read(&blocks));

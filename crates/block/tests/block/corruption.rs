@@ -1,6 +1,7 @@
-//! Tests for reading corrupt blocks. A damaged file must yield either an error or the correct
-//! result. A damaged file whose checksums were recomputed (*forged*) may yield any result. No file
-//! may cause a panic.
+//! Tests for reading corrupt blocks.
+//!
+//! Reading a damaged file must return either an error or the correct result. If the test also
+//! recomputes (*forges*) the file's checksums, any result is allowed. No file may cause a panic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -43,7 +44,8 @@ impl BlockFiles for MemFiles {
 struct ReadValues {
     samples: Vec<Series>,
     filtered: Vec<Series>,
-    /// The result of the last select, which uses the reader's cached tables.
+    /// The result of a repeated query, which the reader serves from its cache of decoded labels and
+    /// row metadata.
     cached: Vec<Series>,
     series: Vec<Labels>,
     usage: Vec<(Labels, Estimate)>,
@@ -173,7 +175,8 @@ fn forge(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     let digits = 8 * pages.div_ceil(BLOCK);
     let key = b"varve.crc32c";
     let actual = file.windows(key.len()).rposition(|w| w == key);
-    // The key is followed by the field type, a varint length and the text.
+    // In the footer, the key is followed by a Thrift field header, a varint length and then the
+    // checksums as hexadecimal text.
     if let Some(at) = actual.filter(|at| at + key.len() + 3 + digits < file.len()) {
         let is_digit = |b: &u8| b.is_ascii_hexdigit();
         let text = (at + key.len()..at + key.len() + 5)
@@ -189,7 +192,7 @@ fn forge(file: &mut [u8], entry: &mut BlockEntry, name: &str) {
     meta.footer_crc32c = crc32c::crc32c(&file[pages..]);
 }
 
-/// Compacts the given block together with the intact one.
+/// Compacts the given, possibly damaged block together with the intact block from `sample`.
 fn compact_with_intact(
     entry: BlockEntry,
     files: BTreeMap<String, Vec<u8>>,
@@ -201,7 +204,7 @@ fn compact_with_intact(
     compact_in(dir.path(), Resolution::Raw, &sources)
 }
 
-/// Returns a shared rollup block and its files.
+/// Returns a one-hour rollup block and its files. The block is built once and shared by all tests.
 fn rollup() -> &'static (FinishedBlock, BTreeMap<String, Vec<u8>>) {
     static ROLLUP: std::sync::LazyLock<(FinishedBlock, BTreeMap<String, Vec<u8>>)> =
         std::sync::LazyLock::new(|| {
@@ -338,7 +341,7 @@ proptest! {
 }
 
 #[test]
-fn forged_checksums_let_corrupt_data_reach_the_decoders() {
+fn corrupt_page_with_recomputed_checksums_fails_to_decode() {
     let (block, files, expected) = sample();
     let (mut files, mut entry) = (files.clone(), block.entry.clone());
     for (name, bytes) in files.iter_mut().filter(|(name, _)| name.ends_with(".parquet")) {
@@ -358,7 +361,7 @@ fn forged_checksums_let_corrupt_data_reach_the_decoders() {
 }
 
 #[test]
-fn vector_decode_errors_name_the_corrupt_file() {
+fn errors_in_shared_vector_files_name_the_corrupt_file() {
     let (block, intact) = rollup();
     for name in ["vectors.parquet", "timestamps.parquet"] {
         let (mut files, mut entry) = (intact.clone(), block.entry.clone());
@@ -394,8 +397,14 @@ fn block_writer_rejects_invalid_input_with_descriptive_errors() {
     assert_eq!(push(at("b", &[1])), Err(format!(r#"series {{__name__="b"}} {before}"#)));
     let refused =
         |detail: &str| Err(format!(r#"failed to write series {{__name__="c"}}: {detail}"#));
-    assert_eq!(push(at("c", &[0])), refused("time 0 is outside (0, 7200000]"));
-    assert_eq!(push(at("c", &[5, 5])), refused("time 5 is not after 5"));
+    assert_eq!(
+        push(at("c", &[0])),
+        refused("timestamp 0 is outside the block's time range (0, 7200000]")
+    );
+    assert_eq!(
+        push(at("c", &[5, 5])),
+        refused("timestamps are not strictly increasing: 5 follows 5")
+    );
     let mut short = at("c", &[5, 6]);
     short.floats.values.pop();
     assert_eq!(push(short), refused("found 1 values for 2 timestamps"));

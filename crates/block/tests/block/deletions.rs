@@ -27,7 +27,8 @@ const ALL: RollupNeeds = RollupNeeds {
 };
 
 prop_compose! {
-    /// Generates a deletion that may be older or newer than the blocks.
+    /// Generates a deletion request. Version 0 means that the request predates the test blocks and
+    /// does not apply to them.
     fn any_deletion()(
         name in proptest::option::of(0usize..3),
         instances in 0u8..8,

@@ -1,8 +1,9 @@
 //! Tests that every block format version stays readable.
 //!
-//! `testdata/block-v1`, `block-v2`, `rollup-v2` and `rollup-v3` were each written when their
-//! version was current. Version 3 changed only rollups. `VARVE_BLESS=1` regenerates the block of
-//! the newest version. Use it only for a format that has not been released.
+//! The blocks `block-v1`, `block-v2`, `rollup-v2` and `rollup-v3` in `testdata` were each written
+//! when their version was current. There is no `block-v3`, because version 3 changed only rollups.
+//! Setting `VARVE_BLESS=1` regenerates the block of the newest version. Do this only if that
+//! version has not been released.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -130,8 +131,9 @@ fn rolled_up() -> Vec<Input> {
     ]
 }
 
-/// Returns the float samples that a format version 2 rollup kept: the first and the last two of
-/// each hour, and those before and after every decrease.
+/// Returns the float samples that a one-hour rollup stored unchanged in format version 2. These are
+/// the first sample and the last two samples of each hour, and the samples before and after every
+/// decrease.
 fn kept_by_version_2(all: &FloatSamples) -> FloatSamples {
     let hour = |i: usize| all.times.get(i).map(|t| Resolution::Hour.window(*t));
     let decreases = |i: usize| hour(i) == hour(i + 1) && all.values[i + 1] < all.values[i];

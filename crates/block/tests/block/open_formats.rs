@@ -1,5 +1,5 @@
-//! Tests that third-party Parquet readers can read our blocks. Runs `tests/open_formats.py` if
-//! `python3` has pyarrow and DuckDB.
+//! Tests that third-party Parquet readers can read Varve blocks. The test runs
+//! `tests/open_formats.py` if `python3` has pyarrow and DuckDB.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Tests for the reader's request count, bytes fetched and propagation of store errors.
+//! Tests for how many requests and bytes a block reader needs, and for how it reports object
+//! storage errors.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use varve_model::{ErrorKind, Matcher, TimeRange};
 use crate::common;
 use crate::common::{WINDOW, floats, labels, query, select, write};
 
-/// Block files that count requests and bytes, and fail request number `fail` (counted from 1).
+/// A `BlockFiles` implementation that counts requests and bytes. The request with number `fail`
+/// (counted from 1) returns an error.
 struct CountingFiles {
     files: LocalFiles,
     requests: AtomicU64,
@@ -70,7 +72,7 @@ fn selective_reads_fetch_a_small_part_of_the_block() {
     assert_eq!(select(&reader, &one, WINDOW).expect("select").len(), 1);
     let (requests, bytes) = files.take();
     assert!(size > 8 << 20, "block of {size} bytes is too small for this test");
-    // Expect three footers, then pages of series, samples and timestamps.
+    // The reader fetches three footers, and then pages of the series, samples and timestamps files.
     assert!(requests <= 8, "{requests} requests for one series");
     assert!(bytes < size / 3, "{bytes} of {size} bytes for one series");
 

@@ -17,7 +17,8 @@ const DAY: i64 = 12 * WINDOW_MS;
 /// The sample interval, which gives ten samples per five-minute window.
 const STEP: i64 = 30_000;
 
-/// A generated series: its name, its first step, its (step, value) samples and its kind.
+/// A generated series: a number for its label, the index of its first scrape, its (scrape index,
+/// value) samples, and a number that selects the sample type.
 type RawSeries = (u8, i64, Vec<(i64, u8)>, u8);
 
 prop_compose! {
@@ -67,7 +68,8 @@ fn any_needs() -> impl Strategy<Value = RollupNeeds> {
     })
 }
 
-/// Returns the requested parts of the rollup windows that overlap `range`.
+/// Returns the expected result of reading `all`: the windows that overlap `range`, with only the
+/// samples and columns in `needs`.
 fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: RollupNeeds) -> Rollup {
     let w = &all.windows;
     let subset: Vec<usize> = (0..w.len()).filter(|i| w.ranges[*i].overlaps(&range)).collect();
@@ -112,7 +114,7 @@ fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: RollupNee
     }
 }
 
-/// All parts of a one-hour rollup.
+/// A request for all samples and aggregate columns of a one-hour rollup.
 pub(crate) const ALL: RollupNeeds = RollupNeeds {
     samples: true,
     changes: true,
@@ -214,7 +216,7 @@ proptest! {
 }
 
 #[test]
-fn multi_target_compaction_equals_separate_compactions() {
+fn building_all_resolutions_at_once_equals_building_each_separately() {
     let mut fixture = Fixture::new();
     let series = |first: i64| {
         let one = |n: u8| {
@@ -226,7 +228,8 @@ fn multi_target_compaction_equals_separate_compactions() {
     let range = TimeRange::new(0, DAY);
     let blocks = [0, 500].map(|first| fixture.write_range(range, series(first), SMALL));
     let readers: Vec<BlockReader> = blocks.iter().map(reader).collect();
-    // Force two blocks per resolution. Six output blocks need more than one pass over the sources.
+    // Choose a size limit that splits each of the three resolutions into two blocks. Writing six
+    // blocks takes more than one pass over the sources.
     let bytes = blocks.iter().map(|block| block.entry.size()).sum::<u64>() / 2 + 1;
     let target = |resolution| CompactTarget { resolution, ..Default::default() };
     let all = fixture.make(Resolution::ALL.map(target).to_vec(), &readers, bytes, SMALL);

@@ -29,8 +29,8 @@ fn any_labels() -> impl Strategy<Value = Labels> {
     })
 }
 
-/// Returns the scrape timestamps of one of a few targets, so that series share their timestamp
-/// vectors fully or partly.
+/// Returns the first `count` scrape timestamps of a target. Series of the same target therefore
+/// share all or some of their timestamps.
 fn times(target: u8, count: usize) -> Vec<i64> {
     let step = 3 * WINDOW_MS / 200;
     (0..count as i64).map(|i| 1 + i64::from(target) * 7 + i * step).collect()
@@ -178,7 +178,8 @@ fn check_labels(reader: &varve_block::BlockReader, matchers: &[Matcher], expecte
     }
 }
 
-/// Collects all strings by requesting pages of `count` strings.
+/// Collects all results of a paginated listing by calling `read_page` repeatedly, with `count`
+/// strings per page.
 fn pages(
     count: usize,
     read_page: impl Fn(&mut PageBuilder) -> varve_block::Result<()>,
@@ -237,7 +238,7 @@ fn high_cardinality_block_stays_small_and_queryable() {
 }
 
 #[test]
-fn identical_timestamp_vectors_are_stored_once() {
+fn timestamps_shared_by_many_series_are_stored_once() {
     let times: Vec<i64> = (1..400).map(|i| i * 15_000 + i * i % 7).collect();
     let mut inputs: Vec<Input> =
         (0..500).map(|i| floats(labels(&[("i", &i.to_string())]), &times, |_| 1.0)).collect();
@@ -300,7 +301,8 @@ fn block_digests_are_equal_only_for_equal_series_and_labels() {
     let (other_value, other_name) =
         ([("__name__", "up"), ("job", "c")], [("__name__", "up"), ("zone", "a")]);
     let first = digests(&[&a, &b]);
-    // `same` lists whether the digests of series, label names, metric names and jobs match.
+    // `same` specifies which digests must equal those of `first`, in this order: series, label
+    // names, `__name__` values and `job` values.
     let check = |series: &[&[(&str, &str)]], same: [bool; 4]| {
         let next = digests(series);
         let same_digest = |label: &str| first.values[label] == next.values[label];

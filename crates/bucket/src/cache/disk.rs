@@ -1,5 +1,5 @@
-//! Storage for the disk cache. It uses a few large files, because each stays open and counts
-//! against the process's open file limit.
+//! Storage for the disk cache. The cache uses a few large files instead of many small ones, because
+//! each file stays open and counts against the process's open file limit.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ const MAX_FILES: usize = 32;
 const MIN_FILE_BYTES: usize = 2 << 20;
 /// Prefix of foyer's file names, which is followed by a number.
 const PREFIX: &str = "foyer-storage-direct-fs-";
-/// Divisor applied to the disk size to compute the default cache size.
+/// The default cache size is the disk size divided by this number, up to `MAX_DEFAULT_BYTES`.
 const DEFAULT_SIZE_DIVISOR: u64 = 10;
 /// Upper bound of the default cache size.
 const MAX_DEFAULT_BYTES: u64 = 10 << 30;

@@ -2,11 +2,13 @@
 //! from it. Marks allow a lost catalog to be rebuilt.
 //!
 //! A mark is stored in the block's directory and is named `listed-<version>` or
-//! `removed-<version>`. The mark with the highest version wins. Marks are written after their
-//! version is created and before it is acknowledged. If a committer crashes in between, garbage
-//! collection writes the missing marks before it raises the floor past that version (C-10). Shipped
-//! blocks need no mark: they count as listed unless they have a `removed` mark or are the source of
-//! another block.
+//! `removed-<version>`. If a block has several marks, the one with the highest version applies.
+//! Blocks shipped by ingesters need no `listed` mark. They count as listed unless they have a
+//! `removed` mark or were compacted into another block.
+//!
+//! A commit writes its marks after it creates the catalog version and before it reports success. If
+//! the process crashes in between, garbage collection writes the missing marks before it deletes
+//! that version (invariant C-10 in `docs/formats/catalog.md`).
 //!
 //! A writer can crash after writing only some marks. All `listed` marks are therefore written
 //! before any `removed` mark. If a version adds several blocks, each `listed` mark contains the IDs
@@ -79,7 +81,8 @@ pub(crate) fn for_change(change: &Change, version: u64) -> Vec<(Ulid, Mark)> {
 }
 
 impl Inner {
-    /// Writes marks. They are durable on return.
+    /// Writes each mark to the directory of its block. The marks are durable when this method
+    /// returns.
     pub(crate) async fn mark(&self, tenant: &TenantId, marks: Vec<(Ulid, Mark)>) -> Result<()> {
         let (listed, removed): (Vec<_>, Vec<_>) =
             marks.into_iter().partition(|(_, mark)| mark.kind == MarkKind::Listed);

@@ -6,8 +6,11 @@ use varve_block::BlockEntry;
 
 use super::ListedDeletion;
 
-/// Identifies one cut of an ingest partition. The key is unique within a tenant, so a new leader
-/// that repeats the commit of a cut changes nothing.
+/// Identifies a *cut*: the samples of one partition and time window that an ingester ships to the
+/// bucket together.
+///
+/// The catalog remembers the key of every committed cut of a tenant. If a new partition leader
+/// commits the same cut again, the commit therefore has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CutKey {
     /// The ingest partition.
@@ -22,7 +25,8 @@ pub struct CutKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// An ingester ships a cut.
+    /// An ingester adds newly uploaded blocks. The key identifies the shipment, so that it is
+    /// committed only once.
     Ship(CutKey),
     /// Blocks are replaced by the result of compacting them.
     Merge,
@@ -39,8 +43,8 @@ pub enum Cause {
     Import,
     /// The catalog is rebuilt from its blocks.
     Rebuild,
-    /// An empty version, created by garbage collection so that a stalled commit based on an older
-    /// version cannot succeed.
+    /// Garbage collection creates a version without changes, so that a stalled commit based on an
+    /// older version cannot succeed.
     Fence,
 }
 
@@ -95,8 +99,8 @@ pub struct Change {
     /// Blocks to quarantine. They stay listed, marked as unreadable. Blocks that were already
     /// removed are skipped.
     pub quarantine: Vec<QuarantinedBlock>,
-    /// The time up to which raw samples expire, in milliseconds since the epoch. Queries up to this
-    /// time are then served from rollups only.
+    /// The new *raw horizon*, in milliseconds since the epoch. Raw samples up to this time have
+    /// expired, so queries use only rollups (downsampled blocks) for that period.
     pub raw_horizon: Option<i64>,
     /// A deletion to add. Its version is set to the version that this change creates.
     pub delete: Option<ListedDeletion>,
@@ -109,7 +113,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// Creates a change that adds the blocks of a shipped cut.
+    /// Creates a change that adds the blocks that an ingester uploaded for `cut`. Committing the
+    /// same cut again has no effect.
     pub fn ship(cut: CutKey, add: Vec<BlockEntry>) -> Self {
         Self { add, ..Self::none(Cause::Ship(cut)) }
     }
@@ -123,9 +128,9 @@ impl Change {
         Self { add, ..Self::remove(cause, remove) }
     }
 
-    /// Creates a change that quarantines a block. Use
-    /// [`Catalog::quarantine`](super::Catalog::quarantine), which also writes the note that a
-    /// catalog rebuild needs.
+    /// Creates a change that marks a block as unreadable. Callers should use `Catalog::quarantine`,
+    /// which also records the quarantine in the block's directory so that it survives a catalog
+    /// rebuild.
     pub(crate) fn quarantine(block: &BlockEntry, reason: &str) -> Self {
         let (id, range_end, reason) = (block.id, block.range.end, reason.to_owned());
         let quarantine = vec![QuarantinedBlock { id, range_end, reason }];
@@ -137,26 +142,33 @@ impl Change {
         Self { remove: remove.into_iter().map(Into::into).collect(), ..Self::none(cause) }
     }
 
-    /// Creates a change that removes raw blocks that have rollups, and raises the raw horizon to
-    /// `horizon` (milliseconds since the epoch).
+    /// Creates a change that removes raw blocks whose retention period has ended. The caller must
+    /// ensure that rollups (downsampled copies) of these blocks exist.
+    ///
+    /// The change also records that raw samples have expired up to `horizon`, in milliseconds since
+    /// the epoch. Queries then use only rollups for times up to `horizon`.
     pub fn expire_raw<'a>(horizon: i64, remove: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
         Self { raw_horizon: Some(horizon), ..Self::remove(Cause::Retention, remove) }
     }
 
-    /// Creates a change that adds a deletion. See [`Catalog::delete`](super::Catalog::delete).
+    /// Creates a change that records a request to delete samples. See `Catalog::delete`.
     pub fn delete(deletion: ListedDeletion) -> Self {
         Self { delete: Some(deletion), ..Self::none(Cause::Erase) }
     }
 
-    /// Creates a change that marks blocks as unaffected by all deletions up to `version`.
+    /// Creates a change that records that `blocks` were checked and contain no deleted samples. The
+    /// check must have included every deletion up to and including catalog version `version`.
     pub fn clean<'a>(version: u64, blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
         let blocks = blocks.into_iter().map(Into::into).collect();
         Self { clean: Some(CleanBlocks { blocks, version }), ..Self::none(Cause::Erase) }
     }
 
-    /// Makes the change fail unless all of `blocks` are still in the catalog. Use this method if
-    /// the added blocks were built from `blocks`, or if `blocks` are the rollups that cover the
-    /// removed blocks.
+    /// Adds a precondition to the change: the commit fails unless all of `blocks` are still in the
+    /// catalog.
+    ///
+    /// Use this method if the change depends on blocks that it does not remove. For example, a new
+    /// rollup depends on the raw blocks that it was built from, and removing expired raw blocks
+    /// depends on their rollups.
     #[must_use]
     pub fn requiring<'a>(self, blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Self {
         Self { required: blocks.into_iter().map(Into::into).collect(), ..self }

@@ -1,18 +1,32 @@
-//! The commit protocol, which creates the next catalog version.
+//! The commit protocol, which adds a new version to a tenant's catalog.
 //!
-//! 1. Apply the changes to the newest known version v and write the changed leaves. Under
-//!    contention, put added blocks into the manifest instead.
-//! 2. Create manifest v+1 if absent. The committer that creates it wins (C-1).
-//! 3. Read the floor again. If floor ≥ v+1, this version number was already used and garbage
-//!    collected, so the commit is void and is retried (C-3).
-//! 4. Write the deletion records and the block marks. Every removed block gets a mark, and so does
-//!    every added block that was not shipped by an ingester.
-//! 5. Write the hint, a small object that points readers to a recent version.
+//! Each version is defined by one object in the bucket, its *manifest*. The manifest references
+//! *leaves*, which are objects that list the blocks of one two-hour window. A commit has five
+//! steps:
 //!
-//! A commit is acknowledged only after step 4. A commit may safely stall for any length of time.
-//! Before garbage collection deletes blocks that a stalled commit would add, it creates a newer
-//! version, so the stalled commit fails with a conflict (C-6). `contention.rs` implements the
-//! backoff between competing committers.
+//! 1. Apply the changes to the newest known version, v, and upload the leaves that changed. If
+//!    other processes are competing to commit, store the entries of added blocks directly in the
+//!    new manifest instead, which saves a request.
+//! 2. Create the manifest of version v+1 with a write that fails if the object already exists. If
+//!    several processes try this at once, exactly one succeeds and the others retry.
+//! 3. Read the *floor*, which is the highest version that has been garbage collected. If the floor
+//!    is v+1 or higher, step 2 may have succeeded only because the original manifest of v+1 had
+//!    been deleted. Discard the new manifest and retry the commit.
+//! 4. Write the objects that are needed to rebuild a lost catalog: a record for each sample
+//!    deletion that started or finished, and a small *mark* object for each block that was added or
+//!    removed. Adding a block that an ingester shipped needs no mark.
+//! 5. Update the *hint*, a small object that holds a recent version number. Readers start their
+//!    search for the newest version there.
+//!
+//! The commit is reported as successful only after step 4.
+//!
+//! A process may stall for any length of time during a commit. The blocks that the commit adds can
+//! then become eligible for garbage collection, because no version references them yet. Before
+//! deleting them, garbage collection creates a newer version, so that the stalled commit fails in
+//! step 2.
+//!
+//! See invariants C-1 (step 2), C-3 (step 3) and C-6 (stalled commits) in
+//! `docs/formats/catalog.md`. `contention.rs` implements the backoff between retries.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,21 +49,24 @@ use super::{Cause, Change, CommitOutcome, deletions};
 use crate::bucket::PutOutcome;
 use crate::paths;
 
-/// Interval between hint writes under contention, in catalog versions.
+/// Number of catalog versions between updates of the hint (the object that points readers to a
+/// recent version) when commits are conflicting.
 const CONTENDED_HINT_INTERVAL: u64 = 8;
 
 /// The outcome of an attempt to create a manifest.
 enum Attempt {
-    /// The commit succeeded. Holds the new version and the floor that was read after creating it.
+    /// The commit succeeded. Holds the new version, and the garbage collection progress that was
+    /// read after the version was created.
     Committed(Arc<Snapshot>, Floor),
     /// Another committer created that version first.
     Conflict,
-    /// The manifest was created, but its version is at or below the floor.
+    /// The manifest was created, but garbage collection has already passed its version number, so
+    /// readers ignore the manifest.
     BelowFloor,
 }
 
 impl Inner {
-    /// Commits a batch and sends each caller its result.
+    /// Commits a batch of queued changes and sends the result of each change to its caller.
     pub(crate) async fn commit_batch(
         &self,
         tenant: &TenantId,
@@ -144,8 +161,9 @@ impl Inner {
         }
     }
 
-    /// Chooses where to store added entries: in the manifest if this commit or this process's
-    /// previous commit had a conflict, and in leaves otherwise.
+    /// Chooses where to store the entries of added blocks. If this commit or this process's
+    /// previous commit had a conflict, they go directly into the manifest. Otherwise they go into
+    /// leaves (separate objects, one per window).
     fn choose_destination(&self, state: &Tenant, contention: &Contention) -> Destination {
         if contention.is_uncontended() && !state.contended.load(Relaxed) {
             Destination::Leaves
@@ -157,10 +175,11 @@ impl Inner {
     /// Finds the changes in `batch` that were already committed, replies to their callers and
     /// removes them from the batch.
     ///
-    /// Called after a commit found its version at or below the floor. The commit may still have
-    /// succeeded: the version may have been valid when it was created, and garbage collected while
-    /// this committer was stalled. Retrying such a change could add blocks again that have since
-    /// been removed (C-2). Shipped cuts need no check, because the catalog records them.
+    /// This method is called when a commit finds that its version number has already been garbage
+    /// collected. The commit may have succeeded nevertheless: its version may have been valid at
+    /// first, and been collected while this process was stalled. Retrying such a change could bring
+    /// back blocks that have since been removed, which invariant C-2 forbids. Changes that ship
+    /// blocks need no check, because the catalog recognizes a repeated shipment by its `CutKey`.
     async fn complete_already_committed(
         &self,
         tenant: &TenantId,
@@ -227,8 +246,9 @@ impl Inner {
         (draft, applied)
     }
 
-    /// Writes the block marks of every committed change, and the deletion records. If a write
-    /// fails, the change's result becomes an error so that its caller retries.
+    /// Writes the objects that a catalog rebuild needs: the deletion records, and the marks that
+    /// record which blocks each committed change added or removed. If a write fails, the result of
+    /// the affected change becomes an error, so that its caller retries.
     async fn mark_all(
         &self,
         tenant: &TenantId,
@@ -279,8 +299,9 @@ impl Inner {
             "after-floor-check"
         )));
         if floor.version >= version {
-            // Delete the void manifest so that it is not mistaken for a valid version. Garbage
-            // collection would also delete it.
+            // This version number was already garbage collected. Delete the new manifest so that it
+            // is not mistaken for a valid version. If that fails, garbage collection deletes it
+            // later.
             if let Err(error) = self.bucket.delete(&path).await {
                 tracing::warn!(%error, %tenant, version, "failed to delete the manifest of a stale commit");
             }

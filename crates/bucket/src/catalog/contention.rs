@@ -1,12 +1,13 @@
-//! Backoff between committers in different processes that compete to create the next catalog
-//! version.
+//! Backoff between processes that compete to commit the next catalog version.
 //!
-//! One of the concurrent attempts always wins, so there is no point in waiting until the contention
-//! ends. But every lost attempt is a wasted write. After losing, a committer therefore retries with
-//! a probability of about 1/N, where N is the estimated number of competitors. If it does not
-//! retry, it polls for new versions after a short pause and meanwhile batches the changes that
-//! arrive in its own process. Under contention, added entries are stored in the manifest, so an
-//! attempt and a poll each cost one request.
+//! One of the concurrent attempts always succeeds, so waiting for the contention to end gains
+//! nothing. However, every failed attempt is a wasted write. After a conflict, a process therefore
+//! retries with a probability of about 1/N, where N is the estimated number of competitors. If the
+//! process does not retry, it pauses briefly, polls for new versions and decides again. Changes
+//! that are queued in the meantime join its next attempt.
+//!
+//! Under contention, added blocks are listed directly in the manifest, so an attempt and a poll
+//! each cost one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::queue::Pending;
 use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
 
-/// Estimated number of competitors after the first lost race.
+/// Estimated number of competing processes after a commit's first conflict.
 const INITIAL_COMPETITORS: f64 = 4.0;
 /// Target number of concurrent attempts among all competitors. A higher value wastes requests, and
 /// a lower value wastes time.

@@ -1,8 +1,10 @@
-//! Records of the cuts whose blocks garbage collection has deleted.
+//! Records the cuts whose blocks garbage collection has deleted. A *cut* is the set of samples of
+//! one partition and window that an ingester ships together.
 //!
-//! A partition leader that crashes between uploading a block and committing it leaves a duplicate
-//! block for the cut in the bucket. Without these records, a catalog rebuild would list the
-//! duplicate and resurrect deleted data. The records are kept for as long as a duplicate may exist.
+//! If a partition leader crashes between uploading a block and committing it, the next leader
+//! uploads the same cut again. The first block stays in the bucket as an uncommitted duplicate.
+//! Without these records, a catalog rebuild would list the duplicate and bring back deleted data.
+//! The records are kept for as long as a duplicate may exist.
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,14 @@
 //! Sample deletions: the API that adds them to the catalog, and their records in the bucket.
 //!
-//! A manifest lists the *active* deletions, whose samples may still be in some block. The objects
-//! under `deletions/` record all deletions, active or not. They store the selectors and time range,
-//! the first version in which no block holds the samples, and the time when the last affected file
-//! was deleted. A catalog rebuild restores the deletions from these records.
+//! Each catalog version lists the *active* deletions, whose samples may still be in some block. In
+//! addition, the objects under `deletions/` record all deletions, active or not. They store the
+//! selectors and time range, the first version in which no block holds the samples, and the time
+//! when the last affected file was deleted. A catalog rebuild restores the deletions from these
+//! records.
 //!
-//! A record is written after the version that it describes is created and before that version is
-//! acknowledged. If a committer crashes in between, the next garbage collection run writes the
-//! record (C-10). See also `receipts.rs`.
+//! A commit writes the records after it creates the catalog version and before it reports success.
+//! If the process crashes in between, garbage collection writes the missing records (invariant C-10
+//! in `docs/formats/catalog.md`). See also `receipts.rs`.
 
 use std::collections::BTreeSet;
 

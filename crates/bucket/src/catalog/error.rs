@@ -14,7 +14,8 @@ pub enum CatalogError {
     /// caller should retry.
     #[error(transparent)]
     Bucket(Arc<BucketError>),
-    /// The version was garbage collected, or its pin expired. The reader must pin a newer version.
+    /// The requested catalog version was garbage collected, or the reader held it for longer than
+    /// `catalog.max_pin_duration`. The reader must switch to a newer version.
     #[error(
         "catalog version {version} of tenant {tenant} is no longer available (garbage collected \
          up to version {floor})"
@@ -64,8 +65,8 @@ pub enum CatalogError {
         /// A description of the mismatch.
         detail: String,
     },
-    /// The block is so old that garbage collection may delete it as an orphan. The caller must
-    /// build it again with a new ID.
+    /// The block is too old to commit, because garbage collection may soon delete it as an
+    /// unreferenced block. The caller must build the block again with a new ID.
     #[error(
         "failed to commit block {id}: it was built {age_ms} ms ago, the limit is {limit_ms} ms \
          (half of catalog.orphan_min_age)"
@@ -84,7 +85,8 @@ pub enum CatalogError {
     /// The tenant has reached the limit on active deletions.
     #[error(
         "too many active deletions for tenant {tenant}: {count} deletions, {bytes} bytes of \
-         selectors including the new one; the limits are {} and {}. Apply the active deletions \
+         selectors including the new one; the limits are {} deletions and {} bytes. Apply the \
+         active deletions \
          first (POST /api/v1/admin/tsdb/clean_tombstones), or use fewer and shorter selectors",
         limits.0, limits.1
     )]

@@ -1,8 +1,10 @@
-//! The floor: the highest catalog version that has been garbage collected.
+//! Reads and raises the *floor*, which is the highest catalog version that has been garbage
+//! collected.
 //!
-//! Each raise of the floor creates a new object. These objects are numbered without gaps and never
-//! deleted. The latest one can therefore be found by probing from any known number, however long a
-//! committer has been stalled (C-3).
+//! Each time the floor is raised, a new object is created. These objects have consecutive sequence
+//! numbers and are never deleted. A process can therefore find the latest one by probing upward
+//! from any number that it knows, even after a long stall. Commits rely on this to detect that
+//! their version number was already collected (invariant C-3 in `docs/formats/catalog.md`).
 
 use bytes::Bytes;
 use ulid::Ulid;
@@ -23,7 +25,8 @@ pub struct Floor {
     pub sequence: u64,
     /// The highest garbage collected version, or 0 if no version has been collected.
     pub version: u64,
-    /// A version that existed when the floor was raised.
+    /// A catalog version that is known to have existed at `created_ms`. Garbage collection uses it
+    /// to prove how long ago older versions were superseded.
     pub observed_version: u64,
     /// The time when the floor was raised, in milliseconds since the epoch.
     pub created_ms: i64,

@@ -1,23 +1,29 @@
-//! Garbage collection of old catalog versions and unreferenced files. The *floor* is the highest
-//! version that has been collected. A run has four steps:
+//! Garbage collection of old catalog versions and unreferenced files.
 //!
-//! 1. Read the newest version, the floor and every version in between (`scan.rs`).
-//! 2. Write the block marks for these versions (`block_marks.rs`).
-//! 3. Raise the floor to the last version that was superseded at least a grace period
-//!    (`catalog.deletion_delay`) ago.
+//! Each catalog version consists of a *manifest* and the *leaves* (block lists) that it references.
+//! The *floor* is the highest version that has been collected. A run has four steps:
+//!
+//! 1. Read the floor and every version above it (`scan.rs`).
+//! 2. Write the marks that record which blocks these versions added and removed, in case a commit
+//!    crashed before writing them (`block_marks.rs`).
+//! 3. Raise the floor to the last version that was superseded at least `catalog.deletion_delay`
+//!    ago.
 //! 4. Delete the manifests up to the floor, then the leaves and blocks that no version above the
 //!    floor references.
 //!
 //! An unreferenced leaf or block is deleted immediately if it belonged to a version that this run
-//! collected. Otherwise it is an orphan and is deleted when it reaches `catalog.orphan_min_age`. A
-//! stalled commit may still be about to reference an orphan, so the run first creates a *fence*: a
-//! version without changes (C-6). No fence is needed if the newest version is so recent that any
-//! commit based on it would reject the block as too old.
+//! collected. Otherwise it is an *orphan* and is deleted when it reaches `catalog.orphan_min_age`.
+//! A stalled commit may still be about to reference an orphan. The run therefore first creates a
+//! *fence*, a version without changes, which makes the stalled commit fail with a conflict. No
+//! fence is needed if the orphan was already too old to be committed when the newest version was
+//! created.
 //!
 //! The run reads the floor before and after it reads the versions, and trusts the versions only if
 //! the floor has not changed. The reason is that a version at or below the floor may be *void*: a
-//! stalled committer created it after its version number was collected. The blocks that a void
-//! version references may still be committed later (C-5).
+//! stalled process created it after its version number was collected. The blocks that a void
+//! version references must not be deleted, because that process will commit them again.
+//!
+//! See invariants C-5 (void versions) and C-6 (fences) in `docs/formats/catalog.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,15 +48,15 @@ const IN_FLIGHT: usize = 16;
 /// The result of a garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GcReport {
-    /// The floor before the run.
+    /// The highest garbage collected version before the run.
     pub floor_before: u64,
-    /// The floor after the run.
+    /// The highest garbage collected version after the run.
     pub floor: u64,
     /// The newest version, which is always kept.
     pub newest: u64,
     /// Number of deleted manifests.
     pub manifests: u64,
-    /// Number of deleted leaves.
+    /// Number of deleted leaves (the objects that list the blocks of one window).
     pub leaves: u64,
     /// The deleted blocks that belonged to a garbage collected version.
     pub replaced: Vec<Ulid>,
@@ -113,9 +119,9 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
                 return Ok(report);
             }
         }
-        // The scanned versions predate the bucket listings below, so a listing may contain objects
-        // from later commits. Those objects are safe: a later commit references only objects that
-        // are in `live` or are too young to be orphans.
+        // The bucket is listed below after the versions were read, so a listing may contain objects
+        // from later commits. Those objects are not deleted by mistake: a later commit references
+        // only objects that are in `live` or are too young to be orphans.
         let (live, collected) = inner.references(&newest, scan, report.floor).await?;
         let run = Run { inner, tenant, state, live, collected, now_ms };
         run.delete_manifests(&mut report).await?;
@@ -190,7 +196,9 @@ struct UnreferencedObject {
 
 impl Run<'_> {
     /// Creates a fence, which is a catalog version without changes. Any stalled commit based on
-    /// `newest` then fails with a conflict, retries, and finds that its block is too old (C-6).
+    /// `newest` then fails with a conflict. When that commit retries, its blocks are rejected as
+    /// too old (invariant C-6).
+    ///
     /// Returns `false` if another process created the version first.
     async fn fence(&self, newest: &Snapshot) -> Result<bool> {
         let (inner, tenant) = (self.inner, self.tenant);
@@ -214,7 +222,8 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// Deletes every manifest up to the floor, including void ones.
+    /// Deletes the manifest of every garbage collected version. This includes manifests that a
+    /// stalled commit created again after an earlier run had deleted them.
     async fn delete_manifests(&self, report: &mut GcReport) -> Result<()> {
         let listing = self.inner.bucket.list_dir(&paths::catalog(self.tenant)).await?;
         let versions: BTreeSet<u64> = listing

@@ -1,9 +1,9 @@
 //! The last known catalog version of each tenant, which queries use while the bucket is
 //! unavailable. The version is kept in memory and in a local file that survives restarts.
 //!
-//! The caller controls whether an old version is acceptable by passing an *epoch*, an opaque
-//! number. A cached version is returned only if it was seen as the newest version under the same
-//! epoch. Changing the epoch therefore invalidates the cached version.
+//! With each lookup, the caller passes an *epoch*, a number that this module only compares for
+//! equality. A cached version is returned only if it was cached under the same epoch. The caller
+//! can therefore invalidate the cached version by changing the epoch.
 
 use std::collections::HashMap;
 use std::io;
@@ -74,8 +74,9 @@ impl LastKnown {
         Arc::new(Self { catalog, dir, tenants: Mutex::default() })
     }
 
-    /// Returns the newest version, like [`Catalog::newest`]. If the bucket fails or does not
-    /// respond within three seconds, returns the last version that was the newest during `epoch`.
+    /// Returns the newest catalog version, like `Catalog::newest`. If the bucket fails or does not
+    /// respond within three seconds, returns the last known version instead, provided that it was
+    /// cached by a call with the same `epoch`.
     ///
     /// # Errors
     /// Returns the bucket's error if no such version is known.

@@ -1,6 +1,8 @@
-//! Reads leaves through an in-memory cache that all tenants share.
+//! Reads *leaves* (the catalog objects that list the blocks of one window) through an in-memory
+//! cache that all tenants share.
 //!
-//! A leaf's name includes its writer's token and its content hash, so a cached leaf is never stale.
+//! A leaf's name includes a unique ID of the commit attempt that wrote it and a hash of its
+//! content, so a cached leaf is never stale.
 
 use std::sync::Arc;
 

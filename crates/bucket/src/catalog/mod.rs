@@ -1,13 +1,19 @@
-//! The catalog: the list of a tenant's blocks, in immutable numbered versions.
+//! The catalog: the list of a tenant's blocks, stored in the bucket as immutable numbered versions.
 //!
-//! ```text
-//! commit:  newest ─▶ apply changes ─▶ leaves ─▶ manifest v+1 if absent ─▶ floor again ─▶ hint
-//! read:    hint ─▶ floor ─▶ manifest ─▶ probe v+1, v+2, v+4 … ─▶ leaves on demand
-//! ```
+//! The catalog consists of four kinds of object:
 //!
-//! A version never changes after it is created, so it can be cached indefinitely. The newest
-//! version is found by probing. See `newest.rs` for reading, `commit.rs` for writing, `gc.rs` for
-//! garbage collection, and `docs/formats/catalog.md` for the invariants (C-1 and following).
+//! - A *manifest* defines one version and references the version's leaves.
+//! - A *leaf* lists the blocks of one two-hour window.
+//! - The *floor* records the highest version that has been garbage collected.
+//! - The *hint* holds a recent version number.
+//!
+//! A commit uploads the leaves that changed and creates the next manifest, unless that manifest
+//! already exists. It then checks the floor and updates the hint. A reader starts at the hint,
+//! probes for newer manifests, and loads leaves on demand. A version never changes after it is
+//! created, so it can be cached indefinitely.
+//!
+//! See `newest.rs` for reading, `commit.rs` for writing, `gc.rs` for garbage collection, and
+//! `docs/formats/catalog.md` for the invariants, which comments cite as C-1, C-2 and so on.
 
 pub mod gc;
 pub mod rebuild;

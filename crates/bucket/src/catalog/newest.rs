@@ -1,13 +1,15 @@
 //! Finds the newest catalog version, normally without a LIST request.
 //!
-//! Version numbers above the floor have no gaps, so the newest version is found by probing forward
-//! from any existing version above the floor (C-4). The search starts from the cached version or
-//! from the *hint*, a small object that holds a recent version number. A manifest at or below the
-//! floor is not a valid starting point, because a stalled committer may have created it after
-//! garbage collection (a void manifest).
+//! The *floor* is the highest version that has been garbage collected. Version numbers above the
+//! floor have no gaps, so the newest version can be found by probing upward from any of them. The
+//! search starts from the cached version or from the *hint*, a small object that holds a recent
+//! version number. A version at or below the floor is not a valid starting point even if its
+//! manifest exists, because a stalled commit may have created that manifest again after garbage
+//! collection (invariant C-4 in `docs/formats/catalog.md`).
 //!
-//! A version that was the newest less than half of `catalog.deletion_delay` ago cannot have been
-//! collected yet. In steady state, the search therefore takes a single request, for version `v+1`.
+//! A version `v` that was the newest less than half of `catalog.deletion_delay` ago cannot have
+//! been collected yet. In steady state, the search therefore takes a single request, which checks
+//! whether version `v+1` exists.
 
 use std::sync::Arc;
 
@@ -23,15 +25,15 @@ use crate::paths;
 
 /// Maximum size of the hint.
 const MAX_HINT_BYTES: u64 = 4096;
-/// Number of versions that a committer fetches concurrently after losing a race.
+/// Number of catalog versions that are fetched concurrently after a commit conflict.
 const CATCH_UP_BATCH: u64 = 4;
 /// Maximum number of times that the search for the newest version restarts because garbage
 /// collection deleted the version that it found.
 const MAX_RESTARTS: u32 = 16;
 
 impl Inner {
-    /// Returns the newest version. With `strict`, the cached version is not trusted and the floor
-    /// is read again.
+    /// Finds the newest catalog version in the bucket. If `strict` is set, always verifies that the
+    /// version has not been garbage collected, even if the cached version was confirmed recently.
     pub(crate) fn refresh<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -98,7 +100,8 @@ impl Inner {
         (0..self.config.deletion_delay.as_ms() / 2).contains(&now.saturating_sub(then))
     }
 
-    /// Returns a version above the floor to start probing from, or `None` to start from version 0.
+    /// Returns a version that has not been garbage collected, as the starting point of the search.
+    /// Returns `None` if the search must start from version 0.
     async fn start(&self, tenant: &TenantId, state: &Tenant) -> Result<Option<Arc<Snapshot>>> {
         let cached = state.cache.lock().newest.clone();
         let (hint, floor) = match &cached {
@@ -205,8 +208,9 @@ impl Inner {
             if let Some(last) = found.into_iter().map_while(|m| m).last() {
                 newest = self.snapshot(tenant, last);
             }
-            // If the cached version was not confirmed recently, the fetched versions may be at or
-            // below the floor and therefore void. Fall back to a full search.
+            // If the cached version was not confirmed recently, the fetched version numbers may
+            // already have been garbage collected, and their manifests may be leftovers of stalled
+            // commits. Fall back to a full search.
             if !self.is_recent(confirmed, self.clock.now_ms()) {
                 return self.refresh(tenant, state, true).await;
             }
@@ -250,8 +254,9 @@ impl Inner {
                 version > newest.version() && self.is_recent(*confirmed, self.clock.now_ms())
             });
             let manifest = self.read_manifest(tenant, version).await?;
-            // Read the floor after the manifest. A manifest at or below the floor may be void, so
-            // its existence proves nothing.
+            // Read the floor (the highest garbage collected version) after the manifest. A manifest
+            // at or below the floor may be the leftover of a stalled commit, so its existence does
+            // not prove that the version is valid.
             let floor = match &manifest {
                 Some(_) if above => Floor::default(),
                 _ => self.read_floor(tenant, state).await?,
@@ -272,7 +277,8 @@ impl Inner {
         })
     }
 
-    /// Writes the hint. Failures are only logged, because the hint is just an optimization.
+    /// Updates the hint, which points readers to a recent version. Failures are only logged,
+    /// because the hint is just an optimization.
     pub(crate) async fn write_hint(&self, tenant: &TenantId, version: u64, floor: Floor) {
         let hint = Hint { format: FORMAT, version, floor_sequence: floor.sequence };
         let Ok(bytes) = format::encode(&hint) else { return };

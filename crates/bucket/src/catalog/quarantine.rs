@@ -42,8 +42,9 @@ impl Catalog {
 }
 
 impl Inner {
-    /// Reads the block entry from a quarantine note. The inner error explains why the note is
-    /// invalid.
+    /// Reads the block entry that was saved in the block's directory when the block was
+    /// quarantined. The inner error explains why the saved entry is invalid, and the outer error is
+    /// a failure to read it.
     pub(crate) async fn quarantined_entry(
         &self,
         tenant: &TenantId,

@@ -69,7 +69,8 @@ impl Inner {
     }
 
     /// Checks that all files of each block are in the bucket, and that each block is younger than
-    /// half of `catalog.orphan_min_age` (C-6).
+    /// half of `catalog.orphan_min_age`. Garbage collection could delete an older block before the
+    /// commit completes (invariant C-6).
     async fn check_files(&self, tenant: &TenantId, blocks: &[BlockEntry]) -> Result<()> {
         for entry in blocks {
             self.check_age(entry.id, self.config.orphan_min_age.as_ms() / 2)?;

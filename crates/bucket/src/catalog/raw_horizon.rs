@@ -1,7 +1,9 @@
-//! Records the raw horizon outside the catalog. A catalog rebuild needs it, because the blocks do
-//! not show which raw samples have expired.
+//! Records the *raw horizon*, the time up to which raw samples have expired, outside the catalog. A
+//! catalog rebuild needs this record, because the blocks do not show which raw samples have
+//! expired.
 //!
-//! Each record is an empty object whose name is the timestamp. The latest timestamp wins.
+//! Each record is an empty object whose name is the timestamp. If there are several records, the
+//! latest timestamp applies.
 
 use bytes::Bytes;
 use varve_model::TenantId;

@@ -1,9 +1,10 @@
 //! Rebuilds a lost or damaged catalog from the blocks in the bucket.
 //!
-//! `block.json` describes a block and its sources, and the block's marks record whether it was
-//! listed or removed (`block_marks.rs`). A rebuild therefore does not resurrect replaced or deleted
-//! blocks, and does not replace source blocks with a block that was never committed. `recover.rs`
-//! selects the blocks.
+//! Each block's `block.json` describes the block and names the blocks that it was compacted from.
+//! Small objects in the block's directory, called *marks*, record whether the block was added to
+//! the catalog or removed from it (`block_marks.rs`). With this information, a rebuild avoids
+//! bringing back replaced or deleted blocks. It also ignores the output of a compaction that was
+//! never committed. `recover.rs` selects the blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,9 +26,8 @@ use crate::paths;
 
 /// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
-/// Number of version numbers that a rebuild skips if no manifest or hint remains. Skipping avoids
-/// reusing the numbers of versions that were created between writing a block and committing it,
-/// which leave no record in the block.
+/// Number of version numbers that a rebuild skips if no manifest or hint remains. The lost catalog
+/// may have had later versions than any block refers to, and their numbers must not be reused.
 const UNRECORDED_VERSIONS: u64 = 1 << 10;
 /// Maximum size of a `block.json`.
 const MAX_BLOCK_JSON: u64 = 16 << 20;
@@ -43,8 +43,8 @@ pub struct RebuildReport {
     pub replaced: Vec<Ulid>,
     /// Blocks that were omitted because they had been removed.
     pub removed: Vec<Ulid>,
-    /// Blocks that were omitted because they were never committed, or because another block of the
-    /// same cut was committed.
+    /// Blocks that were omitted because they were never committed, or because they duplicate
+    /// another upload of the same samples by an ingester.
     pub uncommitted: Vec<Ulid>,
     /// Directories that do not contain a complete block, each with the reason.
     pub skipped: Vec<(String, String)>,
@@ -53,8 +53,8 @@ pub struct RebuildReport {
 /// Creates a new catalog version that lists every complete block of the tenant that was neither
 /// replaced nor removed. Nothing else is changed or deleted.
 ///
-/// Takes one LIST and a few requests per block. No other process should commit concurrently: a
-/// concurrent commit makes this fail with `Contended`.
+/// The rebuild makes one LIST request, plus a few requests per block. It fails with `Contended` if
+/// another process commits at the same time.
 pub fn rebuild_catalog<'a>(
     catalog: &'a Catalog,
     tenant: &'a TenantId,
@@ -106,9 +106,11 @@ impl Inner {
         })
     }
 
-    /// Returns the highest version number that any object in the bucket refers to. If a manifest is
-    /// missing between the floor and that version, raises the floor to that version, because
-    /// versions above the floor must have no gaps.
+    /// Returns the highest version number that any object in the bucket refers to.
+    ///
+    /// Versions that have not been garbage collected must be numbered without gaps. If any of their
+    /// manifests is missing, this method therefore records all versions up to the returned one as
+    /// garbage collected.
     async fn last_used(
         &self,
         tenant: &TenantId,

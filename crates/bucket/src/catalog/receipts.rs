@@ -53,8 +53,8 @@ struct Progress {
 impl Catalog {
     /// Returns the receipts of up to `limit` deletions of a tenant, newest first.
     ///
-    /// A receipt is kept for a year after the last of its samples left the bucket. Takes one LIST,
-    /// and one request per receipt.
+    /// A receipt is kept for a year after the last file with the deleted samples was removed from
+    /// the bucket. This method makes one LIST request, plus one request per receipt.
     pub async fn receipts(&self, tenant: &TenantId, limit: usize) -> Result<Vec<Receipt>> {
         let newest = self.refresh(tenant).await?;
         let active: HashSet<Ulid> = newest.deletions().iter().map(|d| d.id).collect();
@@ -133,8 +133,11 @@ impl Inner {
     }
 
     /// Updates the receipts after a garbage collection run: records the deletions whose files are
-    /// now all removed, and deletes expired receipts. `floor` is the floor after the run. The only
-    /// remaining blocks are those in `live` and blocks that are too young to be orphans.
+    /// now all removed, and deletes expired receipts.
+    ///
+    /// `floor` is the highest garbage collected version after the run, and `live` holds the blocks
+    /// that the remaining versions reference. Any other block that is still in the bucket is too
+    /// young to be deleted.
     pub(crate) async fn update_receipts(
         &self,
         newest: &Snapshot,

@@ -1,9 +1,11 @@
-//! Selects the entries of a rebuilt catalog from the blocks in the bucket and their marks.
+//! Selects the blocks that a rebuilt catalog lists. The selection uses each block's *marks*, which
+//! record that a catalog version added or removed the block.
 //!
 //! A block shipped by an ingester counts as committed, because its samples were acknowledged to
-//! their senders. A compacted block counts as committed if it has a mark or is a source of a
-//! committed block. Otherwise its sources are used instead. They still exist, because nothing is
-//! garbage collected before the marks are written (C-10).
+//! their senders. A compacted block counts as committed if it has a mark or was itself compacted
+//! into a committed block. If a compacted block is not committed, its source blocks are listed
+//! instead. The sources still exist, because garbage collection writes any missing marks before it
+//! deletes blocks (invariant C-10 in `docs/formats/catalog.md`).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -54,16 +56,18 @@ impl Candidate {
         cut_of(&self.entry)
     }
 
-    /// Returns the earliest version in which the block was listed, according to its marks. All of
-    /// the block's data was in the catalog by that version. Overestimating is safe: it only makes a
-    /// rollup cover fewer blocks than it could.
+    /// Returns the earliest catalog version that listed the block, according to its marks.
+    ///
+    /// The result may be later than the block's original `data_version`, which is safe. At worst, a
+    /// rollup that already includes the block's samples is treated as if it did not.
     fn data_version(&self) -> Option<u64> {
         let listed = self.marks.iter().filter(|m| m.kind == MarkKind::Listed);
         listed.map(|m| m.version).min()
     }
 }
 
-/// Copies each `listed` mark to the other blocks that it names.
+/// Copies each `listed` mark to the other blocks that were added in the same catalog version. Their
+/// own marks may be missing if the writer crashed.
 fn share_marks(candidates: &mut [Candidate]) {
     let shared: Vec<(Ulid, Mark)> = candidates.iter().flat_map(|b| b.listed_with.clone()).collect();
     for (id, mark) in shared {

@@ -70,7 +70,7 @@ mod tests {
     use crate::{Bucket, BucketConfig, CatalogConfig, Metrics};
 
     #[tokio::test(start_paused = true)]
-    async fn catalog_stays_fresh_for_a_while_after_a_query() {
+    async fn catalog_is_refreshed_for_the_configured_time_after_a_query() {
         let (store, step) =
             (FaultyStore::new(Arc::new(InMemory::new())), Duration::from_millis(10));
         store.delay(step);

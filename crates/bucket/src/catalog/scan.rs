@@ -1,12 +1,15 @@
-//! The first phase of garbage collection: determines which versions above the floor can be deleted,
-//! and which leaves and blocks the remaining versions reference.
+//! The first phase of garbage collection: determines which catalog versions can be deleted, and
+//! which objects the remaining versions reference.
 //!
-//! A version can be deleted once a newer version has been *in the bucket* for a grace period. A
-//! manifest's timestamp does not prove when the manifest reached the bucket, because its writer may
-//! have stalled after taking the timestamp. However, a writer reads the previous version before it
-//! takes its timestamp. Version *w* therefore proves that version *w*−1 existed at the `created_ms`
-//! of *w*. Likewise, a floor object proves that its `observed_version` existed at its `created_ms`
-//! (C-7).
+//! A version can be deleted once a newer version has been *in the bucket* for the grace period
+//! (`catalog.deletion_delay`). This delay protects queries that still use the older version
+//! (invariant C-7 in `docs/formats/catalog.md`).
+//!
+//! A manifest's timestamp does not prove when the manifest reached the bucket, because its writer
+//! may have stalled after taking the timestamp. However, a writer reads the previous version before
+//! it takes its timestamp. Version *w* therefore proves that version *w*−1 existed at the
+//! `created_ms` of *w*. Likewise, the record that an earlier garbage collection run wrote (`Floor`)
+//! proves that its `observed_version` existed at its `created_ms`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -31,11 +34,12 @@ const IN_FLIGHT: usize = 16;
 pub(crate) struct References {
     pub(crate) leaves: HashSet<String>,
     pub(crate) blocks: HashSet<Ulid>,
-    /// The cut of each shipped block in `blocks`.
+    /// The key under which an ingester shipped each block in `blocks`. Blocks from other sources
+    /// have no entry.
     pub(crate) cuts: HashMap<Ulid, CutKey>,
 }
 
-/// A summary of the versions above the floor.
+/// A summary of the catalog versions that have not been garbage collected yet.
 #[derive(Default)]
 pub(crate) struct Scan {
     /// The last version read.
@@ -46,8 +50,8 @@ pub(crate) struct Scan {
     pub(crate) last_created_ms: i64,
     /// Each leaf, with the last version that references it.
     leaves: HashMap<String, (LeafRef, u64)>,
-    /// The blocks that were stored as fresh entries. Each value holds the block's cut and the last
-    /// version in which the block was a fresh entry.
+    /// The blocks that were listed directly in a manifest instead of in a leaf. Each value holds
+    /// the block's cut and the last version that listed the block in this way.
     fresh: HashMap<Ulid, (Option<CutKey>, u64)>,
     /// The differences between consecutive versions.
     diffs: Vec<WindowDiff>,
@@ -66,7 +70,7 @@ struct WindowDiff {
 #[derive(PartialEq)]
 struct Window {
     leaf: Option<LeafRef>,
-    /// The window's fresh blocks and their compaction levels.
+    /// The window's blocks that are listed directly in the manifest, with their compaction levels.
     fresh: BTreeMap<Ulid, u32>,
 }
 
@@ -124,8 +128,8 @@ impl Scan {
         }
     }
 
-    /// Returns the deletion state changes of all versions up to `target + 1`, which must be
-    /// recorded before the floor is raised to `target`.
+    /// Returns the deletions that started or finished in any version up to `target + 1`. These
+    /// events must be recorded before the versions up to `target` are garbage collected.
     pub(crate) fn notes_due(&self, target: u64) -> Vec<DeletionEvent> {
         let due = self.notes.iter().filter(|(version, _)| *version <= target + 1);
         due.map(|(_, note)| note.clone()).collect()
@@ -145,17 +149,19 @@ impl Scan {
     }
 }
 
-/// The leaves and fresh blocks that a range of versions references.
+/// The leaves that a range of versions references, and the blocks that these versions list directly
+/// in their manifests.
 #[derive(Default)]
 struct ManifestRefs {
     leaves: Vec<LeafRef>,
-    /// Fresh blocks, each with the cut that it was shipped for.
+    /// The blocks that are listed directly in a manifest, each with the cut that it was shipped
+    /// for.
     fresh: Vec<(Ulid, Option<CutKey>)>,
 }
 
 impl Inner {
-    /// Reads every version above the floor, in ascending order. Anything written at or before
-    /// `limit_ms` is older than the grace period.
+    /// Reads every version that has not been garbage collected yet, in ascending order. `limit_ms`
+    /// is the current time minus `catalog.deletion_delay`.
     pub(crate) async fn scan(
         &self,
         tenant: &TenantId,
@@ -167,8 +173,8 @@ impl Inner {
         let mut manifests = stream::iter(floor.version + 1..=newest.version())
             .map(|version| self.read_manifest(tenant, version))
             .buffered(IN_FLIGHT);
-        // The first version above the floor needs no diff: its marks were written when that floor
-        // was raised.
+        // The oldest remaining version need not be compared with its predecessor. The run that
+        // collected the predecessor already wrote the block marks for that change.
         let mut previous = (floor.version == 0).then(|| empty(tenant));
         // A missing manifest means that a concurrent run deleted versions. Skipping it is safe:
         // this run then fails to raise the floor, and uses the references read here only to protect
@@ -189,8 +195,8 @@ impl Inner {
         Ok(scan)
     }
 
-    /// Returns the block marks of all versions up to `target + 1`, which must be written before the
-    /// floor is raised to `target`.
+    /// Returns a mark for each block that was added or removed in any version up to `target + 1`.
+    /// These marks must be written before the versions up to `target` are garbage collected.
     pub(crate) async fn marks_due(
         &self,
         scan: &Scan,

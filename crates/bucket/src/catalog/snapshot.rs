@@ -16,8 +16,8 @@ use super::leaves::Leaves;
 /// Maximum number of concurrent leaf reads.
 const READS_IN_FLIGHT: usize = 64;
 
-/// An immutable version of a tenant's catalog. Version 0 is empty and has no manifest. Leaves are
-/// loaded on demand.
+/// An immutable version of a tenant's catalog. The block lists (*leaves*) are loaded from the
+/// bucket on demand. Version 0 is the empty catalog and is not stored in the bucket.
 pub struct Snapshot {
     tenant: TenantId,
     manifest: Manifest,
@@ -66,9 +66,10 @@ impl Snapshot {
         self.manifest.leaves.iter().map(|l| l.blocks).sum::<u64>() + fresh as u64
     }
 
-    /// Returns the leaves whose blocks may hold samples in `range`, sorted by window.
+    /// Returns references to the leaves (per-window block lists) whose blocks may hold samples in
+    /// `range`, sorted by window.
     ///
-    /// The leaf names, together with the block IDs from [`Self::fresh`], form a cache key for query
+    /// The leaf names, together with the block IDs from `Self::fresh`, form a cache key for query
     /// results over `range`. The key changes whenever a block entry in the range changes.
     pub fn leaves(&self, range: TimeRange) -> impl Iterator<Item = &LeafRef> {
         let touches = move |l: &&LeafRef| {
@@ -77,8 +78,8 @@ impl Snapshot {
         self.manifest.leaves.iter().filter(touches)
     }
 
-    /// Returns the fresh blocks (listed in the manifest, not yet in a leaf) that may hold samples
-    /// in `range`.
+    /// Returns the recently added blocks that may hold samples in `range` and are not yet in any of
+    /// the lists that `Self::leaves` returns.
     pub fn fresh(&self, range: TimeRange) -> impl Iterator<Item = &BlockEntry> {
         let all = self.manifest.fresh.iter().flat_map(|leaf| &leaf.blocks);
         all.filter(move |block| block.range.overlaps(&range))
@@ -108,7 +109,8 @@ impl Snapshot {
         self.blocks(TimeRange::ALL).await
     }
 
-    /// Returns whether a cut has been committed, even if its blocks were replaced since.
+    /// Returns whether the blocks that an ingester shipped for `cut` have been committed, even if
+    /// they have since been replaced.
     pub async fn has_cut(&self, cut: CutKey) -> Result<bool> {
         let has = |leaf: &Leaf| leaf.cuts.binary_search(&cut).is_ok();
         if self.manifest.fresh_of(cut.window_end).is_some_and(has) {

@@ -35,8 +35,8 @@ pub(crate) struct Inner {
     tenants: Mutex<HashMap<TenantId, Arc<Tenant>>>,
 }
 
-/// The cached state of one tenant. Correctness does not depend on the cache: a commit based on
-/// stale state either conflicts or is void, and is retried.
+/// The cached state of one tenant. Correctness does not depend on the cache: a commit that is based
+/// on a stale version detects this and is retried.
 #[derive(Default)]
 pub(crate) struct Tenant {
     pub(crate) cache: Mutex<VersionCache>,
@@ -122,8 +122,8 @@ impl Catalog {
         self.0.refresh(tenant, &state, false).await
     }
 
-    /// Returns the newest version, which contains every commit acknowledged before this call. Takes
-    /// one small request if nothing has changed.
+    /// Returns the newest version, which contains every commit acknowledged before this call. If
+    /// nothing has changed, this costs one small request.
     pub async fn refresh(&self, tenant: &TenantId) -> Result<Arc<Snapshot>> {
         let state = self.0.tenant(tenant);
         self.0.refresh(tenant, &state, false).await
@@ -154,8 +154,9 @@ impl Catalog {
         self.0.read_at(tenant, &state, version).await
     }
 
-    /// Pins the newest version for a reader. The pin expires at most `catalog.max_pin_duration`
-    /// after the version was confirmed as the newest.
+    /// Returns the newest version as a `Pin`, which guarantees that the version's files exist until
+    /// the pin expires. The pin expires at most `catalog.max_pin_duration` after the version was
+    /// confirmed as the newest.
     pub async fn pin(&self, tenant: &TenantId) -> Result<Pin> {
         // The returned version was the newest at some time after `earliest_ms`, however long the
         // lookup takes.
@@ -216,7 +217,7 @@ impl Inner {
         tenants.entry(tenant.clone()).or_default().clone()
     }
 
-    /// Reads the floor and caches it.
+    /// Reads the floor (the highest garbage collected version) from the bucket and caches it.
     pub(crate) fn read_floor<'a>(
         &'a self,
         tenant: &'a TenantId,

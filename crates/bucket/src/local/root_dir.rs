@@ -1,9 +1,10 @@
 //! The root directory of a local store: path mapping, durability of directory entries, and error
 //! conversion.
 //!
-//! A visible directory entry may not be durable, because the process that created it may have
-//! crashed before syncing. Each directory is therefore synced once before the first full read of an
-//! object in it. Likewise, an existing object is made durable before `AlreadyExists` is returned.
+//! A file that is visible may still be lost in a power failure, because the process that created it
+//! may have crashed before syncing its directory. Each directory is therefore synced once, before
+//! this process first reads a whole object from it. Likewise, an existing object is made durable
+//! before `AlreadyExists` is returned.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,8 +1,9 @@
-//! Scratch files, which hold an object's data until it is published.
+//! Scratch files: temporary files that hold an object's data until the object is *published* under
+//! its final name.
 //!
 //! All scratch files are in one directory, whose name is not a valid object path. The writing
-//! process holds a lock on each file. An unlocked file is abandoned and is removed the next time a
-//! process opens the store.
+//! process holds a lock on each file. An unlocked file is considered abandoned and is removed the
+//! next time a process opens the store.
 
 use std::io::{self, IoSlice};
 use std::path::{Path as FilePath, PathBuf};

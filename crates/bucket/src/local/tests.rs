@@ -57,9 +57,9 @@ async fn write(store: &LocalStore, path: &Path, how: Write, byte: u8) -> object_
     }
 }
 
-/// Crashes the process or the machine at each disk operation in turn, restarts, and crashes again.
-/// The object must be complete or absent, and must survive if its write was acknowledged or a
-/// process has read it.
+/// Crashes the process or the machine at each disk operation of a write in turn, restarts, and
+/// crashes again. The object must then be either complete or absent. It must be complete if the
+/// write succeeded or if a process has read the object.
 #[tokio::test]
 async fn written_or_read_objects_survive_crashes() {
     for how in [Write::Put, Write::Create, Write::Parts] {
@@ -95,7 +95,8 @@ async fn written_or_read_objects_survive_crashes() {
     }
 }
 
-/// A caller that gets `AlreadyExists` can rely on the object, regardless of who created it.
+/// If creating an object fails with `AlreadyExists`, the existing object must survive a crash, even
+/// if its writer did not finish syncing it.
 #[tokio::test]
 async fn object_is_durable_when_create_returns_already_exists() {
     for seed in 0..20 {
@@ -114,8 +115,8 @@ async fn object_is_durable_when_create_returns_already_exists() {
     }
 }
 
-/// A new tenant's first objects cost one sync per new file name and per new directory. Looking up a
-/// missing object costs none.
+/// Writing an object syncs its data, its directory entry, and the entry of each newly created
+/// directory. Looking up a missing object syncs nothing.
 #[tokio::test]
 async fn each_new_directory_is_synced_once() {
     let disk = SimDisk::new(1);

@@ -129,8 +129,8 @@ async fn files(bucket: &Bucket) {
     assert_eq!(none.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
-/// Tests concurrent commits from 24 catalogs, which simulate 24 processes. Each catalog commits two
-/// changes and repeats each commit. Every change must be committed in exactly one version.
+/// Tests concurrent commits from 24 catalog handles, which simulate 24 processes. Each handle
+/// commits two changes and repeats each commit. Every change must be applied exactly once.
 async fn contention(bucket: &Bucket) {
     let manual = clock();
     let writers = (0..24u32).map(|n| {

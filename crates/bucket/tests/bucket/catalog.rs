@@ -46,7 +46,7 @@ impl Fixture {
         by.commit(&tenant(), change).await.unwrap()
     }
 
-    /// Commits and runs garbage collection until the floor reaches `version`.
+    /// Commits and runs garbage collection until catalog version `version` has been collected.
     async fn collect_beyond(&self, by: &Catalog, version: u64) {
         for number in version * 100.. {
             self.ship(by, 1000, number).await;
@@ -103,7 +103,7 @@ async fn commit_is_immediately_visible_to_other_processes() {
 }
 
 #[tokio::test]
-async fn cut_is_committed_only_once() {
+async fn repeated_commit_of_a_shipped_cut_has_no_effect() {
     let rig = rig();
     let first = rig.ship(&rig.catalog, 3, 0).await;
     assert_eq!(first, CommitOutcome::Applied { version: 1 });
@@ -299,7 +299,7 @@ async fn stale_or_wrong_hint_only_costs_extra_requests() {
     check(Some("{".into())).await;
     check(Some(r#"{"format":1,"version":7000,"floor_sequence":900}"#.into())).await;
     assert_eq!(rig.process().floor(&tenant()).await.unwrap(), Floor::default());
-    // A hint below the floor costs one LIST.
+    // If the hint points to a garbage collected version, the reader needs one LIST request.
     rig.advance(2 * HOUR_MS);
     gc::collect(&rig.catalog, &tenant()).await.unwrap();
     let Floor { sequence, version, observed_version, .. } =
@@ -352,9 +352,10 @@ async fn collected_versions_return_version_gone() {
     assert_eq!(rig.process().at(&tenant(), 3).await.unwrap().block_count(), 3);
 }
 
-/// A committer stalls before creating its manifest. Meanwhile, other processes commit and run
-/// garbage collection until the committer's version number is free again. The floor must prevent
-/// the stalled commit from being lost.
+/// A process stalls just before it creates the next catalog version. Meanwhile, other processes
+/// create that version and later ones, and garbage collection deletes them. The stalled process can
+/// then create the version again, but readers would never see it. The process must detect this and
+/// retry its commit.
 #[tokio::test]
 async fn commit_stalled_during_gc_is_not_lost() {
     let rig = rig();
@@ -375,7 +376,8 @@ async fn commit_stalled_during_gc_is_not_lost() {
     let committed = task.await.unwrap().unwrap();
     assert!(committed.version() > 2, "{committed:?}");
     assert!(listed(&rig.bucket, &rig.clock).await.contains(&id));
-    // The void manifest was deleted, and the stalled process reads the correct version.
+    // The manifest that reused the old version number was deleted, and the stalled process reads
+    // the correct version.
     assert!(rig.bucket.head(&paths::manifest(&tenant(), 2)).await.is_err());
     let newest = stalled.refresh(&tenant()).await.unwrap();
     assert_eq!(newest.version(), committed.version());
@@ -387,8 +389,9 @@ async fn commit_stalled_during_gc_is_not_lost() {
     }
 }
 
-/// A void manifest references a block that its committer is about to commit again. Garbage
-/// collection must not treat that manifest as a collected version.
+/// A stalled process creates a manifest for a version number that was already garbage collected (a
+/// *void* manifest), and will retry its commit. Garbage collection must not delete the block that
+/// this manifest references.
 #[tokio::test]
 async fn gc_keeps_blocks_of_a_commit_that_will_be_retried() {
     let rig = rig();
@@ -401,7 +404,8 @@ async fn gc_keeps_blocks_of_a_commit_that_will_be_retried() {
     let task = tokio::spawn(async move { stalled.commit(&tenant(), change).await });
     put.arrived().await;
     rig.collect_beyond(&rig.catalog, 2).await;
-    // The committer creates the manifest, finds it void, and stalls again before deleting it.
+    // The committer creates the manifest and finds that its version number was already collected.
+    // It stalls again before deleting the manifest.
     let mut delete = rig.store.hold("00000000000000000002.json");
     put.open();
     delete.arrived().await;
@@ -420,9 +424,10 @@ fn text_of(manifest: &[u8]) -> String {
     String::from_utf8(zstd::bulk::decompress(manifest, 1 << 20).unwrap()).unwrap()
 }
 
-/// Readers and committers that find a void manifest must not use it.
+/// Readers and committers must ignore a *void* manifest, which a stalled process created after its
+/// version number had been garbage collected.
 #[tokio::test]
-async fn readers_and_committers_ignore_void_manifests() {
+async fn readers_and_committers_ignore_manifests_recreated_after_gc() {
     let rig = rig();
     rig.ship(&rig.catalog, 1, 0).await;
     let content = rig.bucket.get(&paths::manifest(&tenant(), 1), 1 << 20).await.unwrap();
@@ -431,7 +436,8 @@ async fn readers_and_committers_ignore_void_manifests() {
         stalled.newest(&tenant()).await.unwrap();
     }
     rig.collect_beyond(&rig.catalog, 3).await;
-    // Simulate a committer that crashed between creating its manifest and reading the floor.
+    // Simulate a committer that crashed after creating its manifest, before it could notice that
+    // the version number had been garbage collected.
     let void = text_of(&content);
     let void = void.replace(r#""version":1,"#, r#""version":2,"#);
     assert_ne!(void, text_of(&content));
@@ -451,8 +457,9 @@ async fn readers_and_committers_ignore_void_manifests() {
     assert!(rig.bucket.head(&paths::manifest(&tenant(), 2)).await.is_err());
 }
 
-/// A committer stalls until its files are deleted as orphans. Its commit must fail, because garbage
-/// collection has used its version number for a fence.
+/// A committer stalls for so long that garbage collection deletes its uploaded files as
+/// unreferenced. The commit must then fail. Garbage collection ensures this by first creating an
+/// empty version with the number that the commit would use.
 #[tokio::test]
 async fn stalled_commit_of_orphaned_files_fails() {
     let rig = rig();

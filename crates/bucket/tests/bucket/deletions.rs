@@ -109,7 +109,8 @@ async fn receipt_reports_when_samples_leave_the_bucket() {
     rig.clean(&[]).await;
     assert_eq!(rig.active_deletions().await, []);
     assert_eq!(progress().await, (Some(HOUR_MS), None));
-    // The old block's files remain for two grace periods, and the orphan's for a day.
+    // The old block's files remain for twice `catalog.deletion_delay`. The files of the uncommitted
+    // block remain for a day.
     for hours in 2..=24 {
         rig.advance_and_collect(HOUR_MS).await;
         let left = rig.bucket.head(&paths::block_file(&tenant(), orphan.id, "block.json")).await;
@@ -175,12 +176,12 @@ async fn deletion_limits_are_enforced() {
     rig.clean(&rig.blocks().await).await;
     let many = (0..1000).map(|_| rig.delete(long(1)));
     futures::future::try_join_all(many).await.unwrap();
-    check(long(1), ErrorKind::Limited, "the limits are 1000 and 1048576").await;
+    check(long(1), ErrorKind::Limited, "the limits are 1000 deletions and 1048576 bytes").await;
 }
 
-/// A rollup is added without removing its source blocks. If the sources were rewritten to erase
-/// deleted samples while the rollup was being built, committing the rollup would resurrect those
-/// samples.
+/// Committing a rollup does not remove its source blocks. If a source was rewritten to erase
+/// deleted samples while the rollup was being built, the rollup still contains those samples. Its
+/// commit must therefore fail.
 #[tokio::test]
 async fn change_is_rejected_if_required_blocks_were_removed() {
     let rig = Fixture::new(1).await;

@@ -1,6 +1,7 @@
-//! Tests for fresh entries: block entries that a committer stores in the manifest instead of a leaf
-//! after a commit conflict. Readers, later commits, garbage collection and rebuilds must treat them
-//! like entries in leaves.
+//! Tests for *fresh entries*. A block entry is normally stored in a *leaf*, the object that lists
+//! the blocks of one window. After a commit conflict, the entry is stored directly in the manifest
+//! instead, and is called fresh. Readers, later commits, garbage collection and rebuilds must treat
+//! both kinds of entry alike.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,7 @@ struct Fixture {
     ids: [Ulid; 2],
 }
 
-/// Creates a catalog whose version 2 was committed after a lost race, so its block is a fresh
-/// entry.
+/// Creates a catalog whose version 2 was committed after a conflict, so its block is a fresh entry.
 async fn rig() -> Fixture {
     let store = FaultyStore::new(Arc::new(InMemory::new()));
     let (bucket, clock) = (over(Arc::new(store.clone())), clock());
@@ -75,7 +75,7 @@ impl Fixture {
             newest = self.ship(100 + newest as u32, 0).await.1.version();
             self.collect().await;
         }
-        // Garbage collection may have created a fence version.
+        // Garbage collection may have created an empty version of its own.
         self.catalog.refresh(&tenant()).await.unwrap().version().max(newest)
     }
 
@@ -179,8 +179,8 @@ async fn changes_queued_during_backoff_join_the_batch() {
     }
 }
 
-/// Fresh entries can only add blocks. A removal always rewrites the window's leaf, even right after
-/// a lost race.
+/// Fresh entries can only add blocks. Removing a block always rewrites the window's leaf, even
+/// right after a commit conflict.
 #[tokio::test]
 async fn removal_after_a_conflict_rewrites_the_leaf() {
     // Remove a block that is in a leaf, and one that is fresh.
@@ -255,8 +255,9 @@ async fn gc_deletes_fresh_blocks_only_after_removal() {
     );
 }
 
-/// A committer removes a fresh block and crashes before writing its mark. Garbage collection writes
-/// the mark first, so that a rebuild can never resurrect the block.
+/// A committer removes a block and crashes before it records the removal in the block's directory
+/// (the `removed` mark). Garbage collection must write that mark before it deletes anything, so
+/// that a catalog rebuild never brings the block back.
 #[tokio::test]
 async fn gc_writes_missing_removal_mark_before_deleting() {
     let rig = rig().await;
@@ -300,9 +301,9 @@ async fn rebuild_restores_fresh_blocks() {
     assert_eq!(again, CommitOutcome::AlreadyApplied { version: rebuilt.version });
 }
 
-/// A block is stored as a fresh entry, removed and garbage collected without ever being in a leaf.
-/// Another leader uploaded a duplicate block for the same cut and crashed before committing it. A
-/// rebuild must not list the duplicate.
+/// A block is listed only in manifests (never in a leaf), and is then removed and garbage
+/// collected. Another partition leader had uploaded a duplicate of the block and crashed before
+/// committing it. A catalog rebuild must not list the duplicate.
 #[tokio::test]
 async fn rebuild_skips_blocks_of_collected_cuts() {
     let rig = rig().await;
@@ -334,9 +335,9 @@ async fn commit_refreshes_when_cached_version_was_collected() {
     assert_eq!(committed, CommitOutcome::Applied { version: newest + 1 });
 }
 
-/// Two committers stalled until their version number was garbage collected. One created the void
-/// manifest and crashed. The other finds that manifest, and must neither build on it nor return it
-/// to readers as the newest version.
+/// Two committers stall until the version number that both want has been garbage collected. One of
+/// them then creates a manifest with that number and crashes. The other finds this invalid
+/// manifest, and must neither build on it nor return it to readers as the newest version.
 #[tokio::test]
 async fn conflict_with_a_void_manifest_rereads_the_gc_floor() {
     let rig = rig().await;

@@ -1,6 +1,7 @@
-//! Runs random schedules of committers, readers and garbage collectors against a model. Live,
-//! pinned and in-flight blocks must never be deleted, and dead blocks must eventually be deleted.
-//! One test verifies that the model detects violations.
+//! Runs random schedules of committers, readers and garbage collectors, and compares the bucket
+//! with a model. A block must never be deleted while it is listed, in use by a reader or being
+//! committed. Every other block must eventually be deleted. One test verifies that the model
+//! detects violations.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestError, TestRunner};
@@ -52,8 +53,8 @@ fn model_detects_excessive_clock_skew() {
     );
 }
 
-/// A manifest must not be created after the files that it references were deleted as orphans,
-/// because its committer may crash before it can repair that.
+/// A commit must fail before it creates a manifest if garbage collection has deleted the files that
+/// it adds. Repairing the manifest afterwards is not enough, because the committer may crash first.
 #[test]
 fn commit_fails_after_its_files_were_collected() {
     use Step::{
@@ -69,8 +70,8 @@ fn commit_fails_after_its_files_were_collected() {
     }
 }
 
-/// A ship commit and a merge commit stall across several garbage collection runs. Neither commit
-/// may lose data.
+/// A commit of a shipped block and a commit of a compaction both stall across several garbage
+/// collection runs. Neither commit may lose data.
 #[test]
 fn stalled_commits_resume_safely_after_gc() {
     use Step::{AdvanceTime, Build, Collect, MergeAndPause, Resume, Ship, ShipAndPause};
@@ -110,8 +111,8 @@ fn manifest_with_an_old_timestamp_does_not_shorten_the_grace_period() {
     run([0; 3], &[&steps[..], &[Collect(1)]].concat());
 }
 
-/// A merge is committed so late that its block could be treated as an orphan. Its committer then
-/// stalls again while the source blocks are garbage collected.
+/// A compaction is committed so late that garbage collection could mistake its output for an
+/// abandoned block. The committer then stalls again while the source blocks are garbage collected.
 #[test]
 fn gc_keeps_the_files_of_a_merge_that_commits_late() {
     use Step::{AdvanceTime, Build, Collect, MergeAndPause, Resume, ResumeToNextPause, Ship};
@@ -128,8 +129,9 @@ fn gc_keeps_the_files_of_a_merge_that_commits_late() {
     }
 }
 
-/// A committer writes its marks after the marked blocks were deleted. This leaves directories that
-/// contain only marks, which must be deleted as orphans.
+/// A stalled committer writes its marks (the objects that record that a block was added or removed)
+/// after the blocks were deleted. This leaves directories that contain only marks, which garbage
+/// collection must delete too.
 #[test]
 fn marks_written_after_block_deletion_are_collected_as_orphans() {
     use Step::{AdvanceTime, Build, Collect, Crash, ExpireAndPause, MergeAndPause, Resume, Ship};

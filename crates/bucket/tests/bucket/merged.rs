@@ -84,8 +84,9 @@ impl Fixture {
     }
 }
 
-/// A committer may crash after writing only some marks. In every case, the rebuilt catalog lists
-/// either both new blocks or both sources, so it holds all data exactly once.
+/// A compaction commit writes one mark object for each block that it adds or removes, and may crash
+/// after writing only some of them. In every case, the rebuilt catalog lists either both new blocks
+/// or both sources, so it holds all data exactly once.
 #[tokio::test]
 async fn rebuild_with_partial_marks_loses_no_data() {
     // Each bit represents one mark, in write order: the new blocks' marks come first.

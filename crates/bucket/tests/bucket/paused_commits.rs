@@ -1,9 +1,9 @@
 //! Tests committers that are paused while other processes create many versions and garbage collect
-//! the old ones. Covers every backend and three points in the commit protocol. No block may be lost
-//! or resurrected.
+//! the old ones. The tests cover every backend and three points in the commit protocol. No block
+//! may be lost, and no removed block may reappear.
 //!
 //! If the backend can be shared between processes, the committers are child processes stopped with
-//! SIGSTOP. With the in-memory backend they are tasks held at a gate.
+//! SIGSTOP. With the in-memory backend, they are tasks whose bucket requests are blocked.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,9 +28,9 @@ use crate::common::{HOUR_MS, START_MS, cut, meta, new_id, tenant, upload};
 const COMMITS: u64 = 1000;
 /// Number of commits on the S3 and Azure emulators, where each takes at least 50 ms.
 const EMULATED_COMMITS: u64 = 200;
-/// The failpoints at which commits pause: after creating the manifest, after reading the floor, and
-/// before creating the manifest. The committers start in this order, so that each uses the next
-/// version number.
+/// The failpoints at which commits pause: after creating the manifest, after checking that its
+/// version was not garbage collected, and before creating the manifest. The committers start in
+/// this order, so that each uses the next version number.
 const FAILPOINTS: [&str; 3] =
     ["catalog.after-manifest", "catalog.after-floor-check", "catalog.before-manifest"];
 
@@ -222,7 +222,7 @@ async fn check<F: AsyncFn(&OtherProcesses, &'static str, BlockEntry, CutKey) -> 
         if let PausedCommitter::Process(process) = &committer {
             assert!(process.is_stopped(), "the committer was stopped the whole time");
         }
-        // A committer that had already read the floor keeps its original version.
+        // A committer that had already confirmed that its version was valid keeps that version.
         let version = committer.resume().await.version();
         let known = failpoint == "catalog.after-floor-check";
         assert_eq!(version <= first, known, "{failpoint}: version {version}");

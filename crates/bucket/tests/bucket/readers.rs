@@ -1,5 +1,6 @@
-//! Tests for readers with stale hints, collected versions and expired pins. A reader either gets
-//! the correct result, or gets `VersionGone` and then the correct result after pinning again.
+//! Tests for catalog readers that encounter an outdated version hint, a garbage collected version
+//! or an expired pin. A reader must either get the correct result, or get `VersionGone` and then
+//! the correct result after pinning the newest version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -243,7 +244,7 @@ async fn pin_duration_starts_before_the_version_lookup() {
 /// Reading a snapshot's leaves fails with `VersionGone` if they were garbage collected before the
 /// first read.
 #[tokio::test]
-async fn collected_leaves_return_version_gone() {
+async fn reading_garbage_collected_leaves_fails_with_version_gone() {
     let mut rig = Fixture::open().await;
     rig.commit(10).await;
     let (reader, store) = rig.reader();

@@ -34,7 +34,7 @@ async fn lose(bucket: &Bucket, is_lost: impl Fn(&str) -> bool) {
 }
 
 #[tokio::test]
-async fn rebuild_restores_raw_horizon() {
+async fn rebuild_restores_the_expiry_time_of_raw_samples() {
     let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
     let before = catalog(&bucket, &clock);
     for number in 0..3 {
@@ -150,9 +150,10 @@ async fn lost_catalog_rejects_commits_until_recovered() {
     }
 }
 
-/// Runs `steps`, crashes all processes, loses catalog objects and rebuilds. The rebuilt catalog
-/// must hold the same cuts, each once. It may also hold cuts that were uploaded but not committed,
-/// and cuts whose removal was never acknowledged.
+/// Runs `steps`, crashes all processes, deletes the catalog objects that `loss` selects, and
+/// rebuilds the catalog. The rebuilt catalog must hold the same data as before, without duplicates.
+/// It may also hold data that was uploaded but not committed, and data whose removal was never
+/// acknowledged.
 async fn history(steps: &[Step], (name, loss): (&str, Loss)) {
     let mut world = World::new(SKEW_MS);
     for step in steps {

@@ -121,7 +121,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds a chunk and returns its compact in-memory row.
+    /// Writes a chunk to the file and returns the `Row` that records its location.
     pub(crate) fn chunk(
         &mut self,
         chunk: &Chunk,

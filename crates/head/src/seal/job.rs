@@ -1,9 +1,10 @@
-//! A seal job determines the data that a seal must write, one slice of series at a time.
+//! A seal job determines the data that a seal must write. It collects the data for a small group of
+//! series (a slice) at a time.
 //!
 //! The job does not need to copy all series up front, because the data to seal cannot change while
-//! the job runs. The `Seal` entry has closed all buffers, and later entries only add chunks with
-//! higher log indexes. Only the next `Seal` entry could remove chunks, and it waits for this seal
-//! to finish.
+//! the job runs. The `Seal` entry has converted all sample buffers into chunks, and later entries
+//! only add chunks with higher log indexes. Only the next `Seal` entry could remove chunks, and it
+//! waits for this seal to finish.
 //!
 //! Small chunks of the same series and window are merged if they are not in a cut yet. Merging
 //! bounds the memory per series, regardless of how often seals run.
@@ -27,7 +28,8 @@ const MERGE_CHUNKS: usize = 4;
 /// Maximum number of samples in a merged chunk.
 const MERGE_SAMPLES: u64 = 1500;
 
-/// The partition state at a `Seal` entry, as recorded in the manifest.
+/// The input of one seal: the partition's state at the `Seal` entry, which the manifest will
+/// record.
 #[derive(Debug, Default)]
 pub(crate) struct Job {
     pub(crate) term: u64,
@@ -37,7 +39,8 @@ pub(crate) struct Job {
     pub(crate) tenants: BTreeMap<TenantId, TenantJob>,
     /// The file table slot for the new chunk file, or `None` if the table is full.
     pub(crate) slot: Option<u16>,
-    /// Whether disk space is low. If so, optional writes are skipped.
+    /// Whether disk space is low. If so, the seal does not merge chunks, and drops the labels of
+    /// removed series sooner.
     pub(crate) low_space: bool,
 }
 
@@ -48,8 +51,9 @@ pub(crate) struct TenantJob {
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
-    /// Reference and newest timestamp of each series whose newest timestamp cannot be derived from
-    /// its chunks, sorted by reference.
+    /// The series whose newest timestamp cannot be derived from their chunks, for example because
+    /// the newest chunk was released. Each item is a series reference and that timestamp, sorted by
+    /// reference.
     pub(crate) newest: Vec<(u64, i64)>,
     /// Sorted numbers of the tenant's `SeriesMap` pages at the time of the seal.
     pub(crate) pages: Vec<u64>,
@@ -57,7 +61,7 @@ pub(crate) struct TenantJob {
     pub(crate) series: u64,
 }
 
-/// A subset of one tenant's series.
+/// A subset of one tenant's series that a seal processes in one step.
 pub(crate) struct Slice {
     /// The series that have data to write.
     pub(crate) series: Vec<SeriesJob>,
@@ -143,8 +147,9 @@ impl Job {
         slice
     }
 
-    /// Groups the chunks to write for a series. Adds the files of chunks that stay in place to
-    /// `keep`.
+    /// Groups the chunks that the seal must write for a series by kind, window and cut. Adds to
+    /// `keep` the IDs of the files that hold the series' other sealed chunks, which are not
+    /// rewritten.
     fn groups(
         &self,
         series: &Series,

@@ -78,7 +78,8 @@ pub(crate) fn load(
     state.manifest_len = body.len() as u64 + names::WRAP;
 
     let mut loaded = LoadedTenants::new();
-    // Load files in the order they were written; see `load_chunk_file`.
+    // Load the files in the order they were written, because a merged chunk replaces chunks in
+    // earlier files.
     manifest.chunks.sort_unstable();
     for id in &manifest.chunks {
         let path = sealer.dir.join(names::chunks(*id));
@@ -113,8 +114,10 @@ pub(crate) fn load(
     Ok(LoadedSeal { state, sealer })
 }
 
-/// Assigns a slot to a chunk file and adds its rows to their series. Skips released chunks. A
-/// merged chunk replaces the chunks it was merged from.
+/// Adds a chunk file to the partition's file table, and adds the file's chunks to their series in
+/// `loaded`.
+///
+/// Chunks of released cuts are skipped. A merged chunk replaces the chunks that it was merged from.
 fn load_chunk_file(
     state: &mut State,
     mut file: SealFile,
@@ -175,7 +178,8 @@ fn load_chunk_file(
     Ok(file)
 }
 
-/// Returns the kind, window and cut of a row from an earlier file.
+/// Returns the kind, the window and the cut's log index for a chunk in a file that is already
+/// loaded.
 fn section_key(files: &Files, windows: &Windows, row: &Row) -> Option<(Kind, i64, Option<u64>)> {
     let section = files.section(row)?;
     let cut = windows.cut_at(section.window, section.index).map(|c| c.index);

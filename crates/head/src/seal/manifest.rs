@@ -1,7 +1,7 @@
 //! The seal manifest: a partition's metadata and the list of files that hold its samples.
 //!
-//! The manifest is a single file that is replaced atomically. All other state is derived from the
-//! files it lists or from the log after its index.
+//! The manifest is a single file that is replaced atomically. All other state is rebuilt from the
+//! files that it lists and from the log entries that follow the seal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ pub(crate) struct TenantManifest {
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
-    /// Reference and newest timestamp of each series whose newest timestamp cannot be derived from
-    /// its chunks.
+    /// The series whose newest timestamp cannot be derived from their chunks, for example because
+    /// the newest chunk was released. Each item is a series reference and that timestamp.
     pub(crate) newest: Vec<(u64, i64)>,
 }
 

@@ -1,9 +1,11 @@
 //! Seals persist a partition's data as immutable files and a manifest.
 //!
 //! A seal writes the chunks and series that no earlier seal wrote. It then replaces the manifest,
-//! which lists all live files. Replacing the manifest is the commit point: a crash before it leaves
-//! unreferenced files, and a crash after it only repeats a purge. docs/formats/seal.md describes
-//! the files.
+//! which lists all live files, and purges the WAL.
+//!
+//! Replacing the manifest is the commit point. A crash before that point only leaves unreferenced
+//! files. After a crash past that point, only the WAL purge has to be repeated.
+//! docs/formats/seal.md describes the files.
 
 mod chunks;
 mod job;

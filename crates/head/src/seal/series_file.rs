@@ -1,4 +1,5 @@
-//! The series file format: references and labels, grouped by tenant.
+//! The format of series files, which store the reference and labels of each series, grouped by
+//! tenant.
 //!
 //! A label pair is written out at its first use and referenced by number afterwards. The numbers
 //! are local to the file. No file is created if there are no series.
@@ -33,7 +34,8 @@ pub(crate) struct SeriesWriter<'a> {
     written: u64,
     crc: u32,
     count: u64,
-    /// The current tenant, until its first series is written.
+    /// The current tenant, if its ID has not been written yet. The ID is written with the tenant's
+    /// first series.
     tenant: Option<TenantId>,
     last: u64,
     numbers: HashMap<PairId, u64>,

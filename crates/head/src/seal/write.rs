@@ -1,4 +1,5 @@
-//! Writes a seal: chunks and new series one slice at a time, then the manifest.
+//! Writes a seal: first the chunks and new series, for a small group of series (a slice) at a time,
+//! and then the manifest.
 //!
 //! Every file is durable before the manifest lists it. The in-memory copies of the sealed chunks
 //! are then freed. Files that the manifest no longer lists are deleted once no reader holds them.
@@ -26,8 +27,9 @@ use crate::seal::series_file::SeriesWriter;
 use crate::state::State;
 use crate::{HeadError, Result};
 
-/// Margin for rewriting series files. The files are rewritten when they list more than twice the
-/// number of live series plus this margin. A margin of 0 is used when disk space is low.
+/// Number of additional series that the series files may list before they are rewritten. The files
+/// are rewritten when they list more than twice the number of live series plus this value. When
+/// disk space is low, 0 is used instead.
 const SPARE_SERIES: u64 = 1024;
 /// Number of 64-series pages fetched from the state at a time.
 const SLICE_PAGES: usize = 32;
@@ -46,8 +48,8 @@ pub(crate) struct Sealer {
     /// Files written by seals that failed while replacing the manifest, so that the manifest may or
     /// may not list them. They are deleted after the next successful seal.
     pub(crate) uncertain_files: Vec<PathBuf>,
-    /// Whether disk space was low when a seal was last requested. If so, optional writes are
-    /// skipped.
+    /// Whether disk space was low when a seal was last requested. If so, the seal does not merge
+    /// chunks, and drops the labels of removed series sooner.
     pub(crate) low_space: bool,
 }
 
@@ -87,7 +89,8 @@ impl Sealer {
     /// Writes a seal, frees the sealed chunks in `state`, and returns the number of bytes written.
     ///
     /// All files and the manifest are durable on return. After an error, the manifest is either the
-    /// old or the new one, and is always complete. Files that no manifest can list are removed.
+    /// old or the new one, and is always complete. If the error occurs before the manifest is
+    /// replaced, the new files are removed.
     pub(crate) fn write(&mut self, mut job: Job, state: &RwLock<State>) -> Result<u64> {
         job.low_space = self.low_space;
         let id = job.index;
@@ -294,8 +297,9 @@ impl Sealer {
     }
 }
 
-/// Sorts series by metric name. References are grouped by scrape target, but a query typically
-/// reads one metric from many targets.
+/// Sorts series by metric name, so that the chunks of one metric are adjacent in the file. In
+/// reference order, series are grouped by scrape target, but a query typically reads one metric
+/// from many targets.
 fn sort_by_metric(Slice { series, dictionary, .. }: &mut Slice) {
     series.sort_by_cached_key(|one| dictionary.value(&one.pairs, METRIC_NAME));
 }

@@ -1,4 +1,5 @@
-//! Tests that corrupt sealed files are reported with their name and offset and never cause a panic.
+//! Tests that a corrupt sealed file never causes a panic, and that the error reports the file name
+//! and the offset.
 
 use std::path::PathBuf;
 use std::sync::Arc;

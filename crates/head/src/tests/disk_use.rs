@@ -135,7 +135,8 @@ async fn failed_seal_leaves_no_orphan_files() {
             let new = lengths(fixture).into_iter().filter(|f| !before.contains(f) && f.1 > 0);
             new.filter(|(name, _)| name != "manifest").count()
         };
-        // Files that the manifest may list stay until the next manifest is committed.
+        // If the failed seal may have replaced the manifest, its files remain until the next seal
+        // succeeds.
         assert_eq!(new(&fixture) > 0, files_remain, "fault {fault}: {:?}", lengths(&fixture));
         fixture.partition.seal().await.unwrap();
         assert_eq!(new(&fixture), 2, "fault {fault}: {:?}", lengths(&fixture));

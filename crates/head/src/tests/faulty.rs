@@ -17,8 +17,9 @@ pub(super) struct Fault(Arc<AtomicU8>);
 pub(super) const STEPS: u8 = 4;
 
 impl Fault {
-    /// Makes a step fail once: 1 creating the chunk file, 2 creating the temporary manifest, 3
-    /// renaming the manifest, 4 syncing that rename. 0 disables the fault.
+    /// Makes one step of the next seal fail. `step` is 1 for creating the chunk file, 2 for
+    /// creating the temporary manifest, 3 for renaming the manifest, and 4 for syncing that rename.
+    /// 0 disables the fault.
     pub(super) fn set(&self, step: u8) {
         self.0.store(step, Ordering::SeqCst);
     }

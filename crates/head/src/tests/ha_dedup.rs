@@ -1,4 +1,5 @@
-//! HA deduplication tests: one server's samples are stored, and the other's count as accepted.
+//! Tests for HA deduplication. Only one server's samples are stored, and the other server's samples
+//! are reported as accepted.
 
 use futures::poll;
 use varve_model::TimeRange;

@@ -44,7 +44,8 @@ pub(super) enum Step {
     FailInSeal(u8),
 }
 
-/// Generates steps. `crashes` is the weight of interrupted seals.
+/// Generates a sequence of test steps. `crashes` is the relative probability of a step that
+/// interrupts a seal.
 pub(super) fn steps(
     count: std::ops::Range<usize>,
     crashes: u32,

@@ -1,4 +1,4 @@
-//! Tests for two replicas that share one log: one proposes, and both apply.
+//! Tests for two replicas that share one log. One replica proposes entries, and both apply them.
 //!
 //! Each replica has its own disk and must seal, purge and restart independently.
 
@@ -243,8 +243,9 @@ async fn follower_counts_a_failed_seal_and_recovers_with_the_next() {
     assert_eq!(follower.all(&tenant("t")), leader.all(&tenant("t")));
 }
 
-/// Runs a scenario on two replicas. The leader performs all operations. Faults hit the follower,
-/// which may lag arbitrarily and takes over when the leader restarts.
+/// Runs a scenario on two replicas. The leader performs all operations, and faults are injected
+/// into the follower. The follower may lag arbitrarily, and becomes the leader when the leader
+/// restarts.
 async fn run_scenario(steps: Vec<Step>, seed: u64) {
     let [mut leader, mut follower] = replicas(seed).await;
     let mut model = Model::default();

@@ -163,7 +163,8 @@ async fn shipped_cut_is_released_after_its_retention() {
     };
     let expected = [("a".to_owned(), vec![end - 1, end]), ("gone".to_owned(), vec![end])];
     assert_eq!(content(&fixture), expected);
-    // A late sample is not part of this cut, and the window is not due again for two hours.
+    // A sample that arrives after the cut is not part of it. The window is not due for another cut
+    // for two hours.
     fixture.append(floats("a", &[(end - 2, 9.0)])).await;
     assert_eq!(content(&fixture), expected);
     assert!(fixture.partition.due(T0 + HOUR).is_empty());
@@ -181,8 +182,8 @@ async fn shipped_cut_is_released_after_its_retention() {
     assert!(matches!(missing, Err(HeadError::NotShipped { .. })), "{missing:?}");
     fixture.partition.shipped(&cut, BTreeMap::from([(id.clone(), 42)])).await.unwrap();
     assert!(fixture.partition.unfinished_cuts().is_empty());
-    // While shipped samples are retained, a reader gets only the samples that are not in its
-    // blocks.
+    // While the head retains shipped samples, a select omits the samples that the reader's catalog
+    // version has in blocks.
     for sealed in [false, true] {
         let times = |version| -> Vec<Vec<i64>> {
             let read =

@@ -1,8 +1,8 @@
 //! An in-memory log shared by several replicas. Every replica receives the entries that any of them
 //! appends.
 //!
-//! Entries are kept forever, as if on a majority of other disks. Each replica tracks its own purge
-//! position.
+//! Entries are never deleted, which simulates other replicas that still have them. Each replica
+//! tracks its own purge position.
 
 use std::sync::Arc;
 

@@ -77,7 +77,9 @@ impl SideEffects {
         }
     }
 
-    /// Replays the annotations and counts for an occurrence `by` bytes later in the query.
+    /// Reports the recorded annotations and sample counts again for a repeated occurrence of the
+    /// subexpression. `by` is the distance in bytes from the first occurrence in the query text,
+    /// and is added to the annotations' positions.
     fn replay(&self, ctx: &Context<'_>, by: i64) -> Result<(), Error> {
         self.annotations.iter().for_each(|a| ctx.annotate(a.clone().shifted(by)));
         self.counts.iter().try_for_each(|(scope, counts)| ctx.count(*scope, counts))
@@ -139,7 +141,8 @@ fn start_occurrence<'a>(
     }
 }
 
-/// Records the result of the first occurrence.
+/// A recorder that copies the batches of a subexpression's first occurrence into the cache as they
+/// are streamed.
 struct Recorder<'a> {
     inner_ctx: &'a Context<'a>,
     node: &'a Node,

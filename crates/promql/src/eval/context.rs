@@ -33,11 +33,13 @@ pub(crate) struct Context<'a> {
     pub(crate) cancel: Cancel,
     pub(super) common_results: Arc<CommonResults>,
     annotations: Arc<Mutex<Annotations>>,
-    /// Rendered warnings and infos returned by delegates, indexed by severity.
+    /// The warning and info annotations that other clusters returned for delegated subexpressions,
+    /// as text. The array is indexed by severity.
     remote_annotations: Arc<Mutex<[Vec<String>; 2]>>,
     /// Whether subexpressions may be delegated to other clusters.
     pub(crate) can_delegate: bool,
-    /// Annotations of a speculative evaluation. They are only reported if its result is used.
+    /// The annotations of a speculative evaluation, which is an evaluation whose result may be
+    /// discarded. The annotations are reported only if the result is used.
     speculative_annotations: Option<Arc<Mutex<Annotations>>>,
     counters: Arc<Counters>,
     sample_stats: Arc<SampleStats>,
@@ -54,9 +56,11 @@ pub(crate) struct Context<'a> {
     needs_buffering: Arc<AtomicBool>,
     /// One profile per plan node, if the query enabled `analyze`.
     profiles: Option<Arc<[NodeProfile]>>,
-    /// Recorders for the side effects of the enclosing common subexpressions, innermost last.
+    /// The annotations and sample counts recorded for each enclosing common subexpression,
+    /// innermost last. They are replayed when a cached result is reused.
     side_effects: Vec<Arc<Mutex<SideEffects>>>,
-    /// The contexts of the common subexpressions directly within this context.
+    /// The ID and evaluation context of each common subexpression, keyed by plan node. A
+    /// subexpression nested in another one is stored in the context of the outer one.
     common_contexts: HashMap<NodeId, (CommonId, Self)>,
 }
 
@@ -69,7 +73,8 @@ struct Counters {
     peak: AtomicU64,
 }
 
-/// A guard that accounts for memory and samples until it is dropped.
+/// A guard that keeps memory reserved and samples counted against the query's limits until it is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct MemoryGuard {
     memory: Arc<MemoryAccounts>,
@@ -128,7 +133,8 @@ impl<'a> Context<'a> {
         let root = Self {
             options,
             workers,
-            // With delayed name removal, partial results would still need their metric names.
+            // Delayed name removal disables delegation, because the results of other clusters would
+            // have to keep their metric names until the end of the query.
             can_delegate: source.has_delegates() && !options.delayed_name_removal,
             source,
             memory: MemoryAccounts::new(budget, &query.text, plan),
@@ -164,8 +170,8 @@ impl<'a> Context<'a> {
         Self { common_contexts, ..self }
     }
 
-    /// Returns a context that reads from `source`, with delegation and the reuse of common
-    /// subexpressions disabled.
+    /// Returns a copy of this context that reads from `source`. The copy neither delegates
+    /// subexpressions to other clusters nor reuses the results of common subexpressions.
     pub(super) fn with_source(&self, source: Arc<dyn SeriesSource>) -> Self {
         Self { source, can_delegate: false, common_contexts: HashMap::new(), ..self.clone() }
     }
@@ -192,15 +198,16 @@ impl<'a> Context<'a> {
         pending.into_iter().flatten().for_each(|annotation| self.annotate(annotation));
     }
 
-    /// Records the warnings and infos returned by a delegate.
+    /// Records the warning and info annotations that another cluster returned for a delegated
+    /// subexpression.
     pub(super) fn add_remote_annotations(&self, warnings: Vec<String>, infos: Vec<String>) {
         let mut remote_annotations = locked(&self.remote_annotations);
         remote_annotations[0].extend(warnings);
         remote_annotations[1].extend(infos);
     }
 
-    /// Appends the delegates' annotations of the given severity to `own`, deduplicated by text
-    /// regardless of position.
+    /// Appends the annotations of the given severity that other clusters returned to `own`. An
+    /// annotation is skipped if an earlier one has the same text, ignoring the position suffix.
     pub(super) fn merge_remote_annotations(
         &self,
         mut own: Vec<String>,
@@ -215,10 +222,11 @@ impl<'a> Context<'a> {
         own
     }
 
-    /// Returns an error that aborts the evaluation so that it restarts with buffered range
-    /// functions.
+    /// Returns an error that aborts the evaluation and makes it restart with the output of range
+    /// functions buffered.
     ///
-    /// This is needed when a series has the same labels as another series that was already emitted.
+    /// The restart is needed when a series has the same labels as a series that was already
+    /// emitted. With buffering, the two series can be merged.
     pub(crate) fn restart_with_buffering(&self) -> Error {
         self.needs_buffering.store(true, Ordering::Relaxed);
         Error::execution(DUPLICATE_LABELS)
@@ -235,7 +243,8 @@ impl<'a> Context<'a> {
         self.common_contexts.get(&node_id).map(|(id, ctx)| (*id, ctx))
     }
 
-    /// Takes the side effects recorded for the innermost common subexpression.
+    /// Removes and returns the annotations and sample counts recorded for the innermost common
+    /// subexpression.
     pub(super) fn take_side_effects(&self) -> SideEffects {
         self.side_effects
             .last()
@@ -308,7 +317,8 @@ impl<'a> Context<'a> {
         samples as u64
     }
 
-    /// Adds sample counts to the statistics of a grid and enforces the read limits.
+    /// Adds `counts` to the query statistics of the grid with index `scope`. Returns an error if
+    /// the query exceeds its limit on series or samples read.
     pub(crate) fn count(&self, scope: ScopeId, counts: &Counts) -> Result<(), Error> {
         self.record_side_effect(|effects| effects.count(scope, counts));
         self.sample_stats.add(self, scope, counts)?;
@@ -373,10 +383,10 @@ impl<'a> Context<'a> {
         Ok(guard)
     }
 
-    /// Reserves memory for the cells of rows that are about to be allocated.
+    /// Reserves memory for `rows` series with one float per step, before the rows are allocated.
     ///
-    /// This rejects oversized grids before the allocation. Callers drop the guard once the rows are
-    /// built.
+    /// A query with too many series or steps therefore fails before the allocation. Callers drop
+    /// the guard once the rows are built.
     pub(crate) fn reserve_cells(&self, rows: usize, steps: usize) -> Result<MemoryGuard, Error> {
         self.reserve(rows.saturating_mul(steps).saturating_mul(8), 0)
     }

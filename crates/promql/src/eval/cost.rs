@@ -1,4 +1,5 @@
-//! Estimates the series and samples that a query will read, in the units of its statistics.
+//! Estimates how many series and samples a query will read, counted in the same way as in the query
+//! statistics.
 //!
 //! Storage counts the series exactly and estimates the samples from its indexes.
 

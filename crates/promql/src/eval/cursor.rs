@@ -3,14 +3,14 @@
 /// A cursor that counts the samples up to a given time. The time must never decrease.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
-    /// Number of samples up to the most recent time.
+    /// Number of samples at or before the time that the cursor last advanced to.
     seen: usize,
     /// Number of samples that the most recent call advanced by.
     stride: usize,
 }
 
 impl Cursor {
-    /// Returns the number of samples up to the most recent time.
+    /// Returns the number of samples at or before the time that the cursor last advanced to.
     pub(crate) fn seen(&self) -> usize {
         self.seen
     }
@@ -24,7 +24,8 @@ impl Cursor {
     /// Advances like [`Self::up_to`], using `time` to get the timestamp of each item.
     #[inline]
     pub(crate) fn up_to_by<T>(&mut self, items: &[T], time: impl Fn(&T) -> i64, at: i64) -> usize {
-        // Scrape intervals and steps are regular, so first try advancing as far as last time.
+        // Scrape intervals and steps are usually regular, so first try to skip as many samples as
+        // in the previous call.
         let (before, likely) = (self.seen, self.seen + self.stride);
         if likely > before && items.get(likely - 1).is_some_and(|item| time(item) <= at) {
             self.seen = likely;

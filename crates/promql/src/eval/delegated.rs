@@ -1,9 +1,11 @@
-//! Delegation of subexpressions to other clusters, so that they send results instead of samples.
+//! Delegation of subexpressions to other clusters (delegates), which then send results instead of
+//! samples.
 //!
-//! If only one cluster has matching series, it evaluates the whole subexpression. Some aggregations
-//! over per-series functions are split instead: each cluster returns a partial result, and the
-//! partial results are aggregated again. For example, a sum is the sum of the partial sums, and an
-//! average is a sum divided by a count.
+//! If only one cluster has matching series, that cluster evaluates the whole subexpression. If
+//! several clusters have matching series, some aggregations can be split, provided that their input
+//! is computed separately for each series. Each cluster returns a partial result, and the partial
+//! results are aggregated again. For example, a sum is the sum of the partial sums, and an average
+//! is a sum divided by a count.
 //!
 //! Splitting is not valid if floats are mixed with histograms, or if histograms have incompatible
 //! buckets. A cluster reports these cases with an annotation, and the subexpression is then
@@ -28,7 +30,8 @@ use crate::source::{DelegateResult, Delegates, Subexpr};
 /// A substring of every annotation about incompatible histogram buckets.
 pub(super) const CUSTOM_BUCKETS: &str = "custom buckets";
 
-/// Evaluates a node with the help of delegates. Returns `None` if the node cannot be delegated.
+/// Evaluates a plan node by delegating all or part of it to other clusters. Returns `None` if the
+/// node cannot be delegated.
 pub(super) fn rows<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Option<BatchStream<'a>> {
     // Delegates can only evaluate at the steps of the query itself, not inside a subquery or
     // step-invariant expression.
@@ -51,8 +54,8 @@ pub(super) fn rows<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Option<BatchStre
     }
 }
 
-/// Collects the selectors of a subexpression. Returns false if it also reads other series, as
-/// `info` does.
+/// Appends the matchers of each selector in a subexpression to `selectors`. Returns false if the
+/// subexpression also reads series that no selector specifies, as `info` does.
 fn find_selectors<'a>(input: Input<'a>, selectors: &mut Vec<&'a [Matcher]>) -> bool {
     match input {
         Input::Node(node) => {
@@ -224,11 +227,11 @@ async fn combine_partials(
     aggregate_results(speculative_ctx, node, (a, op), rows).await.map(Some)
 }
 
-/// Returns whether a delegate's result is valid regardless of the enclosing expression.
+/// Returns whether a result from another cluster is valid regardless of the enclosing expression.
 ///
-/// The result may be invalid if the delegate found histograms with incompatible buckets. An
-/// enclosing function such as `histogram_count` ignores buckets, so the full query would not have
-/// that conflict.
+/// The result may be invalid if that cluster found histograms with incompatible buckets. The
+/// cluster evaluates only the subexpression. In the full query, an enclosing function such as
+/// `histogram_count` may ignore the buckets, so that no conflict arises.
 fn is_context_independent(result: &DelegateResult) -> bool {
     !result.warnings.iter().chain(&result.infos).any(|text| text.contains(CUSTOM_BUCKETS))
 }

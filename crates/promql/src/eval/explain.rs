@@ -1,7 +1,8 @@
 //! Builds the explain output: the plan with the estimated and measured cost of each node.
 //!
-//! Storage estimates the reads of each selector from its indexes. For the other nodes, the estimate
-//! assumes that no series are merged, unless the operator returns at most one series.
+//! Storage estimates the reads of each selector from its indexes. For every other node, the
+//! estimate is an upper bound that assumes that no input series are merged. Operators that return
+//! at most one series are estimated at one series.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -63,8 +63,8 @@ fn effective_names(names: Vec<Matcher>) -> Result<Vec<Matcher>, Error> {
     Ok(all)
 }
 
-/// Returns matchers for the targets of `rows`, with one set for each combination of identifying
-/// labels that occurs.
+/// Returns the sets of `instance` and `job` matchers that select the info series for `rows`. Series
+/// that have only `instance`, only `job`, or both labels each get a separate set.
 fn target_matchers(rows: &[Row], ignored: &[bool]) -> Result<Vec<Vec<Matcher>>, Error> {
     let mut patterns: BTreeMap<[bool; 2], [BTreeSet<&str>; 2]> = BTreeMap::new();
     for (row, _) in rows.iter().zip(ignored).filter(|(_, i)| !**i) {
@@ -103,7 +103,8 @@ fn escape(value: &str) -> String {
     out
 }
 
-/// Selects the info series. Their cells hold the sample timestamps instead of the values.
+/// Selects the info series. At each step, the returned rows hold the timestamp of the selected
+/// sample instead of its value.
 async fn fetch(
     ctx: &Context<'_>,
     node: &Node,

@@ -1,8 +1,9 @@
 //! Inverse trigonometric functions, bit-for-bit compatible with Go.
 //!
-//! A difference in the last bit can change a query result. The arctangents of large arguments are
-//! adjacent floats, so the last bit affects counts and differences. For arguments near 1, Go's
-//! arccosine has few significant digits.
+//! A difference in the last bit can change a query result. For example, the arctangents of
+//! different large arguments may differ only in the last bit, which then affects counts and
+//! differences. Go's arccosine also has few correct digits for arguments near 1, so a more accurate
+//! method would give visibly different results.
 //!
 //! Like Go, this module uses the method and coefficients of Moshier's Cephes library.
 

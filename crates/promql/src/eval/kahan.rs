@@ -67,11 +67,12 @@ impl Accumulator for Mean {
     }
 }
 
-/// Sums several columns at once. The results are bit-for-bit identical to using [`Sum::add`].
+/// Computes `N` Kahan-compensated sums in one pass, one for each array position in `rows`. The
+/// results are bit-for-bit identical to using `Sum::add`.
 pub(crate) fn sums<const N: usize>(rows: impl Iterator<Item = [f64; N]> + Clone) -> [Sum; N] {
     let (mut sums, mut errors) = ([0.0; N], [0.0_f64; N]);
-    // Knuth's two-sum computes the rounding error without a branch, but is invalid after an
-    // overflow.
+    // Knuth's two-sum algorithm computes the rounding error without a branch. The error is invalid
+    // after an overflow, so such a sum is recomputed below.
     for row in rows.clone() {
         for i in 0..N {
             let next = sums[i] + row[i];

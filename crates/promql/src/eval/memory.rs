@@ -11,7 +11,8 @@ use crate::source::{LargestNode, MemoryBudget, OverBudget};
 /// Maximum number of characters of an expression that an error message quotes.
 const MAX_QUOTED_CHARS: usize = 200;
 
-/// The memory accounts of one query, which all draw on the query's budget.
+/// The memory usage of one query, tracked in one account per plan node. All accounts reserve from
+/// the query's memory budget.
 pub(crate) struct MemoryAccounts {
     budget: Arc<dyn MemoryBudget>,
     text: String,

@@ -1,8 +1,9 @@
 //! Evaluation of a query plan.
 //!
-//! A scalar evaluates to one number per step. A vector evaluates to a stream of [`row::Batch`]es,
-//! whose rows have one cell per step. Operators process whole rows. Only operators that compare
-//! series within a step, such as the set operators and `topk`, work step by step.
+//! A scalar evaluates to one number per step. A vector evaluates to a stream of batches of rows
+//! (`row::Batch`). A row is one series, and has one cell per step that holds the sample at that
+//! step, if any. Operators process whole rows. Only operators that compare series within a step,
+//! such as the set operators and `topk`, work step by step.
 
 mod aggregate;
 mod binary;
@@ -152,10 +153,12 @@ fn deduplicated<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
     }
 }
 
-/// Returns whether the node can receive duplicate series from a step-invariant input.
+/// Returns whether the node can receive series with equal labels from an input that is evaluated
+/// only once (`Op::Invariant`).
 ///
-/// With delayed name removal, an instant evaluation only checks for duplicates at the end of the
-/// query (see `histogram_quantiles`). A range evaluation checks in every operator.
+/// Such an input is evaluated like an instant query. With delayed name removal, instant evaluation
+/// defers the check for duplicates to the end of the query (see `histogram_quantiles`). A node that
+/// is evaluated over a range must instead check for duplicates itself.
 fn may_have_duplicates(node: &Node) -> bool {
     let once = |i: &Input<'_>| match i {
         Input::Node(n) => matches!(n.op, Op::Invariant(_)) && n.value_type == ValueType::Vector,

@@ -84,8 +84,8 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let order = |a: &f64, b: &f64| a.partial_cmp(b).unwrap_or_else(|| b.is_nan().cmp(&a.is_nan()));
     let rank = q * (values.len() as f64 - 1.0);
     let weight = rank - rank.floor();
-    // Go's sort is stable for up to 12 values. Use a stable sort too, because it determines whether
-    // the result is 0 or -0.
+    // Go's sort is stable for up to 12 values, so use a stable sort too. The values 0 and -0
+    // compare as equal, and their order determines the sign of the result.
     if values.len() <= 12 {
         values.sort_by(order);
     } else {

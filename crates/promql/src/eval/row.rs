@@ -1,7 +1,8 @@
-//! Rows and batches, the data passed between operators. A row is one series with one cell per step.
+//! Rows and batches, the data passed between operators. A row is one series with one cell per
+//! evaluation step. Each cell holds a float, a histogram or no sample.
 //!
-//! An empty cell holds the stale marker. The marker can never be a real value, because selectors
-//! remove stale samples and arithmetic only produces quiet NaNs.
+//! An empty cell holds Prometheus' stale marker, which is a special NaN. The marker can never be a
+//! real value, because selectors remove stale samples and arithmetic only produces quiet NaNs.
 
 use std::sync::Arc;
 
@@ -10,35 +11,36 @@ use varve_model::{Histogram, Labels, is_metadata_label, is_stale, stale_nan};
 
 use super::context::MemoryGuard;
 
-/// The float cells of a row.
+/// The float values of a series, one per step.
 pub(crate) type Floats = SmallVec<[f64; 4]>;
 
-/// The histogram cells of a row.
+/// The histogram values of a series, one per step.
 pub(crate) type Histograms = Box<[Option<Arc<Histogram>>]>;
 
-/// Returns the marker for a cell without a float.
+/// Returns the special NaN that marks a step without a float sample.
 pub(crate) fn absent() -> f64 {
     stale_nan()
 }
 
-/// Returns whether a float cell is empty.
+/// Returns whether `v` is the marker for a step without a float sample.
 pub(crate) fn is_absent(v: f64) -> bool {
     is_stale(v)
 }
 
-/// One series with one cell per step.
+/// The samples of one series at all evaluation steps.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) labels: Labels,
     /// Whether the metric name is to be dropped at the end of the query.
     pub(crate) drop_name: bool,
-    /// One float cell per step. The cell is empty if the step has a histogram.
+    /// The float at each step. A step with a histogram or without a sample holds the `absent`
+    /// marker.
     pub(crate) floats: Floats,
-    /// One histogram cell per step. Only allocated once the row has a histogram.
+    /// The histogram at each step, if any. Only allocated once the row has a histogram.
     pub(crate) histograms: Option<Histograms>,
 }
 
-/// The content of a cell.
+/// The sample of one series at one step, if any.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cell<'a> {
     Absent,

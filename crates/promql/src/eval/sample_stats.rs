@@ -11,7 +11,7 @@ use super::context::{Context, MemoryGuard};
 use super::row::{Row, is_absent};
 use crate::plan::{Grid, Scope, ScopeId, ScopeKind};
 
-/// The sample counts of one grid.
+/// The sample counts for each step of one grid (a sequence of evaluation times).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Number of samples that each step uses.
@@ -22,7 +22,8 @@ pub(crate) struct Counts {
     pub(crate) series: u64,
 }
 
-/// The sample counts of all grids of a query.
+/// The sample counts of a query, kept separately for each grid. A grid is the sequence of
+/// evaluation times of the query, a subquery or a step-invariant subexpression.
 #[derive(Debug, Default)]
 pub(crate) struct SampleStats(Vec<Mutex<(Counts, Option<MemoryGuard>)>>);
 
@@ -67,10 +68,12 @@ impl Counts {
         self.series += other.series;
     }
 
-    /// Attributes the counts of a subquery's steps to the range windows that contain them.
+    /// Adds the sample counts of a subquery (`child`) to the steps of the enclosing expression.
+    /// `window` returns the time range that each enclosing step reads from the subquery. These
+    /// ranges must only move forward.
     ///
-    /// All samples of a window count as `touched`, and the samples that are in no earlier window
-    /// also count as `read`. The windows must only move forward.
+    /// All samples in a range count as `touched`. Samples that are in no earlier range also count
+    /// as `read`.
     fn windows(
         &mut self,
         window: impl Fn(usize) -> (i64, i64),

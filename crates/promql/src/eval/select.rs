@@ -107,10 +107,10 @@ fn newest(cursor: &mut Cursor, times: &[i64], at: i64) -> Option<(i64, usize)> {
     Some((times[newest], newest))
 }
 
-/// Removes the stale markers in rollup windows.
+/// Removes the stale markers that are inside rollup windows.
 ///
-/// A step inside a window uses the window's newest sample. A stale marker at the end of the window
-/// would hide that sample.
+/// A step inside a rollup window uses the window's newest sample. If that sample were a stale
+/// marker, the series would have no value for the whole window.
 fn remove_markers(series: &mut Series, windows: &Windows) {
     let within = |t: i64| windows.containing(t).is_some();
     let (floats, histograms) = (std::mem::take(&mut series.floats), &series.histograms);
@@ -128,8 +128,8 @@ fn remove_markers(series: &mut Series, windows: &Windows) {
     series.histograms = kept;
 }
 
-/// Evaluates a float-only series on the grid. Stale markers are copied as they are, because they
-/// represent empty cells.
+/// Builds the row for a series that contains only floats. Stale markers are copied unchanged,
+/// because a row uses the same marker for a step without a sample.
 fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     let (mut row, mut next) = (Row::empty(series.labels.clone(), grid.steps), Cursor::default());
     for (step, cell) in row.floats.iter_mut().enumerate() {
@@ -143,8 +143,10 @@ fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     row
 }
 
-/// Evaluates any series on the grid. If `split_window` returns a rollup window for a step, the step
-/// uses the newest sample of that window.
+/// Builds the row for a series that may contain floats, histograms and rollup windows.
+///
+/// `split_window` returns the rollup window that a time falls inside, if any. A step inside such a
+/// window uses the window's newest sample.
 fn row(
     grid: Grid,
     select: &Select,
@@ -165,7 +167,8 @@ fn row(
         };
         let float = newest(&mut next_float, &floats.times, at);
         let histogram = newest(&mut next_histogram, &histograms.times, at);
-        // Use the newer of the float and the histogram, even if it is too old or stale.
+        // Use the newer of the float and the histogram. If that sample is too old or stale, the
+        // step has no value.
         let is_float = float.map(|f| f.0) > histogram.map(|h| h.0);
         let Some((t, i)) = (if is_float { float } else { histogram }) else { continue };
         // With a lookback of 0, Prometheus still uses a sample at exactly the step's time, unless

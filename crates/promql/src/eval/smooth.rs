@@ -17,7 +17,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::plan::{Grid, Node, Select};
 
-/// Evaluates one series on the grid.
+/// Builds the row for one series by interpolating its value at each step.
 pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Series) -> Row {
     let (grid, span) = (node.grid, node.span);
     let mut row = Row::empty(series.labels.clone(), grid.steps);
@@ -29,8 +29,8 @@ pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Seri
         .filter(|(_, v)| !is_stale(**v))
         .map(|(t, v)| (*t, *v))
         .collect();
-    // If only the count and sum are needed, the reset hints have already been resolved, so skip
-    // normalization.
+    // If only the count and sum are needed, `stats` has already converted the histograms and set
+    // their reset hints, so skip normalization.
     let seen: fn(&Arc<Histogram>) -> _ =
         if select.stats_only { Arc::clone } else { normalize_stored };
     let histograms: Vec<(i64, Arc<Histogram>)> = series

@@ -10,8 +10,8 @@ use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
 use super::context::Context;
 
-/// Number of batches per thread that are processed in one round. A round has a size of at least
-/// `MIN_BATCHES`.
+/// Number of batches per thread in one round. A round is a group of batches that are processed in
+/// parallel. The maximum size of a round is never less than `MIN_BATCHES`.
 ///
 /// Larger rounds reduce the time that threads wait for each other, but all results of a round are
 /// held in memory together.

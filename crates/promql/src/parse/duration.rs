@@ -1,7 +1,7 @@
 //! Parsing of duration expressions, which appear in brackets and after `offset`.
 //!
-//! After `offset`, the expression ends after one literal, `step()`, `range()`, `min_of()` or
-//! `max_of()`. As a result, `foo offset 5m + bar` adds `bar` to the selector.
+//! After `offset`, the duration normally ends after one literal, `step()`, `range()`, `min_of()` or
+//! `max_of()`. For example, `foo offset 5m + bar` is parsed as `(foo offset 5m) + bar`.
 
 use super::parser::{ParseResult, Parser, join};
 use super::token::{Kind, Token};
@@ -47,14 +47,14 @@ impl Parser<'_> {
         let token = self.peek();
         let Some(first) = sign(token.kind) else {
             return match token.kind {
-                // An unsigned parenthesized duration may be followed by operators.
+                // If the duration starts with `(`, subsequent operators are part of the duration.
                 Kind::LeftParen => self.duration(0),
                 _ => self.duration_atom(),
             };
         };
         self.next();
         if sign(self.peek().kind).is_some() {
-            // A duration with two signs may be followed by operators.
+            // If the duration starts with two signs, subsequent operators are part of the duration.
             let operand = self.nested(token.span, |p| p.duration(SIGN_OPERAND))?;
             let signed = self.signed(token, first, operand)?;
             return self.duration_operations(signed, 0);

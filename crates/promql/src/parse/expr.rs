@@ -220,8 +220,9 @@ impl Parser<'_> {
             modifier = self.grouping_modifier()?;
             span.end = modifier.as_ref().map_or(span.end, |(.., end)| *end);
         }
-        // If there is no grouping clause, Prometheus has already read the next token. A lexer error
-        // in that token takes precedence over the errors below.
+        // If there is no grouping clause, Prometheus' parser has read one more token at this point.
+        // To report the same error, let a lexer error in that token take precedence over the errors
+        // below.
         let bare = modifier.is_none();
         let (without, grouping, _) = modifier.unwrap_or_default();
         if bare && self.peek().kind == Kind::Error {

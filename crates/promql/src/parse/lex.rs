@@ -1,8 +1,8 @@
 //! The lexer, which converts query text to tokens on demand and skips comments and whitespace.
 //!
-//! Tokenization depends on the enclosing brackets: there are no keywords in `{}`, and only
-//! durations in `[]`. The lexer tracks this state itself, so that it fails at the same byte and
-//! with the same message as the Prometheus lexer.
+//! Tokenization depends on the enclosing brackets. Keywords are not recognized inside `{}`, and
+//! only duration expressions are allowed inside `[]`. The lexer tracks this state itself, so that
+//! it fails at the same byte and with the same message as the Prometheus lexer.
 
 use super::quote::{quote, quote_rune, unicode_rune};
 use super::token::{Kind, Token};
@@ -12,7 +12,8 @@ use crate::names::Names;
 /// The state of the lexer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Outside braces, or inside brackets after the first number.
+    /// The default mode, used outside `{}` and `[]`. It also applies inside `[]` after the first
+    /// number.
     Statements,
     /// Inside brackets, before the first number.
     Duration,

@@ -1,7 +1,7 @@
 //! Parsing of number literals and Prometheus durations such as `1h30m`.
 //!
-//! As in Prometheus, a number is parsed like Go's `strconv.ParseInt` with base 0, and otherwise
-//! like `strconv.ParseFloat`.
+//! As in Prometheus, a number is first parsed as an integer, like Go's `strconv.ParseInt` with base
+//! 0. If that fails, it is parsed as a float, like `strconv.ParseFloat`.
 
 use super::quote::quote;
 use crate::number::NAN;
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_parse_and_format() {
+    fn durations_round_trip_and_invalid_durations_are_rejected() {
         for text in ["5m", "1h30m", "90d", "1y", "2w", "1d1h1m1s1ms", "0s"] {
             assert_eq!(duration_ms(text).map(format_duration_ms), Ok(text.to_owned()));
         }

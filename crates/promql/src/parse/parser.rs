@@ -46,8 +46,8 @@ pub(super) struct Parser<'a> {
     pub(super) options: &'a Options,
     lexer: Lexer<'a>,
     lookahead: Option<Token>,
-    /// The context to report in parse errors. The innermost construct that defines a context sets
-    /// it.
+    /// The construct and expected tokens to name in an "unexpected token" error. Nested constructs
+    /// override this value while they are being parsed.
     pub(super) context: Context,
     /// End offset of the most recently consumed token.
     pub(super) last_end: u32,
@@ -100,8 +100,9 @@ impl<'a> Parser<'a> {
         Err(ParseError::new(self.input, span, message))
     }
 
-    /// Returns an error that Prometheus only detects after reading the next token. A lexer error in
-    /// that token takes precedence.
+    /// Returns an error with `message`, unless the next token is a lexer error, which is then
+    /// returned instead. Use this for errors that Prometheus detects only after reading the next
+    /// token.
     pub(super) fn fail_after_lookahead<T>(
         &mut self,
         span: Span,

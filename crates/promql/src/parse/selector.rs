@@ -73,7 +73,8 @@ impl Parser<'_> {
             Kind::Op(BinaryOp::Ne) => MatchOp::NotEqual,
             Kind::EqlRegex => MatchOp::Regex,
             Kind::NeqRegex => MatchOp::NotRegex,
-            // The caller validates the next token.
+            // A quoted name without an operator is the metric name. The caller validates the next
+            // token.
             _ if quoted => return Ok(Matcher::equal(METRIC_NAME, &name)),
             _ => {
                 let token = self.next();

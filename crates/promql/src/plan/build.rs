@@ -91,7 +91,8 @@ pub(super) struct Planner<'a> {
     pub(super) times: QueryTimes,
     /// Nesting depth of the expression being planned.
     depth: Cell<usize>,
-    /// The index of the current grid.
+    /// The index in `scopes` of the grid (sequence of evaluation times) for which nodes are
+    /// currently being planned.
     scope: Cell<usize>,
     scopes: RefCell<Vec<Scope>>,
     nodes: RefCell<Vec<NodeInfo>>,
@@ -101,7 +102,8 @@ pub(super) struct Planner<'a> {
 /// overflows. Chains of binary operators are traversed in a loop and do not count.
 const MAX_DEPTH: usize = 64;
 
-/// The histogram data that the enclosing expressions need.
+/// The parts of a native histogram that the expressions around a selector need. If no expression
+/// needs the buckets, the selector can drop them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HistogramNeeds {
     /// Whether an enclosing function only needs the count and sum of histograms.
@@ -135,7 +137,7 @@ impl HistogramNeeds {
         Self { counts: self.counts || counts, buckets: self.buckets || buckets }
     }
 
-    /// Returns the histogram data needed from the operands of an expression that uses buckets.
+    /// Returns these needs with the histogram buckets marked as needed.
     fn with_buckets(self) -> Self {
         Self { buckets: true, ..self }
     }
@@ -160,7 +162,8 @@ impl Planner<'_> {
         nodes.len() - 1
     }
 
-    /// Runs `plan` with a new grid as the current scope.
+    /// Registers `grid` as a child of the current grid, and makes it the current grid while the
+    /// closure `plan` runs.
     fn in_scope<T>(&self, grid: Grid, kind: ScopeKind, plan: impl FnOnce() -> T) -> T {
         let parent = self.scope.get();
         let mut scopes = self.scopes.borrow_mut();
@@ -181,8 +184,8 @@ impl Planner<'_> {
         at > 0
     }
 
-    /// Plans an expression on a grid. A step-invariant expression is planned for the first step
-    /// only.
+    /// Plans an expression for evaluation at the times in `grid`. An expression that has the same
+    /// value at every step (a step-invariant expression) is planned for the first step only.
     pub(super) fn node(
         &self,
         expr: &Expr,
@@ -333,8 +336,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans a subquery. Its grid is aligned to multiples of the subquery step and ends at the last
-    /// step of the outer grid.
+    /// Plans a subquery. The inner expression is evaluated at multiples of the subquery step, up to
+    /// the end of the range of the last step in `grid`.
     fn subquery(
         &self,
         s: &Subquery,
@@ -398,7 +401,8 @@ impl Planner<'_> {
         let mut links = Vec::new();
         let (mut end, mut needs) = (expr, needs);
         while let ExprKind::Binary(b) = &end.kind {
-            // A step-invariant prefix of the chain is planned separately.
+            // If the remaining left part of the chain has the same value at every step, stop here
+            // so that it is planned to be evaluated only once.
             if !links.is_empty() && grid.steps > 1 && should_evaluate_once(end, &self.times) {
                 break;
             }
@@ -467,9 +471,9 @@ impl Planner<'_> {
 
 /// Returns the labels of the series that `absent` produces.
 ///
-/// A label is included if its first matcher is `=` and no later matcher names it. The order of
-/// matchers is therefore significant. Like Prometheus' storage, this function first moves
-/// subtractive matchers, which match series without the label, to the end.
+/// A label is included if its first matcher is `=` and no later matcher has the same label name.
+/// The order of matchers is therefore significant. Like Prometheus' storage, this function first
+/// moves the matchers that also match series without their label to the end.
 pub(super) fn absent_labels(matchers: &[Matcher]) -> varve_model::Labels {
     use varve_model::MatchOp::{NotEqual, NotRegex};
     let is_subtractive = |m: &&Matcher| {

@@ -172,8 +172,8 @@ fn range_call(
     let scalars = args.iter().enumerate().filter(|(i, _)| *i != matrix);
     let params = scalars.map(|(_, a)| planner.node(unwrapped(a), grid, needs));
     let params = params.collect::<Result<_, _>>()?;
-    // Use an empty span for a subquery, because Prometheus has lost the subquery's position by the
-    // time it emits an annotation.
+    // Use an empty span if the argument is a subquery. This matches Prometheus, whose annotations
+    // do not include the position of a subquery.
     let first_arg = match &unwrapped(&args[0]).kind {
         ExprKind::Subquery(_) => Span::default(),
         _ => unwrapped(&args[0]).span,

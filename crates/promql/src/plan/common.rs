@@ -1,8 +1,9 @@
 //! Detection of common subexpressions, such as `a` in `a / (a + b)`.
 //!
-//! Two vector expressions are identical if they have the same text and grid, and their selectors
-//! read the same data. The text alone is not enough: a selector's text excludes `smoothed`, and an
-//! enclosing function may allow it to omit histogram buckets.
+//! Two vector expressions are identical if they have the same text and evaluation times, and their
+//! selectors read the same data. The text alone is not enough, for two reasons. The text of a
+//! selector does not include its `smoothed` modifier, and an enclosing function may let a selector
+//! omit histogram buckets.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::Discriminant;
@@ -33,7 +34,7 @@ pub(crate) struct CommonSubexprs {
 }
 
 impl CommonSubexprs {
-    /// Returns the plan nodes of all occurrences except the first of each subexpression.
+    /// Returns the plan nodes that repeat an earlier occurrence of the same subexpression.
     pub(crate) fn repeated(&self) -> HashSet<NodeId> {
         let (mut repeated, mut seen) = (HashSet::new(), vec![false; self.sizes.len()]);
         let mut next: Vec<&Occurrence> = self.all.iter().rev().collect();
@@ -114,8 +115,9 @@ impl<'a> SubexprFinder<'a> {
         }
     }
 
-    /// Returns the node as a candidate occurrence. If the node cannot be shared, returns the
-    /// candidates nested in it.
+    /// Returns the occurrences to record for `node`. A vector node yields one occurrence, even if
+    /// it is not repeated; `retain_repeated` removes those later. Other nodes cannot be shared and
+    /// yield the occurrences within their inputs.
     fn node(&mut self, node: &Node) -> Vec<Occurrence> {
         let (Span { start, end }, query) = (node.span, self.query);
         let text = query.get(start as usize..end as usize);
@@ -139,7 +141,7 @@ impl<'a> SubexprFinder<'a> {
     }
 }
 
-/// Collects the reads of all selectors in a subexpression.
+/// Appends a `Read` to `all` for each selector in a subexpression.
 fn reads(input: Input<'_>, all: &mut Vec<Read>) {
     match input {
         Input::Node(node) => {

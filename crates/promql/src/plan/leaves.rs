@@ -1,4 +1,4 @@
-//! The leaves of a plan: the selectors that read from storage.
+//! The selectors of a plan, which read from storage. They are the leaves of the plan tree.
 
 use varve_model::TimeRange;
 
@@ -16,9 +16,10 @@ pub(crate) struct Leaf {
 /// A description of which samples a selector uses from each series.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum SampleUsage {
-    /// One sample at each of the given number of steps.
+    /// An instant selector uses one sample per step. The value is the number of steps.
     PerStep(usize),
-    /// All samples in the range windows, which cover the given fraction of the fetched time range.
+    /// A range selector uses all samples in its ranges. The value is the fraction of the fetched
+    /// time range that these ranges cover.
     Windows(f64),
 }
 
@@ -56,7 +57,8 @@ fn find(input: Input<'_>, grid: Grid, leaves: &mut Vec<Leaf>) {
     }
 }
 
-/// Returns the fraction of `range` that the range windows cover, excluding the gaps between them.
+/// Returns the fraction of the fetched time range `range` that the selector's ranges cover. The
+/// fraction is less than 1 if there are gaps between the ranges of consecutive steps.
 fn covered(source: &RangeSource, grid: &Grid, range: TimeRange) -> f64 {
     let (before, after) = source.margins();
     let window = source.range.saturating_add(before).saturating_add(after) as f64;

@@ -1,9 +1,10 @@
 //! The query plan: a tree of operators with all times and durations resolved.
 //!
-//! Every node has a grid of evaluation times. Durations, `@` modifiers and offsets are plain
-//! numbers. Step-invariant subexpressions are wrapped in [`Op::Invariant`] and use a grid with a
-//! single step. Unsupported expressions are rejected during planning. The [`build`] module creates
-//! the plan from the syntax tree.
+//! Every node has a grid, which is the sequence of times at which the node is evaluated. Durations,
+//! `@` modifiers and offsets are plain numbers. A subexpression that has the same value at every
+//! step is called step-invariant. It is wrapped in `Op::Invariant` and uses a grid with a single
+//! step. Unsupported expressions are rejected during planning. The `build` module creates the plan
+//! from the syntax tree.
 
 mod build;
 mod calls;
@@ -72,8 +73,8 @@ impl Grid {
 
     /// Returns whether the requested start and end are equal.
     ///
-    /// This is false for a longer range that contains only one step, because Prometheus still
-    /// treats that as a range.
+    /// A grid whose end is after its start is not instant, even if it has only one step. Prometheus
+    /// also evaluates such a grid as a range.
     pub(crate) fn is_instant(&self) -> bool {
         self.start == self.end
     }
@@ -113,8 +114,9 @@ pub(crate) struct Plan {
     pub(crate) root: Node,
     /// Descriptions of all plan nodes, indexed by [`NodeId`].
     pub(crate) nodes: Vec<NodeInfo>,
-    /// All grids of the plan, indexed by [`ScopeId`]. The query's own grid comes first, and every
-    /// other grid comes after its parent.
+    /// All grids (sequences of evaluation times) of the plan, indexed by `ScopeId`. The query's own
+    /// grid comes first. The grid of a subquery or step-invariant subexpression comes after the
+    /// grid of the enclosing expression.
     pub(crate) scopes: Vec<Scope>,
 }
 
@@ -130,14 +132,14 @@ pub(crate) struct NodeInfo {
 /// The index of a plan node in [`Plan::nodes`].
 pub(crate) type NodeId = usize;
 
-/// The index of a grid in [`Plan::scopes`].
+/// The index of a grid (a sequence of evaluation times) in `Plan::scopes`.
 pub(crate) type ScopeId = usize;
 
 /// A plan node: an operator with its inputs and evaluation times.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: NodeId,
-    /// The index of `grid` among the grids of the plan.
+    /// The index of this node's `grid` in `Plan::scopes`.
     pub(crate) scope: ScopeId,
     /// Position of the node's expression in the query.
     pub(crate) span: Span,
@@ -159,7 +161,8 @@ pub(crate) enum Op {
     ScalarNegate(Box<Node>),
     MinOf(Box<Node>, Box<Node>),
     MaxOf(Box<Node>, Box<Node>),
-    /// A step-invariant scalar or vector, which is evaluated once and repeated at every step.
+    /// A scalar or vector that has the same value at every step. It is evaluated once, and the
+    /// result is repeated.
     Invariant(Box<Node>),
     // Operators that produce instant vectors.
     VectorOf(Box<Node>),
@@ -192,17 +195,18 @@ pub(crate) enum Op {
     },
     Info(Box<Info>),
     Negate(Box<Node>),
-    /// Unary plus. It returns its input unchanged, but annotations of enclosing expressions point
-    /// at the sign.
+    /// Unary plus, which returns its input unchanged. The node exists so that the positions in
+    /// annotations include the `+` sign, as in Prometheus.
     Plus(Box<Node>),
-    /// Evaluates its input only for errors and annotations, and returns an empty vector.
+    /// An operator that always returns an empty vector. Its input is evaluated only to report
+    /// errors and annotations.
     Unused(Box<Node>),
     VectorScalar(Box<VectorScalar>),
     VectorBinary(Box<VectorBinary>),
     Aggregate(Box<Aggregation>),
     // Operators that produce range vectors. They only occur at the root of an instant query.
     Matrix(RangeSource),
-    /// An empty vector, which results from an invalid argument value.
+    /// An empty vector. The `info` function uses it as a placeholder when it selects info series.
     Empty,
     /// An expression that cannot be evaluated. The error is deferred until evaluation reaches this
     /// node, because an earlier node may fail with a different error.
@@ -216,9 +220,10 @@ pub(crate) struct Select {
     pub(crate) lookup: Lookup,
     /// Lookback delta, in milliseconds.
     pub(crate) lookback: i64,
-    /// Length of time before the first step for which samples are fetched, in milliseconds. Even
-    /// with a lookback of 0, a step uses a sample at exactly its own time if that sample was
-    /// fetched.
+    /// How long before the first step to start fetching samples, in milliseconds.
+    ///
+    /// This differs from `lookback` only if `lookback` is 0. A step then still uses a sample at
+    /// exactly its own time, provided that the sample was fetched.
     pub(crate) fetch_lookback: i64,
     /// Whether the selector has the `smoothed` modifier.
     pub(crate) smoothed: bool,
@@ -232,7 +237,8 @@ pub(crate) struct Select {
 #[derive(Debug)]
 pub(crate) struct RangeSource {
     pub(crate) id: NodeId,
-    /// The index of the grid on which the range windows are evaluated.
+    /// The index in `Plan::scopes` of the grid that holds the evaluation times of the enclosing
+    /// function.
     pub(crate) scope: ScopeId,
     pub(crate) lookup: Lookup,
     /// Length of each range window, in milliseconds.
@@ -250,7 +256,7 @@ pub(crate) struct RangeSource {
 pub(crate) enum RangeFrom {
     /// Samples read from storage.
     Series { matchers: Arc<[Matcher]>, stats_only: bool, rollups: Rollups },
-    /// Samples produced by evaluating an expression on its own grid.
+    /// Samples produced by a subquery, which evaluates the inner expression at its own steps.
     Subquery(Box<Node>),
 }
 

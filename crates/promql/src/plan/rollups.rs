@@ -12,7 +12,7 @@ use crate::source::Rollups;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RollupAccess {
     pub(crate) needs: RollupNeeds,
-    /// Whether complete rollup windows give the same result as raw samples.
+    /// Whether the function returns the same result from whole rollup windows as from raw samples.
     pub(crate) exact: bool,
 }
 
@@ -34,7 +34,8 @@ const fn exact(needs: RollupNeeds) -> RollupAccess {
 impl RollupAccess {
     /// Reads only the sample counts, which every rollup window has.
     pub(crate) const COUNTS: Self = exact(NO_COLUMNS);
-    /// Reads the raw samples that a rollup retains.
+    /// Reads the few raw samples that each rollup window keeps unchanged, such as its first and
+    /// last.
     pub(crate) const SAMPLES: Self = exact(RollupNeeds { samples: true, ..NO_COLUMNS });
     /// Reads all raw samples. Where the raw samples have expired, falls back to the samples kept in
     /// rollups.
@@ -73,9 +74,11 @@ impl RollupAccess {
         }
     }
 
-    /// Returns the rollups that may be read, with a resolution no coarser than `limit`.
+    /// Returns the rollup requirements of a selector that is read with this access. `limit` is the
+    /// coarsest resolution that the query allows.
     ///
-    /// The time ranges are left empty, because they depend on the grid.
+    /// The `ranges` field of the result is empty. The caller fills it in once the evaluation times
+    /// are known.
     pub(crate) fn up_to(self, limit: Resolution) -> Rollups {
         let coarsest = if self.exact { limit } else { Resolution::Raw };
         Rollups { coarsest, needs: self.needs, ranges: Vec::new() }
@@ -87,7 +90,8 @@ mod tests {
     use super::*;
     use crate::functions;
 
-    /// Generates a Markdown table of the rollup data that each function reads. Functions that read the same data share a row.
+    /// Generates a Markdown table of the rollup data that each function reads. Functions that read
+    /// the same data share a row.
     fn table() -> String {
         let mut rows: Vec<(RollupAccess, Vec<&str>)> = vec![
             (RollupAccess::SAMPLES, vec!["instant selectors"]),

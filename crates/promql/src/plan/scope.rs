@@ -1,14 +1,17 @@
 //! The grids of a plan. A grid is a sequence of evaluation times.
 //!
-//! The query has one grid, and so does each step-invariant subexpression and subquery. Samples are
-//! counted per grid and then attributed to the steps of the query.
+//! The query has one grid. Each subquery has its own grid, and so does each subexpression that is
+//! evaluated only once because its value is the same at every step. For query statistics, samples
+//! are counted per grid and then attributed to the steps of the query.
 
 use super::{Grid, Lookup, ScopeId};
 
-/// A grid and its relation to the enclosing grid.
+/// A grid (a sequence of evaluation times) and its relation to the grid of the enclosing
+/// expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// The grid that consumes this grid's results. The query's own grid is its own parent.
+    /// The grid of the enclosing expression. For the query's top-level grid, this is the index of
+    /// that grid itself.
     pub(crate) parent: ScopeId,
     pub(crate) grid: Grid,
     pub(crate) kind: Kind,

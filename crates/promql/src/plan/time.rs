@@ -45,7 +45,8 @@ impl QueryTimes {
         Ok(Lookup { at, offset })
     }
 
-    /// Evaluates a duration to milliseconds. Only offsets may be zero or negative.
+    /// Evaluates a duration expression to milliseconds. A computed duration must be positive unless
+    /// `allow_negative` is set, as it is for offsets.
     pub(super) fn duration(&self, expr: &DurationExpr, allow_negative: bool) -> Result<i64, Error> {
         let fail = |reason: &str| {
             let position = position(expr);

@@ -1,8 +1,8 @@
-//! Finds the selectors that are only used by `count` or `group`, so that the order of their series
-//! is irrelevant.
+//! Finds the selectors whose series may arrive in any order, because only a `count` or `group`
+//! aggregation uses them.
 //!
-//! Storage can skip sorting for them. Sorting a million label sets takes longer than reading their
-//! samples.
+//! Storage does not need to sort the series of these selectors. Sorting a million label sets takes
+//! longer than reading their samples.
 
 use std::collections::HashSet;
 

@@ -3,8 +3,9 @@
 //! A standalone literal is always printed with units. A literal inside a duration expression is
 //! printed as it was written.
 //!
-//! Prometheus drops redundant signs. This printer keeps them if dropping them would move an
-//! operator out of the duration, as in `offset +(5m) + 1` and `offset ++5m + 3m`.
+//! Prometheus drops redundant signs. After `offset`, however, the signs determine whether a
+//! following operator belongs to the duration, as in `offset +(5m) + 1` and `offset ++5m + 3m`.
+//! This printer keeps the signs in such cases.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -22,10 +23,10 @@ impl Display for DurationExpr {
     }
 }
 
-/// The duration of an `offset` modifier.
+/// A wrapper that formats the duration of an `offset` modifier.
 ///
-/// If the duration starts with a parenthesis or two signs, subsequent operators are parsed as part
-/// of it. Otherwise it ends before the first operator.
+/// If the duration starts with a parenthesis or two signs, the parser treats subsequent operators
+/// as part of the duration. Otherwise, the duration ends before the first operator.
 pub(super) struct Offset<'a>(pub(super) &'a DurationExpr);
 
 impl Offset<'_> {

@@ -85,7 +85,8 @@ fn sort_matchers(tree: &mut Value) {
     }
 }
 
-/// Moves fields into an object. `json!` would instead copy each subtree once per nesting level.
+/// Adds the fields in `parts` to a JSON object by moving their values. Using `json!` instead would
+/// copy each subtree once per nesting level.
 fn with<const N: usize>(mut object: Value, parts: [(&str, Value); N]) -> Value {
     for (name, part) in parts {
         object[name] = part;

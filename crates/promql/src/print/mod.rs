@@ -82,14 +82,14 @@ fn write_number(f: &mut Formatter<'_>, value: f64, duration: bool) -> fmt::Resul
     }
 }
 
-/// Returns whether the left operand must be printed without its plus sign, because `+Inf ^ 2` would
-/// parse as `+(Inf ^ 2)`.
+/// Returns whether the operation is `^` with `+Inf` as its left operand. That operand must be
+/// printed without its plus sign, because `+Inf ^ 2` would parse as `+(Inf ^ 2)`.
 fn is_infinite_base(b: &Binary) -> bool {
     b.op == BinaryOp::Pow && matches!(b.lhs.kind, ExprKind::Number { value: f64::INFINITY, .. })
 }
 
-/// Writes an aggregation operator and any grouping clause followed by a space, such as `sum by (a,
-/// b) `.
+/// Writes an aggregation operator and its grouping clause, if any, such as `sum by (a, b)`. A space
+/// is written after the grouping clause.
 fn write_aggregate_head(f: &mut Formatter<'_>, a: &Aggregate) -> fmt::Result {
     f.write_str(a.op.as_str())?;
     if a.without {
@@ -204,8 +204,8 @@ fn write_at(f: &mut Formatter<'_>, shift: &Shift) -> fmt::Result {
 
 /// Writes the `offset` modifier and calls `others` to write the remaining modifiers.
 ///
-/// Prometheus writes `offset` last. It is written first here if its duration would otherwise absorb
-/// a subsequent binary operator.
+/// Like Prometheus, this function normally writes `offset` last. It writes `offset` first if a
+/// binary operator after the selector would otherwise be parsed as part of the duration.
 fn write_offset(
     f: &mut Formatter<'_>,
     shift: &Shift,

@@ -51,8 +51,8 @@ pub trait Delegate: Send + Sync {
     fn evaluate(&self, part: Subexpr) -> BoxFuture<'static, Result<Option<DelegateResult>, Error>>;
 }
 
-/// The delegates and the remaining source that together hold all series matching a set of
-/// selectors.
+/// The places that hold the series matching a set of selectors: other clusters that can evaluate
+/// subexpressions (delegates), and one source for all remaining series.
 pub struct Delegates {
     /// The delegates. Each series belongs to exactly one delegate or to `rest`.
     pub all: Vec<Arc<dyn Delegate>>,

@@ -49,8 +49,8 @@ pub struct SelectRequest {
     pub budget: Arc<dyn MemoryBudget>,
     /// Counters for the storage requests and bytes of this read.
     pub reads: Arc<ReadStats>,
-    /// Number of selects in the query, including this one, for the same series and time range. A
-    /// single read can serve all of them.
+    /// Number of selectors in the query, including this one, that request the same series and time
+    /// range. A single read can serve all of them.
     pub uses: usize,
     /// Whether the query result is independent of the order in which the series are returned.
     pub in_any_order: bool,
@@ -85,7 +85,7 @@ impl ReadStats {
     }
 }
 
-/// The cost of a select, estimated from indexes.
+/// The cost of reading the series of one selector, estimated from indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Estimate {
     /// Number of matching series. A series is counted once for each head or block that contains it.
@@ -118,11 +118,11 @@ impl Estimate {
 /// A stream must return each series exactly once, with all of its samples in the range merged,
 /// deduplicated and ordered by time. Tie-breaking and the last digits of sums depend on the order
 /// of the series. A source must therefore use a consistent order unless the request sets
-/// [`SelectRequest::in_any_order`]. An error ends the stream.
+/// `SelectRequest::in_any_order`. An error ends the stream.
 ///
-/// For parts of the time range, a series may contain complete rollup windows instead of raw
-/// samples. This is allowed outside [`Rollups::unusable_ranges`], and wherever the raw samples have
-/// expired.
+/// For parts of the time range, a series may contain whole rollup windows (downsampled data)
+/// instead of raw samples. A source may return rollups outside the ranges that
+/// `Rollups::unusable_ranges` returns, and wherever the raw samples have expired.
 pub trait SeriesSource: Send + Sync {
     /// Streams the matching series in batches.
     ///
@@ -141,14 +141,15 @@ pub trait SeriesSource: Send + Sync {
         false
     }
 
-    /// Returns the delegates that can evaluate a subexpression with the given selectors, or `None`
-    /// if there are none.
+    /// Returns the other clusters (delegates) that can evaluate a subexpression with the given
+    /// selectors, or `None` if there are none.
     fn delegates(&self, selectors: &[&[Matcher]]) -> Option<Delegates> {
         let _ = selectors;
         None
     }
 
-    /// Returns the delegate that owns all series of this source, if it can evaluate subexpressions.
+    /// Returns a handle for evaluating subexpressions remotely, if all series of this source are in
+    /// one other cluster that supports remote evaluation.
     fn delegate(&self) -> Option<Arc<dyn Delegate>> {
         None
     }
@@ -167,7 +168,8 @@ pub struct SeriesBatch(Box<dyn FnOnce() -> Result<DecodedBatch, Error> + Send>);
 
 /// A decoded batch of series and its memory reservation.
 pub struct DecodedBatch {
-    /// The series. Within rollup windows, they only contain the samples that the rollup retains.
+    /// The series. During a rollup window, a series contains only the few raw samples that the
+    /// rollup kept.
     pub series: Vec<Series>,
     /// The rollup windows of each series. Empty if all samples are raw.
     pub windows: Vec<Windows>,

@@ -3,7 +3,7 @@
 use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{TimeRange, TimeRanges};
 
-/// The rollups that may replace the raw samples of a selection.
+/// A description of which rollups (downsampled data) storage may return instead of raw samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rollups {
     /// The coarsest resolution whose complete windows give the same result as raw samples. `Raw` if
@@ -11,7 +11,8 @@ pub struct Rollups {
     pub coarsest: Resolution,
     /// The rollup columns to read.
     pub needs: RollupNeeds,
-    /// The evaluation ranges of each selector that shares the selection.
+    /// The time ranges over which the data is evaluated, with one entry for each selector that
+    /// shares this read.
     pub ranges: Vec<Ranges>,
 }
 
@@ -33,14 +34,14 @@ pub struct Ranges {
 }
 
 impl Rollups {
-    /// Returns the time ranges in which rollups of `resolution` cannot replace raw samples.
+    /// Returns the parts of `time` in which rollups of `resolution` cannot replace raw samples.
     ///
-    /// These are the rollup windows that overlap `time` and contain the start or end of an
-    /// evaluation range. They are sorted, and adjacent windows are merged. Raw samples or a finer
-    /// resolution must be read for them.
+    /// These parts are the rollup windows that overlap `time` and contain the start or end of an
+    /// evaluation range. The windows are sorted, and adjacent windows are merged. The source must
+    /// read raw samples or a finer resolution for them.
     ///
-    /// If the raw samples have expired, the source may return any rollup, preferably one that
-    /// provides [`needs`](Self::needs). The engine then annotates the result as approximate.
+    /// If the raw samples have expired, the source may return any rollup, preferably a rollup with
+    /// the columns in `needs`. The engine then annotates the result as approximate.
     pub fn unusable_ranges(&self, resolution: Resolution, time: TimeRange) -> Vec<TimeRange> {
         if time.is_empty() || resolution == Resolution::Raw {
             return Vec::new();
@@ -75,8 +76,9 @@ impl Ranges {
         [self.end, self.step, self.length].iter().all(|ms| ms % length == 0)
     }
 
-    /// Returns the rollup windows that are split by a range boundary. The boundaries are `back`
-    /// milliseconds before the end of each range.
+    /// Returns the rollup windows within `time` that a range boundary falls inside. The boundaries
+    /// are `back` milliseconds before the end of each range: pass 0 for the ends, or the range
+    /// length for the starts.
     fn split_windows(
         &self,
         back: i64,

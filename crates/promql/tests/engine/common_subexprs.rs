@@ -66,11 +66,11 @@ fn run(query: &Query) -> (QueryOutput, usize) {
     (output, source.read.load(Ordering::SeqCst))
 }
 
-/// Asserts that `text` and `other` produce the same output and read the numbers of series in
-/// `reads`.
+/// Asserts that the queries `text` and `other` produce the same output. `reads` holds the number of
+/// series that each of them is expected to read.
 ///
-/// `other` is the same query, with its repeated subexpressions spelled differently so that they are
-/// not shared.
+/// `other` must be equivalent to `text`, but spell its repeated subexpressions differently, so that
+/// they are evaluated separately.
 fn check(text: &str, other: &str, reads: (usize, usize)) {
     assert_eq!(
         text.len(),
@@ -118,7 +118,8 @@ fn identical_subexpressions_are_evaluated_once() {
         (2, 4),
     );
     check("m{} @ 600 + m{} @ 600", "m{} @ 600 + m{}@  600", (2, 4));
-    // `absent` reads histograms without buckets, so it cannot share the plain selector.
+    // `absent` reads histograms without their buckets, so its selector cannot share a result with
+    // the plain `m{}`.
     check("absent(m{}) or m{} or absent( m{} )", "absent(m{}) or m{ }or absent(m{  })", (4, 6));
 }
 

@@ -70,8 +70,8 @@ fn annotations(
 fn annotations_match_prometheus() {
     let floats = ["b{x=\"1\"} 1 2 3 4 5", "b{x=\"2\"} 1 2 3 4 5", "b{x=\"3\"} 1 2 3 4 5"];
     let sort = "PromQL warning: sort is ineffective for range queries since results are always ordered by labels (1:1)";
-    // A range with a single step is still a range query, but a step-invariant expression is
-    // evaluated as an instant.
+    // A range query with a single step still gets the `sort` warning. An expression with `@` has
+    // the same value at every step and is evaluated like an instant query, so it gets no warning.
     for (text, want) in [("sort(b)", vec![sort]), ("sort(b @ 60)", vec![])] {
         let got = annotations(&floats, text, 60_000, 70_000, 15_000).expect("the query succeeds");
         assert_eq!(got, want, "{text}");
@@ -82,7 +82,8 @@ fn annotations_match_prometheus() {
         let got = annotations(&buckets, quantile, 60_000, end, 60_000).expect("the query succeeds");
         assert!(got[0].contains(&format!("over {count} samples from ")), "{end}: {got:?}");
     }
-    // A histogram that an operator has dropped is not also reported as ignored by the aggregation.
+    // `1 + m` drops the histogram with an annotation. The aggregation must not report that
+    // histogram again as ignored.
     let mixed = ["m 1 {{schema:0 count:1 sum:1 buckets:[1]}} 2"];
     for text in ["stdvar(1 + m)", "max(1 + m)", "quantile(0.5, 1 + m)"] {
         let got = annotations(&mixed, text, 0, 120_000, 60_000).expect("the query succeeds");
@@ -185,7 +186,7 @@ fn fill_left_and_fill_right_refer_to_operand_position() {
 }
 
 #[test]
-fn limitk_and_limit_ratio_return_heap_order() {
+fn limitk_and_limit_ratio_order_series_like_prometheus() {
     let data = ["x{a=\"1\"} 3", "x{a=\"2\"} 2", "x{a=\"3\"} 1", "x{a=\"4\"} 0"];
     for (text, want) in [
         ("limitk(3, x)", &["1", "3", "2"][..]),

@@ -28,7 +28,7 @@ fn query_over_its_memory_limit_fails() {
 }
 
 #[test]
-fn huge_grids_hit_the_memory_limit_before_allocation() {
+fn subqueries_with_huge_step_counts_fail_before_allocating_memory() {
     let check = |text: &str| {
         let query = Query::instant(text, 4_000_000_000_000);
         let error =

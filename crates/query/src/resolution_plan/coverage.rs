@@ -9,13 +9,14 @@ use super::whole_rows;
 /// The time ranges that the rollups of one resolution cover.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
-    /// The time ranges in which the rollups include all series and all samples, except late
-    /// samples.
+    /// The time ranges in which the rollups summarize all samples of all series. The only
+    /// exceptions are late samples, which arrived after the rollups were built.
     pub(super) complete: TimeRanges,
     /// The time ranges in which the rollups include at least some series.
     pub(super) partial: TimeRanges,
-    /// The rollup time ranges in time order, each with its source version. The rollups of a range
-    /// include all raw samples up to that catalog version.
+    /// The time ranges of the rollups in time order, each with the catalog version that its rollups
+    /// were built from. Raw samples that were committed after that version are missing from the
+    /// rollups.
     pub(super) source_versions: Vec<(TimeRange, u64)>,
 }
 
@@ -47,8 +48,9 @@ impl Coverage {
             }
         }
         let complete: TimeRanges = complete.into_iter().collect();
-        // If late samples were compacted into a day's main raw block, that block contains all
-        // series and is read instead of the rollups. Late samples in a separate block are read in
+        // Late samples arrived after the rollups were built, so they must be read from raw blocks.
+        // If they were compacted into a day's main raw block, that block contains all series and is
+        // read instead of the rollups. If they are in a separate block, that block is read in
         // addition to the rollups.
         let raw = || blocks.iter().filter(|b| b.resolution == 0);
         let first = |block: &BlockEntry| {
@@ -70,7 +72,8 @@ impl Coverage {
     }
 }
 
-/// Returns whether the inclusive intervals cover the whole hash space.
+/// Returns whether the inclusive intervals together cover every possible series hash, from 0 to
+/// `u64::MAX`.
 fn all_hashes(mut intervals: Vec<(u64, u64)>) -> bool {
     intervals.sort_unstable();
     let mut next = 0;

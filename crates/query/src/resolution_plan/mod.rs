@@ -1,15 +1,17 @@
-//! Chooses the resolution for each part of a select's time range: raw samples or rollups.
+//! Chooses whether a selector reads raw samples or rollups (downsampled data) for each part of its
+//! time range.
 //!
-//! Raw samples are stored in two-hour rows, so the resolution is chosen for each two-hour period. A
-//! rollup is usable if no range of the query starts or ends inside one of its windows. Each period
-//! uses the coarsest usable rollup, or raw samples if no rollup is usable. Where raw samples have
-//! expired, the finest rollup with the needed columns is used, and partially selected windows are
-//! read whole.
+//! Blocks store the raw samples of a series in rows of two hours each, so the resolution is chosen
+//! for each two-hour period. A rollup is usable if no range of the query starts or ends inside one
+//! of the rollup's windows. Each period uses the coarsest usable rollup, or raw samples if no
+//! rollup is usable. Where raw samples have expired, the finest rollup with the needed columns is
+//! used. A window that the query only partly covers is then read whole.
 //!
-//! A rollup includes the raw blocks whose [`BlockEntry::data_version`] is at most the rollup's
-//! source version. Series with samples in later blocks are read from raw blocks
-//! ([`late`](crate::late)). If a later block was compacted with other blocks and therefore contains
-//! all series, raw samples are used until the rollup is rebuilt.
+//! Samples that arrive after a rollup was built are called late samples and are missing from the
+//! rollup. A raw block has late samples if its `data_version` is greater than the rollup's
+//! `source_version`. The series in such a block are read from raw blocks (see the `late` module).
+//! Compaction can merge the late samples into a block that contains all series. All series are then
+//! read from raw blocks until the rollup is rebuilt.
 
 mod coverage;
 
@@ -30,23 +32,27 @@ pub(crate) struct ResolutionPlan {
     five_minutes: TimeRanges,
     /// The ranges in which rollups are used although raw samples still exist.
     pub(crate) replaced: TimeRanges,
-    /// The time ranges of the chosen rollups, each with its source version. The rollups of a range
-    /// include all raw samples up to that catalog version.
+    /// The time ranges of the chosen rollups, each with the catalog version that its rollups were
+    /// built from. Raw samples that were committed after that version are missing from the rollups.
     source_versions: Vec<(TimeRange, u64)>,
     /// The rollup columns to read.
     pub(crate) needs: RollupNeeds,
 }
 
-/// Expands `range` to the boundaries of the two-hour rows in which raw samples are stored.
+/// Expands `range` to whole two-hour periods, aligned to UTC. Blocks store the raw samples of a
+/// series in one row per period.
 pub(crate) fn whole_rows(range: TimeRange) -> TimeRange {
     let first = TimeRange::aligned(range.start.saturating_add(1), WINDOW_MS);
     TimeRange::new(first.start, window_end(range.end))
 }
 
 impl ResolutionPlan {
-    /// Plans a select of `range` over the `blocks` of one catalog version. Raw samples up to
-    /// `raw_horizon` have expired. `deletions` are the deletions that may affect the selected
-    /// series.
+    /// Chooses the resolutions for reading `range` from `blocks`, which must belong to one catalog
+    /// version.
+    ///
+    /// Raw samples up to the time `raw_horizon` have expired. `deletions` lists the deletion
+    /// requests that may affect the selected series. `allowed` specifies which rollups may replace
+    /// raw samples.
     pub(crate) fn new(
         blocks: &[BlockEntry],
         deletions: &[Deletion],
@@ -61,7 +67,7 @@ impl ResolutionPlan {
         else {
             return plan;
         };
-        // Clamp to the range that has rollups, because a select's range may be unbounded.
+        // The requested range may be unbounded, so limit it to the period for which rollups exist.
         let range = TimeRange::new(range.start.max(start), range.end.min(end));
         if range.is_empty() {
             return plan;
@@ -80,7 +86,9 @@ impl ResolutionPlan {
             let fits = available.without(&cut.map(whole_rows).collect());
             plan.assign(resolution, &fits, &mut left);
         }
-        // Where raw samples have expired, any rollup is better than no result.
+        // Where raw samples have expired, use a rollup even if the result is approximate. Prefer
+        // rollups that cover all series, then rollups with the needed columns, then the finer
+        // resolution.
         let mut choices: Vec<(bool, bool, Resolution)> = Vec::new();
         for resolution in ROLLUPS {
             let lacks = !resolution.has(allowed.needs);
@@ -131,21 +139,22 @@ impl ResolutionPlan {
         self.hour.is_empty() && self.five_minutes.is_empty()
     }
 
-    /// Returns the ranges to read from `block` for a select of `range`.
+    /// Returns the time ranges to read from `block` when a selector requests `range`.
     pub(crate) fn times(&self, block: &BlockEntry, range: TimeRange) -> TimeRanges {
         let span = TimeRanges::from(block.span());
         match Resolution::from_ms(block.resolution) {
-            // Skip a block with an unknown resolution, which a newer build must have written.
+            // Skip a block with an unknown resolution. A newer Varve version must have written it.
             None => TimeRanges::EMPTY,
             Some(Resolution::Raw) if self.is_late(block) => span.intersection(&range.into()),
             Some(Resolution::Raw) => span.intersection(&range.into()).without(&self.replaced),
-            // Windows at the ends of the range are read whole.
+            // Do not clip to `range`, because a rollup window that overlaps either end of `range`
+            // is read whole.
             Some(resolution) => span.intersection(self.of(resolution)),
         }
     }
 
-    /// Returns whether a raw block has late samples, which are missing from the rollup chosen for
-    /// their time range.
+    /// Returns whether a raw block has late samples: samples that were committed after the rollup
+    /// chosen for their time range was built.
     fn is_late(&self, block: &BlockEntry) -> bool {
         let unknown = |(time, version): &(TimeRange, u64)| {
             block.data_version > *version && time.overlaps(&block.range)

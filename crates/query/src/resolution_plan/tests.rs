@@ -1,4 +1,5 @@
-//! Tests that every point in time is read exactly once, and from the right blocks.
+//! Tests that a resolution plan reads every point in time at exactly one resolution, and from the
+//! correct blocks.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +72,9 @@ fn rollup(resolution: Resolution, hours: (i64, i64), version: u64) -> TestBlock 
     TestBlock { resolution, level: 1, ..raw(hours, version) }
 }
 
-/// Builds the range and rollup options of a range-vector select. All arguments are in minutes.
+/// Returns the time range and rollup requirements of a range selector of the given `length`. The
+/// selector is evaluated `count` times, starting at `end` and `step` apart. All times are in
+/// minutes.
 fn ranges(end: i64, step: i64, count: usize, length: i64) -> (TimeRange, Rollups) {
     let count = if step == 0 { 1 } else { count };
     let last = end + step * (count as i64 - 1);
@@ -93,15 +96,15 @@ fn unaligned_range_edges_are_read_raw() {
         let plan = ResolutionPlan::new(&blocks, &[], raw_horizon * HOUR, range, &allowed);
         assert_eq!(hours(&plan.hour), hour, "{allowed:?}");
     };
-    // A range of whole hours uses the rollup, including for the two-hour row that ends where the
-    // range starts.
+    // The range covers hours 80 to 100 and is aligned, so only the rollup is used. The plan also
+    // includes hours 78 to 80, because the requested range starts 1 ms before hour 80.
     check(ranges(6000, 0, 1, 1200), 0, &[(78, 100)]);
     // A range that starts and ends in the middle of an hour.
     check(ranges(6010, 0, 1, 1200), 0, &[(80 + 2, 100)]);
     // One unaligned range per day, with and without expired raw samples.
     check(ranges(1450, 1440, 3, 1440), 0, &[(2, 24), (26, 48), (50, 72)]);
     check(ranges(1450, 1440, 3, 1440), 48, &[(0, 48), (50, 72)]);
-    // The query splits a rollup window in every two-hour row, so no rollup is used.
+    // A range starts or ends inside a rollup window in every two-hour period, so no rollup is used.
     check(ranges(1450, 60, 100, 60), 0, &[]);
 }
 
@@ -117,8 +120,8 @@ fn samples_newer_than_the_rollup_are_read_raw() {
     let (all, never) = (vec![(0, 48)], Vec::new());
     let old = [raw((0, 48), 5), rollup(Resolution::Hour, (0, 48), 5)];
     assert_eq!(plan(&old), (all.clone(), vec![never.clone(), all.clone()]));
-    // A block of late samples is read in addition to the rollup. A block compacted with late
-    // samples is read instead of it.
+    // A separate block of late samples is read in addition to the rollup. A compacted block that
+    // contains late samples is read instead of the rollup.
     let late = raw((10, 12), 6);
     let got = plan(&[old[0], old[1], late]);
     assert_eq!(got, (all.clone(), vec![never, all, vec![(10, 12)]]));
@@ -214,7 +217,8 @@ proptest! {
                     prop_assert!(!is_expired || !other, "no resolution is used at {t}");
                     continue;
                 }
-                // All samples that the rollup does not include are read in addition to it.
+                // Every raw block with samples that are missing from the rollup must be read as
+                // well.
                 let known = of(chosen).map(|b| b.source_version).min();
                 let late = of(Resolution::Raw).filter(|b| known.is_none_or(|source_version| b.data_version > source_version));
                 prop_assert!(late.clone().all(|b| read(&b)), "late samples are missed at {t}");

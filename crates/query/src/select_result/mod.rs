@@ -1,5 +1,5 @@
-//! The result of a select: the encoded series from all sources, grouped by label set. Chunks are
-//! not copied or moved until they are decoded.
+//! The series that match one selector, collected from all sources (ingesters and store-gateways)
+//! and grouped by label set. Chunks are not copied or moved until they are decoded.
 
 mod numbers;
 mod responses;
@@ -24,7 +24,7 @@ use self::rollups::RollupSeries;
 /// Number of series that are grouped before yielding to the runtime. A canceled read can stop only
 /// when it yields.
 const SERIES_PER_YIELD: usize = 1 << 12;
-/// Minimum number of encoded series in a result for it to be freed on a background thread.
+/// Minimum number of encoded series at which a result is freed on a background thread.
 const BACKGROUND_DROP_THRESHOLD: usize = 1 << 10;
 /// Memory needed to assign one encoded series to its group, in bytes.
 const GROUPING_BYTES: usize = 64;
@@ -37,16 +37,19 @@ const MIN_BATCH_SAMPLES: usize = 1 << 13;
 
 /// The order of the series in a select result.
 pub(crate) enum Order {
-    /// Sorted by labels. This makes order-dependent results (`limitk`, ties, the rounding of sums)
-    /// consistent between queries and within one query.
+    /// Sorted by labels. Some results depend on the order of series, such as `limitk`, ties and the
+    /// rounding of sums. Sorting makes these results reproducible, both within a query and across
+    /// queries.
     Labels,
-    /// Sorted by labels after rewriting them. The result has the rewritten labels.
+    /// Sorted by the labels that the `LabelRewriter` returns. These labels replace the original
+    /// ones in the result.
     Renamed(LabelRewriter),
-    /// Arrival order.
+    /// Unsorted: the series stay in the order in which they arrived.
     Any,
 }
 
-/// The encoded series of a select, grouped by label set, together with their memory reservations.
+/// The encoded series that match one selector, grouped by label set, together with their memory
+/// reservations.
 pub(crate) struct SelectResult {
     raw: GroupedSeries<EncodedSeries>,
     /// The rollups of the same series, if any were read.
@@ -83,7 +86,8 @@ impl SelectResult {
         budget: &Arc<dyn MemoryBudget>,
     ) -> Result<Self, Error> {
         let SelectResponses { mut raw, rollups, resolutions, late, mut charges } = responses;
-        // Blocks respond in any order. Sorting the parts by time avoids sorting most series later.
+        // Responses from blocks arrive in any order. Sort them by time now, so that the chunks of
+        // most series are already in order when they are merged.
         raw.sort_by_key(|part| Some(part.first()?.chunks.first()?.min_time));
         let count =
             raw.iter().map(Vec::len).sum::<usize>() + rollups.iter().map(Vec::len).sum::<usize>();
@@ -114,8 +118,8 @@ impl SelectResult {
         self.rollups.is_none()
     }
 
-    /// Splits the result into batches of up to about `limit` samples. Each batch is decoded by the
-    /// thread that consumes it. A small result is split into smaller batches, so that several
+    /// Splits the result into batches of at most roughly `limit` samples. Each batch is decoded by
+    /// the thread that consumes it. A small result is split into smaller batches, so that several
     /// threads can work on it.
     pub(crate) fn batches(
         self: Arc<Self>,

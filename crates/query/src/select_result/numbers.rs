@@ -27,7 +27,7 @@ impl Labeled for EncodedRollup {
     }
 }
 
-/// Assigns each distinct label set a number, in order of first appearance.
+/// A mapping that assigns a number to each distinct label set, in order of first appearance.
 #[derive(Default)]
 pub(super) struct SeriesNumbering {
     known: LabelMap<u32>,
@@ -46,10 +46,10 @@ impl SeriesNumbering {
     ) -> Result<Vec<u32>, Error> {
         let Self { known, shared, labels } = self;
         let mut numbers = Vec::with_capacity(parts.iter().map(Vec::len).sum());
-        // Growing the map rehashes all label sets, so reserve capacity up front. The number of
-        // distinct series is estimated as the size of the largest part, or as the total size of the
-        // parts without shared label sets if that is larger. Those parts hold mostly distinct
-        // series.
+        // Growing the map rehashes all label sets, so reserve capacity up front. Use the larger of
+        // two estimates for the number of distinct series. The first is the size of the largest
+        // part. The second is the total size of the parts that do not share label set allocations,
+        // because these parts mostly hold different series.
         let is_own = |part: &&Vec<T>| part.first().is_some_and(|one| !one.labels().is_shared());
         let largest = parts.iter().map(Vec::len).max().unwrap_or(0);
         known.reserve(largest.max(parts.iter().filter(is_own).map(Vec::len).sum()));
@@ -72,7 +72,8 @@ impl SeriesNumbering {
     }
 }
 
-/// The position of an encoded series: the part index and the index within that part.
+/// The position of an encoded series in `Parts`: the index of the response part, and the index of
+/// the series within that part.
 type Location = (u32, u32);
 
 /// Encoded series, grouped by label set.
@@ -111,7 +112,7 @@ impl<T> GroupedSeries<T> {
         Self { parts, locations, series }
     }
 
-    /// Reorders the groups to the sequence of series numbers in `order`.
+    /// Reorders the groups, so that the group of series number `order[i]` is at index `i`.
     pub(super) fn reordered(self, order: &[u32]) -> Self {
         let series = order.iter().map(|number| self.series[*number as usize].clone());
         Self { series: series.collect(), ..self }

@@ -1,4 +1,5 @@
-//! The undecoded responses of all sources to a select.
+//! The undecoded responses of all sources (ingesters and store-gateways) to a request for the
+//! series that match a selector.
 
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_model::{Error, ErrorKind};
@@ -8,7 +9,7 @@ use varve_store_rpc::in_process::SelectPart;
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;
 
-/// Series, grouped by the `SelectPart` in which they arrived.
+/// Lists of series, with one list for each response part (`SelectPart`) that a source sent.
 pub(crate) type Parts<T = EncodedSeries> = Vec<Vec<T>>;
 
 /// The responses of all sources to one or more selects, with their chunks still encoded.
@@ -20,14 +21,15 @@ pub(crate) struct SelectResponses {
     pub(super) rollups: Parts<EncodedRollup>,
     /// The resolution chosen for each time range.
     pub(super) resolutions: ResolutionPlan,
-    /// The series that are read raw in ranges where other series use rollups.
+    /// The series with late samples, which arrived after the rollups were built. These series are
+    /// read from raw blocks in time ranges where other series use rollups.
     pub(super) late: LateSeries,
     /// The memory reservations for the responses.
     pub(super) charges: Vec<Reservation>,
 }
 
 impl SelectResponses {
-    /// Collects the parts that all sources have sent.
+    /// Collects the response parts of all sources, together with their memory reservations.
     pub(crate) fn new(
         parts: impl IntoIterator<Item = (Vec<SelectPart>, Reservation)>,
         resolutions: ResolutionPlan,
@@ -47,7 +49,8 @@ impl SelectResponses {
         self.charges.push(charge);
     }
 
-    /// Adds the raw samples of the series that have late samples.
+    /// Adds the responses of a second read, which fetched raw samples for the series in `late`. The
+    /// rollups of these series lack samples that arrived after the rollups were built.
     pub(crate) fn add_late(
         &mut self,
         parts: impl IntoIterator<Item = (Vec<SelectPart>, Reservation)>,
@@ -60,14 +63,15 @@ impl SelectResponses {
     /// Adds the responses for another selector.
     ///
     /// # Errors
-    /// Fails if they were read from a later catalog version in which more raw samples have expired.
+    /// Fails if `other` was read with a different choice of resolutions. This happens if `other`
+    /// used a later catalog version, in which more raw samples have expired.
     pub(crate) fn merge(&mut self, other: Self) -> Result<(), Error> {
         if self.charges.is_empty() {
             *self = other;
             return Ok(());
         }
         if self.resolutions != other.resolutions {
-            let text = "raw samples expired during the query; retry it";
+            let text = "raw samples expired while the query was running; retry the query";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         self.raw.extend(other.raw);

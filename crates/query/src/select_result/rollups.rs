@@ -16,12 +16,12 @@ const SAMPLE_BYTES: usize = 24;
 /// Memory size of a window with all columns.
 const WINDOW_BYTES: usize = 96;
 
-/// The handling of windows that extend beyond the ends of the selected range.
+/// How to handle a rollup window that extends beyond the start or end of the selected time range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// Return these windows whole.
+    /// Return the whole window, including the part outside the selected range.
     Windows,
-    /// Return only the kept samples that are within the range.
+    /// From the raw samples that the window kept, return only the ones inside the selected range.
     Range,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct RollupSeries {
 struct ResolutionTimes {
     resolution: Resolution,
     times: TimeRanges,
-    /// The time ranges to use instead of `times` for series that have late samples.
+    /// The time ranges to use instead of `times` for series with late samples, which arrived after
+    /// the rollups were built. The periods with late samples are excluded.
     late: TimeRanges,
 }
 
@@ -71,8 +72,10 @@ impl RollupSeries {
         all.map(|one| one.chunks.iter().map(decode_cost).sum::<usize>() + window_count(one)).sum()
     }
 
-    /// Decodes the rollups of a series and returns its windows. Updates `raw` by adding the samples
-    /// that the rollups retain and removing the raw samples that the windows cover.
+    /// Decodes the rollups of a series and returns their windows.
+    ///
+    /// Also updates the samples in `raw`. Within the returned windows, the raw samples are replaced
+    /// by the few samples that the rollups kept.
     pub(super) fn join(
         &self,
         series: usize,
@@ -101,8 +104,8 @@ impl RollupSeries {
                 parts.push(Rollup { floats, histograms, windows });
             }
         }
-        // Blocks respond in any order. Sort the parts by time, so that their columns can simply be
-        // appended.
+        // Responses from blocks arrive in any order. Sort the decoded rollups by time, so that
+        // their columns can be concatenated.
         parts.sort_by_key(|part| part.windows.ranges.first().copied());
         let (mut windows, mut kept) = (Vec::new(), Samples::default());
         for part in parts {
@@ -122,7 +125,8 @@ impl RollupSeries {
 
 /// Returns the number of windows in a rollup.
 fn window_count(of: &EncodedRollup) -> usize {
-    // Each window has three integers: its number and two counts.
+    // The encoded column stores three integers per window: the window's number, its float count and
+    // its histogram count.
     of.windows.iter().map(|row| row.windows.count / 3).sum()
 }
 
@@ -132,7 +136,8 @@ fn decoded_bytes(of: &EncodedRollup) -> usize {
     SAMPLE_BYTES * samples + WINDOW_BYTES * window_count(of)
 }
 
-/// Expands `range` to whole windows, after clamping it to the extent of `times`.
+/// Limits `range` to the period from the start to the end of `times`, and then expands the result
+/// to whole windows of `resolution`.
 fn whole_windows(times: &TimeRanges, resolution: Resolution, range: TimeRange) -> TimeRange {
     let Some((first, last)) = times.as_slice().first().zip(times.as_slice().last()) else {
         return TimeRange::new(0, 0);

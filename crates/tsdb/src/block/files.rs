@@ -20,7 +20,7 @@ pub trait BlockFiles: Send + Sync {
 pub struct LocalFiles(PathBuf);
 
 impl LocalFiles {
-    /// Refers to the block in `dir`, without opening any file.
+    /// Creates a handle to the block in `dir`, without opening any file.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self(dir.into())
     }

@@ -20,7 +20,7 @@ pub(super) const ALIGNMENT: u64 = 16;
 /// Number of bytes of the symbol table that are read at a time.
 const SYMBOL_BYTES: u64 = 4 << 20;
 
-/// An open index. It holds all symbols in memory, with four bytes of overhead each.
+/// An open index. It holds all symbols in memory, with four bytes of overhead per symbol.
 pub(super) struct Index {
     symbols: Symbols,
     /// The start and end offsets of the series section.
@@ -73,7 +73,8 @@ impl Index {
             .ok_or_else(|| file.corrupt(at, "checksum mismatch in the table of contents"))?;
         let (symbols, series) = (offsets[0], offsets[1]);
         // The series section ends where the next section starts. Different writers order the
-        // sections differently, so use the smallest offset that follows.
+        // sections differently, so use the smallest section offset at or after the start of the
+        // series.
         let end = offsets[2..].iter().filter(|offset| **offset >= series).min();
         let end = end.copied().unwrap_or(at).min(at);
         Ok(Self { symbols: Symbols::read(&mut file, symbols)?, series: (series, end) })

@@ -25,7 +25,7 @@ pub struct BlockMeta {
     pub compaction: Compaction,
     /// The format version, which is always 1.
     pub version: u64,
-    /// The extension that Thanos, Mimir and Cortex use.
+    /// The `thanos` section, which Thanos, Mimir and Cortex add to their blocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub thanos: Option<ThanosMeta>,
 }

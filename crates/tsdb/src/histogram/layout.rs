@@ -24,10 +24,11 @@ pub(super) struct Layout {
 /// The bias added to the exponent of a zero threshold. A threshold that is a power of two from
 /// 2^−243 to 2^10 is stored in one byte, as its biased exponent.
 const EXPONENT_BIAS: i64 = 244;
-/// The byte that precedes a threshold stored as a full float.
+/// The marker byte for a zero threshold that is stored as a 64-bit float, which follows the marker.
 const THRESHOLD_IN_FULL: u64 = 255;
-/// The largest custom bound that can be stored as an integer, in thousandths. Only whole numbers of
-/// thousandths are stored that way.
+/// The limit of the compact encoding of custom bucket bounds, in thousandths. A bound is stored as
+/// an integer if it is a whole number of thousandths between 0 and this limit. Other bounds are
+/// stored as 64-bit floats.
 const MAX_THOUSANDTHS: f64 = 33_554_430.0;
 
 impl Layout {
@@ -66,8 +67,8 @@ impl Layout {
         Ok(Self { schema: schema as i32, zero_threshold, positive, negative, bounds })
     }
 
-    /// Returns the numbers of positive and negative buckets. Fails if there are more buckets than
-    /// remaining bits, since each needs at least one.
+    /// Returns the numbers of positive and negative buckets. Fails if the chunk is too short for
+    /// that many buckets, each of which takes at least one bit.
     pub(super) fn buckets(&self, bits: &BitReader<'_>) -> Result<(usize, usize), ChunkError> {
         let total_length = |spans: &[Span]| spans.iter().map(|s| u64::from(s.length)).sum::<u64>();
         let (positive, negative) = (total_length(&self.positive), total_length(&self.negative));

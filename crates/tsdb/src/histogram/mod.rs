@@ -43,8 +43,8 @@ fn reset_byte(hint: ResetHint) -> u8 {
     }
 }
 
-/// Encodes compatible histograms (see [`crate::cut`]) as one chunk, optionally with start
-/// timestamps.
+/// Encodes histograms as one chunk, optionally with start timestamps. The histograms must have the
+/// same bucket layout and meet the other conditions in [`crate::cut`].
 pub(crate) fn encode(
     run: &[Sample<'_>],
     with_starts: bool,

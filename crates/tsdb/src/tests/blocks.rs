@@ -1,5 +1,5 @@
-//! Tests for TSDB blocks. They compare blocks written by Prometheus with their dumps, and cover
-//! round trips and corruption.
+//! Tests for TSDB blocks. They check that blocks written by Prometheus decode to the expected
+//! series, and cover round trips and corruption.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -71,8 +71,8 @@ fn check_same_bytes(labels: &Labels, chunk: &Chunk) {
         DecodedChunk::Histograms(h) => chunks(&no_floats, &h, starts).collect::<Result<_, _>>(),
     }
     .expect("encodes");
-    // Prometheus cuts histogram chunks by size and Varve by sample count, so the result may be
-    // split.
+    // Prometheus limits histogram chunks by size, and Varve limits them by sample count. Skip the
+    // comparison if re-encoding produced several chunks.
     let [reencoded] = &reencoded[..] else { return };
     let without_reset = |chunk: &Chunk| {
         let mut data = chunk.data.clone();

@@ -261,8 +261,8 @@ fn histogram_with_mismatched_spans_is_rejected() {
     assert_eq!(chunk, Some(Err(ChunkError::SpanMismatch(7))));
 }
 
-/// The header can record the first change of the start timestamp up to sample 127. From there on,
-/// every sample stores its start timestamp.
+/// The chunk header can record the index of the first start timestamp change only up to 127. From
+/// that index on, every sample stores its start timestamp, even if it is unchanged.
 #[test]
 fn start_timestamp_can_change_at_any_sample() {
     for change in [0, 1, 2, 126, 127, 128, 250, 300] {

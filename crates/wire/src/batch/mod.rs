@@ -1,9 +1,9 @@
 //! Write batches, the payload of append requests and log entries. A batch holds one tenant's
 //! samples for one partition.
 //!
-//! In memory, a batch is a list of series. Each is identified by the reference that the head
-//! assigned to it, or by its labels if it is new. The encoded form is columnar and compressed; see
-//! `docs/formats/batch.md`.
+//! In memory, a batch is a list of series. A series is identified by its *reference*, the numeric
+//! ID that the partition's head assigned to it. A new series has no reference yet and is identified
+//! by its labels. The encoded form is columnar and compressed; see `docs/formats/batch.md`.
 
 mod compression;
 mod decode;
@@ -74,8 +74,9 @@ pub enum BatchError {
     /// The format version is not supported.
     #[error("unsupported batch version {0}, this build reads version {VERSION}")]
     Version(u8),
-    /// The header byte for the body form specifies neither a plain nor a compressed body.
-    #[error("batch has unknown form {0}")]
+    /// The second header byte, which specifies whether the body is compressed, has an unknown
+    /// value.
+    #[error("batch has unknown compression type {0}")]
     Form(u8),
     /// The uncompressed body exceeds [`MAX_RAW_BYTES`].
     #[error("batch is {got} bytes long before compression, the limit is {MAX_RAW_BYTES}")]
@@ -115,8 +116,8 @@ impl WriteBatch {
 
     /// Encodes the batch in the format described in `docs/formats/batch.md`.
     ///
-    /// The caller must split batches that exceed [`MAX_SERIES`] or [`MAX_RAW_BYTES`]. They can be
-    /// encoded but not decoded.
+    /// The caller must split a batch that exceeds [`MAX_SERIES`] or [`MAX_RAW_BYTES`]. Encoding
+    /// such a batch succeeds, but the result cannot be decoded.
     pub fn encode(&self) -> Bytes {
         encode::encode(self)
     }

@@ -1,15 +1,15 @@
 //! The encoding of float values in a batch.
 //!
 //! Adjacent values belong to different series, so delta encoding does not help. However, most
-//! values are integers or short decimals. Each value has a kind byte:
+//! values are integers or short decimals. Each value has a kind byte that selects its encoding:
 //!
 //! * 0: an integer.
-//! * 1 to 6: an integer divided by that power of ten.
+//! * 1 to 6: a number with that many decimal places, scaled to an integer.
 //! * 254: the stale marker.
 //! * 255: eight raw bytes.
 //!
-//! Kinds 0 to 6 store a zigzag varint in the mantissas column. They are used only if decoding
-//! reproduces the exact bits.
+//! Kinds 0 to 6 store the integer (the *mantissa*) as a zigzag varint in the `mantissas` column.
+//! These kinds are used only if decoding reproduces the exact bits.
 
 use varve_model::{STALE_NAN_BITS, stale_nan};
 

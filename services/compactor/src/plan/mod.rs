@@ -1,20 +1,23 @@
 //! Selects the blocks of one day to compact, based on their catalog entries.
 //!
 //! Two-hour blocks are merged into one block per day. If that block would be too large, the day is
-//! split into several blocks by series hash range. Late samples arrive in small blocks, and the day
-//! must not be rewritten for each. A block that has already been compacted is therefore merged only
-//! with blocks that together are at least a quarter of its size ([`MAX_SIZE_RATIO`]). This has two
+//! split into several blocks by series hash range.
+//!
+//! Late samples arrive in small blocks, and rewriting the whole day for each of them would be too
+//! expensive. A block that has already been compacted is therefore merged again only if the other
+//! blocks add up to at least a quarter of its size (`MAX_SIZE_RATIO`). This size rule has two
 //! consequences:
 //!
 //! - Write amplification is bounded. Each rewrite grows a sample's block by at least a quarter, so
 //!   a sample is rewritten at most log₁.₂₅(final size / initial size) times. A day without late
-//!   samples is written once. If 1% arrives late in 100 blocks, the day is written at most 1.2
-//!   times.
+//!   samples is written once. If 1% of the data arrives late in 100 blocks, the compactor writes at
+//!   most 1.2 times the size of the day.
 //! - Few small blocks remain. Each block is more than four times as large as all smaller ones
 //!   together, so a day of 10 GB with late blocks of 10 KB has at most ten blocks.
 //!
-//! Only blocks with the same hash range are merged. A block with a wider range, such as one with
-//! late samples, is first split to match, under the same size rule.
+//! Only blocks with the same hash range are merged. A block with a wider hash range, such as a
+//! block of late samples, is first split to match the narrower ranges. The size rule also applies
+//! to this split.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,8 @@ use varve_model::TimeRange;
 pub(crate) const DAY_MS: i64 = 24 * 3_600_000;
 /// Maximum number of blocks that a split produces.
 const MAX_PARTS: u128 = MAX_SOURCES as u128;
-/// Maximum size of an already compacted source, as a multiple of the other sources together.
+/// Maximum ratio between the size of an already compacted block and the total size of the other
+/// blocks that it is merged with.
 pub(crate) const MAX_SIZE_RATIO: u64 = 4;
 
 /// The inclusive range of series hashes in a block.
@@ -66,9 +70,10 @@ pub(crate) fn day_end(time: i64) -> i64 {
     days.saturating_mul(DAY_MS)
 }
 
-/// Returns the due jobs for the raw blocks of one day. No block is in two jobs.
+/// Returns the compaction jobs that are due for the raw blocks of one day. No block is in two jobs.
 ///
-/// With `force`, the size rule is ignored and all blocks of a hash range are merged.
+/// With `force`, all blocks with the same hash range are merged, regardless of their relative
+/// sizes.
 pub(crate) fn jobs(blocks: Vec<BlockEntry>, force: bool) -> Vec<Job> {
     let mut intervals: BTreeMap<HashRange, Vec<BlockEntry>> = BTreeMap::new();
     for block in blocks {
@@ -92,8 +97,8 @@ pub(crate) fn jobs(blocks: Vec<BlockEntry>, force: bool) -> Vec<Job> {
     jobs
 }
 
-/// Selects the blocks to merge: all level-0 blocks, plus as many of the smallest compacted blocks
-/// as `MAX_SIZE_RATIO` allows.
+/// Selects the blocks to merge: all blocks that have never been compacted (level 0), plus as many
+/// of the smallest compacted blocks as `MAX_SIZE_RATIO` allows.
 fn due(mut blocks: Vec<BlockEntry>) -> Vec<BlockEntry> {
     blocks.sort_by_key(|b| if b.level == 0 { (0, 0) } else { (1, b.size()) });
     let (mut others, mut count) = (0_u64, 0);

@@ -85,7 +85,7 @@ fn compacted_block_is_rewritten_once_late_blocks_reach_a_quarter_of_its_size() {
     check(&[], &[]);
     check(&[(0, 5)], &[]);
     check(&[(0, 5), (0, 500)], &[0, 1]);
-    // Late blocks next to a compacted day.
+    // The day is already compacted (level 1), and blocks of late samples (level 0) arrive.
     check(&[(1, 100), (0, 24)], &[]);
     check(&[(1, 100), (0, 25)], &[0, 1]);
     check(&[(1, 100), (0, 10), (0, 14)], &[1, 2]);

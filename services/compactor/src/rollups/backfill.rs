@@ -1,9 +1,9 @@
-//! Rollup backfill: merges raw blocks, such as imported ones, into days whose raw samples have
+//! Adds raw blocks, such as imported ones, to the rollups of days whose original raw samples have
 //! already expired.
 //!
-//! The rollups of these days cannot be rebuilt, so the windows that they lack are added to them.
-//! One commit replaces the rollups and removes the raw blocks. Until then, queries combine the two
-//! in the same way.
+//! The rollups of these days cannot be rebuilt from scratch. Instead, the raw blocks are used to
+//! fill in the windows that the rollups lack. One commit then replaces the rollups and removes the
+//! raw blocks. Until that commit, queries combine the rollups and the raw blocks in the same way.
 
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::Change;

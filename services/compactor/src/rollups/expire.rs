@@ -1,5 +1,5 @@
-//! Expires raw samples and rollups by resolution. Finer data is removed only once the coarser
-//! rollups that are kept longer exist.
+//! Applies the separate retention periods of raw samples, 5-minute rollups and 1-hour rollups. Data
+//! is removed only after the coarser rollups that should outlive it have been built.
 
 use varve_block::BlockEntry;
 use varve_bucket::Change;
@@ -12,13 +12,13 @@ use super::{ROLLUPS, days};
 use crate::plan::{DAY_MS, day_end};
 use crate::{CompactionSummary, Compactor, Retention};
 
-/// Time for which raw samples are kept after writes to their time range stop being accepted, so
-/// that ingesters can ship the last ones.
+/// Extra time for which raw samples are kept after their retention ends. Writes to their time range
+/// are no longer accepted at that point, but ingesters may still have to ship the last samples.
 const SHIPPING_GRACE_MS: i64 = DAY_MS;
 
 impl Compactor {
-    /// Removes blocks that are past the retention of their resolution and covered by the coarser
-    /// blocks that are kept.
+    /// Removes the blocks that are past the retention period of their resolution, provided that the
+    /// coarser rollups that should outlive them exist.
     pub(crate) async fn expire_by_resolution(
         &self,
         tenant: &TenantId,
@@ -66,8 +66,8 @@ impl Compactor {
 
     /// Removes rollups that are past their retention.
     ///
-    /// A 5-minute rollup is removed only if raw samples or 1-hour rollups cover its time range.
-    /// This condition is waived for times that are past the retention of 1-hour rollups.
+    /// A 5-minute rollup is removed only if raw samples or 1-hour rollups cover its time range, or
+    /// if the 1-hour rollups of that range are past their retention too.
     async fn expire_rollups(
         &self,
         tenant: &TenantId,

@@ -1,14 +1,14 @@
-//! Builds the rollups of days that are old enough, and joins the daily rollups into blocks of one
-//! week and 13 weeks.
+//! Builds rollups (downsampled blocks) for days that are old enough, and joins the daily rollups
+//! into blocks of one week and 13 weeks.
 //!
 //! A day is rolled up from all of its raw blocks at once, so rollups of one resolution never
-//! overlap. Queries read late samples from raw blocks until their day is rolled up again. A day is
-//! rolled up again once its late samples have been compacted with the rest of the day, and before
-//! its raw samples expire. A joined rollup that contains such a day is split first. The `plan`
-//! module decides when each step is due.
+//! overlap. Samples that arrive after that are *late*, and queries read them from raw blocks until
+//! the day is rolled up again. This happens once the late samples have been compacted with the rest
+//! of the day, and at the latest before the day's raw samples expire. If the day is part of a
+//! joined rollup, that rollup is split first. The `plan` module decides when each step is due.
 //!
-//! [`BlockEntry::source_version`] is the catalog version that determines which raw blocks a rollup
-//! includes. In a joined rollup, every day includes all raw samples up to that version.
+//! A rollup's `BlockEntry::source_version` is a catalog version. The rollup includes all raw
+//! samples that were in the catalog at that version. In a joined rollup, this holds for every day.
 
 mod backfill;
 mod expire;
@@ -93,8 +93,9 @@ impl RollupPass<'_> {
         Ok(newest.version())
     }
 
-    /// Splits joined rollups so that some of their days can be rolled up again. A quarantined
-    /// rollup is removed instead, because raw samples cover all of it.
+    /// Splits multi-day rollups so that some of their days can be rolled up again. A quarantined
+    /// rollup cannot be read and is removed instead. The planner selects a quarantined rollup only
+    /// if all of its days can be rebuilt from raw samples.
     async fn split(&mut self, due: &DueDays) -> Result<(), Error> {
         for block in &due.joined {
             if block.quarantine_reason.is_some() {
@@ -177,8 +178,8 @@ impl RollupPass<'_> {
         self.compactor.compact_blocks(self.tenant, end, job, output, self.summary).await
     }
 
-    /// Returns the latest catalog snapshot and its days that are old enough for rollups. A day is
-    /// never due if its rollups of `resolution` would already be past their retention.
+    /// Returns the latest catalog snapshot and its days that are old enough for rollups. Days whose
+    /// rollups of `resolution` would already be past their retention are not reported as due.
     async fn days(&self, resolution: Resolution) -> Result<(Arc<Snapshot>, Days), Error> {
         let ago = |age: i64| self.compactor.clock.now_ms().saturating_sub(age);
         let deadlines = Deadlines {
@@ -192,8 +193,9 @@ impl RollupPass<'_> {
         Ok((newest, days))
     }
 
-    /// Logs an error and remembers the first, so that the pass can continue. The next run retries
-    /// the work.
+    /// Converts `result` to an `Option`, so that the pass can continue after an error. Every error
+    /// is logged, and the first one is saved in `first_error`. The next run retries the failed
+    /// work.
     fn ok_or_log<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         let error = match result {
             Ok(summary) => return Some(summary),

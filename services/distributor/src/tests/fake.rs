@@ -1,5 +1,5 @@
-//! In-memory partitions for tests. They implement the head's rules that affect a distributor, and
-//! support fault injection.
+//! In-memory partitions for tests. They imitate the behavior of a real head as far as a distributor
+//! can observe it, and support fault injection.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -59,7 +59,7 @@ impl FakePartitions {
         self.0[partition].lock().faults.push_back(fault);
     }
 
-    /// Drops all references, as a restart can.
+    /// Invalidates all series references, which can happen when an ingester restarts.
     pub(super) fn forget(&self) {
         for p in &self.0 {
             p.lock().references.clear();

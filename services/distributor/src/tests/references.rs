@@ -182,8 +182,8 @@ async fn ha_replicas_write_the_same_series() {
         }
         let up = labels(&[("__name__", "up")]);
         assert_eq!((harness.fake.series(), harness.fake.stored("team-1", &up).len()), (1, 1));
-        // Replica `a` sends its stale reference and then resends with labels. That makes the
-        // reference of replica `b` valid again.
+        // Replica `a` sends an invalid reference and then resends the series with labels. Replica
+        // `b` has cached the same reference, which is now valid again, so it needs no resend.
         assert_eq!(servers.len(), 5);
         let (a, b) = (servers[0], servers[1]);
         assert!(a != 0 && b != 0 && a != b);

@@ -85,7 +85,7 @@ async fn labels_are_unlimited_by_default() {
     }
 }
 
-/// Refused metadata loses no samples, so it never causes a 400.
+/// Refusing metadata does not lose any samples, so the response is never a 400.
 #[tokio::test]
 async fn long_help_texts_are_truncated() {
     let metadata = |help: &str| Metadata { help: help.into(), ..Metadata::default() };

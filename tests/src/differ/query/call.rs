@@ -41,7 +41,8 @@ impl Generator {
                     types.pop();
                 }
             }
-            // The last argument can repeat up to `n` times. For -1, the oracle allows any number.
+            // The last argument can repeat up to `n` times. A value of -1 means that there is no
+            // limit.
             n => {
                 let max_repeats = if n < 0 { 3 } else { n as usize };
                 let last = types.pop();
@@ -59,8 +60,10 @@ impl Generator {
         format!("{}({})", function.name, args.join(", "))
     }
 
-    /// Returns the kind of metric that suits the vector arguments of `function`. `usual` selects
-    /// the most common kind.
+    /// Returns the kind of metric that `function` is designed for, or `None` if any kind will do.
+    ///
+    /// If `usual` is false, returns a less typical choice, such as classic buckets instead of
+    /// native histograms.
     fn preferred_kind(function: &str, usual: bool) -> Option<MetricKind> {
         match function {
             "histogram_quantile" | "histogram_fraction" | "histogram_quantiles" if !usual => {

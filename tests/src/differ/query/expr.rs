@@ -96,9 +96,10 @@ impl Generator {
         }
     }
 
-    /// Generates a scalar without `@` modifiers. Prometheus does not resolve `@` in an aggregation
-    /// parameter, so the evaluation time advances with each step
-    /// (docs/decisions/0006-query-result-equality.md).
+    /// Generates a scalar without `@` modifiers, for use as an aggregation parameter.
+    ///
+    /// In that position, Prometheus does not keep the evaluation time fixed at the `@` timestamp,
+    /// but advances it with each step (docs/decisions/0006-query-result-equality.md).
     fn scalar_without_at(&mut self, depth: u32) -> String {
         let before = std::mem::replace(&mut self.at_disabled, true);
         let text = self.scalar(depth).text;
@@ -144,8 +145,8 @@ impl Generator {
         all.join(", ")
     }
 
-    /// Picks a binary operator and returns it with its text. Comparisons between scalars get
-    /// `bool`.
+    /// Picks a binary operator and returns it with its PromQL text. Comparisons between scalars
+    /// always include the `bool` modifier.
     fn operator(&mut self, scalars: bool) -> (BinaryOp, String) {
         let is_allowed = |op: &BinaryOp| !scalars || !op.is_set() && !op.is_trim();
         let all: Vec<BinaryOp> = BinaryOp::ALL.into_iter().filter(is_allowed).collect();

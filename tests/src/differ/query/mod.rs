@@ -87,7 +87,7 @@ impl Query {
     }
 }
 
-/// The precedence class of a fragment.
+/// Whether a subexpression needs parentheses when it is used as an operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Precedence {
     /// A selector, call, number or parenthesized expression.
@@ -131,7 +131,7 @@ enum MetricKind {
 
 struct Generator {
     random: Random,
-    /// Whether selectors may have `offset` or `@`, but not both.
+    /// Whether a selector is limited to one of the modifiers `offset` and `@`.
     single_time_modifier: bool,
     /// Whether `@` is disabled, as it is inside an aggregation parameter.
     at_disabled: bool,

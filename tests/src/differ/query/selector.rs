@@ -12,8 +12,10 @@ const HISTOGRAMS: [&str; 7] = [
     "fuzz_custom_float",
     "fuzz_custom_gauge",
 ];
-/// Matchers, most of which match some series of every metric. The last one is only for selectors
-/// that have no metric name outside the braces.
+/// Label matchers for generated selectors. Most of them match at least one series of every metric.
+///
+/// The last entry matches on `__name__`, so it is valid only in selectors that have no metric name
+/// before the braces.
 const MATCHERS: [&str; 16] = [
     "a=\"0\"",
     "a!=\"0\"",

@@ -1,8 +1,9 @@
-//! Assigns histogram buckets to columns. The encoder and decoder derive the same numbering from the
-//! layouts alone.
+//! Assigns each histogram bucket to a column, which stores that bucket's counts over time.
 //!
-//! Layouts with the same schema, custom bounds and count type share one column per bucket index. A
-//! side (positive or negative) whose spans do not match its counts gets separate columns.
+//! The assignment is not stored, because the encoder and decoder both compute it from the histogram
+//! layouts. Layouts with the same schema, custom bounds and count type share one column per bucket
+//! index. If the positive or negative spans of a layout do not match its number of bucket counts,
+//! those buckets get their own columns.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,8 @@ pub(super) struct Slots {
     pub(super) negative: Vec<u32>,
 }
 
-/// The bucket columns of a frame.
+/// The assignment of buckets to columns for one frame (a group of histograms that are encoded
+/// together).
 #[derive(Debug)]
 pub(super) struct Columns {
     /// The column numbers for each layout.
@@ -31,8 +33,8 @@ struct BucketSpace<'a> {
     schema: i32,
     bounds: &'a [u64],
     negative: bool,
-    /// The layout number, set only if the spans of this side do not match its counts. Such a side
-    /// does not share columns with other layouts.
+    /// The layout number if these buckets cannot share columns with other layouts, and `None`
+    /// otherwise. Buckets cannot share columns if their spans do not match their number of counts.
     own: Option<usize>,
 }
 

@@ -41,8 +41,8 @@ fn decode_frame(
     first: bool,
     out: &mut Vec<Arc<Histogram>>,
 ) -> Result<(), ChunkError> {
-    // A frame with a single histogram may exceed `MAX_CELLS`. The input length bounds its size
-    // instead.
+    // A frame with a single histogram may exceed the memory limit `MAX_CELLS`. Allow one more cell
+    // (eight bytes) per byte of input, so that the decoded size is still bounded.
     let limit = if count == 1 { MAX_CELLS + from.len() } else { MAX_CELLS };
     let (layouts, layout_runs) = layouts(from, count, limit)?;
     let mut hints = vec![ResetHint::NotCounterReset; count];
@@ -106,8 +106,8 @@ fn decode_frame(
     Ok(())
 }
 
-/// Reads the layout table and the (layout, length) runs of a frame. Fails if the decoded histograms
-/// would take more than `limit` eight-byte cells of memory.
+/// Reads a frame's distinct layouts, and the runs that assign a layout to each histogram. Fails if
+/// the decoded histograms would take more than `limit` × 8 bytes of memory.
 fn layouts(
     from: &mut Cursor<'_>,
     count: usize,

@@ -119,7 +119,8 @@ impl ColumnValues {
     }
 }
 
-/// Returns the distinct layouts of a frame and its (layout, length) runs.
+/// Returns the distinct layouts of the histograms in `frame`. Also returns the runs of consecutive
+/// histograms with the same layout, as (layout index, run length) pairs.
 fn layouts(frame: &[Arc<Histogram>]) -> (Vec<Layout>, LayoutRuns) {
     let mut layouts: Vec<Layout> = Vec::new();
     let mut numbers: HashMap<Layout, usize> = HashMap::new();
@@ -141,8 +142,11 @@ fn layouts(frame: &[Arc<Histogram>]) -> (Vec<Layout>, LayoutRuns) {
     (layouts, layout_runs)
 }
 
-/// Returns the runs of reset hints that differ from the decoder's default. The default is `Unknown`
-/// for the first counter of a chunk and `NotCounterReset` for the rest.
+/// Returns the reset hints that must be stored because they differ from the decoder's default,
+/// grouped into runs.
+///
+/// For counter histograms, the default is `Unknown` for the first sample of a chunk and
+/// `NotCounterReset` for the rest.
 fn explicit_hints(before: Option<&Histogram>, frame: &[Arc<Histogram>]) -> Vec<Run> {
     let mut explicit = Vec::new();
     let mut last = before;

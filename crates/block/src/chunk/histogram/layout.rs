@@ -11,32 +11,38 @@ use varve_model::varint::{put_varint, put_zigzag};
 const FLOAT: u8 = 1;
 const GAUGE: u8 = 2;
 const BOUNDS: u8 = 4;
-/// The flag set if the number of bucket counts differs from the number that the spans imply, and is
-/// therefore stored explicitly.
+/// The flag that is set if the numbers of bucket counts are stored explicitly, because they do not
+/// match the spans.
 const LENGTHS: u8 = 8;
-/// The flag set if the zero threshold is neither 0 nor 2^-128, and is therefore stored explicitly.
+/// The flag that is set if the zero threshold is stored explicitly, because it is neither 0 nor
+/// 2^-128.
 const THRESHOLD: u8 = 16;
-/// The flag set if the zero threshold is 2^-128, the default of the Prometheus client libraries.
+/// The flag that is set if the zero threshold is 2^-128, the default of the Prometheus client
+/// libraries.
 const DEFAULT_THRESHOLD: u8 = 32;
-/// The flag set if there are too many custom bounds to compress, so they are stored as raw 64-bit
-/// words.
+/// The flag that is set if the custom bounds are stored as raw 64-bit words, because there are too
+/// many to compress.
 const PLAIN_BOUNDS: u8 = 64;
 
-/// The maximum number of compressed custom bounds. Compressed bounds can take almost no bytes, so
-/// the input length does not limit their number.
+/// The maximum number of custom bounds that are stored compressed.
+///
+/// This limit bounds the decoder's allocation. The input length cannot serve as a bound, because
+/// many compressed values can fit in a few bytes.
 const MAX_COMPRESSED_BOUNDS: usize = 1 << 16;
 
 /// The bits of 2^-128.
 const DEFAULT_THRESHOLD_BITS: u64 = 0x37f0_0000_0000_0000;
 
-/// The positive or negative side of a histogram layout: its spans and its number of bucket counts.
+/// The spans and the number of bucket counts for either the positive or the negative buckets of a
+/// histogram.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Side {
     pub(super) spans: Vec<Span>,
     pub(super) len: usize,
 }
 
-/// Everything about a histogram except its counts and sum. Floats are stored as bits.
+/// The layout of a histogram: everything except its counts and sum. The zero threshold and custom
+/// bounds are held as `f64` bit patterns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Layout {
     pub(super) float: bool,
@@ -51,7 +57,7 @@ pub(super) struct Layout {
 /// Runs of samples with the same layout, as (layout number, sample count).
 pub(super) type LayoutRuns = Vec<(usize, usize)>;
 
-/// Returns the memory usage of a decoded histogram in eight-byte cells.
+/// Estimates the memory usage of a decoded histogram, in units of eight bytes (*cells*).
 pub(super) fn cells(spans: usize, bounds: usize, counts: usize) -> usize {
     24usize.saturating_add(spans).saturating_add(bounds).saturating_add(counts)
 }
@@ -120,7 +126,7 @@ impl Layout {
             && self.bounds.iter().zip(&h.custom_bounds).all(|(a, b)| *a == b.to_bits())
     }
 
-    /// Returns the memory usage of one histogram with this layout, in eight-byte cells.
+    /// Estimates the memory usage of one histogram with this layout, in units of eight bytes.
     pub(super) fn cells(&self) -> usize {
         let spans = self.positive.spans.len() + self.negative.spans.len();
         cells(spans, self.bounds.len(), self.positive.len.saturating_add(self.negative.len))
@@ -167,8 +173,8 @@ impl Layout {
         }
     }
 
-    /// Decodes a layout. Fails if a histogram with this layout would take more than `limit`
-    /// eight-byte cells of memory.
+    /// Decodes a layout. Fails if a histogram with this layout would take more than `limit` × 8
+    /// bytes of memory.
     pub(super) fn decode(from: &mut Cursor<'_>, limit: usize) -> Result<Self, ChunkError> {
         let flags = from.byte("layout")?;
         if flags >= 128 {

@@ -8,8 +8,8 @@ use crate::chunk::ChunkError;
 use std::sync::Arc;
 use varve_model::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, stale_nan};
 
-/// Checks that everything except counter reset hints round-trips. Returns the encoded length and
-/// the decoded hints.
+/// Checks that `values` are unchanged after encoding and decoding, except for their counter reset
+/// hints. Returns the encoded length and the decoded hints.
 fn check(values: &[Histogram]) -> (usize, Vec<ResetHint>) {
     let values: Vec<Arc<Histogram>> = values.iter().cloned().map(Arc::new).collect();
     let mut bytes = Vec::new();
@@ -161,7 +161,7 @@ proptest! {
 }
 
 #[test]
-fn large_columns_round_trip_across_frames() {
+fn histogram_columns_larger_than_one_frame_round_trip() {
     check(&latencies(2 * MAX_FRAME as u64 + 5, 3));
     check(&latencies(3, MAX_CELLS as u64 / 3));
     check(&latencies(1, MAX_CELLS as u64 + 7));
@@ -264,7 +264,7 @@ fn invalid_counts_and_flags_are_rejected() {
         let error = decode_histograms(bytes, &mut Vec::new()).expect_err(message);
         assert_eq!(error.to_string(), message);
     };
-    // One span of four billion buckets.
+    // The input declares a span of four billion buckets.
     check(
         &[0x10, 1, 1, 1, 0, 6, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f, 0],
         "chunk declares a count of 4294967295, the maximum is 0",

@@ -1,8 +1,11 @@
-//! AVX2 implementations of the decoding loops (kernels). A vector holds four 64-bit values. Each
-//! loop iteration, called a *round*, processes eight values.
+//! AVX2 implementations of the decoding loops (*kernels*).
 //!
-//! The `Avx2` token of `kernel!` proves that the CPU has the instructions, so the intrinsics are
-//! safe to call. Helper functions in this module are compiled with the same target features.
+//! An AVX2 register holds four 64-bit values. Each loop iteration, called a *round*, processes
+//! eight values.
+//!
+//! Each function inside `kernel!` takes an `Avx2` token, which can only be obtained on a CPU that
+//! supports these instructions. The intrinsics are therefore safe to call. Helper functions in this
+//! module are compiled with the same target features.
 
 use std::arch::x86_64::*;
 
@@ -12,8 +15,8 @@ use fearless_simd::{Avx2, f64x4, i32x8, i64x4, kernel, u8x16, u8x32, u32x8, u64x
 use super::super::pack::{self, BLOCK};
 use super::{NarrowSlope, Scale, plain};
 
-/// The maximum bit width for [`unpack`]. Four such values fit in 16 bytes, starting at any
-/// half-byte offset.
+/// The maximum bit width that `unpack` supports. Four values of this width fit in one 16-byte load,
+/// even if they start in the middle of a byte.
 pub(super) const MAX_WIDTH: u32 = 31;
 /// The number of integers processed per round.
 const ROUND: usize = 8;
@@ -21,11 +24,13 @@ const ROUND: usize = 8;
 /// the start of its packed values and 16 bytes from their midpoint.
 const ROUND_BYTES: usize = 32;
 
-/// The tables for unpacking one bit width into 64-bit lanes, for each half of a round.
+/// The shuffle and shift tables that unpack values of one bit width into 64-bit SIMD lanes. Index 0
+/// handles the first four values of a loop iteration, and index 1 the last four.
 struct WideTables {
-    /// For each value, the indices of the eight bytes that start with its first byte.
+    /// The byte shuffle mask. For each value, it selects the eight input bytes that start at the
+    /// value's first byte.
     shuffle: [[u8; 32]; 2],
-    /// For each value, its bit offset within those bytes.
+    /// The right shift for each value, which is the value's bit offset within its first byte.
     shift: [[u64; 4]; 2],
 }
 
@@ -52,7 +57,7 @@ static WIDE_TABLES: [WideTables; MAX_WIDTH as usize + 1] = {
     widths
 };
 
-/// The tables for unpacking one bit width into 32-bit lanes.
+/// The shuffle and shift tables that unpack values of one bit width into 32-bit SIMD lanes.
 struct NarrowTables {
     shuffle: [u8; 32],
     shift: [u32; ROUND],
@@ -125,8 +130,8 @@ kernel! {
 }
 
 kernel! {
-    /// Implements [`super::Kernels::sums_narrow`]. Each group of four is summed first,
-    /// independently of the carry from the previous round.
+    /// Computes 32-bit prefix sums in place, eight values at a time. The eight values are summed
+    /// among themselves first, so only the last addition depends on the previous iteration.
     pub(super) fn sums_narrow(avx2: Avx2, block: &mut [i32; BLOCK], len: usize) {
         let mut carry = _mm256_setzero_si256();
         for round in &mut block.as_chunks_mut::<ROUND>().0[..len.div_ceil(ROUND)] {
@@ -230,8 +235,10 @@ kernel! {
 }
 
 kernel! {
-    /// Implements [`super::Kernels::sums`]. It sums pairs and then combines the four pairs in two
-    /// steps, independently of the carry from the previous round.
+    /// Computes 64-bit prefix sums in place, starting from `before`, and returns the last sum.
+    ///
+    /// Each iteration sums eight values as four pairs and then combines the pairs in two steps.
+    /// These steps do not depend on the total from the previous iteration.
     pub(super) fn sums(avx2: Avx2, block: &mut [i64; BLOCK], len: usize, before: i64) -> i64 {
         if len == 0 {
             return before;
@@ -243,10 +250,11 @@ kernel! {
             let (even, odd) = (_mm256_unpacklo_epi64(a, b), _mm256_unpackhi_epi64(a, b));
             let pairs = _mm256_add_epi64(even, odd);
             let crossed = _mm256_permute4x64_epi64::<0b0100_1110>(pairs);
-            // The sums of pairs 0+1 and 2+3, each in two lanes.
+            // `fours` holds the sum of pairs 0 and 1 twice, and the sum of pairs 2 and 3 twice.
             let fours = _mm256_add_epi64(pairs, crossed);
             let eight = _mm256_add_epi64(fours, _mm256_shuffle_epi32::<0b0100_1110>(fours));
-            // The sum of the pairs before each pair: none, 0+1, 0 and 0+1+2.
+            // `within` holds the sum of all earlier pairs. For pairs 0, 2, 1 and 3, the earlier
+            // pairs are none, 0+1, 0 and 0+1+2.
             let above = _mm256_blend_epi32::<0b1111_0000>(_mm256_setzero_si256(), crossed);
             let within = _mm256_add_epi64(_mm256_slli_si256::<8>(fours), above);
             let base = _mm256_add_epi64(carry, within);
@@ -295,7 +303,8 @@ kernel! {
 }
 
 kernel! {
-    /// Implements [`super::Kernels::decimals`]. [`super::scale`] proves that the result is exact.
+    /// Converts the integers to floats and divides them by a power of ten. The division uses fused
+    /// multiply-add, and the `scale` module proves that the result is exact.
     pub(super) fn decimals(avx2: Avx2, block: &[i64; BLOCK], scale: Scale, out: &mut [f64]) {
         let (rounds, rest) = out.as_chunks_mut::<4>();
         let (ints, last) = block[..4 * rounds.len() + rest.len()].as_chunks::<4>();
@@ -327,7 +336,8 @@ kernel! {
     }
 }
 
-/// Returns the number of rounds that can be unpacked without reading past the end of `bytes`.
+/// Returns the number of groups of eight values that can be unpacked without reading past the end
+/// of `bytes`.
 #[inline]
 fn whole_rounds(bytes: &[u8], width: usize) -> usize {
     bytes.len().checked_sub(ROUND_BYTES).map_or(0, |left| left as u32 / width as u32 + 1) as usize
@@ -356,9 +366,11 @@ fn store(avx2: Avx2, a: __m256i, b: __m256i, out: &mut [i64; ROUND]) {
 #[target_feature(enable = "avx2,fma")]
 #[inline]
 fn float(i: __m256i) -> __m256d {
-    /// 3 × 2^67. Its unit in the last place is 2^16, so mantissa bit 32 has the weight 2^48.
+    /// The constant 3 × 2^67, which receives the high 16 bits. Its least significant mantissa bit
+    /// has the weight 2^16, so mantissa bit 32 has the weight 2^48.
     const HIGH: f64 = 442_721_857_769_029_238_784.0;
-    /// 2^52, whose unit in the last place is 1.
+    /// The constant 2^52, which receives the low 48 bits. Its least significant mantissa bit has
+    /// the weight 1.
     const LOW: f64 = 4_503_599_627_370_496.0;
     let high =
         _mm256_blend_epi16::<0b0011_0011>(_mm256_srai_epi32::<16>(i), _mm256_setzero_si256());

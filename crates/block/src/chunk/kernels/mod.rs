@@ -1,9 +1,11 @@
-//! The inner decoding loops over one block. Each has a portable version ([`plain`]) and an `avx2`
-//! version for x86-64 with AVX2 and FMA, selected at run time.
+//! The inner loops of the integer and float decoders, called *kernels*.
 //!
-//! Both versions produce identical bits, which tests verify. A block is an array of [`BLOCK`]
-//! integers, of which the first `len` are valid. Kernels may process up to the next multiple of
-//! eight, so entries past `len` are unspecified. *Narrow* blocks hold 32-bit integers.
+//! Each kernel has a portable version in `plain`, and a version in `avx2` for x86-64 CPUs with AVX2
+//! and FMA. The version is selected at run time. Tests verify that both produce identical bits.
+//!
+//! A kernel works on a *block*: an array of `BLOCK` (128) integers, of which only the first `len`
+//! are in use. It may also overwrite entries up to the next multiple of eight, so entries from
+//! `len` on are unspecified. Kernels whose names end in `_narrow` work on 32-bit integers.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -117,15 +119,15 @@ impl Kernels {
         dispatch!(self, sums_narrow(block, len));
     }
 
-    /// Adds a linear prediction, rounded down, to each integer. The prediction starts at
-    /// `slope.initial_fraction` and grows by the slope for each integer.
+    /// Adds a point on a straight line, rounded down, to each integer. The line starts at
+    /// `slope.initial_fraction` and rises by the slope from one integer to the next.
     #[inline]
     pub(super) fn line_narrow(self, block: &mut [i32; BLOCK], len: usize, slope: NarrowSlope) {
         dispatch!(self, line_narrow(block, len, slope));
     }
 
-    /// Appends `base + factor × i` for each integer `i`. All products and results must be within
-    /// ±2^53, which makes them exact.
+    /// Appends `base + factor × i` to `out` for each integer `i` in the block. All products and
+    /// results must be within ±2^53, so that `f64` represents them exactly.
     #[inline]
     pub(super) fn floats_narrow(
         self,
@@ -189,7 +191,8 @@ impl Kernels {
         dispatch!(self, ordered(block, out));
     }
 
-    /// Adjusts each float by the corresponding integer, in units in the last place.
+    /// Moves each float up or down by a number of units in the last place (ULPs). The number is the
+    /// integer at the same index in `block`.
     #[inline]
     pub(super) fn adjust_ulps(self, block: &[i64; BLOCK], floats: &mut [f64]) {
         dispatch!(self, adjust_ulps(block, floats));

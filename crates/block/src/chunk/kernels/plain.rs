@@ -126,8 +126,8 @@ pub(super) fn floats_fused(
     append(block, len, out, |i| f64::from(i).mul_add(factor, base));
 }
 
-/// Implements [`decimals_narrow`] with fused multiply-add. [`scale`](super::scale) proves that the
-/// result is exact.
+/// Computes the same result as `decimals_narrow`, using fused multiply-add instead of division. The
+/// `scale` module proves that the result is exact.
 #[inline(always)]
 pub(super) fn decimals_fused(
     block: &[i32; BLOCK],

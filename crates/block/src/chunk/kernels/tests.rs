@@ -1,5 +1,5 @@
-//! Tests that compare the portable and AVX2 versions of each kernel with a trivial reference
-//! implementation, for all block lengths.
+//! Tests for the inner decoding loops (*kernels*). The portable and AVX2 versions of each kernel
+//! are compared with a simple reference implementation, for all input lengths.
 //!
 //! On a CPU without AVX2 and FMA, the portable version is tested twice.
 
@@ -8,7 +8,8 @@ use proptest::prelude::*;
 use super::super::{choose, decimal};
 use super::*;
 
-/// Generates a block of integers of all magnitudes, and its valid length.
+/// Generates the input for a kernel: an array of 128 random integers, and the number of leading
+/// integers that the kernel should process. The integers range from very small to very large.
 fn blocks() -> impl Strategy<Value = ([i64; BLOCK], usize)> {
     let integer = (0u32..64, any::<i64>()).prop_map(|(shift, v)| v >> shift);
     let edge = prop::sample::select(vec![0, 1, -1, i64::MIN, i64::MAX, 1 << 53, 1 << 48, -1 << 47]);
@@ -17,7 +18,8 @@ fn blocks() -> impl Strategy<Value = ([i64; BLOCK], usize)> {
     (block.prop_map(|v| v.try_into().expect("vector has BLOCK elements")), len)
 }
 
-/// Checks the portable and AVX2 versions of a kernel that modifies a block in place.
+/// Runs the portable and AVX2 versions of a kernel that modifies an integer array in place. Checks
+/// that each version produces `expected`.
 fn check_in_place(
     (block, len): &([i64; BLOCK], usize),
     expected: &[i64],
@@ -30,7 +32,8 @@ fn check_in_place(
     }
 }
 
-/// Checks the portable and AVX2 versions of a kernel that overwrites or updates floats.
+/// Runs the portable and AVX2 versions of a kernel that writes floats. The output at index `i`
+/// starts as `before(i)` and must end up with the same bits as `expected(i)`.
 fn check_floats(
     (block, len): &([i64; BLOCK], usize),
     before: impl Fn(usize) -> f64,
@@ -82,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn narrow_sums_kernel_computes_prefix_sums(block in prop::collection::vec(any::<i32>(), BLOCK), len in 0..=BLOCK) {
+    fn i32_sums_kernel_computes_prefix_sums(block in prop::collection::vec(any::<i32>(), BLOCK), len in 0..=BLOCK) {
         let mut sum = 0i32;
         let expected: Vec<i32> = block[..len]
             .iter()
@@ -99,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn narrow_line_kernel_adds_the_linear_prediction(
+    fn i32_line_kernel_adds_the_linear_prediction(
         block in prop::collection::vec(-(1i32 << 20)..1 << 20, BLOCK),
         len in 0..=BLOCK,
         slope in (20u32..62, any::<i64>()),
@@ -122,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn narrow_float_conversions_are_exact(
+    fn i32_to_float_conversions_are_exact(
         block in prop::collection::vec((0u32..32, any::<i32>()), BLOCK),
         len in 0..=BLOCK,
         base in -(1i64 << 51)..1 << 51,
@@ -154,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn ordered_kernel_matches_the_scalar_conversion(block in blocks()) {
+    fn ordered_integer_to_float_kernel_matches_scalar_code(block in blocks()) {
         let expected = |i: usize| decimal::from_ordered(block.0[i]);
         check_floats(&block, |_| 0.0, expected, |k, ints, out| k.ordered(ints, out));
     }
@@ -184,14 +187,16 @@ proptest! {
     }
 }
 
-/// Returns an integer x whose quotient by 10^e is very close to a midpoint m between two floats.
+/// Returns an integer x for which x / 10^e is hard to round, because it is very close to a midpoint
+/// m between two floats.
 ///
-/// It solves x × 2^j = m × 5^e - miss for m modulo 2^j, where `miss` is odd. The higher bits of m
-/// come from `bits`.
+/// The low j bits of m are found by solving x × 2^j = m × 5^e - miss modulo 2^j, where `miss` must
+/// be odd. The higher bits of m come from `bits`.
 fn near_tie(bits: u64, miss: i64, exponent: u8) -> i64 {
     let power = 5u128.pow(exponent.into());
     let j = 128 - power.leading_zeros() + (bits & 1) as u32;
-    // Each Newton iteration doubles the number of correct bits, starting with three.
+    // Compute the inverse of 5^e modulo 2^128 with Newton's method. The initial guess has three
+    // correct bits, and each iteration doubles that number.
     let inverse = (0..6).fold(power, |inverse, _| {
         inverse.wrapping_mul(2u128.wrapping_sub(power.wrapping_mul(inverse)))
     });

@@ -37,7 +37,7 @@ proptest! {
 }
 
 proptest! {
-    // Use fewer cases, because each one is decoded once per byte.
+    // Run fewer cases, because each case decodes every prefix of the encoded column.
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn truncated_columns_fail_to_decode(values in integers()) {

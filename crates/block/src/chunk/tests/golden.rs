@@ -1,10 +1,10 @@
-//! Golden file tests. `testdata/chunk/<case>.bin` holds the encoded bytes, and `<case>.txt` the
-//! decoded values.
+//! Golden file tests for the chunk codec. `testdata/chunk/<case>.bin` holds the encoded bytes, and
+//! `<case>.txt` holds the decoded values.
 //!
-//! The tests fail if the golden bytes decode differently or if the encoder's output changes. For an
-//! intended encoder change, run `VARVE_BLESS=1 cargo test -p varve-block golden` to regenerate the
-//! files, and document it in `docs/formats/chunk.md`. Keep the old files under another name for as
-//! long as readers must support them.
+//! The tests fail if the golden bytes decode differently or if the encoder's output changes. After
+//! an intended encoder change, run `VARVE_BLESS=1 cargo test -p varve-block golden` to regenerate
+//! the files, and describe the change in `docs/formats/chunk.md`. Keep the old files under another
+//! name for as long as readers must support them.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -82,7 +82,7 @@ fn timestamps_match_golden_files() {
     let jitter = |i| grid(i) + noise(i, 30);
     check_golden_times("times-jitter", &(0..300).map(jitter).collect::<Vec<_>>());
     check_golden_times("times-wild", &[i64::MIN, i64::MAX, 0, -1, 1 << 40, i64::MIN]);
-    // Steadily growing steps, which favor delta-of-delta encoding.
+    // The intervals between these timestamps grow steadily, which favors delta-of-delta encoding.
     check_golden_times("times-squares", &(0..300).map(|i| i * i * i / 9).collect::<Vec<_>>());
 }
 

@@ -10,8 +10,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Checks that floats round-trip when they are decoded into a non-empty vector. Returns the encoded
-/// length.
+/// Checks that `values` are unchanged after encoding and decoding, and that decoding preserves the
+/// existing contents of the output vector. Returns the encoded length.
 fn check_floats(values: &[f64]) -> usize {
     let mut bytes = Vec::new();
     encode_floats(values, &mut bytes);

@@ -82,7 +82,7 @@ fn decode_starts_rejects_a_length_mismatch() {
 }
 
 #[test]
-fn cached_timestamps_equal_the_originals() {
+fn timestamp_cache_returns_the_encoded_timestamps() {
     // Use more columns than the cache holds, and decode each column again both immediately and much
     // later.
     let column = |n: i64| -> Vec<i64> { (0..100 + n % 7).map(|i| i * 1000 + i * i * n).collect() };

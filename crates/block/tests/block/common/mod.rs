@@ -146,7 +146,8 @@ pub(crate) fn matches(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|m| m.matches(labels.get(m.name())))
 }
 
-/// Clears reset hints before a comparison, because the reader derives them.
+/// Clears the counter reset hints so that series can be compared. A block derives these hints
+/// instead of storing the written ones.
 pub(crate) fn without_hints(mut series: Vec<Series>) -> Vec<Series> {
     for h in series.iter_mut().flat_map(|s| &mut s.histograms.values) {
         Arc::make_mut(h).reset_hint = ResetHint::Unknown;

@@ -1,5 +1,6 @@
-//! Applies the deletion-related parts of a change: adding a deletion, marking blocks as clean, and
-//! dropping deletions that no longer affect any block.
+//! Applies the parts of a catalog change that concern sample deletions. A change can add a deletion
+//! and mark blocks as *clean* (free of deleted samples). Deletions that no longer affect any block
+//! are dropped.
 
 use std::collections::HashSet;
 

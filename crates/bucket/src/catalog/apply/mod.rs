@@ -1,9 +1,12 @@
-//! Applies changes to a catalog version in memory and writes the changed leaves.
+//! Builds the next catalog version in memory and uploads the leaves that changed. A *leaf* is an
+//! object that lists the blocks of one two-hour window. The version's *manifest* references its
+//! leaves.
 //!
-//! Normally each changed window gets a new leaf. Under contention, writing leaves is wasteful: the
-//! leaves of every losing committer are discarded, and the extra write slows down the winner.
-//! Shipped blocks are therefore stored in the manifest itself, as *fresh* entries. Fresh entries
-//! move to a leaf when a later commit writes leaves, or when there are too many of them.
+//! Normally each changed window gets a new leaf. When several processes compete to commit, writing
+//! leaves is wasteful: the leaves of every losing process are discarded, and the extra write slows
+//! down the winner. In that case, newly shipped blocks are listed in the manifest itself, as
+//! *fresh* entries. Fresh entries move to a leaf when a later commit writes leaves, or when there
+//! are too many of them.
 
 mod erasure;
 
@@ -26,13 +29,14 @@ use crate::paths;
 /// Maximum number of concurrent leaf writes.
 const WRITES_IN_FLIGHT: usize = 16;
 
-/// Maximum total number of fresh block entries and cut keys in a manifest.
+/// Maximum total number of block entries and cut keys that are stored directly in a manifest
+/// instead of in leaves.
 const MAX_FRESH: usize = 1024;
 
 /// Where a commit stores the entries that it adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// Entries are stored in the leaves of their windows.
+    /// Entries are stored in leaves, which are separate objects that each list one window's blocks.
     Leaves,
     /// Entries are stored in the manifest itself (as *fresh* entries), if they fit.
     Manifest,
@@ -53,7 +57,7 @@ pub(crate) struct Draft {
     /// The windows that have been loaded, by window end.
     windows: BTreeMap<i64, Window>,
     causes: Vec<Cause>,
-    /// The raw horizon of the new version. See [`Manifest::raw_horizon`].
+    /// The time up to which raw samples have expired in the new version.
     raw_horizon: Option<i64>,
     /// The active deletions of the new version. See [`Manifest::deletions`].
     deletions: Vec<ListedDeletion>,
@@ -61,7 +65,7 @@ pub(crate) struct Draft {
 
 /// The state of one window in a draft.
 struct Window {
-    /// All current entries and cuts.
+    /// All block entries and committed cuts of the window, including the draft's changes.
     all: Leaf,
     /// The entries and cuts that are not in the base version.
     added: Leaf,
@@ -181,9 +185,10 @@ impl Draft {
             window.quarantine(block.id, &block.reason);
         }
         self.erase(erasure).await?;
-        // A replacement block inherits the highest `data_version` of the blocks that it replaces,
-        // because it contains no newer data. If the replacement omits some of their samples, its
-        // entry already has a later `data_version`, which is kept.
+        // A replacement block contains no newer data than the blocks that it replaces, so it
+        // inherits their highest `data_version`. The exception is a replacement from which deleted
+        // samples were removed: the compactor has already given it a later `data_version`, which is
+        // kept.
         let data_version = newest.unwrap_or(self.base.version() + 1);
         for entry in &change.add {
             let blocks = vec![BlockEntry {
@@ -208,8 +213,9 @@ impl Draft {
         Ok(())
     }
 
-    /// Returns the new version's fresh entries, or `None` if the changes cannot all be stored as
-    /// fresh entries.
+    /// Returns the entries to store directly in the new manifest. Returns `None` if leaves must be
+    /// written instead, because an existing entry was removed or modified, or because there are
+    /// more than `MAX_FRESH` entries.
     fn as_fresh(&self) -> Option<Vec<Leaf>> {
         let mut fresh: BTreeMap<i64, Leaf> =
             self.base.manifest().fresh.iter().map(|leaf| (leaf.window_end, leaf.clone())).collect();
@@ -294,7 +300,8 @@ impl Inner {
             self.leaves.remember(base.tenant(), &reference, Arc::new(leaf));
             written.push((reference, bytes));
         }
-        // A leaf without blocks only records committed cuts, and expires after the dedup window.
+        // A leaf without blocks is kept only to detect repeated commits of its cuts. Drop it after
+        // `catalog.commit_dedup_window`.
         let oldest = now_ms.saturating_sub(self.config.commit_dedup_window.as_ms());
         refs.retain(|l| l.blocks > 0 || l.changed_ms > oldest);
         self.put_leaves(base.tenant(), &written).await?;

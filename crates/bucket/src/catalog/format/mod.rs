@@ -1,8 +1,8 @@
-//! The encoding of manifests, leaves, floor objects and the hint. All are versioned JSON, and
-//! manifests and leaves are also compressed with zstd.
+//! The encoding of the catalog's objects: manifests, leaves, floor objects and the hint. Each is
+//! JSON with a format version. Manifests and leaves are also compressed with zstd.
 //!
-//! `docs/formats/catalog.md` describes the formats. Decoding fails if an object cannot be parsed,
-//! does not match its name, or has a newer format.
+//! `docs/formats/catalog.md` explains these objects and their formats. Decoding fails if an object
+//! cannot be parsed, does not match its name, or has a newer format than this build supports.
 
 mod deletion;
 
@@ -34,7 +34,7 @@ const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
 /// The zstd compression level. A leaf of 480 blocks compresses in a few milliseconds.
 const ZSTD_LEVEL: i32 = 3;
 
-/// The content of `catalog/<version>.json`.
+/// The object that defines one catalog version, stored as `catalog/<version>.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) format: u32,
@@ -46,10 +46,11 @@ pub(crate) struct Manifest {
     pub(crate) created_ms: i64,
     /// The cause of each change in this version.
     pub(crate) causes: Vec<Cause>,
-    /// One leaf per window, sorted by `window_end`.
+    /// References to the objects that list the blocks, one per window, sorted by `window_end`.
     pub(crate) leaves: Vec<LeafRef>,
-    /// The *fresh* block entries and cuts, which were added after their window's leaf was written.
-    /// Holds one element per window, sorted by `window_end`.
+    /// The block entries and cuts that were added after their window's leaf was written, and are
+    /// stored here until the leaf is rewritten. Holds one element per window, sorted by
+    /// `window_end`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) fresh: Vec<Leaf>,
     /// The time up to which raw samples have expired and only rollups are read, in milliseconds
@@ -61,7 +62,8 @@ pub(crate) struct Manifest {
     pub(crate) deletions: Vec<ListedDeletion>,
 }
 
-/// A manifest's reference to the leaf that holds the block entries of one window.
+/// A reference to a *leaf*, which is the catalog object that lists the blocks of one two-hour
+/// window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeafRef {
     /// End of the window. The leaf lists the blocks whose range ends in this window.
@@ -80,7 +82,7 @@ pub struct LeafRef {
     pub changed_ms: i64,
 }
 
-/// The content of `catalog/leaf/<name>`.
+/// The list of the blocks of one two-hour window, stored as `catalog/leaf/<name>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Leaf {
     pub(crate) format: u32,
@@ -92,7 +94,7 @@ pub(crate) struct Leaf {
     pub(crate) cuts: Vec<CutKey>,
 }
 
-/// The content of `catalog/floor/<sequence>`.
+/// A record of how far garbage collection has progressed, stored as `catalog/floor/<sequence>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FloorObject {
     pub(crate) format: u32,
@@ -106,7 +108,8 @@ pub(crate) struct FloorObject {
     pub(crate) created_ms: i64,
 }
 
-/// The content of `catalog/hint.json`.
+/// A pointer to a recent catalog version, from which readers start searching for the newest one.
+/// Stored as `catalog/hint.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hint {
     pub(crate) format: u32,

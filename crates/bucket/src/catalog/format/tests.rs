@@ -66,8 +66,8 @@ fn manifests_of_all_formats_decode() {
 const GOLDEN_2: &[u8] = include_bytes!("../../../testdata/manifest-2.json.zst");
 const GOLDEN_3: &[u8] = include_bytes!("../../../testdata/manifest-3.json.zst");
 
-/// Entries of older formats have no `data_version`. It defaults to 0, which means "before any
-/// rollup".
+/// Block entries in older formats have no `data_version`. The field defaults to 0, so that every
+/// rollup is treated as newer than these blocks.
 #[test]
 fn data_version_defaults_to_zero_in_older_formats() {
     let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},

@@ -1,9 +1,13 @@
 //! A simulation of several processes on one bucket, and a model of the expected bucket content.
 //!
-//! Committers build, ship, merge, expire and delete. They can pause before creating their manifest,
-//! after creating it, or after reading the floor, and then resume or crash. Garbage collectors run
-//! at any time, also concurrently. They can pause before raising the floor or while deleting, and
-//! then resume or crash. Clocks are skewed. [`World::check`] compares the bucket with the model.
+//! Committers build, ship, merge and expire blocks, and delete samples. A commit can pause before
+//! creating its manifest, after creating it, or after reading the *floor* (the highest garbage
+//! collected version). Garbage collectors run at any time, also concurrently, and can pause before
+//! raising the floor or while deleting. Every paused task later resumes or crashes. The processes'
+//! clocks are skewed.
+//!
+//! The model tracks data as *cuts*. A cut is the set of samples that an ingester ships together.
+//! `World::check` compares the bucket with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +39,8 @@ const ORPHAN_MS: i64 = 24 * HOUR_MS;
 pub enum CommitPoint {
     BeforeManifest,
     AfterManifest,
-    /// After reading the floor and before the next write, which is a block mark or the hint.
+    /// After checking that the new version was not garbage collected, and before the commit's next
+    /// write (a block mark or the hint).
     AfterFloor,
 }
 
@@ -139,8 +144,8 @@ struct Collector {
 /// A block that is no longer needed.
 #[derive(Clone, Copy)]
 struct DeadBlock {
-    /// Number of complete garbage collection runs, a grace period apart, that the block has
-    /// survived.
+    /// Number of complete garbage collection runs that the block has survived. Only runs that are
+    /// at least `catalog.deletion_delay` apart count.
     runs: u32,
     last_ms: i64,
     /// Whether a garbage collection run has paused or crashed since the block became unneeded. If
@@ -462,8 +467,8 @@ impl World {
         result: Result<CommitOutcome, CatalogError>,
         landed: bool,
     ) {
-        // The marks may have been written after their block was deleted. A directory that contains
-        // only marks is deleted as an orphan.
+        // A commit may write its marks into a block's directory after the block was deleted.
+        // Garbage collection later deletes such a directory as an orphan.
         let blocks = change.remove.iter().map(|r| r.id).chain(change.add.iter().map(|b| b.id));
         for id in blocks {
             self.dead.entry(id).and_modify(|dead| dead.disturbed = true);
@@ -620,7 +625,8 @@ impl World {
         let now = self.clock.now_ms();
         let skew = SKEW_MS[2] - SKEW_MS[0];
         if self.fresh().refresh(&tenant()).await.unwrap().version() == 0 {
-            // The blocks of a tenant without a catalog are never deleted (C-9).
+            // Garbage collection never deletes the blocks of a tenant without a catalog (invariant
+            // C-9).
             return;
         }
         let there = self.block_dirs().await;
@@ -629,7 +635,8 @@ impl World {
                 (dead.runs, dead.last_ms) = (dead.runs + 1, now);
             }
             // Allow several runs. The first run only records that the block was replaced. A later
-            // run may have to wait until an earlier run's floor object is a grace period old.
+            // run can delete the block only when that record is older than
+            // `catalog.deletion_delay`.
             let replaced = dead.runs > 3 && !dead.disturbed;
             let age = now - id.timestamp_ms() as i64;
             let orphan = dead.runs > 3 && age >= ORPHAN_MS + skew;

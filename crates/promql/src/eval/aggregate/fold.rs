@@ -1,4 +1,5 @@
-//! Aggregations implemented as folds, which add one row at a time to a state per group and step.
+//! Aggregations that are computed incrementally. Each input row (one series at all steps) is added
+//! to a running state, which is kept per group and step.
 
 use varve_model::{Error, Labels};
 
@@ -8,7 +9,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::number::NAN;
 
-/// An aggregation that consumes one row at a time.
+/// An aggregation that consumes one row (one series at all steps) at a time.
 pub(super) trait Fold: Sync {
     /// The state of one group, covering all steps.
     type State: Send;
@@ -145,8 +146,8 @@ impl Fold for Extreme {
             scope.ignored(if self.max { "max" } else { "min" });
         }
         for (best, v) in state.iter_mut().zip(&row.floats).filter(|(_, v)| !is_absent(**v)) {
-            // The marker for an empty cell is a NaN, so the `is_nan` check also detects the first
-            // value.
+            // Before the first value, `best` holds the marker for "no sample", which is a NaN. The
+            // `is_nan` check therefore also accepts the first value.
             let better = if self.max { *best < *v } else { *best > *v };
             if better || best.is_nan() {
                 *best = *v;

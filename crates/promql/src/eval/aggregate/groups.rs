@@ -22,8 +22,8 @@ struct Group {
     labels: Labels,
     /// The last step at which the group has a sample.
     last: Option<usize>,
-    /// Whether the group's metric name is marked for removal. As in Prometheus, this is true if any
-    /// series with a sample at the `last` step is marked.
+    /// Whether the group's metric name is marked for removal. As in Prometheus, this is true if the
+    /// name is marked in any series that has a sample at the step `last`.
     drop_name: bool,
 }
 
@@ -66,7 +66,7 @@ impl<'a> Groups<'a> {
     }
 }
 
-/// The smallest label set of any series in each group.
+/// For each group, the label set that sorts first among the group's input series.
 ///
 /// If series arrive unordered, sorting the groups by these labels gives the order that sorted input
 /// would have produced.

@@ -4,7 +4,8 @@
 //! heap from Go's container/heap, with the worst element at the root. The root is only replaced by
 //! a strictly better value.
 
-/// Maximum length for which Go uses insertion sort.
+/// Maximum slice length for which Go's sort uses insertion sort. Slices up to this length are
+/// sorted the same way here, so that ties are ordered as in Prometheus.
 const MAX_INSERTION_SORT_LEN: usize = 12;
 
 /// A value and the index of its row.

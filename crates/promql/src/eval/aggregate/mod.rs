@@ -1,5 +1,5 @@
-//! Aggregation operators. Each series is assigned to its group once, and then its whole row is
-//! added to the group's accumulator.
+//! Aggregation operators. Each series is assigned to its group once. Its samples at all steps are
+//! then added to the group's accumulator.
 
 mod count_values;
 mod fold;
@@ -19,8 +19,8 @@ use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
 
-/// Evaluates the aggregation `a` with the operator `op`, which may differ from the operator in the
-/// query.
+/// Evaluates the aggregation `a` with the operator `op`. The operator may differ from the one in
+/// the query: for example, a federated `avg` is evaluated as a `sum` and a `count`.
 pub(crate) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,

@@ -12,7 +12,8 @@ use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
 use varve_model::Error;
 
-/// Returns the selected rows. In an instant query, the best row of each group comes first.
+/// Evaluates `topk`, `bottomk`, `limitk` or `limit_ratio` and returns the selected series. In an
+/// instant query, the highest-ranked series of each group comes first.
 pub(super) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
@@ -30,7 +31,8 @@ fn parameter(a: &Aggregation) -> Result<&Node, Error> {
     a.param.as_ref().ok_or_else(missing)
 }
 
-/// Applies the selection to rows that have already been evaluated.
+/// Applies `topk`, `bottomk`, `limitk` or `limit_ratio` to input rows that have already been
+/// evaluated.
 pub(super) async fn select_from_rows(
     ctx: &Context<'_>,
     node: &Node,
@@ -145,11 +147,11 @@ fn check_counts(counts: &[f64]) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Returns the values to warn about: NaN, the largest value if it is above `max`, and the smallest
-/// value if it is below `min`.
+/// Returns the parameter values to report as out of range: NaN, the largest value if it is above
+/// `max`, and the smallest value if it is below `min`.
 ///
-/// As in Go, if any value is NaN, the largest and smallest values are only returned if they are
-/// infinite.
+/// Go's `math.Max` and `math.Min` prefer NaN to any finite value. If any value is NaN, the largest
+/// and smallest values are therefore returned only if they are infinite.
 pub(super) fn outliers(values: &[f64], min: f64, max: f64) -> Vec<f64> {
     let nan = values.iter().copied().find(|v| v.is_nan());
     let high = values.iter().copied().reduce(super::super::number::max).filter(|v| *v > max);
@@ -203,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nan_hides_finite_outliers() {
+    fn outliers_omits_finite_values_if_any_value_is_nan() {
         assert_eq!(outliers(&[0.5, 11.0, -2.0], 0.0, 1.0), [11.0, -2.0]);
         assert_eq!(outliers(&[0.5, 1.0], 0.0, 1.0), [0.0; 0]);
         let reported = outliers(&[11.0, f64::NAN, -2.0], 0.0, 1.0);

@@ -1,5 +1,5 @@
-//! The `sum` and `avg` aggregations over floats or histograms. A group has no result at a step
-//! where it contains both.
+//! The `sum` and `avg` aggregations over floats or histograms. If a group contains both floats and
+//! histograms at a step, the group has no result at that step.
 
 use std::marker::PhantomData;
 use varve_model::Error;
@@ -10,8 +10,8 @@ use super::super::row::{Row, is_absent};
 use super::fold::{Fold, Scope};
 use crate::annotations::Annotation;
 
-/// The fold for `sum` and `avg`. `R` accumulates the floats, and `mean` selects whether histograms
-/// are averaged.
+/// The implementation of `sum` and `avg`. `R` is the accumulator type for floats. If `mean` is
+/// true, histograms are averaged instead of summed.
 pub(super) struct Total<R> {
     mean: bool,
     floats: PhantomData<R>,

@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     Histogram(Arc<Histogram>),
 }
 
-/// A condition that an operation reports as an annotation.
+/// A problem found while applying an operator to two samples. It is reported as an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
     /// The operator does not support the sample types of the left and right operand.
@@ -26,7 +26,8 @@ pub(crate) enum Note {
     Layout,
     /// The histograms have conflicting counter reset hints.
     Collision(HistogramOperation),
-    /// The custom buckets were reduced to their common bounds.
+    /// The histograms have different custom buckets, which were merged to the bounds that both
+    /// have.
     Bounds(HistogramOperation),
 }
 

@@ -1,8 +1,8 @@
 //! Binary operators.
 //!
-//! Series are paired by their matching labels once for all steps. Some conditions must be checked
-//! at each step, such as whether a match is unique or an operand is empty. These checks use the
-//! cells of each pair.
+//! Series are paired by their matching labels once for all steps. Some conditions can differ
+//! between steps, such as whether a match is unique or an operand is empty. These conditions are
+//! checked at each step, using the samples of the paired series.
 
 mod cell;
 mod set;
@@ -101,8 +101,8 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
         links.push(end);
         end = inner;
     }
-    // Evaluate the scalar left operands first, because they come before the vectors of all nested
-    // operators.
+    // In the query text, scalar left operands precede the vector operands of all nested operators.
+    // Evaluate these scalars first to keep that order.
     for node in &links {
         if let Op::VectorScalar(b) = &node.op
             && b.swapped

@@ -28,7 +28,8 @@ struct Group {
     one: Vec<usize>,
 }
 
-/// A pair of matched series. A side is `None` if a fill value replaces it.
+/// A pair of matched series, as row indexes on the "many" and "one" sides of the match. A side is
+/// `None` if the value of a `fill` modifier replaces its series.
 struct Pair {
     many: Option<usize>,
     one: Option<usize>,
@@ -48,10 +49,11 @@ struct VectorJoin<'a> {
     /// For each step, whether a match is possible. This requires samples in both operands, or in
     /// either operand if there is a fill value.
     active: Vec<bool>,
-    /// The earliest error, as its step, its rank within the step, and its message.
+    /// The earliest error so far, as a tuple of its step, its order among the errors of that step,
+    /// and its message.
     failure: Option<(usize, usize, String)>,
-    /// For each step, the last condition to report as an annotation, with the position of the
-    /// series that caused it.
+    /// For each step, the problem to report as an annotation, and the index of the series that
+    /// caused it. If several series cause a problem, the last one is kept.
     notes: Vec<Option<(usize, Note)>>,
     /// Whether metric names are dropped immediately.
     drop_name: bool,
@@ -146,8 +148,8 @@ impl VectorJoin<'_> {
     ) -> Result<(), Error> {
         self.check_one(matched, group);
         let pairs = self.pairs(matched, group);
-        // Track the steps that already have a match: per group for one-to-one matching, and
-        // otherwise per result label set.
+        // To detect duplicate matches, track the steps that already have a match. One-to-one
+        // matching tracks them per group. Other matching tracks them per result label set.
         let steps = self.active.len();
         let one_to_one = self.b.matching.card == Cardinality::OneToOne;
         let mut done = vec![false; steps];

@@ -11,7 +11,8 @@ pub(crate) struct Bucket {
     pub(crate) count: f64,
 }
 
-/// The corrections applied to bucket counts that were not monotonic.
+/// A summary of the corrections made to a classic histogram whose cumulative bucket counts
+/// decreased: the lowest and highest corrected bound, and the largest correction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Correction {
     pub(crate) min_bucket: f64,
@@ -22,10 +23,10 @@ pub(crate) struct Correction {
 /// Maximum relative difference that is treated as a rounding error.
 const SMALL_DELTA: f64 = 1e-12;
 
-/// Applies the changes that computing `quantiles` would have made to the buckets.
+/// Modifies `buckets` as Prometheus does while computing each of `quantiles`.
 ///
-/// Prometheus merges buckets with equal bounds in place and leaves stale entries at the end of the
-/// slice. Each quantile of a `histogram_quantiles` call therefore depends on the previous ones.
+/// Prometheus merges buckets with equal bounds in place and leaves outdated entries at the end of
+/// the slice. Each quantile of a `histogram_quantiles` call therefore depends on the previous ones.
 pub(crate) fn replay_quantiles(quantiles: impl Iterator<Item = f64>, buckets: &mut [Bucket]) {
     sort(buckets);
     if buckets.windows(2).any(|w| w[0].bound == w[1].bound) {
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn decreasing_counts_are_reported() {
+    fn quantile_reports_decreasing_bucket_counts() {
         let of = [(1.0, 4.0), (2.0, 3.0), (f64::INFINITY, 8.0)];
         let correction = Correction { min_bucket: 2.0, max_bucket: 2.0, max_diff: 1.0 };
         assert_eq!(quantile(0.5, &mut buckets(&of)).1, Some(correction));

@@ -61,8 +61,8 @@ struct Group {
 struct GroupedHistograms {
     rows: Vec<Row>,
     groups: Vec<Group>,
-    /// The index of each row with native histograms, and of the classic histogram with the same
-    /// labels, if any.
+    /// One entry per series with native histograms: its index in `rows`, and the index in `groups`
+    /// of the classic histogram with the same labels, if any.
     natives: Vec<(usize, Option<usize>)>,
     span: Span,
     steps: usize,

@@ -143,7 +143,8 @@ pub(crate) fn drop_names<'a>(ctx: &'a Context<'a>, stream: BatchStream<'a>) -> B
     unique(ctx, mapped.boxed())
 }
 
-/// Evaluates `timestamp` for a computed vector, whose samples have the time of their step.
+/// Evaluates `timestamp` for an argument that is not a selector. The result at each step is the
+/// time of that step.
 pub(crate) fn timestamps<'a>(ctx: &'a Context<'a>, grid: Grid, arg: &'a Node) -> BatchStream<'a> {
     let mapped = crate::eval::vector(ctx, arg).map(move |batch| {
         let mut batch = batch?;

@@ -1,5 +1,6 @@
-//! Collects the monotonicity corrections of one histogram quantile call across all steps, for its
-//! info annotation.
+//! Tracks the corrections that a histogram quantile function makes to classic histograms whose
+//! cumulative bucket counts decrease. The corrections of all steps are summarized in one info
+//! annotation per metric name.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::eval::context::Context;
 use crate::eval::scalar::Scalars;
 use crate::plan::Grid;
 
-/// The monotonicity corrections of one call, by metric name.
+/// The corrections that one function call made to decreasing bucket counts, by metric name.
 pub(super) struct Corrections<'g> {
     grid: &'g Grid,
     /// Position of the histogram argument in the query.
@@ -32,7 +33,8 @@ impl<'g> Corrections<'g> {
         Self { grid, span, by_metric: BTreeMap::new(), done: vec![false; grid.steps] }
     }
 
-    /// Records the correction of one sample.
+    /// Records that the bucket counts of one histogram of the metric `name` were corrected at
+    /// `step`.
     pub(super) fn record(&mut self, step: usize, name: &str, correction: &Correction) {
         if self.done.get(step).is_none_or(|done| *done) {
             return;
@@ -55,7 +57,8 @@ impl<'g> Corrections<'g> {
         by_metric.counts[step] += 1;
     }
 
-    /// Marks the steps that have a valid quantile as corrected.
+    /// Marks each step whose quantile is between 0 and 1 as corrected, so that no further
+    /// corrections are recorded for that step.
     ///
     /// Prometheus corrects the buckets in place for the first valid quantile, so later quantiles
     /// need no correction.

@@ -78,14 +78,18 @@ pub(crate) async fn by_label(
     Ok(batch)
 }
 
-/// Maximum length for which Go uses insertion sort. Prometheus' natural order is not a total order
-/// if labels are missing, so the result depends on the sort algorithm.
+/// Maximum slice length for which Go's sort uses insertion sort.
+///
+/// Slices up to this length are sorted the same way here. Prometheus' natural order is not a total
+/// order if labels are missing, so the result depends on the sort algorithm.
 const MAX_INSERTION_SORT_LEN: usize = 12;
 
-/// Compares two different values exactly as the natsort library does.
+/// Compares two different label values exactly as the Go library natsort does, which Prometheus
+/// uses.
 ///
-/// The order is inconsistent. The empty string is greater than any value, and any value is greater
-/// than the empty string. Of two equal numbers, each is less than the other.
+/// This is not a total order. If either value is empty, the result is `Greater`, regardless of the
+/// argument order. If the values are different spellings of the same number, such as `1` and `01`,
+/// the result is `Less`, again regardless of the order.
 fn natsort_compare(a: &str, b: &str) -> Ordering {
     let (x, y) = (chunks(a), chunks(b));
     for (i, one) in x.iter().enumerate() {

@@ -56,7 +56,8 @@ impl Total {
         self.failed = true;
     }
 
-    /// Emits an annotation if custom bucket bounds had to be reconciled.
+    /// Emits an annotation if the inputs had different custom buckets, which were merged to their
+    /// common bounds.
     pub(crate) fn annotate_reconciled(&self, annotate: &dyn Fn(Annotation), span: Span) {
         if self.reconciled {
             let operation = HistogramOperation::Aggregation;
@@ -76,8 +77,8 @@ impl Total {
         }
     }
 
-    /// Adds `more` to the number of histograms, to account for inputs that were themselves sums of
-    /// several histograms.
+    /// Increases the count that an average is divided by. This is needed if some of the added
+    /// histograms were themselves sums of several histograms, as in rollups.
     pub(crate) fn add_count(&mut self, more: usize) {
         self.count += more as f64;
     }

@@ -13,12 +13,14 @@ use crate::eval::kahan::Sum;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IncompatibleSchemas;
 
-/// The conditions detected while combining two histograms.
+/// The problems found while adding or subtracting two histograms, which callers report as
+/// annotations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CombineFlags {
     /// Whether one histogram was marked as a counter reset and the other as not a reset.
     pub(crate) collision: bool,
-    /// Whether the custom buckets were reduced to their common bounds.
+    /// Whether the histograms had different custom buckets, which were merged to the bounds that
+    /// both have.
     pub(crate) reconciled: bool,
 }
 
@@ -183,7 +185,8 @@ pub(super) fn common_bounds(a: &[f64], b: &[f64]) -> Vec<f64> {
     out
 }
 
-/// Maps each bucket to its index in `target`, which is a subset of `bounds`.
+/// Returns each bucket's count together with the index of the bucket that contains it in a coarser
+/// layout. `target` holds the bounds of that layout and must be a subset of `bounds`.
 fn remap<'a>(
     buckets: &'a Buckets,
     bounds: &'a [f64],

@@ -19,7 +19,8 @@ pub(crate) fn scaled_compact(h: &Histogram, op: BinaryOp, by: f64) -> Arc<Histog
     Arc::new(float.compact().to_model())
 }
 
-/// Applies the `</` operator if `upper` is true, and the `>/` operator otherwise.
+/// Applies a trim operator: `</` keeps the observations below `at`, and `>/` keeps those above.
+/// `upper` selects `</`.
 pub(crate) fn trimmed(h: &Histogram, at: f64, upper: bool) -> Arc<Histogram> {
     let mut float = FloatHistogram::of(h);
     float.trim(at, upper);

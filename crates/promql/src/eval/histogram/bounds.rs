@@ -5,9 +5,10 @@ use varve_model::CUSTOM_BUCKETS_SCHEMA;
 use super::{FloatHistogram, table};
 use crate::eval::exponential::log2;
 
-/// Returns the absolute upper bound of an exponential bucket: 2^(index · 2^−schema).
+/// Returns the magnitude of the outer bound of an exponential bucket: 2^(index · 2^−schema).
 ///
-/// The first bound that would overflow is `f64::MAX`.
+/// If the bound is exactly 2^1024, which overflows an `f64`, returns `f64::MAX` instead. Larger
+/// bounds are infinite.
 pub(crate) fn exponential(index: i32, schema: i32) -> f64 {
     if schema < 0 {
         let exponent = i64::from(index) << -schema;
@@ -28,8 +29,8 @@ fn power(exponent: i64) -> f64 {
     (exponent.clamp(-5000, 5000) as f64).exp2()
 }
 
-/// Returns the upper bound of the bucket at `index`. For custom buckets, `index` refers to
-/// `custom`, and −1 means −Inf.
+/// Returns the upper bound of the bucket at `index`. For custom buckets, `index` is an index into
+/// the bounds in `custom`, and the index −1 yields −Inf.
 pub(crate) fn upper(index: i32, schema: i32, custom: &[f64]) -> f64 {
     if schema != CUSTOM_BUCKETS_SCHEMA {
         return exponential(index, schema);
@@ -89,7 +90,8 @@ pub(crate) fn zero_bucket(h: &FloatHistogram) -> Bucket {
     }
 }
 
-/// Returns all buckets in ascending order, with their bounds unchanged.
+/// Returns all buckets in ascending order, without clipping the buckets that overlap the zero
+/// bucket.
 fn ascending(h: &FloatHistogram) -> Vec<Bucket> {
     let mut all = Vec::with_capacity(h.negative.len() + h.positive.len() + 1);
     all.extend(h.negative.iter().rev().map(|(i, s)| bucket(h, false, *i, s.sum)));

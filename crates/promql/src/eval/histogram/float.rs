@@ -137,7 +137,7 @@ impl FloatHistogram {
         }
     }
 
-    /// Adds the compensation terms to their values and resets them.
+    /// Adds each Kahan compensation term to its count or sum, and then sets the term to zero.
     pub(crate) fn settle(&mut self) {
         let numbers = [&mut self.zero, &mut self.count, &mut self.sum];
         let buckets = self.positive.iter_mut().chain(&mut self.negative).map(|(_, s)| s);

@@ -1,9 +1,9 @@
 //! Native histogram support for the evaluator.
 //!
-//! Samples are stored as [`varve_model::Histogram`] and converted to [`FloatHistogram`] for
-//! arithmetic. That type has a compensation term for every number, so it supports both plain and
-//! compensated sums. The rules follow Prometheus (model/histogram/float_histogram.go and
-//! promql/quantile.go).
+//! Samples are stored as `varve_model::Histogram` and converted to `FloatHistogram` for arithmetic.
+//! `FloatHistogram` has a Kahan compensation term for every count and for the sum, so it supports
+//! both plain and compensated addition. The rules follow Prometheus
+//! (model/histogram/float_histogram.go and promql/quantile.go).
 
 pub(crate) mod aggregate;
 mod arithmetic;
@@ -42,10 +42,11 @@ pub(crate) fn equal(a: &Histogram, b: &Histogram) -> bool {
 /// Normalizes a stored histogram for evaluation: converts counts to floats, removes empty buckets
 /// and clears a `CounterReset` hint.
 ///
-/// Empty buckets in storage are incidental, because Prometheus stores every bucket that any
-/// histogram in a chunk uses. The engine must detect resets itself, because the stored hint refers
-/// to the previous stored sample, which the query may not use. Prometheus' storage does not report
-/// resets either.
+/// Empty buckets in storage carry no information. They exist because Prometheus gives all
+/// histograms in a chunk the same set of buckets.
+///
+/// The stored hint refers to the previous stored sample, which the query may not use, so the engine
+/// must detect resets itself. Prometheus' storage does not return this hint either.
 pub(crate) fn normalize_stored(h: &Arc<Histogram>) -> Arc<Histogram> {
     let is_reset = h.reset_hint == ResetHint::CounterReset;
     let (float, empty) = match &h.counts {

@@ -116,7 +116,7 @@ fn checked_difference(
     }
     let reset_at =
         |i: usize| starts && is_start_reset(h.start(i - 1), h.times[i - 1], h.start(i), h.times[i]);
-    // If the counter resets at the second sample, the first sample is irrelevant.
+    // If the counter resets between the first and second sample, treat the first sample as zero.
     if counter && (reset_at(1) || detect_reset(&h.values[1], &h.values[0])) {
         before = FloatHistogram::empty_like(&FloatHistogram::of(&h.values[1]));
     }

@@ -20,8 +20,8 @@ pub(crate) fn stats(samples: HistogramSamples, range: TimeRange) -> HistogramSam
             continue;
         }
         let hint = match (h.reset_hint, before) {
-            // Trust a `CounterReset` hint from storage, because it refers to these two samples.
-            // Otherwise, compare the samples.
+            // A stored `CounterReset` hint is reliable here, because `before` is the previous
+            // stored sample. Without that hint, compare the samples.
             (ResetHint::Unknown | ResetHint::CounterReset, Some(before)) if !h.is_stale() => {
                 let is_reset = h.reset_hint == ResetHint::CounterReset;
                 match is_reset || detect_reset(h, before) {

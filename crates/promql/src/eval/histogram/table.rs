@@ -1,8 +1,8 @@
-//! The bounds of exponential buckets within one power of two.
+//! A lookup table for the bounds of exponential buckets between two consecutive powers of two.
 //!
-//! Prometheus uses a table whose entries differ from the true powers by up to one unit in the last
-//! place. The bounds appear in query results and labels, so they must match exactly. The table is
-//! `exponentialBounds` in Prometheus' model/histogram/generic.go.
+//! The table is `exponentialBounds` from Prometheus' model/histogram/generic.go. Its entries differ
+//! from the exact values by up to one unit in the last place. The bounds appear in query results
+//! and labels, so they must match Prometheus exactly.
 
 /// The highest-resolution schema in the table.
 const FINEST: u32 = 8;

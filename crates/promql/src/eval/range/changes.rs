@@ -120,7 +120,8 @@ pub(crate) fn changes(
     Ok(output(visible_changes(window, extended).map(|n| n + window.omitted.events)))
 }
 
-/// Counts the changes between the samples in the window, ignoring samples that rollups omitted.
+/// Counts the value changes between consecutive samples in `window`. Changes among the samples that
+/// rollups omitted are not counted.
 pub(super) fn visible_changes(
     window: &Window<'_>,
     extended: Option<RangeModifier>,

@@ -1,8 +1,9 @@
-//! Range functions that are computed from the summary columns of rollup windows. A raw sample is
-//! treated as a window with one value.
+//! Range functions that are computed from the aggregate columns of rollup windows, such as the
+//! count, sum and minimum. A raw sample is treated as a window with one value.
 //!
-//! Each window stores its sums relative to its minimum, and they are combined relative to the first
-//! window's minimum. This preserves precision when values are large and close together.
+//! To preserve precision when values are large and close together, sums are taken over the
+//! differences from a base value. Each window uses its own minimum as the base. When windows are
+//! combined, their sums are converted to the base of the first window.
 
 use varve_model::rollup::Windows;
 use varve_model::{Error, Sum};
@@ -13,7 +14,7 @@ use crate::annotations::Annotation;
 use crate::number::NAN;
 use crate::plan::RangeFn;
 
-/// A range function that can be computed from summary columns.
+/// A range function that can be computed from the aggregate columns of rollup windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ColumnFn {
     Min,
@@ -27,7 +28,8 @@ pub(super) enum ColumnFn {
 }
 
 impl ColumnFn {
-    /// Converts a range function, or returns `None` if it needs individual samples.
+    /// Returns the `ColumnFn` for a range function, or `None` if the function needs individual
+    /// samples.
     pub(super) fn of(func: RangeFn) -> Option<Self> {
         Some(match func {
             RangeFn::Min => Self::Min,
@@ -43,8 +45,8 @@ impl ColumnFn {
     }
 }
 
-/// The summary of the floats in one non-empty rollup window. The sums are defined as in
-/// [`Windows`].
+/// The count, minimum, maximum and sums of the floats in one non-empty rollup window. `Windows`
+/// documents how each sum is defined.
 #[derive(Clone, Copy, Debug, Default)]
 struct Summary {
     end: i64,
@@ -112,7 +114,7 @@ impl<'a> Columns<'a> {
             Some(extreme(values.iter().copied(), better))
         };
         let value = match &mut self.mixed {
-            // Windows without floats have NaN in these columns.
+            // A window without floats has NaN as its minimum and maximum, which `extreme` skips.
             None if func == ColumnFn::Min => extreme_of(&windows.min, |v, best| v < best),
             None if func == ColumnFn::Max => extreme_of(&windows.max, |v, best| v > best),
             None => {
@@ -198,7 +200,8 @@ fn value(
         ColumnFn::Sum => {
             let (n, mut sum) = above(cells, base);
             let bases = n * base;
-            // Add the rounding error of the product first, because it is small.
+            // `mul_add` gives the rounding error of `n * base`. Add this error before the product
+            // itself, because the error is small.
             sum.add(n.mul_add(base, -bases));
             sum.add(bases);
             if sum.sum.is_infinite() { sum.sum } else { sum.value() }
@@ -217,8 +220,8 @@ fn value(
     })
 }
 
-/// Returns the best value according to `better`, or the first one if several tie. The result is
-/// only NaN if all values are NaN.
+/// Returns the minimum or maximum of `values`, depending on the comparison `better`. If several
+/// values tie, the first one is returned. The result is NaN only if all values are NaN.
 fn extreme(mut values: impl Iterator<Item = f64>, better: fn(f64, f64) -> bool) -> f64 {
     let first = values.next().unwrap_or(NAN);
     values.fold(first, |best, v| if better(v, best) || best.is_nan() { v } else { best })
@@ -263,7 +266,8 @@ fn line(
         variance.add(c.age_squares - c.ages * (c.ages / c.count));
         variance.add(c.count * older * older);
     }
-    // Age runs opposite to time, so negate the slope. Subtracting from 0 avoids returning −0.
+    // The slope was computed against sample age, which decreases as time increases, so negate it.
+    // Subtracting from 0 avoids returning −0.
     let slope = 0.0 - covariance.value() / variance.value();
     let after = window.time.saturating_sub(window.end) as f64 + mean_age;
     (slope * 1e3, base + (mean + slope * after))

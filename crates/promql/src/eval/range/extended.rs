@@ -39,7 +39,8 @@ impl Point {
         is_start_reset(before.start, before.time, self.start, self.time)
     }
 
-    /// Returns the correction for a counter reset between two samples, or 0 if there was none.
+    /// Returns the amount to add to the increase if the counter was reset between two samples,
+    /// which is the value before the reset. Returns 0 if there was no reset.
     fn correction(before: &Self, now: &Self) -> f64 {
         if now.value < before.value || now.restarted_since(before) { before.value } else { 0.0 }
     }
@@ -56,7 +57,8 @@ struct BoundaryOptions {
     lookback: i64,
 }
 
-/// A range window and the indexes of the samples that enclose it.
+/// The samples of an anchored or smoothed range, with the indexes of the first and last sample to
+/// use. These two samples may be outside the range.
 struct Edges<'a> {
     options: BoundaryOptions,
     window: &'a Window<'a>,
@@ -65,8 +67,8 @@ struct Edges<'a> {
 }
 
 impl<'a> Edges<'a> {
-    /// Finds the enclosing samples. Returns `None` if there is no sample after the start of the
-    /// range.
+    /// Finds the first and last sample to use for the range. Returns `None` if there is no sample
+    /// after the start of the range.
     fn of(window: &'a Window<'a>, options: BoundaryOptions) -> Option<Self> {
         let times = window.floats.times;
         let mut last = times.len().checked_sub(1)?;
@@ -97,7 +99,8 @@ impl<'a> Edges<'a> {
         self.window.start.saturating_sub(self.options.lookback)
     }
 
-    /// Returns the sample at the start of the range.
+    /// Returns the point at the start of the range. Unless a sample has exactly that time, the
+    /// value is derived from the neighboring samples.
     fn left(&self) -> Point {
         let (first, edge) = (self.point(self.first), self.window.start);
         if first.time == edge {
@@ -111,7 +114,8 @@ impl<'a> Edges<'a> {
         Point { time: edge, value, start }
     }
 
-    /// Returns the sample at the end of the range.
+    /// Returns the point at the end of the range. Unless a sample has exactly that time, the value
+    /// is derived from the neighboring samples.
     fn right(&self) -> Point {
         let (last, edge) = (self.point(self.last), self.window.end);
         if last.time <= edge {
@@ -157,7 +161,8 @@ impl<'a> Edges<'a> {
         from..to.max(from)
     }
 
-    /// Returns the correction for all counter resets between the two boundaries.
+    /// Returns the amount to add to the increase to compensate for the counter resets between the
+    /// boundary points `left` and `right`.
     fn correction(&self, resets: &Resets, left: &Point, right: &Point) -> f64 {
         let (inner, f) = (self.inner(), &self.window.floats);
         if inner.is_empty() {
@@ -208,8 +213,8 @@ pub(crate) fn rate(
     Ok(Output::Float(result))
 }
 
-/// Returns the samples of an anchored or smoothed range, for a query whose result is the range
-/// itself.
+/// Returns the samples of an anchored or smoothed range as a series, including a point at each
+/// boundary. Used when the whole query is a range selector, such as `x[5m] anchored`.
 pub(crate) fn to_series(
     series: &RangeSeries,
     window: &Window<'_>,

@@ -1,10 +1,9 @@
 //! The fast path of `rate`, `increase` and `delta` for series that contain only floats.
 //!
 //! The fast path does not handle histograms, start timestamps or annotations. It first finds the
-//! windows of several steps, and then runs the division-heavy arithmetic of [`rate`] for all of
-//! these steps with SIMD.
-//!
-//! [`rate`]: super::rate
+//! samples in the ranges of several steps. It then extrapolates the results of all these steps at
+//! once with SIMD, because extrapolation needs many divisions. The `rate` module has the general
+//! implementation.
 
 use fearless_simd::{Level, dispatch};
 
@@ -14,7 +13,7 @@ use super::{RangeSeries, Scope};
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall, RangeFn, RangeFrom};
 
-/// Number of steps that are computed together.
+/// Number of steps that are computed together, one per SIMD lane.
 const LANES: usize = 16;
 
 /// Returns whether [`rates`] supports this call and series.
@@ -25,7 +24,8 @@ pub(super) fn supports(call: &RangeCall, s: &RangeSeries, resets: &Resets) -> bo
         && (!resets.starts || s.floats.starts.is_empty())
 }
 
-/// The extrapolation inputs for up to [`LANES`] steps. Times are in milliseconds.
+/// The inputs for extrapolating the results of up to `LANES` steps, with one array element per
+/// step. Times are in milliseconds.
 #[derive(Default)]
 struct Lanes {
     to_start: [f64; LANES],
@@ -38,7 +38,8 @@ struct Lanes {
 }
 
 impl Lanes {
-    /// Computes the results and writes them to the cells of the steps that have one.
+    /// Computes the extrapolated result of each step and writes it to the step's element of
+    /// `cells`. The elements of steps without a result are left unchanged.
     #[inline(always)]
     fn extrapolate(&self, range_seconds: f64, kind: Kind, cells: &mut [f64]) {
         let Self { to_start, sampled, to_end, gaps, first, increase } = self;
@@ -55,11 +56,13 @@ impl Lanes {
     }
 }
 
-/// Computes the result of each step, writes it to `cells` and counts the samples. Steps without a
-/// result are left unchanged.
+/// Evaluates `rate`, `increase` or `delta` for one series at every step of `grid`.
 ///
-/// `omitted` receives a time range and its sample indexes, and returns how many samples rollups
-/// omitted in that range.
+/// Each result is written to the step's element of `cells`. The elements of steps without a result
+/// are left unchanged. The samples used are added to the query statistics in `counts`.
+///
+/// The `omitted` callback receives a time range and the indexes of its samples. It returns the
+/// number of further samples in that range that rollups omitted.
 pub(super) fn rates(
     scope: &Scope<'_>,
     (call, grid): (&RangeCall, Grid),

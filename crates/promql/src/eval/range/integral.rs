@@ -9,7 +9,8 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::eval::kahan::Sum;
 
-/// The value assumed between two consecutive samples.
+/// The method for choosing the value that a series is assumed to have between two consecutive
+/// samples.
 #[derive(Clone, Copy)]
 enum Strategy {
     Earlier,
@@ -41,7 +42,8 @@ impl Strategy {
     }
 }
 
-/// Returns the compensated mean of two values, even if their sum overflows.
+/// Returns the mean of two values with a Kahan compensation term. The mean is correct even if the
+/// sum of the values overflows.
 fn mean(a: f64, b: f64) -> Sum {
     let mut sum = Sum::new(a);
     sum.add(b);

@@ -1,5 +1,7 @@
-//! Range functions. Each series is decoded once, and a single window slides over its samples for
-//! all steps.
+//! Evaluation of functions that take a range vector, such as `rate`.
+//!
+//! Each series is decoded once. A window then slides over the samples of the series, from one step
+//! to the next.
 
 mod absent;
 mod changes;
@@ -62,7 +64,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) labels: &'a Labels,
     /// Position of the function call in the query.
     call: Span,
-    /// The position that annotations point at.
+    /// The position in the query text that annotations refer to.
     pub(crate) span: Span,
     /// Length of the range, in seconds.
     pub(crate) range_seconds: f64,
@@ -80,7 +82,7 @@ impl Scope<'_> {
     }
 }
 
-/// Streams the rows of a range function.
+/// Evaluates a range function call and streams the result, with one row per series.
 pub(crate) fn rows<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -130,10 +132,12 @@ pub(crate) fn rows<'a>(
     }
 }
 
-/// Checks for series whose labels became equal when their names were dropped.
+/// Passes `stream` through and checks that no two series have equal labels, which can happen after
+/// metric names are dropped.
 ///
-/// With a single step, a duplicate is an error. With several steps, the query restarts with
-/// buffering so that the duplicates can be merged.
+/// With a single step, a duplicate is an error. With several steps, duplicates must be merged, but
+/// earlier rows have already been emitted. The query therefore restarts and buffers the output of
+/// range functions.
 fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, stream: BatchStream<'a>) -> BatchStream<'a> {
     let mut seen = LabelSet::default();
     let mut guards: Option<MemoryGuard> = None;
@@ -293,7 +297,7 @@ impl CounterNameCheck {
     }
 }
 
-/// Evaluates a range selector or subquery at the root of an instant query.
+/// Evaluates an instant query whose whole expression is a range selector or subquery.
 pub(crate) async fn matrix<'a>(
     ctx: &'a Context<'a>,
     node: &'a Node,
@@ -338,14 +342,16 @@ pub(crate) async fn matrix<'a>(
     Ok((all, guard))
 }
 
-/// Returns the initial statistics for a batch. The series of a subquery are excluded, because they
-/// were counted when the subquery was evaluated.
+/// Creates the query statistics for a batch, with the series count set and all sample counts zero.
+/// The series of a subquery are not counted, because they were counted when the subquery was
+/// evaluated.
 fn counts(source: &RangeSource, grid: Grid, batch: &RangeBatch) -> Counts {
     let series = if source.subquery().is_none() { batch.series.len() as u64 } else { 0 };
     Counts { series, ..Counts::new(grid.steps) }
 }
 
-/// Returns the number of samples that the statistics record for the given floats and histograms.
+/// Returns the sample count to record in the query statistics. A float counts as one sample, and a
+/// histogram counts as several, depending on its size.
 fn size(floats: usize, histograms: &[Arc<Histogram>]) -> u64 {
     floats as u64 + histograms.iter().map(sample_stats::size).sum::<u64>()
 }

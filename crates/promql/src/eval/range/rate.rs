@@ -12,8 +12,8 @@ use crate::plan::RangeFn;
 use varve_model::Error;
 use varve_model::rollup::Windows;
 
-/// Number of samples that are checked for a counter reset at a time. Most runs of this length
-/// contain no reset.
+/// Number of consecutive samples that are checked for a decrease in one pass. Most runs of this
+/// length contain no counter reset and are skipped after that check.
 const RESET_SCAN_LEN: usize = 128;
 
 /// The properties that distinguish `rate`, `increase` and `delta`.
@@ -46,7 +46,8 @@ pub(super) struct Reset {
 pub(crate) struct Resets {
     /// The resets, in time order.
     pub(super) all: Vec<Reset>,
-    /// Indexes of the samples whose start timestamp is earlier than the previous sample.
+    /// Indexes of the samples whose start timestamp changed to a time before the previous sample.
+    /// Such an overlap is reported as an annotation.
     overlaps: Vec<usize>,
     /// Whether start timestamps are used.
     pub(crate) starts: bool,
@@ -83,7 +84,8 @@ impl Resets {
         resets
     }
 
-    /// Adds the resets in rollup windows that are not visible in the kept samples.
+    /// Adds the counter resets among the samples that rollups omitted. These resets cannot be
+    /// detected from the remaining samples, so each rollup window stores their total correction.
     fn add_hidden_resets(&mut self, windows: &Windows, times: &[i64]) {
         let (seen, mut first) = (self.all.len(), Cursor::default());
         for (range, correction) in
@@ -99,7 +101,8 @@ impl Resets {
         }
     }
 
-    /// Returns the corrections for the resets at the sample indexes `from..to`.
+    /// Returns the amount to add to the increase for each reset whose sample index is in
+    /// `from..to`.
     pub(super) fn correction(&self, from: usize, to: usize) -> impl Iterator<Item = f64> {
         let first = self.all.partition_point(|reset| reset.at < from);
         self.all[first..]
@@ -116,7 +119,8 @@ impl Resets {
     }
 }
 
-/// Returns whether any value is less than its predecessor, without a branch per value.
+/// Returns whether any value is less than the previous value. For speed, the loop has no early
+/// exit.
 fn has_decrease(values: &[f64]) -> bool {
     values.iter().zip(&values[1..]).fold(false, |any, (before, now)| any | (now < before))
 }
@@ -134,7 +138,9 @@ pub(crate) fn is_start_reset(prev_start: i64, prev: i64, start: i64, now: i64) -
     prev_start <= prev && prev_start != 0 && prev_start != prev
 }
 
-/// Returns whether a new start timestamp is earlier than the previous sample.
+/// Returns whether a sample's start timestamp `start` overlaps the previous sample. This is the
+/// case if `start` is known, differs from the previous start timestamp `prev_start`, and is before
+/// the previous sample's time `prev`.
 pub(crate) fn overlaps(prev_start: i64, prev: i64, start: i64) -> bool {
     start != 0 && start < prev && start != prev_start
 }
@@ -176,14 +182,15 @@ pub(crate) fn extrapolated(
     })
 }
 
-/// Returns the ratio of the first value to the increase, if the counter can be extrapolated back to
-/// zero.
+/// Returns `first / increase`, which determines how long before the first sample the counter would
+/// have been zero. Returns `None` if `first` is negative or `increase` is not positive.
 #[inline(always)]
 pub(super) fn zero(first: f64, increase: f64) -> Option<f64> {
     (increase > 0.0 && first >= 0.0).then_some(first / increase)
 }
 
-/// The position of the first and last sample within a range.
+/// The times of the first and last sample in a range, and the other inputs for extrapolating
+/// `rate`, `increase` or `delta` to the whole range.
 pub(crate) struct Edges {
     /// Exclusive start and inclusive end of the range.
     range: (i64, i64),
@@ -209,11 +216,11 @@ impl Edges {
         self.start != 0 && self.start > self.range.0 && self.start < self.first
     }
 
-    /// Returns the factor that extrapolates the difference to the whole range, or `None` if there
-    /// are too few samples.
+    /// Returns the factor that extrapolates the increase between the first and last sample to the
+    /// whole range, or `None` if there are too few samples.
     ///
-    /// `zero` is the ratio of the first value to the increase. It prevents extrapolating a counter
-    /// below zero.
+    /// `zero` is the ratio of the first value to the increase. This ratio is used to avoid
+    /// extrapolating a counter below zero.
     pub(crate) fn factor(&self, range_seconds: f64, kind: Kind, zero: Option<f64>) -> Option<f64> {
         let (before, after) = (self.first - self.range.0, self.range.1 - self.last);
         let (sampled, gaps) = (self.last - self.first, self.samples - 1);
@@ -245,7 +252,8 @@ pub(super) struct Extrapolation {
 }
 
 impl Extrapolation {
-    /// Creates the durations from milliseconds and the number of intervals between samples.
+    /// Creates an `Extrapolation` from durations in milliseconds. `gaps` is the number of intervals
+    /// between the samples.
     #[inline(always)]
     pub(super) fn of_millis(to_start: f64, sampled: f64, to_end: f64, gaps: f64) -> Self {
         let (to_start, sampled, to_end) = (to_start / 1000.0, sampled / 1000.0, to_end / 1000.0);

@@ -1,12 +1,17 @@
 //! Range functions over series that contain rollup windows.
 //!
-//! A range consists of complete rollup windows and raw samples. A rollup window keeps some of its
-//! raw samples and omits the others. Most functions process the kept samples like raw samples,
-//! together with the number of [omitted](OmittedCounts) samples. Functions that depend on all
-//! values read the summary [`columns`](super::columns) instead.
+//! A rollup window summarizes five minutes or one hour of a series. It stores a few raw samples
+//! unchanged (the kept samples) and omits the others. It also stores aggregate columns over all
+//! samples, such as their count and sum.
+//!
+//! The range of a step consists of whole rollup windows and raw samples. Most functions process the
+//! kept samples like raw samples, and also receive the number of omitted samples (`OmittedCounts`).
+//! Functions that depend on every value read the aggregate columns instead (see the `columns`
+//! module).
 //!
 //! A range may start or end inside a rollup window, or a function may need data that rollups do not
-//! store. The result is then approximated from the nearest complete windows and annotated.
+//! store. The result is then approximated from the nearest whole windows, and an annotation is
+//! added.
 
 use std::ops::Range;
 
@@ -23,16 +28,19 @@ use crate::eval::row::Row;
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall, RangeFn, RangeSource, RollupAccess};
 
-/// Counts of the data that rollups omitted from a range.
+/// The numbers of samples, and of value changes or counter resets, that rollups omitted from a
+/// range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OmittedCounts {
     pub(crate) floats: usize,
     pub(crate) histograms: usize,
-    /// Number of changes or resets, depending on the function being evaluated.
+    /// Number of value changes (for `changes`) or counter resets (for `resets`) that cannot be
+    /// detected from the kept samples.
     pub(crate) events: usize,
 }
 
-/// A cursor that moves a range window forward over a series with rollup windows.
+/// A cursor that returns the samples in each step's range, for a series that contains rollup
+/// windows. The cursor only moves forward in time.
 pub(super) struct RollupCursor<'a> {
     windows: &'a Windows,
     floats: OmittedCounter,
@@ -46,12 +54,13 @@ pub(super) struct RollupCursor<'a> {
     is_aligned: bool,
 }
 
-/// The state for counting the omitted floats or histograms.
+/// A running count of the samples that rollups omitted from the current range. One instance counts
+/// either floats or histograms.
 #[derive(Default)]
 struct OmittedCounter {
     /// Total number of samples summarized by the rollup windows of the current range.
     in_windows: usize,
-    /// The index ranges of the raw samples between rollup windows.
+    /// The sample indexes of each run of raw samples outside the rollup windows.
     raw: Vec<Range<usize>>,
 }
 
@@ -69,10 +78,11 @@ impl OmittedCounter {
         Self { in_windows: 0, raw }
     }
 
-    /// Returns the number of samples that the rollup windows of a range omitted.
+    /// Returns the number of samples that the rollup windows in the current range omitted.
     ///
-    /// `before` and `now` are the window indexes of the previous and current range. `indexes` are
-    /// the samples present in the current range.
+    /// `counts` holds the total number of samples of each rollup window. `before` and `now`
+    /// identify the rollup windows in the previous and the current range, each as a start index and
+    /// an exclusive end index. `indexes` identifies the raw and kept samples in the current range.
     fn omitted(
         &mut self,
         counts: &[u32],
@@ -92,7 +102,8 @@ impl OmittedCounter {
 }
 
 impl<'a> RollupCursor<'a> {
-    /// Creates a cursor for the ranges of `source` on `grid`.
+    /// Creates a cursor over the series `s`, for the ranges that `source` selects at the steps of
+    /// `grid`.
     pub(super) fn new(
         (s, windows): (&'a RangeSeries, &'a Windows),
         (source, grid): (&RangeSource, &Grid),
@@ -125,8 +136,11 @@ impl<'a> RollupCursor<'a> {
         };
     }
 
-    /// Returns the range window for the step at `time`, and whether it covers exactly the requested
-    /// range.
+    /// Advances to the step at `time` and returns the samples in its range.
+    ///
+    /// If the requested range starts or ends inside a rollup window, the nearest range of whole
+    /// windows is used instead. The returned flag is true if the requested range was used
+    /// unchanged.
     pub(super) fn window(&mut self, source: &RangeSource, time: i64) -> (Window<'a>, bool) {
         let end = source.lookup.of(time);
         let requested = (end.saturating_sub(source.range), end);
@@ -145,13 +159,21 @@ impl<'a> RollupCursor<'a> {
         (window, range == requested)
     }
 
-    /// Advances to a range and returns the rollup window indexes of the previous and the new range.
+    /// Moves the cursor forward to the time range `(start, end]`.
+    ///
+    /// Returns two spans of indexes into the list of rollup windows: first the windows in the
+    /// previous time range, then the windows in the new one. Each span is a start index and an
+    /// exclusive end index.
     fn advance(&mut self, (start, end): (i64, i64)) -> ((usize, usize), (usize, usize)) {
         let before = self.bounds.last();
         (before, self.bounds.advance_by(&self.windows.ranges, |range| range.end, start, end))
     }
 
-    /// Counts each rollup window of the current range as one sample in the statistics.
+    /// Adds the rollup windows in the current range to the query statistics of `step`. Each window
+    /// counts as one sample.
+    ///
+    /// `seen` is the index of the first window that no earlier step has counted. Returns the value
+    /// of `seen` for the next step.
     pub(super) fn count(&self, counts: &mut Counts, step: usize, seen: usize) -> usize {
         let (lo, hi) = self.bounds.last();
         counts.touched[step] += (hi - lo) as u64;
@@ -164,7 +186,8 @@ impl<'a> RollupCursor<'a> {
         Annotation::approximate(self.windows.resolution(), metric, span)
     }
 
-    /// Returns the nearest range that does not split a rollup window.
+    /// Moves the start and end of a range to the nearest rollup window boundaries. If the range
+    /// would become empty, returns the rollup window that it splits.
     fn nearest_aligned(&self, (start, end): (i64, i64)) -> (i64, i64) {
         let (first, last) = (self.windows.split_by(start), self.windows.split_by(end));
         let nearest = |t: i64, cut: Option<TimeRange>| match cut {
@@ -179,7 +202,8 @@ impl<'a> RollupCursor<'a> {
     }
 }
 
-/// Evaluates the function for one series at all steps and writes the results to `row`.
+/// Evaluates a range function at every step for one series that contains rollup windows, and writes
+/// the results to `row`.
 pub(super) fn cells(
     scope: &Scope<'_>,
     (call, grid): (&RangeCall, Grid),

@@ -25,8 +25,8 @@ pub(crate) struct RangeSeries {
     pub(crate) drop_name: bool,
     pub(crate) floats: FloatSamples,
     pub(crate) histograms: HistogramSamples,
-    /// The rollup windows, if any. Within them, the series only has the samples that the rollup
-    /// retains.
+    /// The rollup windows of the series, if any. During these windows, `floats` and `histograms`
+    /// contain only the few raw samples that the rollup kept.
     pub(crate) windows: Option<Box<Windows>>,
 }
 
@@ -53,7 +53,8 @@ pub(crate) enum RangeInput {
     Rows(Batch),
 }
 
-/// Streams the unconverted input batches of a range selector or subquery on `grid`.
+/// Streams the input of a range selector or subquery for the steps of `grid`. The batches are not
+/// yet decoded or converted to `RangeSeries`.
 pub(crate) fn inputs<'a>(
     ctx: &'a Context<'a>,
     grid: Grid,
@@ -136,7 +137,8 @@ impl RangeInput {
 }
 
 fn without_stale(mut floats: FloatSamples) -> FloatSamples {
-    // Most series have no stale markers, so scan without a branch per value first.
+    // Most series have no stale markers. A stale marker is a NaN, so first check for any NaN with a
+    // fast, branch-free scan.
     if !floats.values.iter().fold(false, |any, v| any | v.is_nan()) {
         return floats;
     }
@@ -223,7 +225,8 @@ fn of_row(grid: Grid, row: Row) -> RangeSeries {
     RangeSeries { labels, drop_name, floats, histograms, windows: None }
 }
 
-/// Clears the counter reset hint, because it does not apply to the previous sample of a subquery.
+/// Clears the counter reset hint of a histogram produced by a subquery. The hint refers to the
+/// previous stored sample, which may differ from the sample at the subquery's previous step.
 fn without_reset_hint(h: &Arc<Histogram>) -> Arc<Histogram> {
     match h.reset_hint {
         ResetHint::Unknown | ResetHint::Gauge => Arc::clone(h),

@@ -1,4 +1,5 @@
-//! The range window that slides over the samples of one series.
+//! The range window: the samples of one series that a range function receives at one step. The
+//! window slides forward from step to step.
 
 use std::sync::Arc;
 
@@ -118,7 +119,8 @@ pub(crate) struct WindowCursor<'a> {
     histograms: Bounds,
 }
 
-/// The start and end of a window within a sorted column. Both only move forward.
+/// Cursors for the start and end index of a time range within a list that is sorted by time. Both
+/// cursors only move forward.
 #[derive(Debug, Default)]
 pub(super) struct Bounds(Cursor, Cursor);
 
@@ -134,8 +136,9 @@ impl<'a> WindowCursor<'a> {
         self.within(time, (end.saturating_sub(source.range), end), source.margins())
     }
 
-    /// Advances to the given range and returns it as the window for the step at `time`. The window
-    /// also includes the samples within the margins `before` and `after`.
+    /// Advances to the range `(start, end]` and returns its samples as the window for the step at
+    /// `time`. The window also includes the samples up to `before` milliseconds before the range
+    /// and `after` milliseconds after it.
     pub(super) fn within(
         &mut self,
         time: i64,
@@ -179,7 +182,7 @@ impl Bounds {
         (self.0.up_to_by(items, &time, from), self.1.up_to_by(items, &time, to))
     }
 
-    /// Returns the start and end index from the most recent advance.
+    /// Returns the start and end index that the last call to `advance` or `advance_by` returned.
     pub(super) fn last(&self) -> (usize, usize) {
         (self.0.seen(), self.1.seen())
     }

@@ -33,8 +33,8 @@ pub enum SequenceValue {
     Histogram {
         /// The histogram.
         histogram: Box<Histogram>,
-        /// Whether the literal specifies `counter_reset_hint`. Tests only compare the hint if it
-        /// does.
+        /// Whether the literal specifies `counter_reset_hint`. Tests compare the hint only if it is
+        /// specified.
         hint_set: bool,
     },
 }

@@ -41,7 +41,8 @@ fn check_print(query: &str, want: &str) {
 #[test]
 fn queries_print_like_prometheus() {
     let cases = [
-        // The printed form does not show grouping, so these cases use parentheses where it matters.
+        // The printed text does not show how operators are grouped, so these cases add parentheses
+        // where the grouping matters.
         ("-1^2", "-1 ^ 2"),
         ("1+2*3 ^ 2", "1 + 2 * 3 ^ 2"),
         ("0x1F+1_000+0755+.5e1", "31 + 1000 + 493 + 5"),
@@ -81,8 +82,9 @@ fn queries_print_like_prometheus() {
         ("1/-0s", "1 / -0s"),
         ("foo[0.0001]", "foo[0.0001]"),
         ("foo{a='\\ufffd'}", "foo{a=\"\\ufffd\"}"),
-        // Prometheus drops the plus and prints `@` first, which changes the meaning to, for
-        // example, `offset ((5m) + 1)`.
+        // For the following queries, Varve's output differs from Prometheus. Prometheus drops the
+        // unary plus and prints `@` before `offset`, which changes the meaning of the query. For
+        // example, the first query would be read back as `foo offset ((5m) + 1)`.
         ("foo offset +(5m)+1", "foo offset +(5m) + 1"),
         ("foo offset +step()+1", "foo offset +step() + 1"),
         ("foo offset --5m+3m", "foo offset ++5m + 3m"),
@@ -201,7 +203,8 @@ fn deep_nesting_is_rejected_without_stack_overflow() {
     );
 }
 
-/// The runtime threads that traverse syntax trees have a 2 MiB stack.
+/// In production, syntax trees are traversed on runtime threads that have a 2 MiB stack, so the
+/// deepest accepted tree must fit in that size.
 #[test]
 fn deepest_allowed_trees_fit_in_a_2_mib_stack() {
     let walks = || {

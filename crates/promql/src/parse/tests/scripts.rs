@@ -1,9 +1,10 @@
-//! Parses every query and series of Prometheus' conformance scripts, and checks that printing
-//! a query round-trips.
+//! Tests that every query and series in Prometheus' conformance scripts can be parsed, and that
+//! each printed query parses back to the same query.
 
 use super::super::{Options, parse_expr, parse_series_desc};
 
-/// Returns the lines of all scripts without comments, or nothing if the scripts are unavailable.
+/// Returns the non-comment lines of all conformance scripts, or an empty list if the scripts are
+/// unavailable.
 fn lines() -> Vec<String> {
     let Some(dir) = varve_testkit::conformance::promql_scripts_dir() else { return Vec::new() };
     let mut lines = Vec::new();
@@ -50,7 +51,7 @@ fn conformance_queries_parse_and_round_trip() {
 }
 
 #[test]
-fn conformance_series_parse() {
+fn all_series_in_conformance_scripts_are_parsed() {
     let (mut count, mut loading) = (0, false);
     for line in lines() {
         if line.is_empty() {

@@ -37,7 +37,8 @@ fn at(text: &str, minute: i64, resolution: Resolution) -> (f64, Vec<String>) {
 #[test]
 fn unaligned_ranges_are_approximated_from_nearest_windows() {
     use Resolution::{FiveMinutes, Hour};
-    // (query, minute, resolution, value, whether the result is approximate)
+    // Each case has a query, its evaluation time in minutes, the resolution to read, the expected
+    // value, and whether the result is annotated as approximate.
     for (text, minute, resolution, value, approximate) in [
         ("count_over_time(m_total[1h])", 180, Hour, 60.0, false),
         ("count_over_time(m_total[1h])", 190, Hour, 60.0, true),

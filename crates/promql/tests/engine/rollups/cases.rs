@@ -83,8 +83,9 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    /// Runs the query on raw samples only, or on rollups wherever they are allowed if `use_rollups`
-    /// is true.
+    /// Runs the query against `series`. If `use_rollups` is true, the source returns a random mix
+    /// of raw samples and the rollups that the query allows. Otherwise, it returns only raw
+    /// samples.
     pub(crate) fn run_query(
         &self,
         series: &[Series],

@@ -1,9 +1,12 @@
 //! Compares a result computed from rollups with the result computed from raw samples.
 //!
-//! Functions that use kept samples must match bit for bit. Other results may differ by a relative
-//! error of 1e-12. They may also differ by as much as the raw result changes when its samples are
-//! perturbed by one unit in the last place. A slope or deviation is also accepted if it is at least
-//! as close to the exact value as the raw result.
+//! Functions that use only the raw samples kept in a rollup must match bit for bit. Any other
+//! result is accepted in these cases:
+//!
+//! - It is within a relative error of 1e-12.
+//! - It differs by no more than the raw result itself changes when the samples are perturbed by one
+//!   unit in the last place.
+//! - It is a slope or deviation that is at least as close to the exact value as the raw result.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +19,14 @@ use super::cases::Case;
 /// Functions that read the sum columns of rollups.
 const SUMS: &[&str] = &["sum_", "avg_", "std", "deriv", "predict_"];
 
-/// Functions that add up counter resets. A window with many resets stores them as a sum.
+/// Functions that correct for counter resets. A rollup window with many resets stores only their
+/// total correction, which may be rounded differently.
 const COUNTER_FUNCTIONS: &[&str] = &["rate(", "increase("];
 
-/// Linear regression functions and their tolerance. Prometheus squares the age of each sample,
-/// which loses precision for old samples that are close together. Perturbing the values does not
-/// reveal that error.
+/// The linear regression functions, and the larger relative tolerance used for them.
+///
+/// Prometheus squares the age of each sample, which loses precision for old samples that are close
+/// together. Perturbing the sample values does not reveal that error.
 const REGRESSIONS: (&[&str], f64) = (&["deriv", "predict_"], 1e-8);
 
 /// Functions whose exact result does not change if a constant is added to all samples.

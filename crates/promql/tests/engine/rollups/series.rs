@@ -8,13 +8,14 @@ use varve_model::{Counts, Histogram, Labels, ResetHint, Series, Span, stale_nan}
 /// The next event in a generated series.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// Increases a float by the given number of tenths. For a histogram, adds an observation to the
-    /// bucket with the given number.
+    /// Increases a float series by `n / 10`, where `n` is the given number. For a histogram series,
+    /// adds an observation to bucket `n`.
     Grow(u8),
     Same,
-    /// Resets a float to the given number of tenths, or resets the histogram.
+    /// Resets a float series to `n / 10`, where `n` is the given number, or resets the histogram.
     Reset(u8),
-    /// Sets a float to the given number of tenths above its initial value, like a gauge.
+    /// Sets a float series to its initial value plus `n / 10`, where `n` is the given number. The
+    /// value can rise and fall like a gauge.
     Move(u8),
     NonFinite(f64),
     Stale,

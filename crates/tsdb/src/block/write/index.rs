@@ -22,7 +22,8 @@ use crate::Chunk;
 /// Temporary file that holds the series entries until all symbols are known.
 const PENDING_SERIES: &str = "index.series";
 
-/// Accepts series in label order and writes the index when it is finished.
+/// A writer for a block's index. Series must be added in label order, and `finish` writes the index
+/// file.
 pub(super) struct IndexWriter {
     dir: PathBuf,
     symbols: Interner,
@@ -36,7 +37,7 @@ impl IndexWriter {
         Ok(Self { dir: dir.to_owned(), symbols: Interner::default(), pending, series: 0 })
     }
 
-    /// Adds a series. `places` holds the reference of each chunk.
+    /// Adds a series. `references` holds the reference of each chunk in `chunks`.
     pub(super) fn put(
         &mut self,
         labels: &Labels,
@@ -111,7 +112,8 @@ fn put_symbols(out: &mut Output, strings: &[Arc<str>]) -> Result<()> {
 /// value. The key `None` lists all series.
 type Postings = BTreeMap<Option<(u32, u32)>, Vec<u32>>;
 
-/// Copies the series from the temporary file, replacing provisional symbol numbers with final ones.
+/// Copies the series entries from the temporary file to the index, replacing provisional symbol
+/// numbers with final ones. Returns the postings lists of the series.
 fn put_series(
     out: &mut Output,
     path: &Path,

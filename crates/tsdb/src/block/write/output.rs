@@ -15,7 +15,7 @@ pub(super) struct Output {
     at: u64,
     /// The CRC-32C of the bytes written since it was last cleared.
     sum: u32,
-    /// Section lengths, with the offsets at which `finish` writes them.
+    /// The offset and value of each section's length field. `finish` writes these fields.
     lengths: Vec<(u64, u32)>,
 }
 

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Assigns provisional symbol numbers in insertion order. Final numbers follow the sort order.
+/// A table that assigns a provisional symbol number to each distinct string, in insertion order. A
+/// symbol's final number is its position after all strings are sorted.
 #[derive(Default)]
 pub(super) struct Interner(HashMap<Arc<str>, u32>);
 

@@ -1,17 +1,19 @@
 //! Decides from the catalog which days to roll up, which rollups to join, and which joined rollups
 //! to split.
 //!
-//! 5-minute rollups are joined into weeks, and 1-hour rollups into weeks and then 13 weeks. Periods
-//! are aligned to the epoch and joined once all of their days are rolled up. Each rollup is
-//! therefore written once and rewritten once or twice.
+//! Rollups are built per day and later *joined* into blocks that cover longer periods. 5-minute
+//! rollups are joined into weeks, and 1-hour rollups into weeks and then 13 weeks. Periods are
+//! aligned to the epoch and joined once all of their days are rolled up. Each rollup is therefore
+//! written once and rewritten once or twice.
 //!
-//! Late samples require a new rollup of their day, which must first be split out of its joined
-//! block. That block is split into weeks, and the affected weeks into days. Until then, the day is
-//! read raw. A joined block is split in three cases:
+//! If late samples arrive, their day must be rolled up again. Until then, queries read the raw
+//! samples of that day. If the day is part of a joined block, that block is first split into weeks,
+//! and the affected weeks into days. Because splitting is expensive, it happens in only three
+//! cases:
 //!
-//! - The raw samples of the affected days are at least a quarter of its size ([`MAX_SIZE_RATIO`]).
-//!   Splitting and rejoining then writes at most eight times the bytes read to build the new
-//!   rollups.
+//! - The raw samples of the affected days are at least a quarter of the joined block's size
+//!   (`MAX_SIZE_RATIO`). Splitting and rejoining then writes at most eight times the bytes read to
+//!   build the new rollups.
 //! - The raw samples of an affected day are about to expire. A period is not rejoined while its raw
 //!   samples are expiring, so this happens once per period.
 //! - The block is about to be joined with others. This happens once per join.
@@ -46,9 +48,9 @@ pub(super) struct Deadlines {
     pub(super) closed: i64,
     /// The rollups of days that ended by this time are past their retention.
     pub(super) rollups_expired: i64,
-    /// Minimum number of samples per series in five minutes for early 5-minute rollups. The
-    /// 5-minute rollups of a sparser day would be no smaller than its raw samples, so they are
-    /// built only once the day accepts no more samples.
+    /// Minimum number of samples per series in five minutes that a day needs to get 5-minute
+    /// rollups while it still accepts samples. The 5-minute rollups of a sparser day would be no
+    /// smaller than its raw samples, so they are built only once the day accepts no more samples.
     pub(super) min_density: u64,
 }
 
@@ -96,7 +98,8 @@ pub(super) struct Backfill {
     /// The end of the first day.
     pub(super) day: i64,
     pub(super) raw: Vec<BlockEntry>,
-    /// The rollups of both resolutions. Each contains all of the days.
+    /// The existing 5-minute and 1-hour rollups. Each of them covers all days of the blocks in
+    /// `raw`.
     pub(super) rollups: Vec<BlockEntry>,
 }
 
@@ -143,8 +146,9 @@ impl Days {
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
     }
 
-    /// Returns the first backfill after the time `after`, with as many raw blocks as one compaction
-    /// can read.
+    /// Finds the first day after the time `after` that has raw blocks although its raw samples have
+    /// expired. Returns these blocks with the rollups to merge them into. Raw blocks of later days
+    /// with the same rollups are included, up to the number that one compaction can read.
     pub(super) fn backfill(&self, after: i64) -> Option<Backfill> {
         let expired = TimeRange::new(after, self.raw_horizon.min(self.deadlines.closed));
         let days = self.days.iter().filter(|(end, _)| expired.contains(**end));
@@ -187,11 +191,11 @@ impl Days {
         due
     }
 
-    /// Returns the days of a span that should be rolled up again.
+    /// Returns the days of `span` that should be rolled up again because they have late samples.
     ///
-    /// Normally, days are selected only if their late samples are large enough to justify the work.
-    /// Every day with late samples is selected if `is_last_chance` is set, or if one of these days
-    /// accepts no more raw samples.
+    /// Normally, a day is selected only if its late samples are large enough to justify the work.
+    /// All days with late samples are selected if `is_last_chance` is set (the span is about to be
+    /// joined with others), or if one of these days accepts no more raw samples.
     fn due_days(
         &self,
         span: &Span,
@@ -223,9 +227,11 @@ impl Days {
         (!days.is_empty()).then_some(DueDays { days, joined })
     }
 
-    /// Returns the rollups to join. Each must include all raw samples of its days up to version
-    /// `source_version`. If `source_version` is `None`, rollups that are about to be rebuilt also
-    /// qualify.
+    /// Returns the groups of rollups that are ready to be joined into longer blocks.
+    ///
+    /// A rollup qualifies only if it includes all raw samples that its days had at catalog version
+    /// `source_version`. If `source_version` is `None`, a rollup qualifies if it is up to date or
+    /// about to be rebuilt.
     pub(super) fn joins(&self, resolution: Resolution, source_version: Option<u64>) -> Vec<Join> {
         let mut left = self.spans(resolution);
         left.retain(|span| span.blocks.iter().all(|block| block.quarantine_reason.is_none()));
@@ -249,8 +255,8 @@ impl Days {
         joins
     }
 
-    /// Returns whether all days of `period` are old enough for rollups and its raw samples are not
-    /// in the process of expiring.
+    /// Returns whether the rollups of `period` may be joined. All of its days must be old enough
+    /// for rollups, and its raw samples must have either all expired or not yet started to expire.
     fn is_ready(&self, period: TimeRange) -> bool {
         let Deadlines { rolled_up, closed, .. } = self.deadlines;
         let stays = period.end <= self.raw_horizon || period.start >= closed.max(self.raw_horizon);
@@ -354,8 +360,8 @@ impl Day {
     }
 }
 
-/// Adds the joins that are worthwhile among consecutive rollups. A rollup more than
-/// [`MAX_SIZE_RATIO`] times as large as the others together is not joined with them.
+/// Adds to `joins` the groups of consecutive rollups in `run` that are worth joining. A rollup that
+/// is more than `MAX_SIZE_RATIO` times as large as the others together is not joined with them.
 fn push_worthwhile_joins(run: &[Span], joins: &mut Vec<Join>) {
     let Some((largest, size)) =
         run.iter().map(Span::size).enumerate().max_by_key(|(_, size)| *size)
@@ -377,8 +383,9 @@ fn push_worthwhile_joins(run: &[Span], joins: &mut Vec<Join>) {
     }
 }
 
-/// Returns the ranges into which a joined rollup is split so that `days` (given by their ends) can
-/// be rolled up again: single days in the affected weeks, and whole weeks elsewhere.
+/// Returns the time ranges into which a joined rollup is split, so that the days that end at the
+/// times in `days` can be rolled up again. Weeks that contain one of these days are split into
+/// single days. Other weeks stay whole.
 pub(super) fn parts(range: TimeRange, days: &[i64]) -> Vec<TimeRange> {
     let has_some = |week: &TimeRange| days.iter().any(|day| week.contains(*day));
     let weeks = cut(whole_days(range), WEEK_MS).into_iter();

@@ -1,5 +1,5 @@
-//! Tests for the rollup planner on simulated histories: rollups contain the samples that they claim
-//! to, and are rewritten only a few times.
+//! Tests the rollup planner on simulated histories. Each rollup must contain all samples that its
+//! catalog entry records as included, and must be rewritten only a few times.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -24,8 +24,8 @@ struct History {
     raw_horizon: i64,
     /// Retention of raw samples in days; 0 means forever.
     keep_raw: i64,
-    /// Bytes of rollups built from raw samples. `rewritten` counts bytes written by splits and
-    /// joins.
+    /// Total size of the rollups that were built from raw samples, in bytes. In contrast,
+    /// `rewritten` counts the bytes written by splitting and joining existing rollups.
     built: u64,
     rewritten: u64,
 }
@@ -240,8 +240,8 @@ fn joined_rollup_is_split_into_weeks_and_affected_days() {
     assert_eq!(days((5, 21), &[6]), [(5, 6), (6, 7), (7, 14), (14, 21)]);
 }
 
-/// Small blocks of late samples do not trigger a new rollup, and blocks with only exemplars never
-/// do.
+/// A day is not rolled up again for a small block of late samples, or for a block of any size that
+/// contains only exemplars.
 #[test]
 fn day_is_rolled_up_again_when_a_quarter_of_it_is_new() {
     let due = |late: BlockEntry| {
