@@ -17,6 +17,85 @@ groups:
         annotations:
           summary: "The Varve cluster reports problems."
           description: "{{ $labels.job }} reports {{ $value }} problem(s). Run `varve cluster status` to see their impact and suggested fixes."
+      - alert: VarveDataLoss
+        expr: max by (job) (varve_cluster_data_losses) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Varve may have lost acknowledged samples."
+          description: "{{ $labels.job }} lost the disks of a majority of some replicas. Run `varve cluster status` to see the affected time range."
+      - alert: VarveNoLeader
+        expr: sum by (job) (varve_raft_leaderless_groups) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Some Varve partitions have no leader."
+          description: "Replica groups of {{ $labels.job }} cannot elect a leader. Their tenants cannot write or query recent samples."
+      - alert: VarveUnderReplicated
+        expr: max by (job) (varve_cluster_under_replicated_partitions) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Some Varve partitions have too few replicas."
+          description: "{{ $value }} partition(s) of {{ $labels.job }} have fewer running replicas than expected."
+      - alert: VarveReplicationLag
+        expr: varve_raft_replication_lag_entries > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A Varve follower is falling behind."
+          description: "A follower of a group that {{ $labels.instance }} leads lacks {{ $value | humanize }} log entries."
+      - alert: VarveFrequentLeaderChanges
+        expr: sum by (job) (increase(varve_raft_leader_changes_total[30m])) > 10 * sum by (job) (varve_raft_led_groups > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Leaders of Varve partitions change frequently."
+          description: "The replica groups of {{ $labels.job }} changed leaders {{ $value | humanize }} times in 30 minutes."
+      - alert: VarveSlowCommits
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(varve_raft_commit_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicating writes in Varve is slow."
+          description: "The 99th percentile of the commit latency of {{ $labels.job }} is {{ $value | humanizeDuration }}."
+      - alert: VarveDiskStalled
+        expr: varve_wal_pending_write_seconds > 5
+        labels: {severity: critical}
+        annotations:
+          summary: "An ingester's disk is not responding."
+          description: "A WAL write on {{ $labels.instance }} has been waiting for {{ $value | humanizeDuration }}."
+      - alert: VarveDiskSlow
+        expr: varve_wal_disk_slow == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "An ingester's disk is slow."
+          description: "WAL writes on {{ $labels.instance }} repeatedly take 400 ms or more."
+      - alert: VarveOutOfDiskSpace
+        expr: varve_ingester_disk_full == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "An ingester refuses writes because its disk is full."
+          description: "{{ $labels.instance }} has no space for new samples."
+      - alert: VarveReplicaDamaged
+        expr: varve_ingester_failed_replicas > 0 or increase(varve_ingester_replicas_quarantined_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An ingester has damaged files."
+          description: "{{ $labels.instance }} has replicas that are damaged, cannot be opened, or were quarantined in the last hour."
+      - alert: VarveNodeCannotReachBucket
+        expr: varve_cluster_bucket_isolated == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "One Varve process cannot reach the bucket."
+          description: "{{ $labels.instance }} cannot reach the bucket, but other processes can."
+      - alert: VarveClockSkew
+        expr: abs(varve_cluster_clock_offset_seconds) >= 10
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of a Varve process is wrong."
+          description: "The clock of {{ $labels.instance }} differs from the other processes' clocks by {{ $value | humanizeDuration }}."
       - alert: VarveBucketUnavailable
         expr: min by (job) (varve_bucket_up) == 0
         for: 5m

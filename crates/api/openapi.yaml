@@ -921,6 +921,36 @@ paths:
       responses:
         '204': {description: "The change was recorded in the cluster table."}
         default: {$ref: '#/components/responses/Error'}
+  /admin/cluster/acknowledge_loss:
+    post:
+      operationId: postAdminClusterAcknowledgeLoss
+      tags: [Administration]
+      summary: "Stop reporting the possible data loss that was recorded for a node."
+      description: >-
+        Queries over the affected time range no longer return a warning, and can be cached again.
+      parameters:
+        - name: "node"
+          in: query
+          description: "ID of the node whose disk was lost."
+          required: true
+          schema: {type: integer}
+      responses:
+        '204': {description: "The change was recorded in the cluster table."}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/cluster/replication:
+    post:
+      operationId: postAdminClusterReplication
+      tags: [Administration]
+      summary: "Set the number of replicas of each partition."
+      parameters:
+        - name: "factor"
+          in: query
+          description: "Number of replicas, from 1 to 7."
+          required: true
+          schema: {type: integer}
+      responses:
+        '204': {description: "The change was recorded in the cluster table."}
+        default: {$ref: '#/components/responses/Error'}
   /admin/queries:
     get:
       operationId: getAdminQueries
@@ -1182,9 +1212,9 @@ components:
     node:
       name: "node"
       in: query
-      description: "Node ID."
+      description: "Name or ID of the node."
       required: true
-      schema: {type: integer}
+      schema: {type: string}
     cancel:
       name: "cancel"
       in: query

@@ -134,7 +134,8 @@ class ChartTestCase(unittest.TestCase):
     def nodes(self):
         """Returns the rows of `varve cluster status`, by node ID."""
         status = self.run_cli("varve-0", "cluster", "status")
-        lines = [line.split() for line in status.splitlines() if re.match(r"node  |\d+  ", line)]
+        rows = status.replace("with data", "with_data").splitlines()
+        lines = [row.split() for row in rows if re.match(r"id  |\d+  ", row)]
         return {int(line[0]): dict(zip(lines[0], line)) for line in lines[1:]}
 
     def wait_for_healthy_cluster(self, count):

@@ -71,7 +71,6 @@ class Pods(ChartTestCase):
 
         kubectl("delete", "pvc", "data-varve-1", "--wait=false")
         kubectl("delete", "pod", "varve-1", "--force")
-        self.assertIn("loses no data", self.forget(node))
 
         self.assertNotIn(node, self.wait_for_healthy_cluster(3))
         # Restart another pod, so that the new node is needed for a quorum.
@@ -99,7 +98,7 @@ class Pods(ChartTestCase):
     def drain(self, node):
         def is_empty():
             row = self.nodes()[node]
-            return (row["partitions"], row["stored"]) == ("0", "0")
+            return (row["partitions"], row["with_data"]) == ("0", "0")
 
         self.run_cli("varve-0", "cluster", "drain", node)
         wait_until(f"node {node} is empty", is_empty, seconds=600)

@@ -1,15 +1,20 @@
 //! The machines of a simulated cluster and the faults that are injected into them.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use object_store::memory::InMemory;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use turmoil::{Builder, Result, Sim};
-use varve_disk::{Crash, SimDisk};
+use varve_disk::{Crash, Disk, SimDisk};
+use varve_ingester::IngesterError;
+use varve_model::ErrorKind;
 use varve_runtime::SimScheduler;
 use varve_testkit::FaultyStore;
 
@@ -32,6 +37,9 @@ pub(crate) struct SimCluster {
     random: StdRng,
     /// Whether this schedule may lose disks. If not, every query result must be complete.
     loses_disks: bool,
+    /// The nodes whose disks were lost. Unless they are replaced automatically, the administrator
+    /// forgets them at the next repair.
+    lost_nodes: Vec<u64>,
 }
 
 impl SimCluster {
@@ -51,6 +59,9 @@ impl SimCluster {
                 store: Arc::new(FaultyStore::new(bucket.clone())),
                 is_full: false.into(),
                 node: None.into(),
+                drained: None.into(),
+                has_started: false.into(),
+                needs_operator: Arc::default(),
                 retains_wal: random.random_bool(0.7),
                 dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
             });
@@ -60,7 +71,8 @@ impl SimCluster {
             sim.host(machine.name.clone(), move || boot(index, machine.clone(), clients.clone()));
         }
         let loses_disks = random.random_bool(0.4);
-        let mut cluster = Self { sim, machines, clients, random, loses_disks };
+        let mut cluster =
+            Self { sim, machines, clients, random, loses_disks, lost_nodes: Vec::new() };
         cluster.recover()?;
         Ok(cluster)
     }
@@ -69,7 +81,7 @@ impl SimCluster {
     pub(crate) fn inject_fault(&mut self) -> Result {
         let ingester = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS)]);
         let any = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS + 2)]);
-        let fault = self.random.random_range(0..17);
+        let fault = self.random.random_range(0..21);
         tracing::info!(time = ?self.sim.elapsed(), fault, ingester = ingester.name, any = any.name);
         match fault {
             0 => self.kill(&ingester, Crash::Process),
@@ -82,10 +94,17 @@ impl SimCluster {
             4 => self.disrupt_links(&any, |sim, one, other| sim.partition_oneway(one, other)),
             5 => self.disrupt_links(&any, |sim, one, other| sim.hold(one, other)),
             6 => any.store.outage(true),
-            7 | 8 => self.command(ingester.node.get().map(Command::Drain)),
+            7 | 8 => {
+                ingester.drained.set(ingester.node.get().or(ingester.drained.get()));
+                self.command(ingester.node.get().map(Command::Drain));
+            }
             9 if self.loses_disks => self.lose_disk(&ingester),
             10 => ingester.set_disk_full(true),
-            11..14 => self.heal(),
+            11 => ingester.disk.borrow().set_sync_latency(Duration::from_millis(600)),
+            12 => ingester.disk.borrow().set_sync_latency(Duration::from_secs(3600)),
+            // One bad disk must lose nothing, so flip bits only in schedules without lost disks.
+            13 if !self.loses_disks => self.flip_bit(),
+            14..18 => self.heal(),
             _ => self.restart(),
         }
         let ticks = self.random.random_range(0..300);
@@ -97,6 +116,7 @@ impl SimCluster {
     pub(crate) fn replace_ingesters_while_querier_is_isolated(&mut self) -> Result {
         let machines = self.machines.clone();
         machines[..INGESTERS].iter().for_each(|machine| self.lose_disk(machine));
+        self.heal();
         self.advance(4000)?;
         let querier = &machines[INGESTERS + 1];
         for other in &machines[..=INGESTERS] {
@@ -115,6 +135,7 @@ impl SimCluster {
         self.heal();
         let (start, before) = (self.sim.elapsed(), self.ledger().acknowledged.len());
         while self.sim.elapsed() < start + RECOVERY_TIMEOUT {
+            self.replace_damaged_disk();
             self.restart();
             self.sim.step()?;
             let ledger = self.ledger();
@@ -142,6 +163,7 @@ impl SimCluster {
                 )
                 .into());
             }
+            self.replace_damaged_disk();
             self.restart();
             self.sim.step()?;
         }
@@ -166,7 +188,35 @@ impl SimCluster {
         self.kill(machine, Crash::Power);
         machine.disk.replace(SimDisk::new(self.random.random()));
         self.ledger().disk_lost = true;
-        self.command(Some(Command::Forget(node)));
+        machine.needs_operator.store(false, Ordering::Relaxed);
+        self.lost_nodes.push(node);
+    }
+
+    /// Corrupts one byte of a sealed file or a WAL segment of the first ingester.
+    fn flip_bit(&mut self) {
+        let machine = &self.machines[0];
+        let (disk, dir) = (machine.disk.borrow().reboot(), machine.dir.path().join("ingester"));
+        let list = |dir: &Path| -> Vec<PathBuf> {
+            disk.list(dir).unwrap_or_default().into_iter().map(|name| dir.join(name)).collect()
+        };
+        let mut files: Vec<_> =
+            list(&dir.join("partitions")).iter().flat_map(|d| list(d)).collect();
+        files.extend(list(&dir.join("log")));
+        if let Some(file) = files.choose(&mut self.random) {
+            let len = disk.stat(file).map_or(0, |stat| stat.len.min(2048));
+            let offset = self.random.random_range(0..=len as usize);
+            tracing::info!(?file, offset, flipped = disk.flip(file, offset));
+        }
+    }
+
+    /// Does what the cluster status asks of an operator: replaces a disk on which the only replica
+    /// of some samples is damaged.
+    fn replace_damaged_disk(&mut self) {
+        let machine = Rc::clone(&self.machines[0]);
+        if machine.needs_operator.load(Ordering::Relaxed) {
+            self.lose_disk(&machine);
+            self.heal();
+        }
     }
 
     /// Restarts the processes that have crashed or left the cluster.
@@ -188,10 +238,13 @@ impl SimCluster {
         }
     }
 
-    fn heal(&self) {
+    /// Repairs all network, bucket and disk faults, and forgets the nodes whose disks were lost.
+    fn heal(&mut self) {
+        self.clients.commands.borrow_mut().extend(self.lost_nodes.drain(..).map(Command::Forget));
         for (index, one) in self.machines.iter().enumerate() {
             one.store.outage(false);
             one.set_disk_full(false);
+            one.disk.borrow().set_sync_latency(Duration::ZERO);
             for other in &self.machines[..index] {
                 self.sim.release(&*one.name, &*other.name);
                 self.sim.repair(&*one.name, &*other.name);
@@ -205,8 +258,14 @@ async fn boot(index: usize, machine: Rc<Machine>, clients: Rc<Clients>) -> Resul
     match index {
         ..INGESTERS => {
             let result = process::run(Rc::clone(&machine), "ingester", process::ingest).await;
-            // An ingester is expected to fail to start on a full disk.
-            result.or_else(|error| if machine.is_full.get() { Ok(()) } else { Err(error) })
+            result.or_else(|error| {
+                let kind = error.downcast_ref::<IngesterError>().map(IngesterError::kind);
+                let is_damaged = index == 0 && kind == Some(ErrorKind::Corrupt);
+                machine.needs_operator.store(is_damaged, Ordering::Relaxed);
+                // A running ingester must survive a full disk and damaged files.
+                let may_fail = !machine.has_started.get() && (machine.is_full.get() || is_damaged);
+                if may_fail { Ok(()) } else { Err(error) }
+            })
         }
         INGESTERS => process::run(machine, "distributor", |p| clients.distribute(p)).await,
         _ => process::run(machine, "store-gateway", |p| clients.query(p)).await,

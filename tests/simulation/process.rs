@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use prometheus::Registry;
@@ -53,6 +54,12 @@ pub(crate) struct Machine {
     pub(crate) store: Arc<FaultyStore>,
     /// The node number, once the process has joined the cluster.
     pub(crate) node: Cell<Option<u64>>,
+    /// The last node of this machine that the administrator has drained.
+    pub(crate) drained: Cell<Option<u64>>,
+    /// Whether the current process has started its ingester.
+    pub(crate) has_started: Cell<bool>,
+    /// Whether the only replica of some samples is damaged, which only an operator can resolve.
+    pub(crate) needs_operator: Arc<AtomicBool>,
     /// Whether the WAL retains sealed entries for replicas that need to catch up.
     pub(crate) retains_wal: bool,
     /// The data directory. Only blocks under construction are real files, and all other files are
@@ -88,6 +95,7 @@ pub(crate) async fn run(
     run_role: impl AsyncFnOnce(Process) -> turmoil::Result,
 ) -> turmoil::Result {
     let (clock, shutdown) = (Arc::new(SimClock), Shutdown::new());
+    machine.has_started.set(false);
     let disk = Arc::new(machine.disk.borrow().reboot());
     disk.create_dir_all(machine.dir.path())?;
     let metrics = varve_bucket::Metrics::new(&Registry::new());
@@ -108,6 +116,8 @@ pub(crate) async fn run(
         address: format!("{}:{PORT}", machine.name).parse()?,
         roles: [role.to_owned()].into(),
         cluster: ClusterConfig { partitions: PARTITIONS, ..ClusterConfig::default() },
+        host_name: machine.name.clone(),
+        lacks_ingester_dir: false,
     };
     let store = Arc::new(BucketTableStore(bucket));
     let deps = Deps { store, pool: Arc::clone(&pool), disk: disk.clone(), clock };
@@ -128,8 +138,12 @@ pub(crate) async fn run(
         biased;
         result = member.run(token) => match result {
             Err(ClusterError::Left(_)) => Ok(()),
-            // If the disk was full during a drain, the node could not record that it left.
-            Err(ClusterError::Refused(reason)) if reason.contains("was removed from the cluster") => {
+            // A drained node that missed its last table versions, or could not save them, sees its
+            // removal as an error. No other node may ever be removed while it has its disk.
+            Err(ClusterError::Refused(reason))
+                if reason.contains("was removed from the cluster")
+                    && this_machine.drained.get().is_some_and(|node| reason.starts_with(&format!("node {node} "))) =>
+            {
                 this_machine.disk.replace(SimDisk::new(0));
                 Ok(())
             }
@@ -170,7 +184,8 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
     };
     let deps = varve_ingester::Deps {
         data_dir: machine.dir.path().join("ingester"),
-        topology,
+        topology: topology.clone(),
+        bucket_isolated: cluster.bucket_isolated(),
         address: cluster.address().clone(),
         pool,
         catalog,
@@ -179,9 +194,17 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         registry: Registry::new(),
         shutdown: shutdown.register(1, "ingester"),
     };
-    let varve_ingester::StartedIngester { ingest, raft, store, ingester, task } =
+    let varve_ingester::StartedIngester { ingest, consensus, store, ingester, task } =
         varve_ingester::start(config, deps).await?;
-    cluster.set_replica_report_fn(move || ingester.held());
-    routes.complete(Routes::new(ingest).add_service(raft).add_service(store));
+    machine.has_started.set(true);
+    let needs_operator = Arc::clone(&machine.needs_operator);
+    cluster.set_replica_report_fn(move || {
+        let (report, topology) = (ingester.held(), topology.borrow());
+        let mut groups = report.damaged.iter().filter_map(|replica| topology.group_of(*replica));
+        let is_stuck = groups.any(|group| group.members.len() == 1 && !group.has_shipped);
+        needs_operator.store(is_stuck, Ordering::Relaxed);
+        report
+    });
+    routes.complete(Routes::new(ingest).add_service(consensus).add_service(store));
     Ok(task.await??)
 }

@@ -22,6 +22,7 @@ pub mod differ;
 pub mod http;
 pub mod kubernetes;
 pub mod ledger;
+pub mod monitor;
 pub mod network;
 pub mod oracle;
 pub mod process;

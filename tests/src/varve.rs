@@ -122,6 +122,23 @@ impl Varve {
         }
     }
 
+    /// Makes the process read its failpoints from a file, which [`Self::set_failpoints`] writes.
+    pub fn with_failpoint_file(self) -> Self {
+        let path = self.failpoint_file();
+        self.env("VARVE_FAILPOINTS", &path.to_string_lossy())
+    }
+
+    /// Configures failpoints, such as `log.sync=pause`, and waits until a running process has had
+    /// time to read them. They also apply after a restart.
+    pub fn set_failpoints(&self, points: &str) {
+        std::fs::write(self.failpoint_file(), points).expect("write the failpoints");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+
+    fn failpoint_file(&self) -> PathBuf {
+        self.dir.join(format!("{}.failpoints", self.name))
+    }
+
     /// Sets the gRPC port. Call this before the first start. With 0, the process picks a free port
     /// at each start, as it does by default.
     pub fn grpc_port(mut self, port: u16) -> Self {
@@ -162,6 +179,16 @@ impl Varve {
         wait_for("varve is ready", Duration::from_secs(60), || {
             process.assert_running();
             (http::get(&url, &[]).status == 200).then_some(())
+        });
+    }
+
+    /// Waits until `/-/ready` reports `reason`, and asserts that the process does not become ready.
+    pub fn wait_for_not_ready_reason(&mut self, reason: &str) {
+        wait_for(reason, Duration::from_secs(60), || {
+            self.process().assert_running();
+            let ready = http::get(&self.url("/-/ready"), &[]);
+            assert_ne!(ready.status, 200, "{}", ready.body);
+            ready.body.contains(reason).then_some(())
         });
     }
 
@@ -233,6 +260,14 @@ impl Varve {
         let out = command.output().expect("run varve");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
+    }
+
+    /// Returns the value of one of the process's own metrics that has no labels, or 0 if it is
+    /// missing.
+    pub fn metric(&self, name: &str) -> f64 {
+        let metrics = http::get(&self.url("/metrics"), &[]).body;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.map_or(0.0, |value| value.parse().expect("parse the metric"))
     }
 
     /// Returns the running process.

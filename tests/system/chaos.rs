@@ -1,6 +1,7 @@
-//! Chaos test with five ingesters, each on its own simulated machine. Ingesters are killed, paused,
-//! run out of disk space and lose network links, sometimes in only one direction. Meanwhile, one
-//! ingester is drained, replaced or restored from a backup.
+//! Chaos test with five ingesters, each on its own simulated machine. Ingesters are killed or paused,
+//! and lose network links, sometimes in only one direction. Their disks become slow, hang or fill
+//! up. Meanwhile, one ingester is drained, gets an empty disk, is restored from a backup, or has
+//! bits flipped in its files.
 //!
 //! Requests of the [`crate::workload`] may fail, but no query result may be wrong and no acknowledged
 //! sample may be lost. The test runs for five minutes by default. `make chaos` repeats it for
@@ -22,12 +23,15 @@ use varve_tests::varve::status;
 use crate::cluster::Cluster;
 use crate::nodes::copy;
 use crate::random_kills::random_delay;
+use crate::unhealthy_nodes::{flip_bit, sealed_files};
 use crate::workload::{CONFIG, Workload};
 
 const INGESTERS: usize = 5;
 /// The index of the ingester that is restored from a backup. It is never drained or replaced.
 const BACKED_UP: usize = INGESTERS - 1;
 const QUERIER: usize = INGESTERS + 2;
+/// The number of kinds of rounds.
+const ROUND_KINDS: usize = 5;
 /// The number of faults that each round injects before the cluster recovers.
 const FAULTS_PER_ROUND: usize = 14;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -50,7 +54,7 @@ struct Environment {
 }
 
 /// Returns how long new rounds are started: `VARVE_CHAOS_SECONDS`, or five minutes by default.
-/// One round of each of the four kinds always runs.
+/// One round of each kind always runs.
 #[expect(clippy::disallowed_methods, reason = "tests are configured through the environment")]
 fn duration() -> Duration {
     let seconds = std::env::var("VARVE_CHAOS_SECONDS");
@@ -73,15 +77,20 @@ fn random_faults_lose_no_acknowledged_sample() {
     workload.wait_for_progress(&threads);
     environment.back_up(&backup);
     let started_at = Instant::now();
-    for round in (0..).take_while(|round| *round < 4 || started_at.elapsed() < duration()) {
+    for round in (0..).take_while(|round| *round < ROUND_KINDS || started_at.elapsed() < duration())
+    {
         workload.wait_for_progress(&threads);
         let index = environment.random.random_range(0..BACKED_UP);
-        let leaving_node = match round % 4 {
+        let leaving_node = match round % ROUND_KINDS {
             0 => None,
             1 => Some(environment.cluster.drain(index)),
             2 => Some(environment.lose_disk(index)),
-            _ => {
+            3 => {
                 environment.restore(&backup);
+                None
+            }
+            _ => {
+                environment.flip_bits(index);
                 None
             }
         };
@@ -96,7 +105,7 @@ fn random_faults_lose_no_acknowledged_sample() {
     workload.wait_for_progress(&threads);
     workload.finish(threads);
     workload.compare("after the last round");
-    environment.cluster.settle();
+    environment.recover(None);
     environment.cluster.ship();
     workload.compare("shipped");
     for varve in &mut environment.cluster.all {
@@ -111,7 +120,13 @@ impl Environment {
         let disks = cluster.all[..INGESTERS].iter().map(|v| Tmpfs::mount(&v.data_dir(), 128));
         let disks = disks.collect::<Option<_>>()?;
         let (states, random) = ([State::Running; INGESTERS], StdRng::seed_from_u64(seed));
-        Some(Self { cluster: cluster.on(&network).started(), states, disks, network, random })
+        Some(Self {
+            cluster: cluster.on(&network).with_failpoint_files().started(),
+            states,
+            disks,
+            network,
+            random,
+        })
     }
 
     /// Injects or repairs one random fault.
@@ -120,7 +135,7 @@ impl Environment {
         let (index, machines) = (random.random_range(0..INGESTERS), cluster.all.len());
         let is_running =
             states[index] == State::Running && !cluster.all[index].process().has_exited();
-        match random.random_range(0..10) {
+        match random.random_range(0..13) {
             0 | 1 if is_running => {
                 cluster.all[index].kill();
                 states[index] = State::Killed;
@@ -155,15 +170,18 @@ impl Environment {
                 thread::sleep(random_delay(random, 0..3000));
                 cluster.all[QUERIER].process().signal("CONT");
             }
+            8 => cluster.all[index].set_failpoints("log.sync=sleep(600)"),
+            9 => cluster.all[index].set_failpoints("log.sync=pause"),
             _ => self.revive(index),
         }
     }
 
-    /// Frees an ingester's disk space and restarts or resumes the process. An ingester that has
+    /// Repairs an ingester's disk and restarts or resumes the process. An ingester that has
     /// left the cluster joins as a new node.
     fn revive(&mut self, index: usize) {
         self.disks[index].unfill();
         let ingester = &mut self.cluster.all[index];
+        ingester.set_failpoints("log.sync=off");
         let state = std::mem::replace(&mut self.states[index], State::Running);
         if state == State::Killed || ingester.process().has_exited() {
             ingester.launch();
@@ -172,17 +190,23 @@ impl Environment {
         }
     }
 
-    /// Restarts an ingester with an empty disk and forgets its previous node. Returns that node's
-    /// number.
+    /// Restarts an ingester with an empty disk, so that it replaces its previous node. Returns that
+    /// node's number.
     fn lose_disk(&mut self, index: usize) -> u64 {
         let all = &mut self.cluster.all;
         let node = status(&all[index]).expect("get the cluster status").node;
         all[index].kill();
         self.disks[index].wipe();
         all[index].launch();
-        let forget = || all[QUERIER].cluster(&["forget", &node.to_string(), "--yes"]).ok();
-        wait_for("the lost node is forgotten", WAIT_TIMEOUT, forget);
         node
+    }
+
+    /// Flips one bit in each of an ingester's sealed chunk files.
+    fn flip_bits(&mut self, index: usize) {
+        for path in sealed_files(&self.cluster.all[index], "chunks") {
+            let size = std::fs::metadata(&path).map_or(0, |metadata| metadata.len());
+            flip_bit(&path, self.random.random_range(0..=size));
+        }
     }
 
     fn back_up(&mut self, backup: &Path) {
@@ -209,6 +233,11 @@ impl Environment {
             let staying = nodes.iter().filter(|node| node.up && Some(node.node) != leaving_node);
             (staying.count() == self.cluster.all.len()).then_some(())
         });
-        self.cluster.settle();
+        // Act like the operator that a quarantine calls for.
+        self.cluster.settle_while(|| {
+            for ingester in &self.cluster.all[..INGESTERS] {
+                let _ = std::fs::remove_dir_all(ingester.data_dir().join("ingester/quarantine"));
+            }
+        });
     }
 }

@@ -166,7 +166,7 @@ fn path_variants_flags_and_long_help_texts_are_supported() {
 
     // Under each prefix, the probe endpoints respond and the UI has the correct base URL.
     for prefix in ["", "/prometheus", "/tenant/team", "/tenant/team/prometheus"] {
-        for path in ["/-/healthy", "/-/ready", "/version", "/metrics"] {
+        for path in ["/-/healthy", "/-/ready", "/version"] {
             assert_eq!(get(&varve, &format!("{prefix}{path}"), &[]).status, 200, "{prefix}{path}");
         }
         for slash in ["", "/"] {

@@ -48,6 +48,22 @@ impl Cluster {
         self
     }
 
+    /// Adds three processes that run all roles and discover each other only through the bucket.
+    pub(crate) fn with_three_nodes(self) -> Self {
+        self.with("a", "all").with("b", "all").with("c", "all")
+    }
+
+    /// Creates a cluster of three processes that run all roles.
+    pub(crate) fn of_three(dir: &Path, config: &str) -> Self {
+        Self::new(dir, config).with_three_nodes()
+    }
+
+    /// Enables [`Varve::set_failpoints`] for all processes.
+    pub(crate) fn with_failpoint_files(mut self) -> Self {
+        self.all = self.all.into_iter().map(Varve::with_failpoint_file).collect();
+        self
+    }
+
     /// Creates a cluster with split roles: `ingesters` ingesters (starting with [`A`] and [`B`]), a
     /// store-gateway with a compactor, a distributor and a querier.
     pub(crate) fn with_split_roles(dir: &Path, config: &str, ingesters: usize) -> Self {
@@ -85,9 +101,15 @@ impl Cluster {
     /// table, no problems are reported, no partitions are moving, and exactly the ingesters that
     /// are not leaving have partitions.
     pub(crate) fn settle(&self) {
+        self.settle_while(|| ());
+    }
+
+    /// Like [`Self::settle`], but calls `repair` before each check.
+    pub(crate) fn settle_while(&self, repair: impl Fn()) {
         let started_at = Instant::now();
         let mut reported = false;
         wait_for("the cluster has converged", Duration::from_secs(180), || {
+            repair();
             let status = status(&self.all[0])?;
             if started_at.elapsed() > Duration::from_secs(60)
                 && !std::mem::replace(&mut reported, true)

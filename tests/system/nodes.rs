@@ -9,62 +9,14 @@ use serde_json::{Value, json};
 use varve_tests::client::Client;
 use varve_tests::http;
 use varve_tests::process::wait_for;
-use varve_tests::remote_write::{body, send, series};
+use varve_tests::remote_write::send;
 use varve_tests::varve::{Varve, status};
 use varve_tests::write_load::pod_request;
 
 use crate::BINARY;
 use crate::cluster::Cluster;
 use crate::storage_failures::ProxiedBucket;
-
-const T0: i64 = 1_700_000_000_000;
-const TIMEOUT: Duration = Duration::from_secs(60);
-const SERIES: usize = 100;
-/// Number of tenants. Each tenant has its own partitions, so the data is spread over all nodes.
-const TENANTS: usize = 8;
-
-fn tenants() -> impl Iterator<Item = String> {
-    (0..TENANTS).map(|tenant| format!("tenant-{tenant}"))
-}
-
-/// Writes one sample at `second` to every series of every tenant, retrying until it is accepted.
-fn write(varve: &Varve, second: i64) {
-    for tenant in tenants() {
-        let all = (0..SERIES).map(|id| {
-            let labels = [("__name__", "nodes"), ("id", &*id.to_string())];
-            series(&labels, &[(T0 + second * 1000, id as f64)])
-        });
-        let body = body(all.collect());
-        wait_for("the write is accepted", TIMEOUT, || {
-            let response = send(&varve.write_url(), &tenant, body.clone());
-            assert!([204, 503].contains(&response.status), "{} {}", response.status, response.body);
-            (response.status == 204).then_some(())
-        });
-    }
-}
-
-/// Returns the number of samples of a tenant, or `None` if the query fails with 503.
-fn count(varve: &Varve, tenant: &str) -> Option<usize> {
-    let time = (T0 / 1000 + 600).to_string();
-    let params = [("query", "sum(count_over_time(nodes[1h]))"), ("time", &*time)];
-    let response = Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/query"), &params);
-    assert!([200, 503].contains(&response.status), "{} {}", response.status, response.body);
-    let value = &response.json()["data"]["result"][0]["value"][1];
-    (response.status == 200).then(|| value.as_str().and_then(|n| n.parse().ok()).unwrap_or(0))
-}
-
-/// Waits until queries succeed, and asserts that every series has `seconds` samples.
-fn assert_sample_count(varve: &Varve, seconds: usize) {
-    for tenant in tenants() {
-        let found = wait_for("the query succeeds", TIMEOUT, || count(varve, &tenant));
-        assert_eq!(found, seconds * SERIES, "{tenant}");
-    }
-}
-
-/// Adds three processes that run all roles and discover each other only through the bucket.
-fn with_three_nodes(cluster: Cluster) -> Cluster {
-    ["a", "b", "c"].iter().fold(cluster, |cluster, name| cluster.with(name, "all"))
-}
+use crate::tenants::{SERIES, T0, TENANTS, TIMEOUT, assert_sample_count, count, tenants, write};
 
 #[test]
 fn large_tenant_is_spread_over_more_partitions() {
@@ -97,7 +49,7 @@ fn large_tenant_is_spread_over_more_partitions() {
 #[test]
 fn nodes_discover_each_other_after_their_ports_change() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster = with_three_nodes(Cluster::new(dir.path(), "{}"));
+    let mut cluster = Cluster::of_three(dir.path(), "{}");
     cluster.all = cluster.all.into_iter().map(|varve| varve.grpc_port(0)).collect();
     let mut cluster = cluster.started();
     write(&cluster.all[0], 0);
@@ -122,7 +74,7 @@ fn cluster_restarts_while_bucket_is_unavailable() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("ingester: {{shipped_retention: 0}}\n{}", remote.bucket);
     let mut cluster =
-        with_three_nodes(Cluster::new(dir.path(), &config).bucket("gs://away")).started();
+        Cluster::new(dir.path(), &config).bucket("gs://away").with_three_nodes().started();
     write(&cluster.all[0], 0);
     assert!(!cluster.all[0].ship().is_empty());
     write(&cluster.all[1], 1);
@@ -149,13 +101,13 @@ fn node_with_new_address_is_not_ready_while_bucket_is_unavailable() {
     let remote = ProxiedBucket::start();
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut cluster =
-        with_three_nodes(Cluster::new(dir.path(), &remote.bucket).bucket("gs://away"));
+        Cluster::new(dir.path(), &remote.bucket).bucket("gs://away").with_three_nodes();
     cluster.all = cluster.all.into_iter().map(|varve| varve.grpc_port(0)).collect();
     let mut cluster = cluster.started();
     remote.proxy.disconnect();
     cluster.all[1].kill();
     cluster.all[1].launch();
-    wait_for_not_ready_reason(&mut cluster.all[1], "do not restart any other node");
+    cluster.all[1].wait_for_not_ready_reason("do not restart any other node");
     remote.proxy.reconnect();
     cluster.all[1].wait_until_ready();
     cluster.settle();
@@ -169,7 +121,7 @@ fn process_waiting_for_bucket_exits_on_sigterm() {
     let mut varve =
         Varve::new(BINARY, "varve", dir.path()).config(&remote.bucket).bucket("gs://away");
     varve.launch();
-    wait_for_not_ready_reason(&mut varve, "the bucket");
+    varve.wait_for_not_ready_reason("the bucket");
     assert!(varve.process().terminate(TIMEOUT).success());
 }
 
@@ -177,7 +129,7 @@ fn process_waiting_for_bucket_exits_on_sigterm() {
 fn block_reads_do_not_wait_for_paused_node() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "ingester: {shipped_retention: 0}\nrpc: {keepalive: 10m}\n";
-    let mut cluster = with_three_nodes(Cluster::new(dir.path(), config)).started();
+    let mut cluster = Cluster::of_three(dir.path(), config).started();
     write(&cluster.all[0], 0);
     cluster.all[0].ship();
     assert_sample_count(&cluster.all[0], 1);
@@ -188,16 +140,6 @@ fn block_reads_do_not_wait_for_paused_node() {
     // (one minute).
     assert!(start.elapsed() < Duration::from_secs(45), "{:?}", start.elapsed());
     cluster.all[2].process().signal("CONT");
-}
-
-/// Waits until `/-/ready` reports `reason`, and asserts that the process does not become ready.
-fn wait_for_not_ready_reason(varve: &mut Varve, reason: &str) {
-    wait_for(reason, TIMEOUT, || {
-        varve.process().assert_running();
-        let ready = http::get(&varve.url("/-/ready"), &[]);
-        assert_ne!(ready.status, 200, "{}", ready.body);
-        ready.body.contains(reason).then_some(())
-    });
 }
 
 #[test]
@@ -222,7 +164,7 @@ fn node_with_lost_data_dir_is_replaced() {
     varve.kill();
     std::fs::remove_dir_all(varve.data_dir()).expect("delete the data directory");
     varve.launch();
-    wait_for_not_ready_reason(varve, "node 2 at ");
+    varve.wait_for_not_ready_reason("node 2 (");
     let error = varve.cluster(&["forget", "2"]).expect_err("forget requires --yes");
     assert!(error.contains("loses the unshipped samples") && error.contains("--yes"), "{error}");
     varve.cluster(&["forget", "2", "--yes"]).expect("forget the node");
@@ -233,11 +175,11 @@ fn node_with_lost_data_dir_is_replaced() {
     assert_eq!(status(varve).expect("get the cluster status").node, 3);
 }
 
-/// With two ingesters, each partition has only one replica, so losing a disk loses samples.
 #[test]
 fn queries_warn_about_samples_lost_with_a_disk() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster = Cluster::new(dir.path(), "{}").with("a", "all").with("b", "all").started();
+    let config = "cluster: {replication_factor: 1}";
+    let mut cluster = Cluster::new(dir.path(), config).with("a", "all").with("b", "all").started();
     write(&cluster.all[0], 0);
     cluster.all.iter().for_each(|varve| assert_sample_count(varve, 1));
     // Nodes report their state every second.
@@ -266,9 +208,9 @@ fn queries_warn_about_samples_lost_with_a_disk() {
     };
     let (complete, lost, warning) = query_at(60);
     assert_eq!((complete, lost), (false, Some(number)), "{warning}");
-    let expected_suffix = format!("may be missing: the disk of node {number} was lost");
+    let cause = format!("may be missing: the disk of node {number} (");
     assert!(
-        warning.starts_with("samples from 2023-11-14") && warning.ends_with(&expected_suffix),
+        warning.starts_with("samples from 2023-11-14") && warning.contains(&cause),
         "{warning}"
     );
     assert_eq!(
@@ -311,8 +253,7 @@ fn copied_data_dir_is_refused() {
 #[ignore = "long tier"]
 fn restoring_data_dir_from_backup_loses_no_samples() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster =
-        with_three_nodes(Cluster::new(dir.path(), "cluster: {partitions: 4}")).started();
+    let mut cluster = Cluster::of_three(dir.path(), "cluster: {partitions: 4}").started();
     write(&cluster.all[0], 0);
     let backup = dir.path().join("backup");
     cluster.all[1].process().signal("STOP");
@@ -358,7 +299,7 @@ fn restoring_data_dir_from_backup_loses_no_samples() {
 fn diverged_replica_is_replaced() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "{cluster: {partitions: 4}, ingester: {seal_interval: 3s}}";
-    let mut cluster = with_three_nodes(Cluster::new(dir.path(), config));
+    let mut cluster = Cluster::of_three(dir.path(), config);
     cluster.all[1].set_env("VARVE_FAILPOINTS", "state.forgets-a-batch=1*return");
     let cluster = cluster.started();
     write(&cluster.all[0], 0);
@@ -400,7 +341,7 @@ fn cluster_status_reports_down_node() {
     cluster.all[1].kill();
     wait_for("the status reports that the node is down", TIMEOUT, || {
         let output = cluster.all[0].cluster(&["status"]).expect("run `varve cluster status`");
-        let problem = format!("! node {number} at ");
+        let problem = format!("! node {number} (");
         (output.contains(&problem) && output.contains("restart the node")).then_some(())
     });
     cluster.all[1].start();

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::thread;
 
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use varve_tests::seed::seed;
 use varve_tests::varve::status;
 
@@ -14,8 +14,9 @@ use crate::random_kills::random_delay;
 use crate::workload::{CONFIG, Workload};
 
 /// Builds a cluster whose ingesters ship slowly, so that queries overlap with partition moves.
-fn cluster(dir: &Path) -> Cluster {
-    let config = format!("cluster: {{partitions: 4}}{CONFIG}");
+fn cluster(dir: &Path, replication_factor: u32) -> Cluster {
+    let config =
+        format!("cluster: {{partitions: 4, replication_factor: {replication_factor}}}{CONFIG}");
     let mut cluster = Cluster::with_split_roles(dir, &config, 2);
     for ingester in &mut cluster.all[..=B] {
         ingester.set_env("VARVE_FAILPOINTS", "ship.before-build=sleep(200)");
@@ -27,7 +28,7 @@ fn cluster(dir: &Path) -> Cluster {
 fn ingesters_join_and_leave_without_data_loss() {
     let seed = seed("ingesters_join_and_leave_without_data_loss");
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster = cluster(dir.path());
+    let mut cluster = cluster(dir.path(), 1);
     for index in (0..cluster.all.len()).filter(|index| *index != B) {
         cluster.all[index].start();
     }
@@ -61,7 +62,7 @@ fn partition_move_survives_crash_of_either_ingester() {
     let seed = seed("partition_move_survives_crash_of_either_ingester");
     let mut random = StdRng::seed_from_u64(seed);
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster = cluster(dir.path()).started();
+    let mut cluster = cluster(dir.path(), random.random_range(1..=2)).started();
     let (workload, threads) = Workload::start(cluster.urls(), seed);
     // The ingester `drained` leaves the cluster and then rejoins. Each step moves partitions, and
     // the ingester `victim` is killed during both steps.

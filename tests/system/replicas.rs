@@ -52,7 +52,7 @@ fn cluster_tolerates_failure_of_any_ingester() {
 }
 
 /// Simulates a rolling upgrade. If `VARVE_UPGRADE_FROM` is the path of an earlier build's binary
-/// (`make upgrade`), the cluster starts with that binary.
+/// (`make upgrade`), the cluster starts with that binary. Both builds must support one cluster format.
 #[test]
 fn rolling_restart_loses_no_samples() {
     let seed = seed("rolling_restart_loses_no_samples");
@@ -91,19 +91,12 @@ fn lost_disk_loses_no_samples() {
     let (workload, threads) = Workload::start(cluster.urls(), seed);
     for victim in 0..2 {
         workload.wait_for_progress(&threads);
-        let number = status(&cluster.all[victim]).expect("get the cluster status").node;
         let ingester = &mut cluster.all[victim];
         ingester.kill();
         std::fs::remove_dir_all(ingester.data_dir()).expect("delete the data directory");
         workload.wait_for_progress(&threads);
-        // The process rejoins as a new node, and the old node is forgotten.
+        // The process joins as a new node and replaces the old one.
         ingester.start();
-        let try_forget = || {
-            let forget = ["forget", &number.to_string(), "--yes"];
-            cluster.all[4].cluster(&forget).ok()
-        };
-        let output = wait_for("the old node is forgotten", Duration::from_secs(60), try_forget);
-        assert!(output.contains("loses no data"), "{output}");
         workload.wait_for_progress(&threads);
         cluster.settle();
     }
@@ -130,15 +123,12 @@ fn process_exits_when_its_data_dir_is_deleted() {
         cluster.all[victim].wait_for_exit();
         let output = wait_for("another node reports the cause", Duration::from_secs(60), || {
             let output = cluster.all[2].cluster(&["status"]).ok()?;
-            output.contains(&format!("node {number} at")).then_some(output)
+            output.contains(&format!("! node {number} (")).then_some(output)
         });
         assert!(output.contains("has stopped: ") && output.contains("deleted"), "{output}");
         assert!(output.contains(&format!("varve cluster forget {number}")), "{output}");
         workload.wait_for_progress(&threads);
         cluster.all[victim].start();
-        let forget = ["forget", &number.to_string(), "--yes"];
-        let try_forget = || cluster.all[2].cluster(&forget).ok();
-        wait_for("the old node is forgotten", Duration::from_secs(60), try_forget);
         cluster.settle();
     }
     workload.finish(threads);

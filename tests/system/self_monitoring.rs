@@ -3,16 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
-use varve_testkit::dependency;
 use varve_tests::client::Client;
-use varve_tests::http;
-use varve_tests::process::{Process, free_port, wait_for};
+use varve_tests::monitor::{CHART_ALERTS, Monitor};
+use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
@@ -34,18 +32,14 @@ fn accelerated(rules: &str) -> String {
 
 #[test]
 fn every_alert_has_a_runbook() {
-    let (alerts, runbooks) =
-        (file("charts/varve/alerts.yaml"), file("docs/operations/runbooks.md"));
-    let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let runbooks = file("docs/operations/runbooks.md");
+    let names = CHART_ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let headings = runbooks.lines().filter_map(|line| line.strip_prefix("## "));
     assert_eq!(names.collect::<Vec<_>>(), headings.collect::<Vec<_>>());
 }
 
 #[test]
 fn alerts_fire_only_when_a_node_is_down() {
-    if dependency::require("prometheus").is_none() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let bucket = dir.path().join("bucket").display().to_string();
     let mut nodes = ["a", "b"].map(|name| {
@@ -55,34 +49,10 @@ fn alerts_fire_only_when_a_node_is_down() {
     nodes.iter_mut().for_each(Varve::launch);
     nodes.iter_mut().for_each(Varve::wait_until_ready);
 
-    let rules = dir.path().join("alerts.yml");
-    std::fs::write(&rules, accelerated(&file("charts/varve/alerts.yaml"))).expect("write rules");
-    let targets =
-        nodes.each_ref().map(|node| node.url("").replace("http://", "'") + "'").join(", ");
-    let config = format!(
-        "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{}]\nscrape_configs: [{{job_name: varve, static_configs: [{{targets: [{targets}]}}]}}]\n",
-        rules.display()
-    );
-    let path = dir.path().join("monitor.yml");
-    std::fs::write(&path, config).expect("write configuration");
-    let port = free_port();
-    let _prometheus = Process::start(
-        "monitor",
-        dir.path(),
-        Command::new("prometheus")
-            .arg(format!("--config.file={}", path.display()))
-            .arg(format!("--storage.tsdb.path={}", dir.path().join("monitor").display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}")),
-    );
-    let prometheus_api = |path: &str, params: &[(&str, &str)]| {
-        http::get(&format!("http://127.0.0.1:{port}/api/v1/{path}"), params).json()["data"].clone()
+    let Some(monitor) = Monitor::start(dir.path(), &nodes, &accelerated(CHART_ALERTS)) else {
+        return;
     };
-    let firing = || -> BTreeSet<String> {
-        let alerts =
-            prometheus_api("alerts", &[])["alerts"].as_array().cloned().unwrap_or_default();
-        let name = |alert: &Value| alert["labels"]["alertname"].as_str().map(str::to_owned);
-        alerts.iter().filter_map(name).collect()
-    };
+    let firing = || -> BTreeSet<String> { monitor.active_alerts().into_keys().collect() };
     let url = nodes[0].url("");
     let write_and_query = |tenant: &str| {
         let labels = [("__name__", "up"), ("cluster", "c"), ("prometheus", "p")];
@@ -105,17 +75,22 @@ fn alerts_fire_only_when_a_node_is_down() {
     for query in &queries {
         wait_for(&format!("{query} has data"), TIMEOUT, || {
             write_and_query("t0");
-            let result = prometheus_api("query", &[("query", query)])["result"].clone();
-            (!result.as_array()?.is_empty()).then_some(())
+            (!monitor.query(query).is_empty()).then_some(())
         });
     }
     assert_eq!(firing(), BTreeSet::new(), "no alert fires in a healthy cluster");
 
-    // Kill one of the two nodes, which makes some tenants' partitions unavailable.
+    // Kill one of the two nodes, which leaves the partitions without a majority.
     (0..8).for_each(|n| write_and_query(&format!("t{n}")));
     nodes[1].kill();
-    let expected =
-        ["VarveDown", "VarveClusterProblem", "VarveWritesFailing", "VarveQueriesFailing"];
+    let expected = [
+        "VarveDown",
+        "VarveClusterProblem",
+        "VarveWritesFailing",
+        "VarveQueriesFailing",
+        "VarveUnderReplicated",
+        "VarveNoLeader",
+    ];
     let expected: BTreeSet<String> = expected.map(str::to_owned).into();
     let stop = AtomicBool::new(false);
     let firing = std::thread::scope(|scope| {

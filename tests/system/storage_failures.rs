@@ -248,7 +248,7 @@ fn check_small_disk(name: &str, base: i64) {
 }
 
 #[test]
-fn full_disk_of_old_samples_recovers_after_bucket_outage() {
+fn disk_filled_with_old_samples_recovers_after_bucket_outage() {
     check_small_disk("a closed window", T0);
 }
 

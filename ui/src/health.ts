@@ -17,6 +17,7 @@ interface Problem {
 
 interface Node {
   node: number;
+  name: string;
   address: string;
   zone: string;
   roles: string[];
@@ -61,7 +62,8 @@ const METRICS =
 
 const NODES: Column[] = [
   ["State"],
-  ["Node", "n"],
+  ["ID", "n"],
+  ["Name"],
   ["Address"],
   ["Zone"],
   ["Roles", "wide"],
@@ -185,6 +187,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
               ? state(member.leaving ? "draining" : "up", member.leaving ? "warn" : "good")
               : state("down", "bad"),
             member.node,
+            member.name,
             [
               member.address,
               member.node === node && h("small", null, " (this node)"),

@@ -1,6 +1,7 @@
 //! HTTP requests to `/api/v1/admin/cluster`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
 use serde::Deserialize;
@@ -8,6 +9,9 @@ use varve_model::with_causes;
 use varve_wire::v1::ClusterStatus;
 
 use crate::ClientError;
+
+/// Timeout for one request. Changing the cluster table can take several bucket requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Address and credentials of an [`AdminClient`].
 #[derive(Clone)]
@@ -41,7 +45,7 @@ impl AdminClient {
         let read = |path: &PathBuf| {
             std::fs::read(path).map_err(|e| format!("failed to read {}: {e}", path.display()))
         };
-        let mut builder = varve_tls::http_client();
+        let mut builder = varve_tls::http_client().timeout(REQUEST_TIMEOUT);
         if let Some(path) = &options.ca_file {
             builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&read(path)?)?);
         }
@@ -69,6 +73,16 @@ impl AdminClient {
     /// Permanently removes `node` from the cluster without draining it.
     pub async fn forget(&self, node: u64) -> Result<(), ClientError> {
         self.post("/forget", &[("node", node.to_string())]).await
+    }
+
+    /// Stops reporting the possible data loss that is recorded for `node`.
+    pub async fn acknowledge_loss(&self, node: u64) -> Result<(), ClientError> {
+        self.post("/acknowledge_loss", &[("node", node.to_string())]).await
+    }
+
+    /// Sets the number of replicas per partition. Does not wait for the partitions to move.
+    pub async fn set_replication(&self, factor: u32) -> Result<(), ClientError> {
+        self.post("/replication", &[("factor", factor.to_string())]).await
     }
 
     async fn post(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {

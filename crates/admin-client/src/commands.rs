@@ -13,59 +13,122 @@ pub async fn status(client: &AdminClient) -> Result<String, ClientError> {
     Ok(format_status(&client.status().await?))
 }
 
-/// Starts or cancels a drain, and warns if fewer than three ingesters will remain.
+/// Starts or cancels the drain of the node with this name or ID. Warns if too few ingesters will
+/// remain for the replication factor.
 ///
 /// # Errors
-/// Fails if a request fails.
-pub async fn drain(client: &AdminClient, node: u64, cancel: bool) -> Result<String, ClientError> {
-    client.drain(node, cancel).await?;
+/// Fails if the node does not exist or a request fails.
+pub async fn drain(client: &AdminClient, node: &str, cancel: bool) -> Result<String, ClientError> {
+    let status = client.status().await?;
+    let node = status.find_node(node)?;
+    client.drain(node.node, cancel).await?;
+    let label = node.label();
     if cancel {
-        return Ok(format!("canceled draining node {node}; it remains in the cluster"));
+        return Ok(format!("canceled draining {label}; it remains in the cluster"));
     }
-    let remains = |other: &&NodeStatus| {
-        other.node != node && !other.leaving && other.roles.iter().any(|role| role == "ingester")
-    };
-    let warning = match client.status().await?.nodes.iter().filter(remains).count() {
-        0..3 => {
-            "warning: fewer than three ingesters will remain; unless cluster.replication_factor \
-             is set, each partition has only one replica until there are three again\n"
-        }
-        _ => "",
+    let remains =
+        |other: &&NodeStatus| other.node != node.node && !other.leaving && is_ingester(other);
+    let (remaining, factor) =
+        (status.nodes.iter().filter(remains).count(), status.replication_factor);
+    let warning = match is_ingester(node) && remaining < factor as usize {
+        true => format!(
+            "warning: only {remaining} ingester(s) will remain, so partitions will have fewer than \
+             {factor} replicas; with fewer than three replicas, a partition is unavailable while any \
+             of its ingesters is down\n"
+        ),
+        false => String::new(),
     };
     Ok(format!(
-        "{warning}node {node} is draining: it will move its partitions to other nodes, upload its \
-         data to the bucket, and stop once no query needs it; run `varve cluster status` to follow \
-         the progress"
+        "{warning}{label} is draining: it will move its partitions to other nodes, upload its data \
+         to the bucket, and stop once no query needs it; run `varve cluster status` to follow the \
+         progress"
     ))
 }
 
-/// Permanently removes a node whose disk is lost, and reports the possible data loss.
+/// Permanently removes the node with this name or ID, and reports the possible data loss.
 ///
 /// # Errors
 /// Fails if the node does not exist or a request fails. If `confirmed` is false, the node is not
 /// removed, and the error describes the data that would be lost.
 pub async fn forget(
     client: &AdminClient,
-    node: u64,
+    node: &str,
     confirmed: bool,
 ) -> Result<String, ClientError> {
-    let nodes = client.status().await?.nodes;
-    let status = nodes.iter().find(|status| status.node == node);
-    let loss = describe_loss(status.ok_or_else(|| format!("node {node} does not exist"))?);
+    let status = client.status().await?;
+    let node = status.find_node(node)?;
+    let loss = describe_loss(node);
     if !confirmed {
         return Err(format!("{loss}; add --yes to remove the node").into());
     }
-    client.forget(node).await?;
-    Ok(format!("node {node} was removed from the cluster; {loss}"))
+    client.forget(node.node).await?;
+    Ok(format!("{} was removed from the cluster; {loss}", node.label()))
+}
+
+/// Permanently removes all nodes that are down.
+///
+/// # Errors
+/// Fails if no node is down, a request fails, or one of the nodes turns out to be running. If
+/// `confirmed` is false, no node is removed, and the error lists the nodes.
+pub async fn recover(client: &AdminClient, confirmed: bool) -> Result<String, ClientError> {
+    let status = client.status().await?;
+    // Without a controller, the status shows every node as down, including the responding one.
+    let is_down = |node: &&NodeStatus| !node.up && node.node != status.node;
+    let down: Vec<&NodeStatus> = status.nodes.iter().filter(is_down).collect();
+    if down.is_empty() {
+        return Err("no node is down, so there is nothing to recover".into());
+    }
+    let labels: Vec<String> = down.iter().map(|node| node.label()).collect();
+    let labels = labels.join(", ");
+    if !confirmed {
+        return Err(format!(
+            "this permanently removes {labels}, and abandons any unshipped samples that only they \
+             have; add --yes if their disks are lost"
+        )
+        .into());
+    }
+    for node in down {
+        client.forget(node.node).await?;
+    }
+    Ok(format!(
+        "removed {labels}; the waiting processes will join within 20 seconds. If any samples may be \
+         lost, `varve cluster status` will show their time range"
+    ))
+}
+
+/// Stops reporting the possible data loss that is recorded for the node with this ID.
+///
+/// # Errors
+/// Fails if no loss is recorded for the node or the request fails.
+pub async fn acknowledge_loss(client: &AdminClient, node: u64) -> Result<String, ClientError> {
+    client.acknowledge_loss(node).await?;
+    Ok(format!("acknowledged the data loss of node {node}; queries no longer warn about it"))
+}
+
+/// Sets the number of replicas per partition.
+///
+/// # Errors
+/// Fails if the factor is out of range or the request fails.
+pub async fn set_replication(client: &AdminClient, factor: u32) -> Result<String, ClientError> {
+    client.set_replication(factor).await?;
+    Ok(format!(
+        "set the replication factor to {factor}; partitions that need more or fewer replicas move to \
+         new replica groups"
+    ))
+}
+
+fn is_ingester(node: &NodeStatus) -> bool {
+    node.roles.iter().any(|role| role == "ingester")
 }
 
 /// Describes the data that is lost if the node is removed.
-fn describe_loss(NodeStatus { node, address, at_risk, .. }: &NodeStatus) -> String {
-    match at_risk.len() {
-        0 => format!("removing node {node} ({address}) loses no data: other nodes have all of it"),
+fn describe_loss(node: &NodeStatus) -> String {
+    let (label, address) = (node.label(), &node.address);
+    match node.at_risk.len() {
+        0 => format!("removing {label} at {address} loses no data: other nodes have all of it"),
         partitions => format!(
-            "removing node {node} ({address}) loses the unshipped samples of {partitions} \
-             partitions, at most the last few hours before the node went down"
+            "removing {label} at {address} loses the unshipped samples of {partitions} partitions, \
+             if there are any: at most the last few hours before the node went down"
         ),
     }
 }

@@ -11,10 +11,14 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
     if nodes.is_empty() {
         out.push_str("this process has not joined a cluster yet\n");
     } else {
+        let label = |id: u64| nodes.iter().find(|node| node.node == id).map(NodeStatus::label);
         let _ = writeln!(
             out,
-            "cluster {cluster}, table version {version}, {partitions} partitions; reported by \
-             node {node}, node {controller} is the controller\n"
+            "cluster {cluster}, table version {version}, {partitions} partitions, replication factor \
+             {}\nreported by {}; controller: {}\n",
+            status.replication_factor,
+            label(*node).as_deref().unwrap_or("a process that has not joined"),
+            label(*controller).as_deref().unwrap_or("unreachable"),
         );
         write_node_table(nodes, &mut out);
     }
@@ -38,14 +42,15 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
 }
 
 /// Writes one table row for each node. The `partitions` column counts the partitions assigned to
-/// the node. The `stored` column counts the partitions for which the node has data, including
+/// the node. The `with data` column counts the partitions for which the node has data, including
 /// partitions that have moved to other nodes.
 fn write_node_table(nodes: &[NodeStatus], out: &mut String) {
-    let header = ["node", "address", "zone", "partitions", "stored", "state", "roles"];
+    let header = ["id", "name", "address", "zone", "partitions", "with data", "state", "roles"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(nodes.iter().map(|node| {
         [
             node.node.to_string(),
+            node.name.clone(),
             node.address.clone(),
             node.zone.clone(),
             node.partitions.len().to_string(),
@@ -55,7 +60,7 @@ fn write_node_table(nodes: &[NodeStatus], out: &mut String) {
         ]
     }));
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: [usize; 7] = std::array::from_fn(width);
+    let widths: [usize; 8] = std::array::from_fn(width);
     for row in &rows {
         let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
         let _ = writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end());

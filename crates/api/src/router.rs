@@ -1,7 +1,8 @@
 //! Builds the router from the route table and wraps it in middleware.
 //!
-//! Every route is also served under `/prometheus`, which users of Mimir expect, and under
-//! `/tenant/{tenant}`.
+//! Routes are also served under `/prometheus`, which users of Mimir expect, and under
+//! `/tenant/{tenant}`. Routes that concern the whole cluster are the exception, because a proxy
+//! typically forwards everything under those prefixes on behalf of a tenant.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::middleware::cors::cors;
 use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
-use crate::request::tenant::TenantFromBasicAuth;
+use crate::permission::Permission;
+use crate::request::tenant::{SingleTenant, TenantFromBasicAuth};
 use crate::response::envelope::ApiError;
 use crate::routes::{Endpoint, routes};
 use crate::services::Services;
@@ -65,7 +67,8 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         senders: services.senders,
     });
 
-    let (mut base, mut permissions) = (Router::new(), HashMap::new());
+    let (mut base, mut cluster_wide, mut permissions) =
+        (Router::new(), Router::new(), HashMap::new());
     for route in routes() {
         let handler = match route.endpoint {
             Endpoint::Ui(handler) => Some(handler),
@@ -74,14 +77,17 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
             Endpoint::Distributor(handler) => write_state.clone().map(|s| handler.with_state(s)),
         };
         if let Some(handler) = handler {
-            base = base.route(route.path, handler);
+            match route.permission {
+                Permission::AllTenants(_) => cluster_wide = cluster_wide.route(route.path, handler),
+                _ => base = base.route(route.path, handler),
+            }
             permissions.insert(route.path, route.permission);
         }
     }
 
-    let mut app = Router::new()
+    let mut app = cluster_wide
         .merge(base.clone())
-        .nest("/prometheus", base.clone())
+        .nest("/prometheus", base.clone().layer(Extension(SingleTenant)))
         .nest("/tenant/{tenant}", base.clone())
         .nest("/tenant/{tenant}/prometheus", base)
         .fallback(|| async { ApiError::unknown_route() });

@@ -38,6 +38,9 @@ const PUT_POST_DELETE: Methods = &[Method::PUT, Method::POST, Method::DELETE];
 ///
 /// Rows with the same path must have the same permission, because the permission also applies to
 /// methods that the path does not support.
+///
+/// Routes with the `AllTenants` permission concern the whole cluster, so they are not served under
+/// the tenant and `/prometheus` prefixes.
 #[rustfmt::skip]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -102,6 +105,10 @@ pub(crate) fn routes() -> Vec<Route> {
         process(GET, "/api/v1/admin/cluster", AllTenants(Admin), cluster::status),
         process(POST, "/api/v1/admin/cluster/drain", AllTenants(Admin), cluster::drain),
         process(POST, "/api/v1/admin/cluster/forget", AllTenants(Admin), cluster::forget),
+        process(POST, "/api/v1/admin/cluster/acknowledge_loss", AllTenants(Admin),
+            cluster::acknowledge_loss),
+        process(POST, "/api/v1/admin/cluster/replication", AllTenants(Admin),
+            cluster::set_replication),
         process(POST, "/api/v1/admin/ship", AllTenants(Admin), ops::ship),
         process(POST, "/api/v1/admin/compact", AllSeries(Admin), ops::compact),
         process(POST, "/api/v1/admin/rules/backfill", AllSeries(Admin), backfill::backfill),

@@ -1,5 +1,5 @@
-//! Tracks bucket health from the outcome of the latest requests and of a probe that runs once a
-//! minute.
+//! Tracks bucket health from the outcome of the latest requests and of a probe that runs every
+//! 30 seconds.
 //!
 //! An ingester uploads its first block hours after it starts receiving samples. Without the probe,
 //! a wrong endpoint or access key could go unnoticed until then. The health status is informational
@@ -16,7 +16,7 @@ use varve_model::ErrorKind;
 use crate::{Bucket, BucketConfig, BucketError, paths};
 
 /// Interval between health probes.
-const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A human-readable description of why the bucket is unusable. All fields except `error` are
 /// identical in every process that has the same problem.
@@ -111,8 +111,10 @@ impl Bucket {
         self.0.health.problem(&self.0.url)
     }
 
-    /// Probes the bucket immediately and then once a minute, and logs a warning after each failed
-    /// probe. The probe includes a write if `writes` is set. Never returns.
+    /// Probes the bucket immediately and then every 30 seconds, and logs a warning after each
+    /// failed probe.
+    ///
+    /// The probe includes a write if `writes` is set. Never returns.
     pub async fn watch(self, writes: bool) {
         // Disable retries, which would delay the detection of a problem.
         let config = BucketConfig { max_retries: 0, ..self.0.config.clone() };

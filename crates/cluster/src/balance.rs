@@ -38,10 +38,19 @@ pub(crate) fn moves(table: &Table, hosts: &Hosts<'_>) -> Vec<(u32, Vec<u64>)> {
     }
     let mut plan = Plan::new(table, hosts);
     for (number, partition) in (0..).zip(&table.partitions) {
-        plan.repair(number, &partition.replicas);
+        plan.repair(number, &partition.replicas, false);
     }
     if plan.moves.is_empty() {
         plan.balance(table);
+    }
+    if plan.moves.is_empty() {
+        // Every query must read the groups that do not enforce the reach of tenants. They remain
+        // from format 1, or from the time when the cluster had one ingester.
+        for (number, partition) in (0..).zip(&table.partitions) {
+            if partition.replicas.first().is_some_and(|first| first.id < table.reach_since) {
+                plan.repair(number, &partition.replicas, true);
+            }
+        }
     }
     plan.moves
 }
@@ -110,8 +119,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Moves a partition that has too few or too many replicas, or has replicas that must be
-    /// replaced.
-    fn repair(&mut self, partition: u32, replicas: &[Replica]) {
+    /// replaced. If `is_outdated` is set, the partition gets a new group in any case.
+    fn repair(&mut self, partition: u32, replicas: &[Replica], is_outdated: bool) {
         if !self.can_move(replicas) {
             return;
         }
@@ -126,7 +135,7 @@ impl<'a> Plan<'a> {
             let Some(node) = self.pick(&nodes) else { break };
             nodes.push(node);
         }
-        let is_whole = !replicas.iter().any(|replica| lost.contains(&replica.id));
+        let is_whole = !is_outdated && !replicas.iter().any(|replica| lost.contains(&replica.id));
         let is_better = nodes.len() >= before.len().min(*replication_factor) && !nodes.is_empty();
         if is_better && (!is_whole || BTreeSet::from_iter(&nodes) != BTreeSet::from_iter(&before)) {
             self.plan_move(partition, nodes, replicas);

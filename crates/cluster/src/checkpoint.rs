@@ -99,7 +99,9 @@ impl Member {
         local_ms: i64,
     ) -> Result<Result<(), Error>, ClusterError> {
         let oldest = self.state.lock().oldest.get(&own).copied().unwrap_or(i64::MIN);
-        let (since, now) = (local_ms.saturating_sub(WINDOW_MS), self.clock.now_ms());
+        // Without a checkpoint, all of the node's unshipped samples may be gone.
+        let since = if local_ms == 0 { oldest } else { local_ms.saturating_sub(WINDOW_MS) };
+        let now = self.clock.now_ms();
         let remove_restored_replicas =
             |table: &mut Table| Ok(table.remove_restored_replicas(own, (oldest, since), now));
         if let Err(error) = self.change(remove_restored_replicas).await {

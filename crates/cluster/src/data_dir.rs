@@ -6,9 +6,12 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use varve_disk::{Disk, read_file, write_file_atomic};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use varve_disk::{Disk, read_file, write_file_atomic, write_private_file_atomic};
 use varve_runtime::spawn_blocking;
 
 use crate::Table;
@@ -19,6 +22,10 @@ const MAX_BYTES: u64 = 64 << 20;
 /// File name of the checkpoints.
 const CHECKPOINTS_FILE: &str = "checkpoints.json";
 
+/// How long a new table waits to be saved before it takes effect anyway. A node with a stalled disk
+/// must keep reporting and following the table.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The cluster files in a node's data directory.
 #[derive(Clone)]
 pub(crate) struct DataDir {
@@ -26,6 +33,8 @@ pub(crate) struct DataDir {
     path: PathBuf,
     /// The data directory's ID, a ULID.
     pub(crate) id: String,
+    /// Locked while `cluster.json` is being written.
+    writing: Arc<Mutex<()>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -53,7 +62,7 @@ impl DataDir {
         let with_path =
             |e: &dyn std::fmt::Display| format!("failed to load {}: {e}", path.display());
         let Some(bytes) = read(&disk, path.clone()).await.map_err(|e| with_path(&e))? else {
-            let data_dir = Self { disk, path: path.clone(), id: new_id };
+            let data_dir = Self { disk, path: path.clone(), id: new_id, writing: Arc::default() };
             let saved = data_dir.save(None).await;
             saved.map_err(|e| format!("failed to create {}: {e}", path.display()))?;
             return Ok((data_dir, None));
@@ -61,15 +70,32 @@ impl DataDir {
         let content: ClusterFile = serde_json::from_slice(&bytes).map_err(|e| with_path(&e))?;
         let table = content.table.map(|table| Table::decode(table.to_string().as_bytes()));
         let table = table.transpose().map_err(|e| with_path(&e))?;
-        Ok((Self { disk, path: path.clone(), id: content.data_dir_id }, table))
+        let id = content.data_dir_id;
+        let data_dir = Self { disk, path: path.clone(), id, writing: Arc::default() };
+        // Earlier builds created the file readable by all users.
+        if let Err(error) = data_dir.save_promptly(table.as_ref()).await {
+            tracing::warn!(%error, path = %path.display(), "failed to restrict the file's permissions");
+        }
+        Ok((data_dir, table))
     }
 
-    /// Saves the table to `cluster.json`. It is durable on return.
-    pub(crate) async fn save(&self, table: Option<&Table>) -> io::Result<()> {
+    /// Like [`Self::save`], but fails if the disk is too slow. The write may still finish later.
+    pub(crate) async fn save_promptly(&self, table: Option<&Table>) -> io::Result<()> {
+        timeout(SAVE_TIMEOUT, self.save(table)).await.unwrap_or_else(|_| Err(disk_too_slow()))
+    }
+
+    /// Saves the table to `cluster.json`. It is durable on return. Only the file's owner can read
+    /// it, because the table contains the cluster secret.
+    async fn save(&self, table: Option<&Table>) -> io::Result<()> {
         let table = table.map(serde_json::to_value).transpose()?;
         let bytes = serde_json::to_vec(&ClusterFile { data_dir_id: self.id.clone(), table })?;
         let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
-        blocking(move || write_file_atomic(&*disk, &path, &bytes)).await
+        let writing = Arc::clone(&self.writing).try_lock_owned().map_err(|_| disk_too_slow())?;
+        blocking(move || {
+            let _writing = writing;
+            write_private_file_atomic(&*disk, &path, &bytes)
+        })
+        .await
     }
 
     /// Loads the saved checkpoints. Returns an empty map if the file does not exist.
@@ -106,9 +132,17 @@ impl DataDir {
 
     /// Removes the node's identity, so that the next process in this directory joins as a new node.
     pub(crate) async fn leave(&self) -> io::Result<()> {
+        let _writing = self.writing.lock().await;
         let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
         blocking(move || disk.remove(&path).and_then(|()| disk.sync_parent(&path))).await
     }
+}
+
+fn disk_too_slow() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("the disk did not finish within {SAVE_TIMEOUT:?}"),
+    )
 }
 
 /// Reads a whole file. Returns `None` if it does not exist.

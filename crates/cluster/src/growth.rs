@@ -1,8 +1,7 @@
 //! Spreads a tenant's series over more partitions as the tenant grows.
 //!
-//! When the number of partitions increases, some series move to another partition. Readers query
-//! all ingesters anyway, so only distributors need to know about the change. The distributors do
-//! not have to switch at the same time.
+//! When the number of partitions increases, some series move to another partition. The distributors
+//! do not have to switch at the same time, because readers query all of the tenant's partitions.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! The server side of the `Cluster` gRPC service (`proto/varve/v1/cluster.proto`), and the drain
-//! and forget operations.
+//! The server side of the `Cluster` gRPC service (`proto/varve/v1/cluster.proto`).
 
 use std::sync::Arc;
 
@@ -12,10 +11,13 @@ use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster;
 
 use crate::Table;
+use crate::admission::{self, Admission};
 use crate::checkpoint::{merge_checkpoints, peer_checkpoints};
+use crate::clocks::median_offset_ms;
 use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
 use crate::reports::Report;
+use crate::table::{FORMAT, MIN_FORMAT};
 
 /// The `Cluster` gRPC service of a member.
 #[derive(Clone)]
@@ -44,6 +46,14 @@ impl Cluster for Service {
     ) -> Result<Response<v1::ClusterStatus>, Status> {
         Ok(Response::new(self.0.own_status()))
     }
+
+    async fn check_bucket(
+        &self,
+        _: Request<v1::CheckBucketRequest>,
+    ) -> Result<Response<v1::CheckBucketResponse>, Status> {
+        self.0.read_bucket().await.map_err(|error| status(error.kind, error.to_string()))?;
+        Ok(Response::new(v1::CheckBucketResponse {}))
+    }
 }
 
 impl Member {
@@ -53,10 +63,11 @@ impl Member {
         &self,
         request: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
-        let v1::ReportRequest { to, wants_checkpoints, accepts_deltas, .. } = request;
+        let v1::ReportRequest { to, wants_checkpoints, accepts_deltas, clock_ms, .. } = request;
         let failure = request.failure.clone();
         let report = Report::try_from(request);
-        let report = report.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
+        let mut report = report.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
+        report.clock_offset_ms = clock_ms.saturating_sub(self.clock.now_ms());
         let has_ended = matches!(*self.phase.borrow(), Phase::Ended(_));
         let table = self.table().filter(|table| !has_ended && self.number(table) == Some(to));
         let other = || {
@@ -66,7 +77,11 @@ impl Member {
             )
         };
         let table = table.ok_or_else(other)?;
-        let mut response = v1::ReportResponse::default();
+        self.check_format(&table, &report)?;
+        if self.is_bucket_isolated() {
+            return Err(status(ErrorKind::Unavailable, "the node cannot reach the bucket"));
+        }
+        let mut response = v1::ReportResponse { format: FORMAT, ..Default::default() };
         if accepts_deltas {
             response.deltas = self.state.lock().deltas.since(report.version);
         }
@@ -120,10 +135,31 @@ impl Member {
                 }
             }
             if let Some(reports) = &mut self.state.lock().reports {
-                reports.record(report, Instant::now());
+                let now = Instant::now();
+                reports.record(report.clone(), now);
+                let median = median_offset_ms(&table, reports, now);
+                response.clock_offset_ms = report.clock_offset_ms.saturating_sub(median);
+                if table.node_of(&report.info.data_dir_id).is_none()
+                    && let Admission::Conflict(conflict) =
+                        admission::decide(&table, reports, &report, now)
+                {
+                    response.join_conflict = Some(conflict);
+                }
             }
         }
         Ok(response)
+    }
+
+    /// Refuses a caller whose build is too old, and lists it as stopped in the cluster status.
+    fn check_format(&self, table: &Table, report: &Report) -> Result<(), Status> {
+        if report.info.format >= MIN_FORMAT {
+            return Ok(());
+        }
+        let cause = incompatible_build(report.info.format);
+        if let Some(node) = table.node_of(&report.info.data_dir_id) {
+            self.state.lock().failures.insert(node.number, cause.clone());
+        }
+        Err(status(ErrorKind::Execution, format!("this process is refused: {cause}")))
     }
 
     /// Detects a copied data directory. Returns the address of another running process that has
@@ -166,50 +202,12 @@ impl Member {
             Err(error) => Err(refused(error.message().to_owned())),
         }
     }
-
-    /// Marks a node as leaving, or clears the mark if `cancel` is set.
-    pub(crate) async fn drain(&self, number: u64, cancel: bool) -> Result<(), Error> {
-        let mark = |table: &mut Table| {
-            let node = table.nodes.iter_mut().find(|node| node.number == number);
-            let node = node.ok_or_else(|| node_not_found(number))?;
-            let changes = node.leaving == cancel;
-            node.leaving = !cancel;
-            Ok(changes)
-        };
-        self.change(mark).await
-    }
-
-    /// Removes an unreachable node from the cluster and records any possible data loss.
-    pub(crate) async fn forget(&self, number: u64) -> Result<(), Error> {
-        let newest = self.store.newest().await?;
-        let node = newest.as_ref().and_then(|table| table.node(number));
-        let node = node.ok_or_else(|| node_not_found(number))?;
-        let address = &node.info.address;
-        let hello = with_timeout(self.peers.hello(address)).await;
-        if hello.is_ok_and(|other| other.data_dir_id == node.info.data_dir_id) {
-            let text = format!(
-                "node {number} is still running at {address}: drain it to avoid losing data, or \
-                 stop it first"
-            );
-            return Err(Error::new(ErrorKind::Execution, text));
-        }
-        let status = self.status().await;
-        let node_status = status.nodes.iter().find(|node| node.node == number);
-        let oldest = match node_status.map_or(i64::MIN, |node| node.oldest_ms) {
-            // The node may have been the only one in the cluster, so check its lease.
-            i64::MIN => self.oldest_from_lease(number).await,
-            oldest => oldest,
-        };
-        let now = self.clock.now_ms();
-        let forget_node = |table: &mut Table| {
-            let is_there = table.node(number).is_some();
-            table.forget_node(number, Some(oldest), now);
-            Ok(is_there)
-        };
-        self.change(forget_node).await
-    }
 }
 
-fn node_not_found(node: u64) -> Error {
-    Error::new(ErrorKind::NotFound, format!("the cluster has no node {node}"))
+/// Returns why a node that supports only `format` cannot be in one cluster with this build.
+pub(crate) fn incompatible_build(format: u32) -> String {
+    format!(
+        "its build of varve supports cluster format {format}, but the cluster requires format \
+         {MIN_FORMAT}; stop all nodes and start them with the new build"
+    )
 }

@@ -10,10 +10,12 @@ use tokio::time::Instant;
 use varve_wire::v1;
 
 use crate::checkpoint::merge_checkpoints;
+use crate::grpc::incompatible_build;
 use crate::member::Member;
 use crate::peers::with_timeout;
 use crate::reconcile::controllers;
 use crate::reports::Reports;
+use crate::table::MIN_FORMAT;
 use crate::{ClusterError, Table};
 
 /// Maximum number of nodes tried in one round.
@@ -28,7 +30,9 @@ impl Member {
         for _ in 0..MAX_CANDIDATES_PER_ROUND {
             let Some(table) = self.table() else { return Ok(()) };
             let own = self.number(&table);
-            let candidates = controllers(&table);
+            let mut candidates = controllers(&table);
+            // A controller that cannot reach the bucket could not change the table.
+            candidates.retain(|node| Some(*node) != own || !self.is_bucket_isolated());
             let Some(to) = self.choose(&candidates, own) else { break };
             if Some(to) == own {
                 self.update_oldest_unshipped(&table, to);
@@ -111,7 +115,7 @@ impl Member {
     /// Reports to node `to` and processes the response. Returns whether the node responded.
     async fn report_to(&self, table: &Table, to: u64) -> Result<bool, ClusterError> {
         let Some(node) = table.node(to) else { return Ok(false) };
-        let address = &node.info.address;
+        let (address, label) = (&node.info.address, node.label());
         let wants_checkpoints = self.state.lock().wants_checkpoints;
         let report = v1::ReportRequest { wants_checkpoints, ..self.request(table, to) };
         let response = match with_timeout(self.peers.report(address, report)).await {
@@ -123,21 +127,26 @@ impl Member {
                     tonic::Code::Unavailable => {
                         format!(
                             "start the node, or if its disk is lost, run: varve cluster forget \
-                             {to}"
+                             {to}. If the disks of all nodes are lost, run: varve cluster recover"
                         )
                     }
                     _ => String::new(),
                 };
                 self.wait_for(
-                    format!("failed to report to node {to} at {address}: {}", status.message()),
+                    format!("failed to report to {label} at {address}: {}", status.message()),
                     remedy,
                 );
                 return Ok(false);
             }
         };
+        if response.format < MIN_FORMAT {
+            let cause = incompatible_build(response.format.max(1));
+            self.wait_for(format!("{label} at {address} is incompatible: {cause}"), String::new());
+            return Ok(false);
+        }
         if response.has_other_bucket {
             return Err(ClusterError::Refused(format!(
-                "this process's bucket is a copy of the bucket used by node {to} at {address}: \
+                "this process's bucket is a copy of the bucket used by {label} at {address}: \
                  to join that cluster, use its bucket; to start a separate cluster, delete \
                  __varve/cluster in the copy"
             )));
@@ -152,6 +161,7 @@ impl Member {
         {
             let mut state = self.state.lock();
             state.controller = controller;
+            state.clock_offset_ms = response.clock_offset_ms;
             if !oldest_ms.is_empty() {
                 state.oldest = oldest_ms;
             }
@@ -162,8 +172,12 @@ impl Member {
             self.verify_checkpoint(own, response.checkpoint_ms).await?;
             self.pool.confirm(true);
         }
+        if let Some(conflict) = response.join_conflict {
+            self.wait_for(conflict.summary, conflict.remedy);
+            return Ok(true);
+        }
         if newer.is_empty() && response.deltas.is_empty() {
-            let reason = format!("waiting for node {to} at {address} to admit this process");
+            let reason = format!("waiting for {label} at {address} to admit this process");
             self.wait_for(reason, String::new());
             return Ok(true);
         }
@@ -174,7 +188,7 @@ impl Member {
         } {
             Ok(newer) => self.adopt(newer).await?,
             Err(error) => self.wait_for(
-                format!("failed to read the cluster table from node {to} at {address}: {error}"),
+                format!("failed to read the cluster table from {label} at {address}: {error}"),
                 String::new(),
             ),
         }
@@ -202,7 +216,8 @@ impl Member {
         let failure = self.failure.get().cloned().unwrap_or_default();
         // Only a member is guaranteed to support the format of later table versions.
         let accepts_deltas = self.number(table).is_some();
-        v1::ReportRequest { to, failure, accepts_deltas, ..self.report(table).into() }
+        let clock_ms = self.clock.now_ms();
+        v1::ReportRequest { to, failure, accepts_deltas, clock_ms, ..self.report(table).into() }
     }
 
     /// Checks at startup whether another process runs on a copy of this data directory, at the

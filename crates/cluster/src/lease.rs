@@ -92,14 +92,6 @@ impl Member {
         self.store.write_note(LEASE_OBJECT, bytes.into()).await
     }
 
-    /// Returns a lower bound on the timestamps of a node's unshipped samples, based on its lease.
-    /// Returns `i64::MIN` if the node has no lease.
-    pub(crate) async fn oldest_from_lease(&self, node: u64) -> i64 {
-        let lease = self.store.note(LEASE_OBJECT).await.ok().flatten();
-        let lease = lease.and_then(|bytes| serde_json::from_slice::<Lease>(&bytes).ok());
-        lease.filter(|lease| lease.node == node).map_or(i64::MIN, |lease| lease.oldest())
-    }
-
     /// Fails if a process that started earlier is running as the same node.
     async fn check_lease(&self, node: u64) -> Result<(), RoundError> {
         let Some(bytes) = self.store.note(LEASE_OBJECT).await? else { return Ok(()) };
@@ -167,11 +159,11 @@ impl Member {
             state.lease_watch = Some(LeaseWatch { lease, since, polled_at: now });
             now.duration_since(since)
         };
-        let (number, address) = (only.number, &only.info.address);
+        let (number, label, address) = (only.number, only.label(), &only.info.address);
         if !stopped && unchanged_for < LEASE_TIMEOUT {
             let left = (LEASE_TIMEOUT - unchanged_for).as_secs();
             let reason = format!(
-                "the cluster's only node, node {number} at {address}, is unreachable; this \
+                "the cluster's only node, {label} at {address}, is unreachable; this \
                  process will replace it in {left} s unless the node renews its lease in the \
                  bucket"
             );

@@ -10,6 +10,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeou
 use ulid::Ulid;
 use varve_model::{Error, ErrorKind};
 use varve_runtime::{Clock, RateLimitedLog, random_bytes, random_fraction};
+use varve_wire::nodes::node_label;
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
@@ -63,6 +64,8 @@ pub(crate) struct Member {
     pub(crate) adopting: tokio::sync::Mutex<()>,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) topology: watch::Sender<Arc<Topology>>,
+    /// Whether this node cannot reach the bucket while other nodes can.
+    pub(crate) bucket_isolated: watch::Sender<bool>,
     pub(crate) log: RateLimitedLog,
 }
 
@@ -104,6 +107,9 @@ pub(crate) struct State {
     /// Number of probes sent to controller candidates with a lower ID. Used to rotate through the
     /// candidates.
     pub(crate) controller_probes: usize,
+    /// How far this node's clock is ahead of the median clock, as last reported by the controller,
+    /// in milliseconds.
+    pub(crate) clock_offset_ms: i64,
 }
 
 impl State {
@@ -126,6 +132,7 @@ impl State {
             lease_renewed_at: None,
             lease_watch: None,
             controller_probes: 0,
+            clock_offset_ms: 0,
         }
     }
 }
@@ -182,6 +189,8 @@ impl Member {
             ended = change => ended,
             ended = self.write_checkpoints() => ended,
             ended = self.watch_data_dir() => ended,
+            ended = self.watch_bucket_isolation() => ended,
+            ended = self.publish_unshipped() => ended,
         }
     }
 
@@ -225,6 +234,14 @@ impl Member {
         table.node_of(&self.info.data_dir_id).map(|node| node.number)
     }
 
+    /// Returns how messages refer to this node.
+    pub(crate) fn label(&self) -> String {
+        match self.table().and_then(|table| self.number(&table)) {
+            Some(number) => node_label(number, &self.info.name),
+            None => format!("the process at {}", self.info.address),
+        }
+    }
+
     pub(crate) fn is_ingester(&self) -> bool {
         self.info.roles.contains(INGESTER)
     }
@@ -248,12 +265,14 @@ impl Member {
             replica_report,
             checkpoint_ms,
             problems,
+            clock_offset_ms: 0,
         }
     }
 
     /// Returns this process's current problems, excluding problems with cluster membership.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
+        all.splice(..0, self.bucket_isolation_problem());
         all.truncate(MAX_PROBLEMS);
         all
     }
@@ -280,7 +299,7 @@ impl Member {
             }
         }
         if own(&new).is_some()
-            && let Err(error) = self.data_dir.save(Some(&new)).await
+            && let Err(error) = self.data_dir.save_promptly(Some(&new)).await
         {
             // The failure is not fatal: the node fetches the table again after a restart.
             tracing::warn!(%error, "failed to save the cluster table to the data directory");
@@ -300,9 +319,10 @@ impl Member {
             return ClusterError::Left(number);
         }
         ClusterError::Refused(format!(
-            "node {number} was removed from the cluster (table version {} or earlier). Other \
+            "{} was removed from the cluster (table version {} or earlier). Other \
              nodes now host its partitions, and queries no longer read its unshipped samples. \
              To join as a new node, start with an empty data directory",
+            node_label(number, &self.info.name),
             new.version
         ))
     }
@@ -341,7 +361,7 @@ impl Member {
             waited
         });
         if joined {
-            tracing::info!(node = number, address = %self.info.address, "joined the cluster");
+            tracing::info!(node = number, name = self.info.name, address = %self.info.address, "joined the cluster");
         }
     }
 

@@ -19,10 +19,11 @@ use crate::data_dir::DataDir;
 use crate::grpc::Service;
 use crate::member::{Member, Phase, State, new_id};
 use crate::peers::Peers;
+use crate::replication::MAX_FACTOR;
 use crate::table::{FORMAT, INGESTER, MAX_PARTITIONS, NodeInfo};
 use crate::{Address, LateRoutes, Pool, ReplicaReport, TableStore, Topology};
 
-/// Cluster settings: the initial layout of a new cluster, and this process's zone.
+/// Cluster settings: the initial layout of a new cluster, and this process's name and zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
@@ -30,17 +31,23 @@ pub struct ClusterConfig {
     /// cannot be changed later. Partitions are written and read independently, and a cluster cannot
     /// have more ingesters than partitions.
     pub partitions: u32,
-    /// Number of replicas of each partition. It applies only when this process bootstraps a new
-    /// cluster. Each partition has one replica until the cluster has this many ingesters. 0 selects
-    /// the default of 3.
+    /// Number of replicas of each partition, or fewer if the cluster has fewer ingesters. Two
+    /// replicas protect against the loss of a disk, but tolerate no outage. The setting applies only
+    /// when this process bootstraps a new cluster; use `varve cluster set-replication` later. 0
+    /// selects the default of 3.
     pub replication_factor: u32,
     /// Failure domain of this process, such as its availability zone. The replicas of a partition
     /// are placed in different zones where possible.
     pub zone: String,
+    /// Name of this node, which should be unique and stay the same if the node's disk is replaced.
+    /// An ingester that joins with an empty data directory replaces an unreachable ingester of the
+    /// same name, provided that no data is lost. Empty selects the host name, which is the pod name
+    /// in Kubernetes.
+    pub node_name: String,
 }
 
-/// Maximum number of replicas per partition.
-const MAX_REPLICATION: u32 = 7;
+/// Maximum length of a node name in bytes, which is that of a DNS name.
+const MAX_NAME_LEN: usize = 253;
 
 impl ClusterConfig {
     /// Checks that the settings are within their valid ranges.
@@ -51,10 +58,15 @@ impl ClusterConfig {
         if self.partitions == 0 || self.partitions > MAX_PARTITIONS {
             return Err(format!("cluster.partitions must be 1 to {MAX_PARTITIONS}"));
         }
-        if self.replication_factor > MAX_REPLICATION || self.replication_factor == 2 {
+        if self.replication_factor > MAX_FACTOR {
+            return Err(format!("cluster.replication_factor must be at most {MAX_FACTOR}"));
+        }
+        let name = &self.node_name;
+        let is_invalid = |c: char| c.is_whitespace() || c.is_control();
+        if name.len() > MAX_NAME_LEN || name.contains(is_invalid) || name.parse::<u64>().is_ok() {
             return Err(format!(
-                "cluster.replication_factor must be 0, 1, or 3 to {MAX_REPLICATION}: two \
-                 replicas cannot tolerate the failure of either one"
+                "cluster.node_name must have at most {MAX_NAME_LEN} bytes, must not contain \
+                 whitespace, and must not be a number, got {name:?}"
             ));
         }
         Ok(())
@@ -63,7 +75,12 @@ impl ClusterConfig {
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self { partitions: 256, replication_factor: 0, zone: String::new() }
+        Self {
+            partitions: 256,
+            replication_factor: 0,
+            zone: String::new(),
+            node_name: String::new(),
+        }
     }
 }
 
@@ -78,6 +95,26 @@ pub struct NodeConfig {
     pub roles: BTreeSet<String>,
     /// The user's cluster settings.
     pub cluster: ClusterConfig,
+    /// The node's name unless `cluster.node_name` is set.
+    pub host_name: String,
+    /// Whether the ingester's directory is missing from the data directory. If the node has hosted
+    /// replicas before, they are replaced, as after a restore from a backup.
+    pub lacks_ingester_dir: bool,
+}
+
+/// Figures about the cluster's health, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterHealth {
+    /// Number of problems in the cluster status. It is 0 on a node that reaches the controller.
+    pub problems: usize,
+    /// Number of under-replicated partitions. Only the controller counts them.
+    pub under_replicated: u32,
+    /// Number of possible data losses that no operator has acknowledged.
+    pub losses: usize,
+    /// How far this node's clock is ahead of the median clock of all nodes, in milliseconds.
+    pub clock_offset_ms: i64,
+    /// Whether this node cannot reach the bucket while other nodes can.
+    pub bucket_isolated: bool,
 }
 
 /// The dependencies of a [`Cluster`].
@@ -128,30 +165,51 @@ impl Cluster {
         deps: Deps,
         peers: Arc<dyn Peers>,
     ) -> Result<Self, ClusterError> {
-        let NodeConfig { data_dir, address, roles, cluster } = config;
+        let NodeConfig { data_dir, address, roles, cluster, host_name, lacks_ingester_dir } =
+            config;
         cluster.validate().map_err(ClusterError::Refused)?;
         let Deps { store, pool, disk, clock } = deps;
+        let (name, data_dir_path) = match cluster.node_name.as_str() {
+            "" => {
+                let path = std::path::absolute(&data_dir).unwrap_or_else(|_| data_dir.clone());
+                (host_name, path.display().to_string())
+            }
+            name => (name.to_owned(), String::new()),
+        };
         let data_dir = DataDir::open(disk, data_dir, new_id(&*clock)).await;
         let (data_dir, table) = data_dir.map_err(ClusterError::Refused)?;
-        let checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
+        let mut checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
         let node = table.as_ref().and_then(|table| table.node_of(&data_dir.id));
         if let Some((table, node)) = table.as_ref().zip(node)
             && let Some(hosted) = table.hosted().get(&node.number)
             && !roles.contains(INGESTER)
         {
             return Err(ClusterError::Refused(format!(
-                "node {} hosts {} partitions: start it with the ingester role, or with a \
-                 different data directory",
-                node.number,
+                "{} hosts {} partitions: start it with the ingester role, or with a different \
+                 data directory",
+                node.label(),
                 hosted.len()
             )));
+        }
+        // Without its checkpoint, the node is treated like one that was restored from a backup.
+        if lacks_ingester_dir && node.is_some_and(|node| checkpoints.remove(&node.number).is_some())
+        {
+            let saved = data_dir.save_checkpoints(&checkpoints).await;
+            saved.map_err(|e| ClusterError::Refused(format!("failed to save checkpoints: {e}")))?;
         }
         pool.set_own_address(address.clone());
         pool.tables.get_or_init(|| Arc::clone(&store));
         pool.confirm(node.is_none() || table.as_ref().is_none_or(|table| table.nodes.len() == 1));
         let (zone, now) = (cluster.zone, Instant::now());
-        let info =
-            NodeInfo { data_dir_id: data_dir.id.clone(), address, zone, roles, format: FORMAT };
+        let info = NodeInfo {
+            data_dir_id: data_dir.id.clone(),
+            name,
+            data_dir_path,
+            address,
+            zone,
+            roles,
+            format: FORMAT,
+        };
         let starting = Phase::Waiting("starting".to_owned(), String::new());
         let member = Member {
             info,
@@ -170,6 +228,7 @@ impl Cluster {
             adopting: tokio::sync::Mutex::default(),
             phase: watch::channel(starting).0,
             topology: watch::channel(Arc::default()).0,
+            bucket_isolated: watch::Sender::new(false),
             log: RateLimitedLog::new(Duration::from_secs(10)),
         };
         if let Some(table) = table {
@@ -282,10 +341,33 @@ impl Cluster {
         self.0.status().await
     }
 
-    /// Returns the number of cluster problems known to this process, without contacting other
-    /// nodes. Only the controller knows all problems.
-    pub fn known_problems(&self) -> usize {
-        self.0.known_problems()
+    /// Returns the health figures that this process knows without contacting other nodes.
+    pub fn health(&self) -> ClusterHealth {
+        self.0.health()
+    }
+
+    /// Returns how messages refer to this node, such as `node 2 (varve-1)`.
+    pub fn label(&self) -> String {
+        self.0.label()
+    }
+
+    /// Returns a receiver that tracks whether this node cannot reach the bucket while other nodes
+    /// can.
+    pub fn bucket_isolated(&self) -> watch::Receiver<bool> {
+        self.0.bucket_isolated.subscribe()
+    }
+
+    /// Returns the reason why this node should not be considered ready although it has joined.
+    pub fn not_ready_reason(&self) -> Option<String> {
+        let is_restoring = self.0.table().is_some_and(|table| {
+            table.node_of(&self.0.info.data_dir_id).is_some_and(|node| node.restoring)
+        });
+        let restoring = is_restoring.then(|| {
+            "this node has replaced a lost node, and some samples are not fully replicated or \
+             shipped yet; do not restart any other node until then"
+                .to_owned()
+        });
+        self.0.bucket_isolation_problem().map(|problem| problem.summary).or(restoring)
     }
 
     /// Starts draining a node: its partitions move away and it then leaves the table. With
@@ -306,16 +388,33 @@ impl Cluster {
         self.0.forget(node).await
     }
 
+    /// Stops reporting the possible data losses that are recorded for a node.
+    ///
+    /// # Errors
+    /// `NotFound` if there are none, and `Unavailable` if the bucket is unavailable.
+    pub async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
+        self.0.acknowledge_loss(node).await
+    }
+
+    /// Sets the number of replicas per partition. Returns once the table has changed. The
+    /// partitions then move to new groups in the background.
+    ///
+    /// # Errors
+    /// `Invalid` unless `factor` is 1 to 7, and `Unavailable` if the bucket is unavailable.
+    pub async fn set_replication_factor(&self, factor: u64) -> Result<(), Error> {
+        self.0.set_replication_factor(factor).await
+    }
+
     /// Notifies other nodes that this node is stopping because of `cause`. They show the cause in
     /// the cluster status.
     pub async fn fail(&self, cause: &str) {
         self.0.report_failure(cause).await;
     }
 
-    /// Records in the bucket that this process has stopped with no unshipped data. In a single-node
-    /// cluster, a process with a different data directory can then take over immediately. Call this
-    /// last during shutdown.
+    /// Records in the bucket that this process has stopped with no unshipped data, so that
+    /// forgetting the node records no loss. In a single-node cluster, a process with a different
+    /// data directory can then take over immediately. Call this last during shutdown.
     pub async fn stopped_empty(&self) {
-        self.0.release_lease().await;
+        tokio::join!(self.0.publish_stopped_empty(), self.0.release_lease());
     }
 }

@@ -30,6 +30,9 @@ pub(crate) trait Peers: Send + Sync {
 
     /// Requests another node's view of the cluster.
     async fn status(&self, to: &Address) -> Result<v1::ClusterStatus, Status>;
+
+    /// Checks whether another node can read the bucket.
+    async fn check_bucket(&self, to: &Address) -> Result<(), Status>;
 }
 
 /// Awaits a call. Fails with UNAVAILABLE if it times out.
@@ -65,5 +68,9 @@ impl Peers for Pool {
 
     async fn status(&self, to: &Address) -> Result<v1::ClusterStatus, Status> {
         Ok(self.cluster(to)?.status(v1::StatusRequest {}).await?.into_inner())
+    }
+
+    async fn check_bucket(&self, to: &Address) -> Result<(), Status> {
+        self.cluster(to)?.check_bucket(v1::CheckBucketRequest {}).await.map(drop)
     }
 }

@@ -12,6 +12,13 @@ pub fn rendezvous<'a, C: AsRef<[u8]>>(key: &[u8], candidates: &'a [C]) -> Vec<&'
     scored.into_iter().map(|(_, c)| c).collect()
 }
 
+/// Returns the partitions of a cluster with `count` partitions in a tenant's order of preference. A
+/// tenant that uses `n` partitions uses the first `n`.
+pub fn partition_order(tenant: &str, count: u32) -> Vec<u32> {
+    let names: Vec<[u8; 4]> = (0..count).map(u32::to_be_bytes).collect();
+    rendezvous(tenant.as_bytes(), &names).into_iter().map(|n| u32::from_be_bytes(*n)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -160,6 +160,11 @@ impl Pool {
         Arc::clone(&topology.borrow())
     }
 
+    /// Sends this process's next report to the controller now, instead of within a second.
+    pub fn report_now(&self) {
+        self.behind.notify_one();
+    }
+
     /// Returns whether the bucket has a newer version than `topology`. Takes one request.
     ///
     /// # Errors

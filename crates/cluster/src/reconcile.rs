@@ -7,11 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Table;
+use crate::admission::admit_all;
 use crate::balance::{Hosts, moves};
+use crate::damage::remove_damaged_replicas;
 use crate::digests::diverged_replicas;
 use crate::growth::spread_tenants;
 use crate::reports::Reports;
-use crate::table::{INGESTER, Node};
+use crate::table::{INGESTER, MIN_FORMAT, Node};
 
 /// How long a node may be down before its replicas are reassigned to other nodes. After the same
 /// time, a node that is not an ingester and hosts no partitions is removed from the table. It is
@@ -66,9 +68,8 @@ pub(crate) fn next_table(
     }
     let mut next = table.clone();
     update_nodes(&mut next, table, reports, now);
-    for request in reports.join_requests(table, now) {
-        next.admit(request.info.clone(), now_ms);
-    }
+    admit_all(&mut next, table, reports, (now, now_ms));
+    remove_damaged_replicas(&mut next, table, reports, (now, now_ms));
     for (partition, replica) in diverged_replicas(table, reports, now) {
         tracing::error!(
             partition,
@@ -76,11 +77,13 @@ pub(crate) fn next_table(
             node = replica.node,
             "a replica differs from the majority of its group and will be replaced"
         );
-        next.remove_replica(replica);
+        next.remove_replica(replica, i64::MIN, now_ms);
     }
     spread_tenants(&mut next, reports.live(table, now).map(|(_, report)| report), now_ms);
+    next.enable_reach();
+    next.extend_reach(reports.live(table, now).map(|(_, report)| report));
     let known = next.nodes.iter().map(|node| node.info.format).min();
-    next.format = next.format.max(known.unwrap_or(0));
+    next.format = next.format.max(known.unwrap_or(0)).max(MIN_FORMAT);
     let all_know = reports.live(table, now).all(|(_, report)| report.version >= table.version);
     if next == *table && all_know {
         let hosts = hosts_of(table, reports, now);
@@ -91,6 +94,7 @@ pub(crate) fn next_table(
             next.host(partition, &nodes);
         }
     }
+    next.record_redundancy();
     if next == *table {
         return None;
     }
@@ -176,7 +180,7 @@ fn hosts_of<'a>(table: &'a Table, reports: &'a Reports, now: Instant) -> Hosts<'
         .filter(|(_, report)| report.replica_report.is_some())
         .map(|(n, _)| n.number)
         .collect();
-    let replication = if table.replication == 0 { 3 } else { table.replication as usize };
+
     let eligible = staying.iter().filter(|node| live.contains(&node.number));
     let is_recent =
         |node: &&&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
@@ -188,7 +192,7 @@ fn hosts_of<'a>(table: &'a Table, reports: &'a Reports, now: Instant) -> Hosts<'
             .copied()
             .collect(),
         lost: replica_reports().flat_map(|replica_report| &replica_report.lost).copied().collect(),
-        replication_factor: if staying.len() < replication { 1 } else { replication },
+        replication_factor: table.target_replicas(),
         live,
     }
 }

@@ -30,6 +30,9 @@ pub(crate) struct Report {
     pub(crate) checkpoint_ms: i64,
     /// The process's current problems, excluding problems with cluster membership.
     pub(crate) problems: Vec<v1::ClusterProblem>,
+    /// How far the process's clock is ahead of the controller's clock, in milliseconds. The
+    /// controller sets this field when it receives the report.
+    pub(crate) clock_offset_ms: i64,
 }
 
 /// The state of an ingester's replicas, as reported to the controller.
@@ -51,6 +54,10 @@ pub struct ReplicaReport {
     /// The digests of the replicas that sealed in the last few seconds, by replica ID. Each value
     /// holds the log index of the seal and the digest of the replica's state at that index.
     pub digests: BTreeMap<u64, (u64, u64)>,
+    /// IDs of the local replicas whose files are corrupt or missing.
+    pub damaged: BTreeSet<u64>,
+    /// The reach that each tenant needs before its waiting writes can be accepted.
+    pub required_reach: BTreeMap<String, u32>,
 }
 
 impl From<v1::ReplicaReport> for ReplicaReport {
@@ -61,6 +68,8 @@ impl From<v1::ReplicaReport> for ReplicaReport {
             lost: replica_report.lost.into_iter().collect(),
             active: replica_report.active.into_iter().collect(),
             oldest_ms: replica_report.oldest_ms,
+            damaged: replica_report.damaged.into_iter().collect(),
+            required_reach: replica_report.required_reach.into_iter().collect(),
             digests: replica_report
                 .digests
                 .iter()
@@ -81,6 +90,8 @@ impl From<ReplicaReport> for v1::ReplicaReport {
             lost: replica_report.lost.into_iter().collect(),
             active: replica_report.active.into_iter().collect(),
             oldest_ms: replica_report.oldest_ms,
+            damaged: replica_report.damaged.into_iter().collect(),
+            required_reach: replica_report.required_reach.into_iter().collect(),
             digests: digests.collect(),
         }
     }
@@ -92,20 +103,41 @@ impl TryFrom<v1::ReportRequest> for Report {
     fn try_from(request: v1::ReportRequest) -> Result<Self, AddressError> {
         let v1::ReportRequest { data_dir_id, process, node, address, zone, .. } = request;
         let (roles, address) = (request.roles.into_iter().collect(), address.parse()?);
-        let info = NodeInfo { data_dir_id, address, zone, roles, format: request.format };
+        let (name, data_dir_path) = (request.name, request.data_dir_path);
+        let info = NodeInfo {
+            data_dir_id,
+            name,
+            data_dir_path,
+            address,
+            zone,
+            roles,
+            format: request.format,
+        };
         let (version, checkpoint_ms) = (request.version, request.checkpoint_ms);
         let replica_report = request.replica_report.map(ReplicaReport::from);
         let problems = request.problems;
-        Ok(Self { info, process, node, version, replica_report, checkpoint_ms, problems })
+        Ok(Self {
+            info,
+            process,
+            node,
+            version,
+            replica_report,
+            checkpoint_ms,
+            problems,
+            clock_offset_ms: 0,
+        })
     }
 }
 
 impl From<Report> for v1::ReportRequest {
     fn from(report: Report) -> Self {
-        let Report { info, process, node, version, replica_report, checkpoint_ms, problems } =
-            report;
+        let Report {
+            info, process, node, version, replica_report, checkpoint_ms, problems, ..
+        } = report;
         Self {
             data_dir_id: info.data_dir_id,
+            name: info.name,
+            data_dir_path: info.data_dir_path,
             process,
             node,
             address: info.address.to_string(),
@@ -134,12 +166,14 @@ pub(crate) struct Reports {
     /// The time since which this controller expects reports.
     since: Instant,
     last: BTreeMap<String, (Report, Instant)>,
+    /// The time of the first report of each process that is requesting to join.
+    first_requests: BTreeMap<String, Instant>,
 }
 
 impl Reports {
     /// Creates an empty set for a node that became the controller at `since`.
     pub(crate) fn new(since: Instant) -> Self {
-        Self { since, last: BTreeMap::new() }
+        Self { since, last: BTreeMap::new(), first_requests: BTreeMap::new() }
     }
 
     /// Records the report of a process whose address has been verified.
@@ -152,6 +186,9 @@ impl Reports {
         {
             // Drop the report of any process that had this address before.
             self.last.retain(|_, (other, _)| other.info.address != *address);
+        }
+        if report.node == 0 {
+            self.first_requests.entry(report.info.data_dir_id.clone()).or_insert(now);
         }
         self.last.insert(report.info.data_dir_id.clone(), (report, now));
     }
@@ -176,6 +213,13 @@ impl Reports {
     pub(crate) fn time_since_report(&self, data_dir_id: &str, now: Instant) -> Duration {
         let at = self.last.get(data_dir_id).map_or(self.since, |(_, at)| (*at).max(self.since));
         now.duration_since(at)
+    }
+
+    /// Returns whether `node` has reported since the first join request of `joining`, which proves
+    /// that they are two running processes. Both arguments are data directory IDs.
+    pub(crate) fn has_reported_since(&self, node: &str, joining: &str) -> bool {
+        let times = self.last.get(node).zip(self.first_requests.get(joining));
+        times.is_some_and(|((_, reported), requested)| reported > requested)
     }
 
     /// Returns the nodes that are up, with their last reports.
@@ -204,6 +248,9 @@ impl Reports {
     pub(crate) fn prune(&mut self, table: &Table, now: Instant) {
         self.last.retain(|data_dir_id, (_, at)| {
             table.node_of(data_dir_id).is_some() || now.duration_since(*at) < DOWN_AFTER
+        });
+        self.first_requests.retain(|data_dir_id, _| {
+            table.node_of(data_dir_id).is_none() && self.last.contains_key(data_dir_id)
         });
     }
 }

@@ -1,16 +1,19 @@
 //! The cluster status shown to operators: nodes, problems and suggested fixes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tokio::time::Instant;
 use varve_wire::v1::{ClusterProblem, ClusterStatus, NodeStatus};
 
-use crate::Table;
+use crate::admission::{self, Admission};
+use crate::clocks::{clock_problem, median_offset_ms};
 use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
+use crate::problems::{node_down_problem, problem, table_problems};
+use crate::replication::may_lose_samples;
 use crate::reports::{DOWN_AFTER, Report};
-use crate::table::{INGESTER, Node, Partition, Replica, STORE_GATEWAY};
+use crate::table::{Node, Partition, Replica};
+use crate::{ClusterHealth, Table};
 
 impl Member {
     /// Returns the controller's view of the cluster, or this process's own view if the controller
@@ -31,16 +34,28 @@ impl Member {
         self.own_status()
     }
 
-    /// Returns the number of problems known without contacting another node. The count covers the
+    /// Returns the health figures that are known without contacting another node. They cover the
     /// whole cluster if this process is the controller or cannot reach a controller.
-    pub(crate) fn known_problems(&self) -> usize {
-        let has_controller = {
+    pub(crate) fn health(&self) -> ClusterHealth {
+        let table = self.table();
+        let (has_controller, clock_offset_ms) = {
             let state = self.state.lock();
-            state.reports.is_none() && !state.alone
+            let median = table.as_ref().zip(state.reports.as_ref());
+            let median =
+                median.map(|(table, reports)| median_offset_ms(table, reports, Instant::now()));
+            let offset = median.map_or(state.clock_offset_ms, i64::saturating_neg);
+            (state.reports.is_none() && !state.alone, offset)
         };
-        match self.waiting() {
-            None if has_controller => 0,
-            _ => self.own_status().problems.len(),
+        let status = match self.waiting() {
+            None if has_controller => ClusterStatus::default(),
+            _ => self.own_status(),
+        };
+        ClusterHealth {
+            problems: status.problems.len(),
+            under_replicated: status.under_replicated,
+            losses: table.map_or(0, |table| table.losses.len()),
+            clock_offset_ms,
+            bucket_isolated: self.is_bucket_isolated(),
         }
     }
 
@@ -59,6 +74,7 @@ impl Member {
         let Some(table) = self.table() else { return status };
         status.cluster.clone_from(&table.cluster);
         status.version = table.version;
+        status.replication_factor = table.replication_factor();
         status.node = self.number(&table).unwrap_or(0);
         status.partitions = u32::try_from(table.partitions.len()).unwrap_or(u32::MAX);
         let moves = |partition: &&Partition| partition.former.iter().any(|group| !group.shipped);
@@ -91,6 +107,7 @@ impl Member {
         live_reports
             .values()
             .for_each(|report| add_problems(&mut status.problems, &report.problems));
+        let median_offset_ms = median_offset_ms(&table, reports, now);
         for node in &table.nodes {
             let mut node_status = table_status(node, &hosted);
             let groups = partitions_on(&table, node.number, &live_reports);
@@ -103,6 +120,8 @@ impl Member {
                 node_status.up = true;
                 node_status.version = report.version;
                 node_status.stored_partitions = groups.stored.into_iter().collect();
+                let offset_ms = report.clock_offset_ms.saturating_sub(median_offset_ms);
+                status.problems.extend(clock_problem(node, offset_ms));
             } else {
                 let downtime = reports.time_since_report(&node.info.data_dir_id, now);
                 let downtime_ms = i64::try_from(downtime.as_millis()).unwrap_or(i64::MAX);
@@ -121,6 +140,14 @@ impl Member {
             status.nodes.push(node_status);
         }
         status.problems.extend(table_problems(&table));
+        for request in reports.join_requests(&table, now) {
+            if let Admission::Conflict(conflict) = admission::decide(&table, reports, request, now)
+            {
+                status.problems.push(conflict);
+            }
+        }
+        let under_replicated = table.under_replicated(|r| live_reports.contains_key(&r.node));
+        status.under_replicated = u32::try_from(under_replicated).unwrap_or(u32::MAX);
         let up = hosted.keys().filter(|node| live_reports.contains_key(node)).count();
         if up * 2 <= hosted.len() && !hosted.is_empty() {
             let summary = "no majority: at least half of the nodes that host partitions are down";
@@ -142,14 +169,11 @@ fn add_problems(all: &mut Vec<ClusterProblem>, problems: &[ClusterProblem]) {
     }
 }
 
-fn problem(summary: impl Into<String>, impact: &str, remedy: &str) -> ClusterProblem {
-    ClusterProblem { summary: summary.into(), impact: impact.to_owned(), remedy: remedy.to_owned() }
-}
-
 /// Returns the part of a node's status that comes from the table.
 fn table_status(node: &Node, hosted: &BTreeMap<u64, Vec<u32>>) -> NodeStatus {
     NodeStatus {
         node: node.number,
+        name: node.info.name.clone(),
         address: node.info.address.to_string(),
         zone: node.info.zone.clone(),
         roles: node.info.roles.iter().cloned().collect(),
@@ -188,7 +212,7 @@ fn partitions_on(
         if has_data == Some(true) {
             partitions.stored.insert(partition);
         }
-        if has_data != Some(false) && others * 2 <= group.len() {
+        if has_data != Some(false) && may_lose_samples(group.len() - others, group.len()) {
             partitions.at_risk.insert(partition);
         }
         if up * 2 <= group.len() {
@@ -196,66 +220,4 @@ fn partitions_on(
         }
     }
     partitions
-}
-
-/// Returns the problem to report for a node that is down. `without_majority` is the number of the
-/// node's partitions that have lost their quorum, and `partitions` is the total number of
-/// partitions.
-fn node_down_problem(
-    node: &NodeStatus,
-    downtime: Duration,
-    failure: Option<&String>,
-    (without_majority, partitions): (usize, usize),
-) -> ClusterProblem {
-    let (number, address, seconds) = (node.node, &node.address, downtime.as_secs());
-    let summary = match failure {
-        Some(cause) => format!("node {number} at {address} has stopped: {cause}"),
-        None => format!("node {number} at {address} has been unreachable for {seconds} s"),
-    };
-    if without_majority == 0 {
-        let remedy = format!(
-            "restart the node (other nodes handle its work in the meantime), or if its disk is \
-             lost, run: varve cluster forget {number}"
-        );
-        return problem(summary, "", &remedy);
-    }
-    let impact = format!(
-        "writes to {without_majority} of {partitions} partitions and queries of recent samples fail until \
-         the node returns"
-    );
-    let remedy =
-        format!("restart the node, or if its disk is lost, run: varve cluster forget {number}");
-    problem(summary, &impact, &remedy)
-}
-
-/// Returns the problems that follow from the table alone, such as missing roles.
-fn table_problems(table: &Table) -> Vec<ClusterProblem> {
-    let mut problems = Vec::new();
-    let unhosted = table.partitions.iter().filter(|p| p.replicas.is_empty()).count();
-    if unhosted > 0 {
-        let summary =
-            format!("{unhosted} of {} partitions have no ingester", table.partitions.len());
-        let remedy = "start a process with the ingester role";
-        problems.push(problem(summary, "writes to these partitions fail", remedy));
-    }
-    let with = |role: &str| table.nodes.iter().filter(|n| n.info.roles.contains(role)).count();
-    if with(STORE_GATEWAY) == 0 {
-        let remedy = "start a process with the store-gateway role";
-        problems.push(problem(
-            "the cluster has no store-gateway",
-            "queries that read blocks from the bucket fail",
-            remedy,
-        ));
-    }
-    let staying = |node: &Node| node.info.roles.contains(INGESTER) && !node.leaving;
-    if let Some(leaving) = table.nodes.iter().find(|node| node.leaving)
-        && !table.nodes.iter().any(staying)
-    {
-        let summary = format!(
-            "node {} cannot finish draining, because no other ingester would remain",
-            leaving.number
-        );
-        problems.push(problem(summary, "", "start another ingester, or cancel the drain"));
-    }
-    problems
 }

@@ -26,4 +26,8 @@ pub trait TableStore: Send + Sync {
 
     /// Creates or replaces an object.
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error>;
+
+    /// Returns whether this process's most recent requests to the bucket have failed, including
+    /// requests for other objects. Makes no request.
+    fn is_failing(&self) -> bool;
 }

@@ -5,16 +5,23 @@
 //! format.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use varve_model::date::CivilTime;
+use varve_wire::nodes::node_label;
 
 use crate::Address;
 use crate::credentials::Secret;
+use crate::replication::may_lose_samples;
 
 /// The newest cluster format version that this build supports. The version applies to all data that
 /// nodes share, including the cluster table.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
+/// The oldest format that another node may be limited to. Builds that support only format 1 use a
+/// different replication protocol, so they cannot be in one cluster with this build.
+pub(crate) const MIN_FORMAT: u32 = 2;
 
 /// The role that hosts partitions.
 pub(crate) const INGESTER: &str = "ingester";
@@ -38,9 +45,12 @@ pub struct Table {
     pub cluster: String,
     /// The secret that authenticates calls between nodes.
     pub secret: Secret,
-    /// Number of replicas per partition. 0 selects the default: one replica until the cluster has
-    /// three ingesters, and three replicas from then on.
+    /// The configured number of replicas per partition, or 0 for the default of 3. Partitions have
+    /// fewer replicas while the cluster has fewer ingesters.
     pub replication: u32,
+    /// The highest number of replicas that all partitions have had at the same time.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reached_replication: u32,
     /// The ID to assign to the next node.
     pub next_node: u64,
     /// The ID to assign to the next replica.
@@ -53,6 +63,14 @@ pub struct Table {
     /// that use a single partition are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub spread: BTreeMap<String, Spread>,
+    /// The number of partitions that queries of a tenant must read, by tenant name. Has entries
+    /// only for tenants that have written to more partitions than `spread` gives them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reach: BTreeMap<String, u32>,
+    /// The lowest ID of the replicas that enforce the reach, or 0 if no replica does. Other
+    /// replicas may hold samples of any tenant.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reach_since: u64,
     /// The time ranges in which samples may have been lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
@@ -60,14 +78,28 @@ pub struct Table {
 
 /// A time range in which samples may be permanently lost. A loss is recorded when a node is
 /// forgotten or restored from a backup, and too few other replicas held its samples.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Loss {
     /// The ID of the node that held the samples.
     pub node: u64,
+    /// The name of that node; may be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// Start of the range, in milliseconds since the epoch; `i64::MIN` if unknown.
     pub from_ms: i64,
     /// End of the range: the time when the loss was recorded.
     pub to_ms: i64,
+}
+
+impl fmt::Display for Loss {
+    /// Formats the loss as a warning for users.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let utc = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)));
+        let from = Some(self.from_ms).filter(|from| *from > i64::MIN).map(utc);
+        let from = from.as_deref().unwrap_or("an unknown time");
+        let (to, node) = (utc(self.to_ms), node_label(self.node, &self.name));
+        write!(f, "samples from {from} to {to} may be missing: the disk of {node} was lost")
+    }
 }
 
 /// The number of partitions over which a tenant's series are spread.
@@ -100,6 +132,17 @@ pub struct Node {
     /// Whether the node is draining: its partitions move away, and then it leaves the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
+    /// Whether the node joined while samples had too few replicas, and they still do. The node is
+    /// not ready in that time, so that a rolling update does not replace the next node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restoring: bool,
+}
+
+impl Node {
+    /// Returns how messages refer to the node, such as `node 2 (varve-1)`.
+    pub fn label(&self) -> String {
+        node_label(self.number, &self.info.name)
+    }
 }
 
 /// The properties that a node advertises to the cluster, such as its address and roles.
@@ -108,6 +151,13 @@ pub struct NodeInfo {
     /// The ID of the node's data directory, a ULID.
     #[serde(rename = "folder")]
     pub data_dir_id: String,
+    /// The node's name, which stays the same if its disk is replaced. Empty if the node has not run
+    /// a build that supports format 2.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// The path of the data directory if `name` is the host name, and empty otherwise.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub data_dir_path: String,
     /// The address at which other nodes reach this node.
     pub address: Address,
     /// The node's failure domain, such as an availability zone; may be empty.
@@ -186,11 +236,14 @@ impl Table {
             cluster,
             secret: Secret::random(),
             replication,
+            reached_replication: 0,
             next_node: 1,
             next_replica: FIRST_REPLICA,
             nodes: Vec::new(),
             partitions: vec![Partition::default(); partitions as usize],
             spread: BTreeMap::new(),
+            reach: BTreeMap::new(),
+            reach_since: 0,
             losses: Vec::new(),
         };
         let hosts = info.roles.contains(INGESTER);
@@ -198,6 +251,7 @@ impl Table {
         if hosts {
             (0..partitions).for_each(|partition| table.host(partition, &[node]));
         }
+        table.record_redundancy();
         table
     }
 
@@ -291,7 +345,8 @@ impl Table {
         groups.map(|(partition, group, _)| (partition, group))
     }
 
-    fn all_groups(&self) -> impl Iterator<Item = (u32, &[Replica], bool)> {
+    /// Like [`Table::groups`], but also returns whether each group has shipped all its samples.
+    pub(crate) fn all_groups(&self) -> impl Iterator<Item = (u32, &[Replica], bool)> {
         (0..).zip(&self.partitions).flat_map(|(number, partition)| {
             let former = partition.former.iter().map(|group| (&group.replicas[..], group.shipped));
             let all = std::iter::once((&partition.replicas[..], false)).chain(former);
@@ -315,7 +370,8 @@ impl Table {
         let number = self.next_node;
         self.next_node += 1;
         self.release_address(&info.address);
-        self.nodes.push(Node { number, info, since_ms: now_ms, leaving: false });
+        self.nodes.push(Node { number, info, since_ms: now_ms, leaving: false, restoring: false });
+        self.enable_reach();
         number
     }
 
@@ -330,14 +386,22 @@ impl Table {
     /// Removes a node whose disk is lost.
     ///
     /// A group that loses its majority as a result is dissolved: it is split into single-replica
-    /// groups that each ship their own data. In that case the node's unshipped samples are recorded
-    /// as possibly lost. `oldest_ms` is a lower bound on their timestamps, or `None` if the node
-    /// had no unshipped samples.
+    /// groups that each ship their own data. If a majority of a group's replicas is gone, the node's
+    /// unshipped samples are recorded as possibly lost. `oldest_ms` is a lower bound on their
+    /// timestamps, or `None` if the node had no unshipped samples.
     pub(crate) fn forget_node(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
+        let may_lose = self.remove_from_groups(node, |_| true);
+        self.record_loss(node, oldest_ms.filter(|_| may_lose), now_ms);
         self.nodes.retain(|other| other.number != node);
-        let ends = self.remove_from_groups(node, |_| true);
-        let lost = oldest_ms.filter(|_| ends);
-        self.losses.extend(lost.map(|from_ms| Loss { node, from_ms, to_ms: now_ms }));
+    }
+
+    /// Records a possible loss of the node's samples, unless `from_ms` is `None`.
+    fn record_loss(&mut self, node: u64, from_ms: Option<i64>, to_ms: i64) {
+        let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
+        let loss = from_ms.map(|from_ms| Loss { node, name, from_ms, to_ms });
+        if loss.as_ref() != self.losses.last() {
+            self.losses.extend(loss);
+        }
     }
 
     /// Removes the replicas of a node that was restored from a backup, because they have lost their
@@ -345,8 +409,8 @@ impl Table {
     ///
     /// The node stays in the cluster and keeps the partitions for which it has the only replica.
     /// For those partitions, samples written after the backup are gone, so a possible loss is
-    /// recorded starting at `since_ms`. If a group is dissolved, a possible loss is recorded
-    /// starting at `oldest_ms`.
+    /// recorded starting at `since_ms`. If a majority of a group is gone, a possible loss is
+    /// recorded starting at `oldest_ms`.
     pub(crate) fn remove_restored_replicas(
         &mut self,
         node: u64,
@@ -358,16 +422,17 @@ impl Table {
             return false;
         }
         let was_alone = self.unshipped().any(|(_, group)| group.len() == 1 && is_there(group));
-        let ends = self.remove_from_groups(node, |group| group.len() > 1);
-        let lost = [was_alone.then_some(since_ms), ends.then_some(oldest_ms)];
-        let lost = lost.into_iter().flatten().min();
-        self.losses.extend(lost.map(|from_ms| Loss { node, from_ms, to_ms: now_ms }));
+        let may_lose = self.remove_from_groups(node, |group| group.len() > 1);
+        let lost = [was_alone.then_some(since_ms), may_lose.then_some(oldest_ms)];
+        self.record_loss(node, lost.into_iter().flatten().min(), now_ms);
         true
     }
 
-    /// Removes one replica from its group, which must keep a majority.
-    pub(crate) fn remove_replica(&mut self, replica: Replica) {
-        self.remove_from_groups(replica.node, |group| group.contains(&replica));
+    /// Removes one replica from its group. If a majority of the group is then gone, records a
+    /// possible loss of the samples since `oldest_ms`.
+    pub(crate) fn remove_replica(&mut self, replica: Replica, oldest_ms: i64, now_ms: i64) {
+        let may_lose = self.remove_from_groups(replica.node, |group| group.contains(&replica));
+        self.record_loss(replica.node, may_lose.then_some(oldest_ms), now_ms);
     }
 
     /// Splits each former group that can no longer commit log entries into single-replica groups. A
@@ -383,35 +448,32 @@ impl Table {
         }
     }
 
-    /// Removes a node from each group for which `of` returns true. Returns whether the removal
-    /// dissolved a group that may hold unshipped samples.
+    /// Removes a node from each group for which `of` returns true. Returns whether acknowledged
+    /// samples may be lost as a result.
     fn remove_from_groups(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) -> bool {
-        let (since, mut ends) = (self.version + 1, false);
+        let may_lose = self.unshipped().any(|(_, group)| {
+            let gone = group.iter().filter(|replica| [0, node].contains(&replica.node)).count();
+            let is_member = group.iter().any(|replica| replica.node == node);
+            is_member && of(group) && may_lose_samples(gone, group.len())
+        });
+        let since = self.version + 1;
         for partition in &mut self.partitions {
-            let former = std::mem::take(&mut partition.former);
-            for group in former {
-                let (count, has_shipped) = (group.replicas.len(), group.shipped);
-                let left = if of(&group.replicas) { group.without(node) } else { vec![group] };
-                ends |= !has_shipped && !is_intact(&left, count);
-                partition.former.extend(left);
-            }
-            if !of(&partition.replicas) {
-                continue;
-            }
+            let remove = |group: FormerGroup| {
+                if of(&group.replicas) { group.without(node) } else { vec![group] }
+            };
+            partition.former =
+                std::mem::take(&mut partition.former).into_iter().flat_map(remove).collect();
             let replicas = std::mem::take(&mut partition.replicas);
             let count = replicas.len();
-            let mut left = FormerGroup { since, shipped: false, replicas }.without(node);
+            let mut left = remove(FormerGroup { since, shipped: false, replicas });
             match &mut left[..] {
                 [group] if group.replicas.len() == count => {
                     partition.replicas = std::mem::take(&mut group.replicas);
                 }
-                _ => {
-                    ends |= count > 0;
-                    partition.former.append(&mut left);
-                }
+                _ => partition.former.append(&mut left),
             }
         }
-        ends
+        may_lose
     }
 
     /// Assigns a partition to a new group on `nodes`. The first node is the preferred leader.
@@ -428,9 +490,8 @@ impl Table {
     }
 }
 
-/// Returns whether a group is still intact, with its original number of replicas.
-fn is_intact(left: &[FormerGroup], count: usize) -> bool {
-    matches!(left, [group] if group.replicas.len() == count)
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl FormerGroup {

@@ -5,12 +5,12 @@
 //! per request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crate::table::{
     FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, placeholder_address,
 };
-use crate::{Address, Table};
+use crate::{Address, Table, partition_order};
 
 /// One version of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,12 @@ pub struct Topology {
     gateways: Vec<Address>,
     /// The number of partitions of each tenant that uses more than one partition.
     spread: BTreeMap<String, Spread>,
+    /// The reach of each tenant whose reach exceeds its spread.
+    reach: BTreeMap<String, u32>,
+    /// The lowest ID of the replicas that enforce the reach, or 0 if no replica does.
+    reach_since: u64,
+    /// The partitions that have a group that may hold samples of any tenant.
+    unrestricted: BTreeSet<u32>,
     losses: Vec<Loss>,
 }
 
@@ -92,6 +98,8 @@ impl Topology {
             ingesters: with(INGESTER).collect(),
             gateways: with(STORE_GATEWAY).collect(),
             spread: table.spread.clone(),
+            reach: table.reach.clone(),
+            reach_since: table.reach_since,
             losses: table.losses.clone(),
             ..Self::default()
         };
@@ -169,6 +177,8 @@ impl Topology {
         let members =
             groups.flat_map(|group| group.members.iter().map(move |m| (m.replica, group)));
         self.replicas = members.map(|(replica, group)| (replica, Arc::clone(group))).collect();
+        let unrestricted = self.groups().filter(|group| !self.enforces_reach(group.number()));
+        self.unrestricted = unrestricted.map(|group| group.partition).collect();
         self
     }
 
@@ -188,6 +198,30 @@ impl Topology {
         self.spread.get(tenant).copied().unwrap_or_default()
     }
 
+    /// Returns the tenant's reach: the number of its partitions, in the order of
+    /// [`partition_order`], that queries read. The reach is at least 1 and never decreases.
+    pub fn reach(&self, tenant: &str) -> u32 {
+        self.spread(tenant).partitions.max(self.reach.get(tenant).copied().unwrap_or(1))
+    }
+
+    /// Returns whether a replica must refuse the samples of tenants whose reach does not include its
+    /// partition. The result is the same for all replicas of a group, and in all later versions.
+    pub fn enforces_reach(&self, replica: u64) -> bool {
+        self.reach_since != 0 && replica >= self.reach_since
+    }
+
+    /// Returns the partitions that a query of `tenant` must read, in ascending order, or `None` if
+    /// it must read all partitions.
+    pub fn partitions_to_read(&self, tenant: &str) -> Option<Vec<u32>> {
+        if self.reach_since == 0 {
+            return None;
+        }
+        let own = partition_order(tenant, self.partitions());
+        let mut all = self.unrestricted.clone();
+        all.extend(own.into_iter().take(self.reach(tenant) as usize));
+        Some(all.into_iter().collect())
+    }
+
     /// Returns the time ranges in which samples may have been lost with a node's disk.
     pub fn losses(&self) -> &[Loss] {
         &self.losses
@@ -197,12 +231,6 @@ impl Topology {
     /// exist or has no ingester.
     pub fn group(&self, partition: u32) -> Option<&Arc<Group>> {
         self.current.get(partition as usize)?.as_ref()
-    }
-
-    /// Returns whether some partition has no group that accepts appends. Either there is no
-    /// ingester, or the group was dissolved and its successor is not placed yet.
-    pub fn has_unassigned_partition(&self) -> bool {
-        self.current.contains(&None)
     }
 
     /// Returns all groups that may hold data.
@@ -264,6 +292,7 @@ impl Group {
 impl GroupMember {
     /// Returns whether the replica was removed from its group, or its node was forgotten.
     pub fn is_removed(&self) -> bool {
-        self.address == placeholder_address(0)
+        static REMOVED: LazyLock<Address> = LazyLock::new(|| placeholder_address(0));
+        self.address == *REMOVED
     }
 }

@@ -1,15 +1,115 @@
 //! Tracks a lower bound on the timestamps of each node's unshipped samples. When a node is
 //! forgotten, the bound is the start of the recorded data loss.
+//!
+//! The controller knows the bounds from the nodes' reports. Each ingester also keeps its own bound
+//! in the bucket, for the case that no node survives.
 
 use std::collections::HashMap;
 
-use tokio::time::Instant;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use varve_model::{Error, ErrorKind};
 
-use crate::Table;
-use crate::member::{Member, State};
+use crate::member::{Member, REPORT_INTERVAL, State, bucket_poll_delay};
 use crate::reports::oldest_since;
+use crate::table::Node;
+use crate::{ClusterError, Table};
+
+/// Minimum interval between two records that only raise the bound, in milliseconds.
+const MIN_RAISE_INTERVAL_MS: i64 = 60_000;
+/// How long after a recorded shutdown the controller may still have seen the node, without that
+/// being evidence of a restart, in milliseconds.
+const SHUTDOWN_SLACK_MS: i64 = 10_000;
+
+/// An ingester's record of its unshipped samples in the bucket.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct UnshippedRecord {
+    written_ms: i64,
+    /// Start of the oldest window with unshipped samples, in milliseconds since the epoch.
+    oldest_ms: Option<i64>,
+    /// Whether the process has stopped with no unshipped samples.
+    stopped_empty: bool,
+}
+
+impl UnshippedRecord {
+    fn bound(&self) -> i64 {
+        oldest_since(self.oldest_ms, self.written_ms)
+    }
+
+    /// Returns whether `self` should replace the record `published`.
+    fn supersedes(&self, published: &Self) -> bool {
+        self.oldest_ms.is_some_and(|oldest| oldest < published.bound())
+            || (self.oldest_ms != published.oldest_ms
+                && self.written_ms >= published.written_ms + MIN_RAISE_INTERVAL_MS)
+    }
+}
+
+fn record_name(data_dir_id: &str) -> String {
+    format!("unshipped-{data_dir_id}")
+}
 
 impl Member {
+    /// Keeps this ingester's record in the bucket up to date for as long as the process runs. The
+    /// record changes about once every two hours, unless old samples are written.
+    pub(crate) async fn publish_unshipped(&self) -> ClusterError {
+        let mut published: Option<UnshippedRecord> = None;
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let is_member = || self.table().is_some_and(|table| self.number(&table).is_some());
+            let report = self.replica_report.get().filter(|_| self.is_ingester() && is_member());
+            let Some(oldest_ms) = report.map(|report| report().oldest_ms) else { continue };
+            let record = UnshippedRecord {
+                written_ms: self.clock.now_ms(),
+                oldest_ms,
+                stopped_empty: false,
+            };
+            let is_verified = self.state.lock().bucket_checked;
+            if !is_verified || published.is_some_and(|published| !record.supersedes(&published)) {
+                continue;
+            }
+            match self.write_record(record).await {
+                Ok(()) => published = Some(record),
+                Err(_) => sleep(bucket_poll_delay()).await,
+            }
+        }
+    }
+
+    /// Records in the bucket that this ingester has stopped with no unshipped samples.
+    pub(crate) async fn publish_stopped_empty(&self) {
+        let written_ms = self.clock.now_ms();
+        let record = UnshippedRecord { written_ms, oldest_ms: None, stopped_empty: true };
+        if let Err(error) = self.write_record(record).await {
+            tracing::warn!(%error, "failed to record the clean shutdown in the bucket");
+        }
+    }
+
+    async fn write_record(&self, record: UnshippedRecord) -> Result<(), Error> {
+        let bytes = serde_json::to_vec(&record);
+        let bytes = bytes.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
+        self.store.write_note(&record_name(&self.info.data_dir_id), bytes.into()).await
+    }
+
+    /// Returns a lower bound on the timestamps of the unshipped samples of a node that is down:
+    /// `None` if it has none, and `i64::MIN` if nothing is known.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub(crate) async fn oldest_unshipped(&self, node: &Node) -> Result<Option<i64>, Error> {
+        let record = self.store.note(&record_name(&node.info.data_dir_id)).await?;
+        let record: Option<UnshippedRecord> = record.and_then(|r| serde_json::from_slice(&r).ok());
+        let status = self.status().await.nodes.into_iter().find(|other| other.node == node.number);
+        let (reported, last_seen_ms) =
+            status.map_or((i64::MIN, 0), |s| (s.oldest_ms, s.down_since_ms));
+        // A node that restarted during a bucket outage could not replace the record of its shutdown.
+        let has_restarted =
+            |record: UnshippedRecord| last_seen_ms > record.written_ms + SHUTDOWN_SLACK_MS;
+        Ok(match (record, reported) {
+            (Some(record), _) if record.stopped_empty && !has_restarted(record) => None,
+            (Some(record), i64::MIN) => Some(record.bound()),
+            (_, reported) => Some(reported),
+        })
+    }
+
     /// Updates the lower bounds on unshipped sample timestamps for the controller and for the nodes
     /// that are down. The bounds are sent to every reporting node, because a future controller may
     /// never receive a report from these nodes.

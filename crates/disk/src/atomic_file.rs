@@ -2,8 +2,9 @@
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::Disk;
+use super::{Disk, DiskFile};
 
 /// Reads an entire file of at most `limit` bytes.
 ///
@@ -29,6 +30,11 @@ pub fn write_file_atomic(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Resu
     prepare_file(disk, path, bytes)?.commit()
 }
 
+/// Like [`write_file_atomic`], but only the owner can read or write the new file.
+pub fn write_private_file_atomic(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    prepare(disk, path, bytes, &|path| disk.create_private(path))?.commit()
+}
+
 /// New contents for a file, synced to a temporary file in the same directory.
 pub struct PreparedFile<'a> {
     disk: &'a dyn Disk,
@@ -44,6 +50,15 @@ pub fn prepare_file<'a>(
     path: &'a Path,
     bytes: &[u8],
 ) -> io::Result<PreparedFile<'a>> {
+    prepare(disk, path, bytes, &|path| disk.create(path))
+}
+
+fn prepare<'a>(
+    disk: &'a dyn Disk,
+    path: &'a Path,
+    bytes: &[u8],
+    create: &dyn Fn(&Path) -> io::Result<Arc<dyn DiskFile>>,
+) -> io::Result<PreparedFile<'a>> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "path has no parent or name");
     let dir = path.parent().ok_or_else(invalid)?;
     let name = path.file_name().ok_or_else(invalid)?;
@@ -57,7 +72,7 @@ pub fn prepare_file<'a>(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Err(_) => {}
     }
-    let file = disk.create(&temp_path)?;
+    let file = create(&temp_path)?;
     let written = file.write_at(0, &[IoSlice::new(bytes)]).and_then(|()| file.sync_data());
     if let Err(error) = written {
         // Only truncate the temporary file here. The next call removes it durably.

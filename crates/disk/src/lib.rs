@@ -10,8 +10,11 @@ mod sim;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-pub use atomic_file::{PreparedFile, prepare_file, read_file, write_file_atomic};
+pub use atomic_file::{
+    PreparedFile, prepare_file, read_file, write_file_atomic, write_private_file_atomic,
+};
 pub use real::RealDisk;
 pub use sim::{Crash, SimDisk, SyncCall};
 
@@ -82,6 +85,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates an empty file. Fails with `AlreadyExists` if the path exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
+    /// Like [`Disk::create`], but only the owner can read or write the file.
+    fn create_private(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.create(path)
+    }
+
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
@@ -126,6 +134,12 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Returns the capacity and free space of the file system that contains `dir`.
     fn space(&self, dir: &Path) -> io::Result<Space>;
+
+    /// Returns how much simulated time a sync takes. Calls to a simulated disk return at once, so
+    /// a caller that models slow disks waits for this long itself. Zero for a real disk.
+    fn simulated_sync_latency(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// An open file. Writes are durable only after [`DiskFile::sync_data`].

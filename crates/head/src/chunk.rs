@@ -271,7 +271,7 @@ impl SealedLocation {
     /// Parses the frame bytes read from this location.
     fn payload(&self, bytes: impl Into<Bytes>) -> Result<ChunkPayload> {
         let corrupt = |detail| HeadError::corrupt(&self.file.path, self.offset, detail);
-        ChunkPayload::unframe(bytes).map_err(corrupt)
+        ChunkPayload::unframe(bytes).map_err(|detail| self.file.damaged(corrupt(detail)))
     }
 }
 

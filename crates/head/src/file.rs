@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use varve_disk::DiskFile;
 
@@ -22,6 +22,8 @@ pub(crate) struct SealFile {
     /// The sections of the file. Each describes a group of chunks with the same kind, window and
     /// cut.
     pub(crate) sections: Vec<Section>,
+    /// The first error that showed the file to be corrupt or unreadable.
+    pub(crate) damage: OnceLock<String>,
 }
 
 /// The kind, window and cut that a group of chunks in one file have in common.
@@ -43,13 +45,19 @@ impl SealFile {
     /// Like [`Self::read`], but reuses the allocation of `bytes`.
     pub(crate) fn read_to(&self, offset: u64, len: usize, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
         bytes.resize(len, 0);
-        let read =
-            self.file.read_at(offset, &mut bytes).map_err(HeadError::io("read", &self.path))?;
+        let read = self.file.read_at(offset, &mut bytes);
+        let read = read.map_err(|error| self.damaged(HeadError::io("read", &self.path)(error)))?;
         if read < len {
             let detail = format!("expected {len} bytes, but the file ends after {read}");
-            return Err(HeadError::corrupt(&self.path, offset, detail));
+            return Err(self.damaged(HeadError::corrupt(&self.path, offset, detail)));
         }
         Ok(bytes)
+    }
+
+    /// Records `error` as damage to this file, and returns it.
+    pub(crate) fn damaged(&self, error: HeadError) -> HeadError {
+        self.damage.get_or_init(|| error.to_string());
+        error
     }
 
     /// Returns whether the file has chunks in the window ending at `window`.

@@ -166,6 +166,17 @@ impl Partition {
         self.inner.shared.state.read().next_reference == ENDED
     }
 
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        *self.inner.shared.applied.borrow()
+    }
+
+    /// Returns the error of a read that found a sealed file corrupt or unreadable, if there was
+    /// one. The partition keeps running, but reads that need the damaged chunks fail.
+    pub fn damage(&self) -> Option<String> {
+        self.inner.shared.state.read().files.all().find_map(|file| file.damage.get().cloned())
+    }
+
     /// Waits until the entry at `index` has been applied.
     pub async fn wait_applied(&self, index: u64) {
         let mut applied = self.inner.shared.applied.subscribe();

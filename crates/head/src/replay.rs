@@ -44,8 +44,8 @@ pub(crate) async fn replay(
     Ok((events, interrupted))
 }
 
-/// Decodes entries until the subscription has caught up, then returns it. Returns `None` if the
-/// subscription ends early or the receiver is dropped.
+/// Decodes entries until replay has caught up, then returns the subscription. Returns `None` if
+/// either channel closes first.
 async fn decode(
     mut events: mpsc::Receiver<LogEvent>,
     decoded: mpsc::Sender<DecodedEntry>,

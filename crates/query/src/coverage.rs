@@ -79,9 +79,9 @@ impl Coverage {
     }
 
     /// Records a possible data loss if it overlaps `range`.
-    pub(crate) fn add_loss(&mut self, loss: Loss, range: TimeRange) {
+    pub(crate) fn add_loss(&mut self, loss: &Loss, range: TimeRange) {
         if loss.from_ms <= range.end && loss.to_ms > range.start {
-            self.lost.insert(loss);
+            self.lost.insert(loss.clone());
             self.complete = false;
         }
     }
@@ -107,12 +107,6 @@ impl Coverage {
 
     /// Returns the warnings to include in the response.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let lost = |loss: &Loss| {
-            let (node, to) = (loss.node, utc(loss.to_ms));
-            let from = Some(loss.from_ms).filter(|from| *from > i64::MIN).map(utc);
-            let from = from.as_deref().unwrap_or("an unknown time");
-            format!("samples from {from} to {to} may be missing: the disk of node {node} was lost")
-        };
         let without_bucket = self.without_bucket.then(|| {
             format!(
                 "the bucket cannot be reached: imports and deletions after catalog version {} \
@@ -120,7 +114,11 @@ impl Coverage {
                 self.catalog_version
             )
         });
-        self.quarantined.values().cloned().chain(self.lost.iter().map(lost)).chain(without_bucket)
+        self.quarantined
+            .values()
+            .cloned()
+            .chain(self.lost.iter().map(Loss::to_string))
+            .chain(without_bucket)
     }
 
     /// Returns the coverage as one line of JSON.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures::future;
-use varve_model::{Error, TimeRange};
+use varve_model::{Error, ErrorKind, TimeRange};
 use varve_wire::v1;
 
 use crate::Session;
@@ -17,7 +17,9 @@ use crate::fan_out::{SourceCall, SourceResponse};
 const MAX_ATTEMPTS: usize = 5;
 
 impl Session {
-    /// Queries the leaders of all replica groups. The leaders skip samples that are already in the
+    /// Queries the leaders of the tenant's replica groups.
+    ///
+    /// The leaders skip samples that are already in the
     /// blocks of `catalog_version`. If `catalog_version` is 0, they skip nothing.
     pub(crate) async fn query_heads<T>(
         self: &Arc<Self>,
@@ -41,7 +43,12 @@ impl Session {
             let responses = future::try_join_all(calls).await;
             let may_help = leaders.iter().any(|(_, replicas)| !replicas.is_empty());
             match responses {
-                Err(e) if e.kind.is_retryable() && may_help && attempt < MAX_ATTEMPTS => {
+                // An ingester that finds corrupt files hands the partition over to another replica.
+                Err(e)
+                    if (e.kind.is_retryable() || e.kind == ErrorKind::Corrupt)
+                        && may_help
+                        && attempt < MAX_ATTEMPTS =>
+                {
                     attempt += 1;
                     self.forget_leaders().await;
                 }
@@ -54,7 +61,7 @@ impl Session {
     pub(crate) fn note_losses(&self, range: TimeRange) {
         let topology = self.reader.topology();
         self.update_coverage(|c| {
-            topology.losses().iter().for_each(|loss| c.add_loss(*loss, range));
+            topology.losses().iter().for_each(|loss| c.add_loss(loss, range));
         });
     }
 }

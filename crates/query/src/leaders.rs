@@ -1,7 +1,11 @@
-//! Finds the leader of each replica group. The leader has every write that was acknowledged before
-//! the request.
+//! Finds the leader of each replica group that may hold the tenant's samples. The leader has every
+//! write that was acknowledged before the request.
 //!
-//! A reader needs responses from a majority of each group in its topology. If a partition has moved
+//! Only the partitions within the tenant's reach are read, so an unavailable partition does not
+//! affect other tenants. If the reach has grown, the replicas of the tenant's first partition report
+//! a newer topology (rule T-9).
+//!
+//! A reader needs responses from a majority of each of those groups. If a partition has moved
 //! to a newer group that has acknowledged a write, one of these responses reports a newer topology
 //! (rule T-6). The reader then retries with that topology. If a partition has no group in the
 //! reader's topology, no replica can report a newer one, so the reader checks the bucket instead
@@ -11,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep, timeout};
-use varve_cluster::{Address, Topology};
+use futures::stream::{self, StreamExt};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use varve_cluster::{Address, Group, Topology};
 use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 
@@ -21,9 +25,9 @@ use crate::Session;
 
 /// How long a read waits for groups that are electing a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for an ingester's `Replicas` call.
-const REPLICAS_CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between polls of all ingesters.
+/// Timeout for an ingester's `Replicas` call, which waits for the disks of a majority.
+const REPLICAS_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two polls of one ingester.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The ingesters to query, each with the IDs of the replicas to read. An empty list of IDs selects
@@ -33,6 +37,8 @@ pub(crate) type Leaders = Vec<(Address, Vec<u64>)>;
 /// The accumulated `Replicas` responses of the ingesters.
 #[derive(Default)]
 struct LeaderPoll {
+    /// The partitions to read in ascending order, or `None` for all partitions.
+    partitions: Option<Vec<u32>>,
     responded: BTreeSet<Address>,
     /// The leader's address and replica ID, by group.
     leaders: BTreeMap<u64, (Address, u64)>,
@@ -43,6 +49,33 @@ struct LeaderPoll {
 }
 
 impl LeaderPoll {
+    /// Returns the groups of the partitions to read.
+    fn groups<'a>(&'a self, topology: &'a Topology) -> impl Iterator<Item = &'a Arc<Group>> {
+        let is_read =
+            |partition| self.partitions.as_ref().is_none_or(|p| p.binary_search(partition).is_ok());
+        topology.groups().filter(move |group| is_read(&group.partition))
+    }
+
+    /// Returns the ingesters to poll.
+    fn ingesters(&self, topology: &Topology) -> BTreeSet<Address> {
+        let members = self.groups(topology).flat_map(|group| &group.members);
+        let hosts: BTreeSet<_> =
+            members.filter(|m| !m.is_removed()).map(|m| m.address.clone()).collect();
+        if self.partitions.is_none() || hosts.is_empty() {
+            topology.ingesters().clone()
+        } else {
+            hosts
+        }
+    }
+
+    /// Returns whether a partition to read has no group that accepts appends.
+    fn has_unassigned_partition(&self, topology: &Topology) -> bool {
+        let is_unassigned = |partition| topology.group(partition).is_none();
+        match &self.partitions {
+            Some(partitions) => partitions.iter().copied().any(is_unassigned),
+            None => (0..topology.partitions()).any(is_unassigned),
+        }
+    }
     fn add(&mut self, address: &Address, response: v1::ReplicasResponse, topology: &Topology) {
         self.responded.insert(address.clone());
         self.version = self.version.max(response.version);
@@ -71,7 +104,7 @@ impl LeaderPoll {
             ));
         }
         let has_shipped = |replica| first.group_of(replica).is_some_and(|group| group.has_shipped);
-        for group in topology.groups() {
+        for group in self.groups(topology) {
             let number = group.number();
             if has_shipped(number) {
                 continue;
@@ -106,7 +139,7 @@ impl LeaderPoll {
 }
 
 impl Session {
-    /// Returns the leaders of all groups. They are looked up once per session, and again if one of
+    /// Returns the leaders of the tenant's groups. They are looked up once per session, and again if one of
     /// them fails.
     ///
     /// # Errors
@@ -126,65 +159,63 @@ impl Session {
     }
 
     async fn find_leaders(&self) -> Result<Leaders, Error> {
-        let (begun, pool) = (Instant::now(), &self.reader.pool);
+        let (deadline, pool) = (Instant::now() + LEADER_TIMEOUT, &self.reader.pool);
         let mut topology = self.reader.topology();
         loop {
             let ingesters = topology.ingesters();
-            let poll = if self.is_topology_outdated(&topology).await? {
-                LeaderPoll { version: topology.version() + 1, ..LeaderPoll::default() }
+            let partitions = topology.partitions_to_read(self.tenant.as_str());
+            let mut poll = LeaderPoll { partitions, ..LeaderPoll::default() };
+            if poll.has_unassigned_partition(&topology) && self.is_outdated(&topology).await? {
+                poll.version = topology.version() + 1;
             } else if ingesters.iter().all(|address| pool.is_own(address)) {
                 return Ok(ingesters.iter().map(|address| (address.clone(), Vec::new())).collect());
             } else {
-                self.poll_replicas(&topology).await
-            };
+                let _ = timeout_at(deadline, self.poll_replicas(&topology, &mut poll)).await;
+            }
             let Some(missing) = poll.missing(&topology, &self.topology) else {
                 return Ok(poll.into_leaders());
             };
-            if begun.elapsed() >= LEADER_TIMEOUT {
+            if Instant::now() >= deadline {
                 let text = format!("failed to read recent samples: {missing}");
                 return Err(Error::new(ErrorKind::Unavailable, text));
-            }
-            if poll.version <= topology.version() {
-                sleep(POLL_INTERVAL).await;
             }
             topology = pool.catch_up(&self.reader.topology, poll.version).await;
         }
     }
 
-    /// Returns whether `topology` has a partition without a group and the bucket has a newer
-    /// version.
-    async fn is_topology_outdated(&self, topology: &Topology) -> Result<bool, Error> {
-        let unknown = |error: Error| {
+    /// Returns whether the bucket has a newer version than `topology`.
+    async fn is_outdated(&self, topology: &Topology) -> Result<bool, Error> {
+        self.reader.pool.is_outdated(topology).await.map_err(|error| {
             let text = format!(
                 "failed to read recent samples: cannot check for a newer cluster table: {error}"
             );
             Error::new(ErrorKind::Unavailable, text)
-        };
-        Ok(topology.has_unassigned_partition()
-            && self.reader.pool.is_outdated(topology).await.map_err(unknown)?)
+        })
     }
 
-    /// Polls all ingesters until the leaders of all groups are known or a newer topology is
-    /// reported.
-    async fn poll_replicas(&self, topology: &Topology) -> LeaderPoll {
-        let call = |address| async move {
-            let mut client = self.client(address).ok()?;
-            let response =
-                timeout(REPLICAS_CALL_TIMEOUT, client.replicas(v1::ReplicasRequest::default()))
-                    .await;
-            Some((address, response.ok()?.ok()?.into_inner()))
+    /// Polls the ingesters until the leaders of all required groups are known or a newer topology
+    /// exists. Each ingester is polled independently, so one that hangs does not delay the others.
+    async fn poll_replicas(&self, topology: &Topology, poll: &mut LeaderPoll) {
+        let partitions = poll.partitions.clone().unwrap_or_default();
+        let request = &v1::ReplicasRequest { partitions, ..Default::default() };
+        let call = |(address, attempt): (Address, u32)| async move {
+            if attempt > 0 {
+                sleep(POLL_INTERVAL).await;
+            }
+            let call = async { self.client(&address).ok()?.replicas(request.clone()).await.ok() };
+            let response = timeout(REPLICAS_CALL_TIMEOUT, call).await.ok().flatten();
+            Some(((address.clone(), response), (address, attempt + 1)))
         };
-        let mut calls: FuturesUnordered<_> = topology.ingesters().iter().map(call).collect();
-        let mut poll = LeaderPoll::default();
+        let ingesters = poll.ingesters(topology).into_iter();
+        let mut responses =
+            stream::select_all(ingesters.map(|a| stream::unfold((a, 0), call).boxed()));
         while poll.version <= topology.version()
             && poll.missing(topology, &self.topology).is_some()
-            && let Some(response) = calls.next().await
+            && let Some((address, response)) = responses.next().await
         {
-            response
-                .into_iter()
-                .for_each(|(address, response)| poll.add(address, response, topology));
+            response.into_iter().for_each(|r| poll.add(&address, r.into_inner(), topology));
+            poll.version = poll.version.max(self.reader.topology().version());
         }
-        poll
     }
 }
 

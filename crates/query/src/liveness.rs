@@ -68,7 +68,7 @@ impl Reader {
 
     async fn is_alive(&self, address: &Address) -> bool {
         let Ok(channel) = self.pool.channel(address) else { return false };
-        let request = v1::ReplicasRequest { version: 0, only_version: true };
+        let request = v1::ReplicasRequest { only_version: true, ..Default::default() };
         let response =
             timeout(2 * PROBE_INTERVAL, StoreClient::new(channel).replicas(request)).await;
         // A process that is not an ingester returns UNIMPLEMENTED, which also proves that it is

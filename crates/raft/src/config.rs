@@ -1,47 +1,51 @@
-//! Settings of a group's member.
+//! The membership of a group, and the settings of its openraft instance.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use openraft::{SnapshotPolicy, StepDownPolicy};
 
-/// Who is in a group, and which of them this is.
+/// Timeout for a response from another replica. It includes the time that replica's disk takes.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long openraft accepts writes after the last response from a majority. Reads never rely on
+/// this lease.
+const LEADER_LEASE: Duration = Duration::from_secs(30);
+/// Interval between the heartbeats that renew the lease of an idle leader.
+pub(crate) const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of requests and commands queued for one replica.
+pub(crate) const QUEUE_LEN: usize = 256;
+
+/// The membership of a replica group.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
-    /// Number of this replica.
+    /// The partition number, for log messages.
+    pub partition: u32,
+    /// ID of the local replica.
     pub own: u64,
-    /// Numbers of all replicas, at least two. The first leads when it can.
+    /// IDs of all replicas, at least two. The first is the preferred leader.
     pub members: Vec<u64>,
-    /// Its sense of time.
-    pub timing: Timing,
-    /// Bytes of purged entries that stay in the log for members that were away.
-    pub retained: Arc<AtomicU64>,
 }
 
-/// When a member has something to say, and when another is missed.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
-    /// How often a leader says that it leads.
-    pub heartbeat: Duration,
-    /// After how long without a word from it others begin to elect a new one; at
-    /// most twice as long.
-    pub election: Duration,
-    /// Leaders with the same origin speak at the same moments, so that what they
-    /// say to one node travels together.
-    pub origin: Instant,
-}
-
-impl Timing {
-    /// Leaders speak five times in the time after which one is missed.
-    pub fn new(election: Duration) -> Self {
-        Self { heartbeat: election / 5, election, origin: Instant::now() }
-    }
-
-    /// The next moment at which leaders speak.
-    pub(crate) fn next_heartbeat(&self) -> Instant {
-        let heartbeat = self.heartbeat.as_micros().max(1);
-        let beats = self.origin.elapsed().as_micros() / heartbeat + 1;
-        self.origin + Duration::from_micros(u64::try_from(beats * heartbeat).unwrap_or(u64::MAX))
+/// Returns the settings of an openraft instance.
+///
+/// openraft's own timers are disabled, because waking hundreds of idle groups for heartbeats is
+/// expensive. Its three durations then act only as call timeouts and as the leader lease.
+pub(crate) fn openraft_config() -> openraft::Config {
+    let call_timeout_ms = CALL_TIMEOUT.as_secs() * 1000;
+    openraft::Config {
+        enable_tick: false,
+        enable_elect: false,
+        heartbeat_interval: call_timeout_ms,
+        election_timeout_min: call_timeout_ms + 1,
+        election_timeout_max: LEADER_LEASE.as_secs() * 1000,
+        enable_pre_vote: Some(true),
+        // A restarted leader must win a new election. It may have lost entries that its followers
+        // have, and would otherwise write different entries at the same positions.
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: StepDownPolicy::Never,
+        // Only `Group::purge` triggers a snapshot, and the log is then purged up to it.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: 0,
+        api_channel_size: Some(QUEUE_LEN as u64),
+        ..openraft::Config::default()
     }
 }

@@ -1,159 +1,211 @@
-//! A group as its partition sees it: a log.
+//! The handle to a local replica, which its partition uses as a log.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot, watch};
-use varve_wal::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica};
-use varve_wire::v1::RaftMessage;
+use openraft::ReadPolicy;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use varve_wal::{EntryKind, LogError, LogEvent, PartitionLog, Position};
+use varve_wire::v1::raft_message::Content;
+use varve_wire::v1::{RaftBeacon, RaftMessage};
 
-use crate::raft::{Event, Raft};
+use crate::Status;
+use crate::liveness::{Action, Liveness};
+use crate::member::{Command, Member};
+use crate::state_machine::advance;
 use crate::subscribe::deliver;
-use crate::{GroupConfig, Network};
+use crate::types::{self, Payload, Raft};
 
-/// Messages that may wait for a member that is busy; more are dropped.
-const INBOX: usize = 1024;
-/// Events that wait in a subscription's channel.
-const SUBSCRIPTION: usize = 16;
+/// Capacity of a subscription's channel, in events.
+const SUBSCRIPTION_EVENTS: usize = 16;
+/// How long [`Group::abdicate`] waits for another replica to take over.
+const ABDICATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a purge is awaited. It continues in the background if it takes longer.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This node's member of a group. Clones are the same one.
+/// The local replica of a replica group. Clones refer to the same replica, which stops when the
+/// last clone is dropped.
 ///
-/// As a [`PartitionLog`] it takes entries only while it leads, and delivers those
-/// that are committed.
+/// As a [`PartitionLog`], it accepts entries only while it is the leader, and delivers the
+/// committed entries.
 #[derive(Clone)]
 pub struct Group {
-    own: u64,
-    log: Replica,
-    retained: Arc<AtomicU64>,
-    inbox: mpsc::Sender<Event>,
-    status: watch::Receiver<Status>,
-}
-
-/// What a member knows of its group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// The newest term that it has heard of.
-    pub term: u64,
-    /// The replica that leads in it; 0 = not known, or none.
-    pub leader: u64,
-    /// Entries up to here are on a majority of disks, for good.
-    pub committed: u64,
-    /// Known to the leader: members that lack entries which it no longer has. They
-    /// can never follow again.
-    pub lost: Vec<u64>,
+    member: Arc<Member>,
+    stop: CancellationToken,
+    _stop_on_drop: Arc<DropGuard>,
 }
 
 impl Group {
-    /// Takes part in a group with what is on this disk. To be called within a
-    /// runtime.
-    pub fn start(config: GroupConfig, log: Replica, network: Arc<dyn Network>) -> Self {
-        let (inbox, events) = mpsc::channel(INBOX);
-        let (own, retained) = (config.own, Arc::clone(&config.retained));
-        let (raft, status) = Raft::new(config, log.clone(), network);
-        let partition = log.id();
-        tokio::spawn(async move {
-            if let Err(error) = raft.run(events).await {
-                tracing::error!(log = partition, %error, "a replica no longer follows its group");
-            }
-        });
-        Self { own, log, retained, inbox, status }
+    pub(crate) fn new(member: Arc<Member>, stop: CancellationToken) -> Self {
+        Self { member, _stop_on_drop: Arc::new(stop.clone().drop_guard()), stop }
     }
 
-    /// Takes a message from another member, or drops it when too many wait.
+    /// Handles a message from another replica. Never waits: a request is dropped if too many are
+    /// queued.
     pub fn receive(&self, message: RaftMessage) {
-        let _ = self.inbox.try_send(Event::Message(message));
-    }
-
-    /// What this member knows now.
-    pub fn status(&self) -> Status {
-        self.status.borrow().clone()
-    }
-
-    /// Whether this member leads, as far as it knows.
-    pub fn leads(&self) -> bool {
-        self.status.borrow().leader == self.own
-    }
-
-    /// Returns when this member knows who leads.
-    pub async fn has_leader(&self) {
-        let _ = self.status.clone().wait_for(|status| status.leader != 0).await;
-    }
-
-    /// Returns when this member leads, or does not any more; `false` if it has ended.
-    pub async fn wait_until(&self, leads: bool) -> bool {
-        let mut status = self.status.clone();
-        status.wait_for(|status| (status.leader == self.own) == leads).await.is_ok()
-    }
-
-    /// Has another member lead, if this one does. Returns soon, also if none can.
-    pub async fn abdicate(&self) {
-        if self.leads() && self.inbox.send(Event::Abdicate).await.is_ok() {
-            let _ = tokio::time::timeout(crate::leader::SUCCESSION, self.wait_until(false)).await;
+        if !self.member.update(|liveness| liveness.record_contact(message.from)) {
+            return;
+        }
+        match message.content {
+            Some(Content::VoteResponse(_) | Content::EntriesResponse(_)) => {
+                self.member.calls.deliver(message);
+            }
+            _ => self.member.submit(Command::Request(message)),
         }
     }
 
-    /// Ends this member's part. When it returns nobody writes to its log any more.
+    /// Handles a beacon from another replica.
+    pub fn receive_beacon(&self, beacon: &RaftBeacon) {
+        self.member.act(self.member.update(|liveness| liveness.record_beacon(beacon)));
+    }
+
+    /// Returns this replica's view of the group.
+    pub fn status(&self) -> Status {
+        *self.member.status.borrow()
+    }
+
+    /// Returns whether this replica considers itself the leader. Only
+    /// [`PartitionLog::read_barrier`] proves that it is.
+    pub fn leads(&self) -> bool {
+        self.status().leader == self.member.config.own
+    }
+
+    /// Returns the followers that can never catch up, because they need purged entries or have lost
+    /// acknowledged ones. Only the leader knows them.
+    pub fn lost(&self) -> Vec<u64> {
+        self.member.liveness.lock().lost()
+    }
+
+    /// Returns the WAL error that permanently stopped this replica or its subscriber, if any.
+    pub fn failure(&self) -> Option<LogError> {
+        self.member.failure.get().cloned()
+    }
+
+    /// Waits until this replica knows a leader.
+    pub async fn has_leader(&self) {
+        self.wait_for(|status| status.leader != 0).await;
+    }
+
+    /// Waits until [`Group::leads`] returns `leads`.
+    pub async fn wait_until(&self, leads: bool) {
+        self.wait_for(|status| (status.leader == self.member.config.own) == leads).await;
+    }
+
+    /// Transfers the leadership to another replica, if this replica is the leader and another one
+    /// is up. Returns once the new leader is known, or after a second.
+    pub async fn abdicate(&self) {
+        let transfer = self.member.update(Liveness::transfer);
+        self.member.act(transfer);
+        if transfer.is_some() {
+            let _ = timeout(ABDICATION_TIMEOUT, self.has_leader()).await;
+        }
+    }
+
+    /// Stops the replica. On return, nothing writes to its log.
     pub async fn close(&self) {
-        let _ = self.inbox.send(Event::Close).await;
-        let _ = self.status.clone().wait_for(|_| false).await;
+        self.stop.cancel();
+        self.member.stopped.cancelled().await;
+    }
+
+    async fn wait_for(&self, condition: impl FnMut(&Status) -> bool) {
+        // Waiting cannot fail, because `self` keeps the sender alive.
+        let _ = self.member.status.subscribe().wait_for(condition).await;
+    }
+
+    /// Returns the openraft instance if this replica is the leader.
+    fn leader(&self) -> Result<Raft, LogError> {
+        let raft = self.member.raft.lock().clone();
+        raft.filter(|_| self.leads()).ok_or_else(|| self.not_leader())
+    }
+
+    /// Awaits a request to the leader's openraft instance. openraft would keep the request pending
+    /// on a leader that has lost contact with its followers, so it is abandoned in that case.
+    async fn while_leading<T, E>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, LogError> {
+        let deposed = async {
+            self.wait_until(false).await;
+            // Requests that are in flight at the start of a transfer usually still succeed.
+            sleep(self.member.context.tick).await;
+        };
+        let result = tokio::select! {
+            biased;
+            result = request => result.ok(),
+            () = deposed => None,
+        };
+        result.ok_or_else(|| {
+            // The leader's lease may have expired while the whole group was paused.
+            self.member.act(self.leads().then_some(Action::Heartbeat));
+            self.not_leader()
+        })
     }
 
     fn not_leader(&self) -> LogError {
-        LogError::NotLeader { partition: self.log.id() }
+        match self.member.stopped.is_cancelled() {
+            true => self.member.stopped_error(),
+            false => LogError::NotLeader { partition: self.member.config.partition },
+        }
     }
 }
 
 #[async_trait]
 impl PartitionLog for Group {
     fn id(&self) -> u32 {
-        self.log.id()
+        self.member.store.wal().id()
     }
 
+    /// Appends an entry. On `Ok`, it is on a majority of disks, which may not include this one.
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
-        let Status { term, leader, .. } = self.status();
-        if leader != self.own {
-            return Err(self.not_leader());
-        }
-        let position = self.log.append_in(term, kind, payload).await?;
-        let mut status = self.status.clone();
-        let leads = |status: &Status| (status.term, status.leader) == (term, leader);
-        let settled = status.wait_for(|now| now.committed >= position.index || !leads(now)).await;
-        match settled.map(|now| leads(&now)) {
-            Ok(true) => Ok(position),
-            // It may be committed later, by the next leader.
-            Ok(false) => Err(self.not_leader()),
-            Err(_) => Err(LogError::Closed { reason: "its group has ended".into() }),
-        }
+        self.member.store.wal().check_size(&payload)?;
+        let (raft, started) = (self.leader()?, Instant::now());
+        let written = self.while_leading(raft.client_write(Payload::Loaded(kind, payload))).await?;
+        self.member.context.metrics.commit_seconds.observe(started.elapsed().as_secs_f64());
+        Ok(types::position(Some(written.log_id)))
     }
 
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
-        let (sender, receiver) = mpsc::channel(SUBSCRIPTION);
-        tokio::spawn(deliver(self.log.clone(), self.status.clone(), from.max(1), sender));
+        let (sender, receiver) = mpsc::channel(SUBSCRIPTION_EVENTS);
+        tokio::spawn(deliver(Arc::clone(&self.member), from.max(1), sender));
         receiver
     }
 
+    /// Purges committed entries up to `index`, except for those that are retained for followers.
+    /// The purge may finish after this call returns if a follower or the disk is slow.
     async fn purge(&self, index: u64) -> Result<(), LogError> {
-        let index = index.min(self.log.purge_index_keeping(self.retained.load(Ordering::Relaxed)));
-        if index > self.log.purged().index {
-            self.log.purge(index).await?;
-        }
+        let Member { store, progress, context, .. } = &*self.member;
+        let unretained = store.wal().purge_index_keeping(context.retained.load(Ordering::Relaxed));
+        let index = index.min(unretained).min(progress.committed.borrow().index);
+        let Some(last) = store.wal().position(index).filter(|last| *last > store.wal().purged())
+        else {
+            return Ok(());
+        };
+        advance(&progress.purgeable, last);
+        self.member.submit(Command::Purge);
+        // The WAL notifies this receiver after every write to the replica's log.
+        let mut written = store.wal().durable();
+        let _ = timeout(PURGE_TIMEOUT, written.wait_for(|_| store.wal().purged() >= last)).await;
         Ok(())
     }
 
     fn last(&self) -> u64 {
-        self.log.end().index
+        self.member.store.wal().end().index
     }
 
     fn held_bytes(&self) -> u64 {
-        self.log.held_bytes().saturating_sub(self.retained.load(Ordering::Relaxed))
+        let retained = self.member.context.retained.load(Ordering::Relaxed);
+        self.member.store.wal().held_bytes().saturating_sub(retained)
     }
 
-    /// Asks a majority whether this member still leads.
+    /// Confirms with a majority that this replica is still the leader (Raft's ReadIndex).
     async fn read_barrier(&self) -> Result<u64, LogError> {
-        let (answer, answered) = oneshot::channel();
-        self.inbox.send(Event::Barrier(answer)).await.map_err(|_| self.not_leader())?;
-        answered.await.map_err(|_| self.not_leader())
+        let raft = self.leader()?;
+        let confirmed = self.while_leading(raft.get_read_linearizer(ReadPolicy::ReadIndex)).await?;
+        Ok(types::wal_index(confirmed.read_log_id().index()))
     }
 }

@@ -1,36 +1,56 @@
-//! Replicated logs of ingest partitions: Raft over the segment log.
+//! Replicates the logs of ingest partitions with [openraft].
 //!
-//! The replicas of a partition are a [`Group`], of which each node has one member.
-//! What its leader appends is on a majority of their disks before it is
-//! acknowledged, and every member applies the same entries in the same order.
+//! The replicas of a partition form a group. Each node has one [`Host`], and one [`Group`] handle
+//! for each replica that it hosts. An entry is on a majority of the group's disks before it is
+//! acknowledged, and all replicas apply the same entries in the same order.
 //!
 //! ```text
-//!  head ── append ──▶ Group ──▶ segment log ──▶ Raft, leader ── entries ──▶ Raft, follower
-//!    ▲                                             │ ◀────── up to here ──────   │
-//!    └────────────── committed entries ◀───────────┘                        segment log
+//!  head ── append ──▶ Group ──▶ openraft ── Transport ──▶ openraft on the followers
+//!    ▲                             │                         │
+//!    └──── committed entries ──── WAL                       WAL
 //! ```
 //!
-//! Who is in a group never changes: a partition that moves gets a new group, and
-//! the former one ships what it holds. So of Raft there are elections and entries,
-//! and neither changes of membership nor snapshots.
+//! openraft decides who wins an election, what is committed and when a read is safe. This crate
+//! connects openraft to the WAL and the network, and decides when elections and leadership
+//! transfers start (`liveness.rs`).
+//!
+//! The membership of a group never changes and no snapshot is ever transferred. A partition that
+//! moves or needs repair gets a new group instead (decisions 17 and 23).
 
+mod calls;
 mod config;
-mod election;
-mod follower;
+mod disk_monitor;
 mod group;
-mod leader;
-mod raft;
+mod host;
+mod instance;
+mod liveness;
+mod log_store;
+mod member;
+mod metrics;
+mod network;
+mod replication;
+mod state_machine;
 mod subscribe;
 #[cfg(test)]
 mod tests;
+mod types;
+mod wire;
 
-pub use config::{GroupConfig, Timing};
-pub use group::{Group, Status};
+pub use config::GroupConfig;
+pub use disk_monitor::DiskHealth;
+pub use group::Group;
+pub use host::Host;
+pub use liveness::{Impairment, Status};
+pub use metrics::Metrics;
 
-use varve_wire::v1::RaftMessage;
+use varve_wire::v1::{RaftBeacon, RaftMessage};
 
-/// The way to the other replicas.
-pub trait Network: Send + Sync {
-    /// Sends a message to the replica that it names, or drops it. Does not wait.
+/// The connection to the replicas on other nodes. Neither method waits, and both may drop messages.
+pub trait Transport: Send + Sync {
+    /// Sends a request or response to the replica `message.to`. Messages to one node should arrive
+    /// in order, because reordering causes retries.
     fn send(&self, message: RaftMessage);
+
+    /// Sends beacons. They must not wait behind the messages of [`Transport::send`].
+    fn announce(&self, beacons: Vec<RaftBeacon>);
 }

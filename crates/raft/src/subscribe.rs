@@ -1,59 +1,61 @@
-//! Feeds one subscriber with the entries that are committed.
+//! Delivers committed entries to a subscriber.
 
-use tokio::sync::{mpsc, watch};
-use varve_wal::{LogError, LogEvent, Replica};
+use std::sync::Arc;
 
-use crate::Status;
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendError;
+use varve_wal::{EntryKind, LogEvent};
 
-/// Bounds of what is read at a time.
-const RUN_ENTRIES: u64 = 64;
-const RUN_BYTES: usize = 1 << 20;
+use crate::member::Member;
 
-/// Runs until the subscriber is gone or the log cannot go on.
-pub(crate) async fn deliver(
-    log: Replica,
-    status: watch::Receiver<Status>,
-    from: u64,
-    sender: mpsc::Sender<LogEvent>,
-) {
-    // An error means that the subscriber is gone, which is nobody's problem.
-    let _ = feed(&log, status, from, &sender).await;
+/// Maximum number of entries per read.
+const READ_ENTRIES: u64 = 64;
+
+/// Delivers the entries from index `from` until the subscriber is dropped or the replica stops.
+pub(crate) async fn deliver(member: Arc<Member>, from: u64, sender: mpsc::Sender<LogEvent>) {
+    tokio::select! {
+        biased;
+        _ = feed(&member, from, &sender) => {}
+        () = sender.closed() => {}
+        () = member.stopped.cancelled() => {
+            let _ = sender.send(LogEvent::Failed(member.stopped_error())).await;
+        }
+    }
 }
 
+/// Sends entries as they are committed. None of the waits can fail, because `member` keeps their
+/// senders alive.
 async fn feed(
-    log: &Replica,
-    mut status: watch::Receiver<Status>,
+    member: &Member,
     mut next: u64,
     sender: &mpsc::Sender<LogEvent>,
-) -> Result<(), mpsc::error::SendError<LogEvent>> {
-    let there = status.borrow().committed;
-    let mut caught_up = false;
+) -> Result<(), SendError<LogEvent>> {
+    let mut committed = member.progress.committed.subscribe();
+    let (mut appended, mut durable) = (member.store.watch_end(), member.store.wal().durable());
+    let mut catch_up_to = Some(committed.borrow().index);
     loop {
-        if !caught_up && next > there {
+        if catch_up_to.take_if(|index| next > *index).is_some() {
             sender.send(LogEvent::CaughtUp).await?;
-            caught_up = true;
         }
-        let committed = status.borrow_and_update().committed;
-        if next > committed {
-            let ended = tokio::select! {
-                changed = status.changed() => changed.is_err(),
-                () = sender.closed() => return Ok(()),
-            };
-            if ended {
-                let error = LogError::Closed { reason: "its group has ended".into() };
+        let _ = committed.wait_for(|position| position.index >= next).await;
+        // After a failed write, the log ends before the committed position.
+        let _ = appended.wait_for(|end| *end >= next).await;
+        let last = committed.borrow().index.min(next + READ_ENTRIES);
+        let entries = match member.store.read(next..last + 1).await {
+            Ok(entries) => entries,
+            Err(error) => {
+                let _ = member.failure.set(error.clone());
                 return sender.send(LogEvent::Failed(error)).await;
             }
-            continue;
-        }
-        let run = next..committed.min(next + RUN_ENTRIES) + 1;
-        match log.read(run, RUN_BYTES).await {
-            Ok(entries) => {
-                for entry in entries {
-                    next = entry.index + 1;
-                    sender.send(LogEvent::Entry(entry)).await?;
-                }
+        };
+        for entry in entries {
+            // Other entries are delivered before the local disk has them, so that a slow disk does
+            // not delay writes. A seal must wait: after a crash, the log has to reach the last seal.
+            if entry.kind == EntryKind::Seal {
+                let _ = durable.wait_for(|index| *index >= entry.index).await;
             }
-            Err(error) => return sender.send(LogEvent::Failed(error)).await,
+            next = entry.index + 1;
+            sender.send(LogEvent::Entry(entry)).await?;
         }
     }
 }

@@ -35,7 +35,11 @@ pub fn parse_log_filter(filter: &str) -> Result<EnvFilter, String> {
              debug, trace); to filter by module, use module=level, as in varve_head=debug"
         ));
     }
-    EnvFilter::try_new(filter).map_err(|e| format!("invalid log filter {filter:?}: {e}"))
+    // openraft logs every election step and failed call of every replica group. Varve logs
+    // elections and failures itself, so openraft is silent unless the filter names it.
+    let openraft = if filter.contains("openraft") { "" } else { "openraft=off," };
+    EnvFilter::try_new(format!("{openraft}{filter}"))
+        .map_err(|e| format!("invalid log filter {filter:?}: {e}"))
 }
 
 /// Initializes logging. `filter` uses the syntax of `tracing`, such as `info` or

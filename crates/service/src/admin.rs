@@ -80,6 +80,22 @@ pub trait Admin: Send + Sync {
     /// Fails under the same conditions as [`Admin::drain`], and if the node is still up.
     async fn forget(&self, node: u64) -> Result<(), Error>;
 
+    /// Stops reporting the possible data loss that was recorded for a node. The change is in the
+    /// cluster table on return.
+    ///
+    /// # Errors
+    /// Returns `NotFound` if no loss is recorded for the node, and `Unavailable` if the bucket is
+    /// unavailable.
+    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error>;
+
+    /// Sets the number of replicas per partition. Returns once the change is recorded, not when the
+    /// partitions have moved.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if the factor is out of range, and `Unavailable` if the bucket is
+    /// unavailable.
+    async fn set_replication_factor(&self, factor: u64) -> Result<(), Error>;
+
     /// Returns the tenant's deletion receipts, newest first.
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error>;
 }

@@ -17,8 +17,8 @@ pub const PART_BYTES: usize = 1 << 20;
 /// One part of a select response: whole series, with their chunks still encoded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SelectPart {
-    /// The catalog version that contains all samples that the head has dropped after shipping. 0 if
-    /// the source is not a head.
+    /// A catalog version that contains every sample released from the head. 0 if the source is not
+    /// a head.
     pub released_at: u64,
     /// Series with raw samples.
     pub series: Vec<EncodedSeries>,

@@ -11,6 +11,7 @@
 pub mod batch;
 pub mod convert;
 pub mod exposition;
+pub mod nodes;
 pub mod prompb;
 mod reader;
 pub mod remote_read;

@@ -3,7 +3,7 @@
 //! Rendezvous hashing first selects the tenant's partitions, and then one of them for each series.
 //! Adding a partition therefore moves only the series that the new partition receives.
 
-use varve_cluster::{Spread, rendezvous};
+use varve_cluster::{Spread, partition_order};
 use varve_model::{Labels, TenantId};
 
 use crate::Limits;
@@ -21,10 +21,8 @@ fn subset(tenant: &TenantId, count: u32, size: u32) -> Vec<u32> {
     if size >= count {
         return (0..count).collect();
     }
-    let names: Vec<[u8; 4]> = (0..count).map(u32::to_be_bytes).collect();
-    let order = rendezvous(tenant.as_str().as_bytes(), &names);
-    let mut out: Vec<u32> =
-        order.into_iter().take(size as usize).map(|n| u32::from_be_bytes(*n)).collect();
+    let mut out = partition_order(tenant.as_str(), count);
+    out.truncate(size as usize);
     out.sort_unstable();
     out
 }

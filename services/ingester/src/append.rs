@@ -21,7 +21,7 @@ impl Ingester {
         &self,
         request: v1::AppendRequest,
     ) -> Result<v1::AppendResponse> {
-        let topology = self.pool().catch_up(&self.topology, request.version).await;
+        let topology = self.pool.catch_up(&self.topology, request.version).await;
         let group = topology.group(request.partition);
         let Some(replica) = group.and_then(|group| group.member_at(&self.address)) else {
             return Ok(self.not_leader(None));
@@ -41,6 +41,7 @@ impl Ingester {
             }
         }
         self.take_over(&hosted, &topology).await?;
+        self.admit_tenant(&hosted, &request.tenant, &topology).await?;
         self.check_disk(request.batch.len())?;
         let admitted = self.admission.admit(&request.tenant, request.batch.len()).await;
         let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;

@@ -62,7 +62,7 @@ pub struct Config {
     /// of it.
     pub max_inflight_append_bytes: ByteSize,
     /// How long followers wait without contact from a partition's leader before they elect a new
-    /// one. The election can take up to twice this time.
+    /// one. Writes to the partition pause for slightly longer than this time.
     pub election_timeout: HumanDuration,
     /// Maximum amount of WAL kept after a seal so that replicas that were unavailable can catch up.
     /// At most an eighth of the disk is used. If a replica falls further behind, its partition

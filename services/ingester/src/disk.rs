@@ -181,7 +181,7 @@ impl Ingester {
         let hosted = self.hosted();
         let groups = hosted.iter().filter(|hosted| hosted.group.is_some()).count().max(1) as u64;
         let retained = self.disk.allowed_retention(self.config.wal_retention_size.0) / groups;
-        self.opener.retained.store(retained, Ordering::Relaxed);
+        self.opener.raft.set_retained_bytes(retained);
         for hosted in hosted {
             let disk_use = hosted.partition.disk_use();
             reserve += disk_use.seal;
@@ -204,11 +204,15 @@ impl Ingester {
         }
     }
 
-    /// Measures disk usage periodically. Never returns.
+    /// Measures disk usage and checks for damaged replicas periodically. Never returns.
     pub(crate) async fn watch_disk(self) {
         loop {
             tokio::time::sleep(DISK_POLL_INTERVAL).await;
             self.watch_disk_once();
+            self.metrics.disk_full.set(self.disk_problem().is_some().into());
+            let failed = self.unopened.lock().values().filter(|u| u.failure.is_some()).count();
+            let failed = failed + self.damaged_replicas().len();
+            self.metrics.failed_replicas.set(i64::try_from(failed).unwrap_or(i64::MAX));
         }
     }
 }

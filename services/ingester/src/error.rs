@@ -26,6 +26,24 @@ pub enum IngesterError {
     /// confirmed the new topology yet.
     #[error("partition {0} is moving, and too few of its previous ingesters are reachable")]
     Moving(u32),
+    /// Queries of the tenant do not read this partition yet, so it cannot accept the tenant's
+    /// samples.
+    #[error(
+        "failed to add partition {partition} to the partitions of tenant {tenant}: this needs the \
+         bucket, the controller, and a majority of the tenant's first partition"
+    )]
+    OutOfReach {
+        /// The tenant's name.
+        tenant: String,
+        /// The partition that the tenant has not used before.
+        partition: u32,
+    },
+    /// The WAL is corrupt or missing, and no other node has some of its samples.
+    #[error(
+        "{0}. No other node has this WAL's samples. Restore the WAL, or abandon the node's \
+         unshipped samples: start it with an empty data directory and run `varve cluster forget`"
+    )]
+    WalLost(String),
     /// Appends are refused because disk space is low.
     #[error(
         "disk is {used:.1}% full and {reserve:.1}% is reserved for writing in-memory samples to \
@@ -99,10 +117,12 @@ impl IngesterError {
             Self::NotOpen(_)
             | Self::NoLeader(_)
             | Self::Moving(_)
+            | Self::OutOfReach { .. }
             | Self::DiskFull { .. }
             | Self::Overloaded(_)
             | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,
+            Self::WalLost(_) => ErrorKind::Corrupt,
             Self::Request(error) => error.kind(),
             Self::Head(error) => error.kind(),
             Self::Log(error) => error.kind(),
@@ -112,6 +132,19 @@ impl IngesterError {
             Self::Io { source, .. } if varve_disk::is_exhausted(source) => ErrorKind::Unavailable,
             Self::Io { .. } | Self::Metrics(_) => ErrorKind::Internal,
             Self::Config(_) | Self::InUse(_) => ErrorKind::Invalid,
+        }
+    }
+
+    /// Returns whether this error, from opening a replica, means that its files are corrupt or
+    /// missing.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            // The log starts after the last seal if the seal's manifest is missing.
+            Self::Head(HeadError::Log(LogError::Purged { .. })) => true,
+            Self::Head(HeadError::Io { source, .. }) => {
+                source.kind() == std::io::ErrorKind::NotFound
+            }
+            _ => self.kind() == ErrorKind::Corrupt,
         }
     }
 

@@ -10,9 +10,9 @@ use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 use varve_cluster::{Address, Group, Topology};
-use varve_wire::v1::raft_message::Content;
+
+use varve_wire::v1::ReplicasRequest;
 use varve_wire::v1::store_client::StoreClient;
-use varve_wire::v1::{RaftMessage, ReplicasRequest};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
@@ -57,41 +57,43 @@ impl Ingester {
     ///
     /// Opening is safe if the group has had a leader, because the replicas that elected the leader
     /// are not empty. Opening is also safe if all other replicas know that the partition has moved.
-    /// In a group of three, it is enough that the sender of `message` knows, because the two
+    /// In a group of three, it is enough that the replica `sender` knows, because the two
     /// replicas form a majority.
     pub(crate) async fn may_join_late(
         &self,
         group: &Group,
-        message: &RaftMessage,
+        (sender, has_had_leader): (u64, bool),
         version: u64,
     ) -> bool {
-        let sender = group.members.iter().find(|member| member.replica == message.from);
+        let sender = group.members.iter().find(|member| member.replica == sender);
         let Some(sender) = sender.filter(|_| !group.has_shipped) else { return false };
-        match &message.content {
-            Some(Content::EntriesRequest(_)) => true,
-            Some(Content::VoteRequest(request)) if request.last_index > 0 => true,
-            _ if group.members.len() == 3 => self.announce(&sender.address, version).await,
-            _ => {
-                let left = group.members.iter().filter(|member| !member.is_removed());
-                !join_all(left.map(|m| self.announce(&m.address, version))).await.contains(&false)
-            }
+        if has_had_leader {
+            return true;
         }
+        if group.members.len() == 3 {
+            return self.announce_version(&sender.address, version).await;
+        }
+        let left = group.members.iter().filter(|member| !member.is_removed());
+        !join_all(left.map(|m| self.announce_version(&m.address, version))).await.contains(&false)
     }
 
     /// Announces a topology version to a group. Returns whether a majority has that version.
-    async fn announce_to_group(&self, group: &Group, version: u64) -> bool {
+    pub(crate) async fn announce_to_group(&self, group: &Group, version: u64) -> bool {
         let majority = group.members.len() / 2 + 1;
-        let confirmations: FuturesUnordered<_> =
-            group.members.iter().map(|member| self.announce(&member.address, version)).collect();
+        let confirmations: FuturesUnordered<_> = group
+            .members
+            .iter()
+            .map(|member| self.announce_version(&member.address, version))
+            .collect();
         confirmations.filter(|knows| ready(*knows)).take(majority).count().await == majority
     }
 
-    async fn announce(&self, ingester: &Address, version: u64) -> bool {
+    async fn announce_version(&self, ingester: &Address, version: u64) -> bool {
         if *ingester == self.address {
             return true;
         }
-        let Ok(channel) = self.pool().channel(ingester) else { return false };
-        let request = ReplicasRequest { version, only_version: true };
+        let Ok(channel) = self.pool.channel(ingester) else { return false };
+        let request = ReplicasRequest { version, only_version: true, partitions: Vec::new() };
         let response = timeout(ANNOUNCE_TIMEOUT, StoreClient::new(channel).replicas(request)).await;
         matches!(response, Ok(Ok(response)) if response.get_ref().version >= version)
     }

@@ -14,15 +14,19 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use varve_cluster::{ReplicaReport, ReplicaState, Topology};
+use varve_raft::Group;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::hosted::{HostedReplica, RetirementStage, is_legacy_replica};
+use crate::unopened::Unopened;
 
 /// Interval at which a follower checks whether its leader has shipped everything.
 const SHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which unopened replicas are checked, in addition to every topology change.
+const UNOPENED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after a seal a replica reports its digest for comparison with the other replicas.
 const DIGEST_REPORT_WINDOW: Duration = Duration::from_secs(10);
 
@@ -49,24 +53,19 @@ impl Ingester {
             tasks.spawn(self.clone().run_replica(hosted));
         }
         let mut pending = Vec::new();
-        let mut unknown = self.unknown.lock().clone();
+        let (mut topology, mut poll) = (self.topology.clone(), interval(UNOPENED_POLL_INTERVAL));
+        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let has_unopened = !self.unopened.lock().is_empty();
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 Some(ended) = tasks.join_next() => {
-                    let hosted = flatten_join(ended)?;
-                    if let Err(error) = self.retire(&hosted, &mut tasks).await {
-                        tracing::warn!(replica = hosted.replica, %error, "failed to retire replica; its data stays on disk");
-                    }
-                    unknown = self.unknown.lock().clone();
+                    self.retire(&*flatten_join(ended)?).await;
+                    self.start_unopened(&mut tasks).await;
                 }
-                () = self.wait_until_resolved(&unknown), if !unknown.is_empty() => {
-                    for hosted in self.open_known().await? {
-                        tasks.spawn(self.clone().run_replica(hosted));
-                    }
-                    unknown = self.unknown.lock().clone();
-                }
+                Ok(()) = topology.changed(), if has_unopened => self.start_unopened(&mut tasks).await,
+                _ = poll.tick(), if has_unopened => self.start_unopened(&mut tasks).await,
                 1.. = requests.recv_many(&mut pending, usize::MAX) => {
                     self.open_requested(std::mem::take(&mut pending), &mut tasks).await;
                 }
@@ -104,9 +103,18 @@ impl Ingester {
     pub fn held(&self) -> ReplicaReport {
         let topology = Arc::clone(&self.topology.borrow());
         let mut held = ReplicaReport::default();
-        // Unopened replicas may hold data, so report them too.
-        held.replicas.extend(self.unknown.lock().iter());
-        for hosted in self.hosted() {
+        let (hosted, unopened) = self.local_replicas();
+        // The samples in an unopened replica are unknown, so they may be arbitrarily old.
+        held.oldest_ms =
+            unopened.iter().any(|r| self.is_assigned(&topology, *r)).then_some(i64::MIN);
+        held.replicas.extend(unopened);
+        held.damaged.extend(self.damaged_replicas().into_keys());
+        held.required_reach = {
+            let mut required = self.required_reach.lock();
+            required.retain(|tenant, reach| *reach > topology.reach(tenant));
+            required.clone()
+        };
+        for hosted in hosted {
             let is_current = topology.replica_state(hosted.replica) == ReplicaState::Current;
             let holds =
                 if is_current { !hosted.is_empty() } else { !hosted.is(RetirementStage::Unneeded) };
@@ -122,7 +130,7 @@ impl Ingester {
                 held.digests.insert(hosted.replica, (digest.index, digest.value));
             }
             held.oldest_ms = held.oldest_ms.into_iter().chain(hosted.oldest_ms()).min();
-            held.lost.extend(hosted.group.iter().flat_map(|group| group.status().lost));
+            held.lost.extend(hosted.group.iter().flat_map(Group::lost));
             if hosted.leads() {
                 for (tenant, series) in &*hosted.active.lock() {
                     *held.active.entry(tenant.to_string()).or_default() += series;
@@ -140,18 +148,16 @@ impl Ingester {
         let missing = requests.iter().filter(|OpenRequest { replica, expected_state, .. }| {
             topology.replica_state(*replica) == *expected_state
                 && !self.replicas.read().contains_key(replica)
+                && !self.unopened.lock().contains_key(replica)
         });
         let missing: BTreeSet<u64> = missing.map(|request| request.replica).collect();
-        let open = missing.into_iter().map(|replica| async move {
-            let group = self.topology.borrow().group_of(replica).cloned();
-            (replica, self.opener.open(&self.config, [(replica, group)]).await)
-        });
-        for (replica, opened) in futures::future::join_all(open).await {
+        let open = missing.iter().map(|replica| self.open_replica(&topology, *replica));
+        for (replica, opened) in missing.iter().zip(futures::future::join_all(open).await) {
             match opened {
-                Ok(opened) => {
-                    opened.into_iter().for_each(|hosted| self.start_replica(hosted, tasks));
-                }
-                Err(error) => tracing::error!(replica, %error, "failed to open partition"),
+                Ok(hosted) => self.start_replica(hosted, tasks),
+                Err(error) if error.is_damage() => self.record_damage(*replica, error.to_string()),
+                // The replica has no data yet. The next request for it tries again.
+                Err(error) => tracing::error!(replica, %error, "failed to open replica"),
             }
         }
         let replicas = self.replicas.read();
@@ -164,15 +170,19 @@ impl Ingester {
         }
     }
 
+    async fn start_unopened(&self, tasks: &mut ReplicaTasks) {
+        let opened = self.resolve_unopened().await.into_iter().flatten();
+        opened.for_each(|hosted| self.start_replica(hosted, tasks));
+    }
+
     fn start_replica(&self, hosted: Arc<HostedReplica>, tasks: &mut ReplicaTasks) {
         tracing::info!(partition = hosted.id, replica = hosted.replica, "opened replica");
-        self.replicas.write().insert(hosted.replica, Arc::clone(&hosted));
         tasks.spawn(self.clone().run_replica(hosted));
     }
 
-    /// Seals and ships a replica until the ingester stops, the replica is no longer needed, or it
-    /// is the last member of its group. Stops the ingester if the replica can no longer apply its
-    /// log.
+    /// Seals and ships a replica until the ingester stops, the replica is no longer needed, it is
+    /// the last member of its group, or its files are damaged. Stops the ingester if the replica can
+    /// no longer apply its log for another reason.
     async fn run_replica(self, hosted: Arc<HostedReplica>) -> Result<Arc<HostedReplica>> {
         let done = self.stop.child_token();
         let ship = async {
@@ -180,10 +190,14 @@ impl Ingester {
             done.cancel();
         };
         let watch = async {
-            let failed = done.run_until_cancelled(hosted.partition.failed()).await;
-            if failed.is_some() {
-                self.stop.cancel();
+            let failed = hosted.damaged.run_until_cancelled(hosted.partition.failed());
+            let failed = done.run_until_cancelled(failed).await?;
+            if let Some(group) = hosted.group.as_ref().filter(|_| hosted.check_damage().is_some()) {
+                group.abdicate().await;
+                done.cancel();
+                return None;
             }
+            self.stop.cancel();
             failed
         };
         let ((), (), failed) = futures::join!(ship, self.seal_loop(&hosted, &done), watch);
@@ -195,16 +209,12 @@ impl Ingester {
         tokio::select! {
             () = self.ship_loop(hosted, false) => {}
             () = self.wait_until(|topology| {
-                topology.replica_state(replica) != ReplicaState::Current || !self.is_resolved(topology, replica)
+                topology.replica_state(replica) != ReplicaState::Current || !self.is_assigned(topology, replica)
             }) => {}
         }
         let leaves = |topology: &Topology| {
-            if !self.is_resolved(topology, replica) {
-                return true;
-            }
             let is_alone = topology.group_of(replica).is_some_and(|group| group.members.len() == 1);
-            let is_last_member = is_alone && hosted.group.is_some();
-            is_last_member || topology.replica_state(replica) == ReplicaState::Gone
+            !self.is_assigned(topology, replica) || (is_alone && hosted.group.is_some())
         };
         tokio::select! {
             biased;
@@ -247,14 +257,6 @@ impl Ingester {
         self.ship_loop(hosted, true).await;
     }
 
-    /// Waits until one of `replicas` is assigned to this ingester or is no longer needed.
-    async fn wait_until_resolved(&self, replicas: &BTreeSet<u64>) {
-        self.wait_until(|topology| {
-            replicas.iter().any(|replica| self.is_resolved(topology, *replica))
-        })
-        .await;
-    }
-
     /// Waits until the topology satisfies a predicate.
     async fn wait_until(&self, predicate: impl Fn(&Topology) -> bool) {
         let mut topology = self.topology.clone();
@@ -264,41 +266,43 @@ impl Ingester {
         }
     }
 
-    /// Removes a replica that is no longer needed.
+    /// Closes a replica whose task has ended, and hands it to [`Ingester::resolve_unopened`].
     ///
-    /// The last member of a group is instead reopened as an unreplicated partition. It stays listed
-    /// throughout, because readers and the controller treat an unlisted replica as empty.
-    async fn retire(&self, hosted: &Arc<HostedReplica>, tasks: &mut ReplicaTasks) -> Result<()> {
-        let replica = hosted.replica;
+    /// That method removes a replica that is no longer needed, and reopens the last member of a
+    /// group as an unreplicated partition. The replica stays listed throughout, because readers and
+    /// the controller treat an unlisted replica as empty.
+    async fn retire(&self, hosted: &HostedReplica) {
+        let (partition, replica) = (hosted.id, hosted.replica);
         hosted.close().await;
-        let topology = Arc::clone(&self.topology.borrow());
-        if !self.is_resolved(&topology, replica) {
-            self.metrics.replicas_replaced.inc();
-            tracing::error!(
-                partition = hosted.id,
-                replica,
-                "this replica was replaced and no longer serves its partition"
-            );
-            self.unknown.lock().insert(replica);
+        if is_legacy_replica(replica) {
             self.replicas.write().remove(&replica);
-            return Ok(());
+            if let Err(error) = self.opener.remove(replica).await {
+                tracing::warn!(partition, replica, %error, "failed to remove replica; its data stays on disk");
+            }
+            return;
         }
-        if let Some(group) = topology.group_of(replica).cloned() {
+        self.unopened.lock().insert(replica, Unopened::default());
+        let topology = Arc::clone(&self.topology.borrow());
+        if let Some(damage) = hosted.check_damage() {
+            self.record_damage(replica, damage);
+        } else if topology.replica_state(replica) == ReplicaState::Gone {
+            tracing::info!(partition, replica, "removing replica");
+        } else if self.is_assigned(&topology, replica) {
             tracing::warn!(
-                partition = hosted.id,
+                partition,
                 replica,
                 "replica group is lost; shipping the samples of this replica without the other \
                  replicas"
             );
-            for hosted in self.opener.open(&self.config, [(replica, Some(group))]).await? {
-                self.start_replica(hosted, tasks);
-            }
-            return Ok(());
+        } else {
+            self.metrics.replicas_replaced.inc();
+            tracing::error!(
+                partition,
+                replica,
+                "this replica was replaced and no longer serves its partition"
+            );
         }
         self.replicas.write().remove(&replica);
-        self.opener.remove(replica).await?;
-        tracing::info!(partition = hosted.id, replica, "removed replica");
-        Ok(())
     }
 }
 

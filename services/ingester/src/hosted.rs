@@ -1,25 +1,28 @@
 //! A locally hosted replica, and the code that opens it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use tokio::sync::{Mutex, OnceCell};
-use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use varve_cluster::{FIRST_REPLICA, Group as Replicas};
 use varve_disk::Disk;
 use varve_head::{HeadConfig, Partition};
-use varve_model::TenantId;
-use varve_model::WINDOW_MS;
-use varve_raft::{Group, GroupConfig, Timing};
+use varve_model::{TenantId, WINDOW_MS};
+use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::{Clock, random_bytes};
-use varve_wal::{PartitionLog, SegmentLog};
+use varve_wal::{EntryKind, LogError, PartitionLog, SegmentLog};
 
 use crate::Config;
 use crate::error::{IngesterError, Result};
-use crate::links::Links;
+
 use crate::ship::PendingBlocks;
+
+/// Maximum bytes of unapplied log entries that are checked for samples at shutdown.
+const MAX_UNAPPLIED_BYTES: usize = 1 << 20;
 
 /// A replica hosted by this ingester.
 pub(crate) struct HostedReplica {
@@ -44,6 +47,10 @@ pub(crate) struct HostedReplica {
     /// opened. Until then, it may lack data that a previous ingester process already reported to a
     /// reader.
     pub is_readable: AtomicBool,
+    /// The tenants whose queries are known to read this partition (rule T-9).
+    pub tenants: parking_lot::Mutex<HashSet<String>>,
+    /// Canceled when a replica that has a Raft group is found to be damaged.
+    pub damaged: CancellationToken,
     /// The current retirement stage, or 0 if the replica is not retiring.
     retirement: AtomicU8,
 }
@@ -81,13 +88,25 @@ impl HostedReplica {
     /// Waits until the replica is the leader (if `leads` is true) or is not the leader (if it is
     /// false).
     pub(crate) async fn wait_until(&self, leads: bool) {
-        let changed = match &self.group {
+        match &self.group {
             Some(group) => group.wait_until(leads).await,
-            None => leads,
-        };
-        if !changed {
-            std::future::pending::<()>().await;
+            None if leads => {}
+            None => std::future::pending().await,
         }
+    }
+
+    /// Returns the error that showed the replica's sealed files or WAL entries to be damaged, if
+    /// there was one. In that case, also triggers the failover to another replica.
+    pub(crate) fn check_damage(&self) -> Option<String> {
+        let Some(group) = &self.group else { return self.partition.damage() };
+        let unreadable = group.failure().filter(|error| {
+            matches!(
+                error,
+                LogError::Corrupt { .. } | LogError::Io { .. } | LogError::Purged { .. }
+            )
+        });
+        let damage = self.partition.damage().or(unreadable.map(|error| error.to_string()));
+        damage.inspect(|_| self.damaged.cancel())
     }
 
     /// Advances the replica to a retirement stage.
@@ -117,88 +136,95 @@ pub(crate) struct Opener {
     pub log: Arc<SegmentLog>,
     pub clock: Arc<dyn Clock>,
     pub metrics: varve_head::Metrics,
-    pub links: Arc<Links>,
-    pub timing: Timing,
-    /// Bytes of each replica's log retained for followers that must catch up.
-    pub retained: Arc<AtomicU64>,
+    pub raft: Host,
 }
 
 impl Opener {
-    /// Opens replicas and their Raft groups concurrently, and waits until their logs are replayed.
-    /// A replica without a group predates replication and uses its partition's number.
+    /// Opens a replica and its Raft group, and waits until its log is replayed. A replica without a
+    /// group predates replication and uses its partition's number.
     ///
     /// # Errors
-    /// Fails if any replica is corrupt or unreadable.
+    /// Fails if the replica is corrupt or unreadable, or if its disk is full.
     pub(crate) async fn open(
         &self,
         config: &Config,
-        replicas: impl IntoIterator<Item = (u64, Option<Arc<Replicas>>)>,
-    ) -> Result<Vec<Arc<HostedReplica>>> {
-        let mut opening = JoinSet::new();
-        for (replica, topology_group) in replicas {
-            let number = u32::try_from(replica).unwrap_or(u32::MAX);
-            let id = topology_group.as_ref().map_or(number, |group| group.partition);
-            let head = HeadConfig {
-                partition: id,
-                shipped_retention: config.shipped_retention.0,
-                cut_delay: config.cut_delay.0,
-                cut_spread: config.cut_spread.0,
-                late_cut_interval: config.late_cut_interval.0,
-                // Keep the value below 2^62, so that references never run out. Keep it non-zero,
-                // because 0 means "no reference".
-                first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
-                ..HeadConfig::default()
-            };
-            let members =
-                topology_group.iter().flat_map(|group| group.members.iter().map(|m| m.replica));
-            let members: Vec<u64> = members.collect();
-            let group_number = topology_group.as_ref().map_or(replica, |group| group.number());
-            let (group, log): (_, Arc<dyn PartitionLog>) = if members.len() > 1 {
-                let (timing, retained) = (self.timing, Arc::clone(&self.retained));
-                let config = GroupConfig { own: replica, members, timing, retained };
-                let links = Arc::clone(&self.links);
-                let group = Group::start(config, self.log.replica(number), links);
-                (Some(group.clone()), Arc::new(group))
-            } else {
-                (None, self.log.partition(number))
-            };
-            let (dir, metrics) = (self.replica_dir(replica), self.metrics.clone());
-            let (disk, clock) = (Arc::clone(&self.disk), Arc::clone(&self.clock));
-            opening.spawn(async move {
-                let partition = Partition::open(dir, disk, log, head, clock, metrics).await?;
-                Ok::<_, IngesterError>(HostedReplica {
-                    replica,
-                    id,
-                    group_number,
-                    partition,
-                    group,
-                    pending_blocks: Mutex::default(),
-                    active: parking_lot::Mutex::default(),
-                    handed_over: OnceCell::new(),
-                    is_readable: AtomicBool::new(false),
-                    retirement: AtomicU8::new(0),
-                })
-            });
+        replica: u64,
+        replicas: Option<Arc<Replicas>>,
+    ) -> Result<Arc<HostedReplica>> {
+        let number = log_number(replica);
+        if self.log.partitions().is_empty() {
+            // Create the first segment, so that a replica directory without a WAL proves that the
+            // WAL was deleted.
+            self.log.partition(number).purge(0).await?;
         }
-        let mut opened = Vec::with_capacity(opening.len());
-        while let Some(one) = opening.join_next().await {
-            let one = one.map_err(|_| IngesterError::Interrupted("partition startup"))??;
-            opened.push(Arc::new(one));
+        let id = replicas.as_ref().map_or(number, |group| group.partition);
+        let head = HeadConfig {
+            partition: id,
+            shipped_retention: config.shipped_retention.0,
+            cut_delay: config.cut_delay.0,
+            cut_spread: config.cut_spread.0,
+            late_cut_interval: config.late_cut_interval.0,
+            // Keep the value below 2^62, so that references never run out. Keep it non-zero,
+            // because 0 means "no reference".
+            first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
+            ..HeadConfig::default()
+        };
+        let members = replicas.iter().flat_map(|group| &group.members);
+        let members: Vec<u64> = members.map(|member| member.replica).collect();
+        let group = (members.len() > 1)
+            .then(|| self.raft.start(GroupConfig { partition: id, own: replica, members }, number));
+        let log: Arc<dyn PartitionLog> = match &group {
+            Some(group) => Arc::new(group.clone()),
+            None => self.log.partition(number),
+        };
+        let (dir, metrics) = (self.replica_dir(replica), self.metrics.clone());
+        let (disk, clock) = (Arc::clone(&self.disk), Arc::clone(&self.clock));
+        // Replay in a separate task, so that replicas are replayed in parallel.
+        let opening = tokio::spawn(Partition::open(dir, disk, log, head, clock, metrics));
+        let partition = match AbortOnDropHandle::new(opening).await {
+            Ok(opened) => opened.map_err(IngesterError::from),
+            Err(_) => Err(IngesterError::Interrupted("partition startup")),
+        };
+        if let (Err(_), Some(group)) = (&partition, &group) {
+            group.close().await;
         }
-        Ok(opened)
+        Ok(Arc::new(HostedReplica {
+            replica,
+            id,
+            group_number: replicas.map_or(replica, |group| group.number()),
+            partition: partition?,
+            group,
+            pending_blocks: Mutex::default(),
+            active: parking_lot::Mutex::default(),
+            handed_over: OnceCell::new(),
+            is_readable: AtomicBool::new(false),
+            tenants: parking_lot::Mutex::default(),
+            damaged: CancellationToken::new(),
+            retirement: AtomicU8::new(0),
+        }))
     }
 
-    /// Returns whether the disk has any data of a replica.
-    pub(crate) fn has(&self, replica: u64) -> bool {
-        let number = u32::try_from(replica).unwrap_or(u32::MAX);
-        self.log.partition(number).held_bytes() > 0
-            || self.disk.stat(&self.replica_dir(replica)).is_ok()
+    /// Returns whether a closed replica holds no unshipped samples, neither in its head nor in log
+    /// entries that it has not applied.
+    pub(crate) async fn is_closed_empty(&self, hosted: &HostedReplica) -> bool {
+        let (log, applied) =
+            (self.log.replica(log_number(hosted.replica)), hosted.partition.applied());
+        let Ok(unapplied) = log.read(applied + 1..u64::MAX, MAX_UNAPPLIED_BYTES).await else {
+            return false;
+        };
+        hosted.is_empty()
+            && applied + unapplied.len() as u64 >= log.last()
+            && unapplied.iter().all(|entry| entry.kind != EntryKind::Batch)
+    }
+
+    /// Deletes the WAL entries of a replica.
+    pub(crate) async fn purge(&self, replica: u64) -> Result<()> {
+        Ok(self.log.partition(log_number(replica)).purge(u64::MAX).await?)
     }
 
     /// Deletes the WAL entries and the directory of a replica that is no longer needed.
     pub(crate) async fn remove(&self, replica: u64) -> Result<()> {
-        let number = u32::try_from(replica).unwrap_or(u32::MAX);
-        self.log.partition(number).purge(u64::MAX).await?;
+        self.purge(replica).await?;
         let (disk, dir) = (Arc::clone(&self.disk), self.replica_dir(replica));
         crate::scope::blocking("removing a replica", move || {
             let removed = disk.remove_dir_all(&dir).and_then(|()| disk.sync_parent(&dir));
@@ -207,9 +233,14 @@ impl Opener {
         .await
     }
 
-    fn replica_dir(&self, replica: u64) -> PathBuf {
+    pub(crate) fn replica_dir(&self, replica: u64) -> PathBuf {
         self.dir.join(replica.to_string())
     }
+}
+
+/// Returns the number of a replica's log in the WAL. The cluster table keeps IDs within 32 bits.
+fn log_number(replica: u64) -> u32 {
+    u32::try_from(replica).unwrap_or(u32::MAX)
 }
 
 /// Returns whether a replica predates replication and is its partition's only log.

@@ -6,6 +6,7 @@ use std::fs::{File, TryLockError};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -15,13 +16,13 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use varve_bucket::Catalog;
-use varve_cluster::{Address, MAX_MESSAGE, Pool, ReplicaState, Topology};
+use varve_cluster::{Address, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
-use varve_raft::Timing;
+use varve_raft::Host;
 use varve_runtime::{Clock, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
+use varve_wire::v1::consensus_server::ConsensusServer;
 use varve_wire::v1::ingest_server::IngestServer;
-use varve_wire::v1::raft_server::RaftServer;
 use varve_wire::v1::store_server::StoreServer;
 
 use crate::Config;
@@ -29,15 +30,20 @@ use crate::admission::Admission;
 use crate::disk::DiskGuard;
 use crate::error::{IngesterError, Result};
 use crate::host::OpenRequest;
-use crate::hosted::{HostedReplica, Opener, is_legacy_replica};
+use crate::hosted::{HostedReplica, Opener};
 use crate::links::Links;
 use crate::metrics::Metrics;
+use crate::quarantine::Quarantine;
+use crate::recovery::Recovery;
 use crate::scope::blocking;
+use crate::unopened::Unopened;
 
 /// Capacity of the queue of requests to open replicas.
 const OPEN_QUEUE_LEN: usize = 256;
 /// Divisor for the share of the disk that spare WAL segments may use, which is at most 1/32.
 const SPARE_SEGMENT_DIVISOR: u64 = 32;
+/// Name of the parent of the replicas' directories.
+const REPLICAS_DIR: &str = "partitions";
 
 /// The dependencies of an ingester.
 pub struct Deps {
@@ -51,6 +57,9 @@ pub struct Deps {
     pub pool: Arc<Pool>,
     /// The catalog that blocks are committed to. Blocks are uploaded to its bucket.
     pub catalog: Arc<Catalog>,
+    /// Whether this node cannot reach the bucket while other nodes can. The ingester then transfers
+    /// its leaderships, so that other nodes ship its partitions.
+    pub bucket_isolated: watch::Receiver<bool>,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Storage for the WAL and seals. Blocks under construction always use real files in
@@ -66,8 +75,8 @@ pub struct Deps {
 pub struct StartedIngester {
     /// The `Ingest` service, for the binary to mount.
     pub ingest: IngestServer<Ingester>,
-    /// The `Raft` service, for the binary to mount.
-    pub raft: RaftServer<Ingester>,
+    /// The `Consensus` service, for the binary to mount.
+    pub consensus: ConsensusServer<Ingester>,
     /// The `Store` service, for the binary to mount.
     pub store: StoreServer<Ingester>,
     /// A handle to the ingester.
@@ -88,8 +97,13 @@ pub struct Inner {
     pub(crate) address: Address,
     /// The open replicas. This includes replicas of moved partitions that readers still need.
     pub(crate) replicas: RwLock<BTreeMap<u64, Arc<HostedReplica>>>,
-    /// Replicas on disk that the topology does not list yet, or no longer assigns to this ingester.
-    pub(crate) unknown: parking_lot::Mutex<BTreeSet<u64>>,
+    /// The replicas that are on disk but not open. If both are needed, lock `replicas` first.
+    pub(crate) unopened: parking_lot::Mutex<BTreeMap<u64, Unopened>>,
+    /// The reach that each tenant needs before its waiting appends can proceed.
+    pub(crate) required_reach: parking_lot::Mutex<BTreeMap<String, u32>>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) quarantine: Arc<Quarantine>,
+    pub(crate) bucket_isolated: watch::Receiver<bool>,
     pub(crate) opener: Opener,
     /// Sends requests to open replicas.
     pub(crate) open_requests: mpsc::Sender<OpenRequest>,
@@ -106,6 +120,10 @@ pub struct Inner {
     /// disk pressure.
     pub(crate) single_build: Mutex<()>,
     pub(crate) selects: Arc<Semaphore>,
+    /// Whether the ingester is transferring its leaderships before a shutdown.
+    pub(crate) is_stopping: AtomicBool,
+    /// Whether the ingester has stopped with no unshipped samples on its disk.
+    stopped_empty: AtomicBool,
     /// Closes incoming Raft streams from other ingesters.
     pub(crate) left: CancellationToken,
     /// Stops sealing, shipping and disk monitoring.
@@ -126,56 +144,34 @@ impl Ingester {
         self.replicas.read().values().cloned().collect()
     }
 
+    /// Returns the open replicas and the IDs of the unopened replicas. A replica that is being
+    /// opened or closed appears in at least one of the two.
+    pub(crate) fn local_replicas(&self) -> (Vec<Arc<HostedReplica>>, BTreeSet<u64>) {
+        let open = self.replicas.read();
+        (open.values().cloned().collect(), self.unopened.lock().keys().copied().collect())
+    }
+
+    /// Returns whether the ingester has stopped with no unshipped samples on its disk.
+    pub fn has_stopped_empty(&self) -> bool {
+        self.stopped_empty.load(Ordering::SeqCst)
+    }
+
     /// Transfers leadership to other replicas where possible and closes incoming Raft streams.
     /// Appends then continue without an election when this ingester stops.
     pub async fn abdicate(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         let hosted = self.hosted();
         let groups = hosted.iter().filter_map(|hosted| hosted.group.as_ref());
         futures::future::join_all(groups.map(|group| group.abdicate())).await;
         self.left.cancel();
-    }
-
-    /// Returns whether a replica on disk is either assigned to this ingester or no longer needed.
-    pub(crate) fn is_resolved(&self, topology: &Topology, replica: u64) -> bool {
-        match topology.group_of(replica) {
-            // The group may no longer list this replica: it is replaced if the data directory was
-            // restored from a backup.
-            Some(group) => group.member_at(&self.address) == Some(replica),
-            None => {
-                topology.replica_state(replica) == ReplicaState::Gone || is_legacy_replica(replica)
-            }
-        }
-    }
-
-    /// Opens the replicas on disk that the topology lists, and deletes replicas that are no longer
-    /// needed.
-    ///
-    /// # Errors
-    /// Fails if any replica is corrupt or unreadable.
-    pub(crate) async fn open_known(&self) -> Result<Vec<Arc<HostedReplica>>> {
-        let topology = Arc::clone(&self.topology.borrow());
-        let mut known = self.unknown.lock().clone();
-        known.retain(|replica| self.is_resolved(&topology, *replica));
-        let mut to_open = Vec::new();
-        for &replica in &known {
-            match topology.replica_state(replica) {
-                ReplicaState::Gone => self.opener.remove(replica).await?,
-                _ => to_open.push((replica, topology.group_of(replica).cloned())),
-            }
-        }
-        let opened = self.opener.open(&self.config, to_open).await?;
-        self.replicas.write().extend(opened.iter().map(|h| (h.replica, Arc::clone(h))));
-        // Remove the replicas from `unknown` only after opening them. A replica that is neither
-        // open nor in `unknown` is reported as empty.
-        self.unknown.lock().retain(|replica| !known.contains(replica));
-        Ok(opened)
     }
 }
 
 /// Opens the WAL and the partitions, waits for replay to finish, and starts sealing and shipping.
 ///
 /// # Errors
-/// Fails if a setting is invalid, or if the WAL or a seal is corrupt or unreadable.
+/// Fails if a setting is invalid or the WAL cannot be opened. Also fails if files are damaged and no
+/// other ingester can take over.
 pub fn start(
     config: Config,
     deps: Deps,
@@ -191,37 +187,17 @@ pub fn start(
             _ => {}
         }
         std::fs::create_dir_all(&scratch).map_err(IngesterError::io("create", &scratch))?;
-        let log = {
-            let space = deps.disk.space(&deps.data_dir);
-            let space =
-                space.map_err(IngesterError::io("read the disk usage of", &deps.data_dir))?;
-            // On a small disk, free space matters more than fast segment reuse.
-            let spare =
-                usize::try_from(space.total / SPARE_SEGMENT_DIVISOR / config.wal_segment_size.0);
-            let defaults = SegmentLogConfig::default();
-            let settings = SegmentLogConfig {
-                spare_segments: defaults.spare_segments.min(spare.unwrap_or(usize::MAX)),
-                segment_bytes: config.wal_segment_size.0,
-                queue_bytes: usize::try_from(config.wal_queue_size.0).unwrap_or(usize::MAX),
-                stepped: config.wal_stepped,
-                metrics: varve_wal::Metrics::new(&deps.registry)?,
-                ..defaults
-            };
-            let (disk, dir) = (Arc::clone(&deps.disk), deps.data_dir.join("log"));
-            blocking("opening the WAL", move || Ok(SegmentLog::open(disk, &dir, settings)?)).await?
-        };
+        let (log, unopened, quarantine) = recover(&config, &deps).await?;
+        let links = Arc::new(Links::new(deps.topology.clone(), Arc::clone(&deps.pool)));
+        let raft_metrics = varve_raft::Metrics::new(&deps.registry)?;
         let opener = Opener {
-            dir: deps.data_dir.join("partitions"),
+            dir: deps.data_dir.join(REPLICAS_DIR),
             disk: Arc::clone(&deps.disk),
             log: Arc::clone(&log),
             clock: Arc::clone(&deps.clock),
             metrics: varve_head::Metrics::new(&deps.registry)?,
-            links: Arc::new(Links::new(deps.topology.clone(), deps.pool)),
-            timing: Timing::new(config.election_timeout.0),
-            retained: Arc::default(),
+            raft: Host::new(Arc::clone(&log), links, config.election_timeout.0, raft_metrics),
         };
-        let on_disk = log.partitions().into_iter().map(u64::from);
-        let unknown = on_disk.filter(|replica| opener.has(*replica)).collect();
         let (open_requests, open_receiver) = mpsc::channel(OPEN_QUEUE_LEN);
         let ingester = Ingester(Arc::new(Inner {
             admission: Admission::new(&config),
@@ -234,7 +210,11 @@ pub fn start(
             topology: deps.topology,
             address: deps.address,
             replicas: RwLock::default(),
-            unknown: parking_lot::Mutex::new(unknown),
+            unopened: parking_lot::Mutex::new(unopened),
+            required_reach: parking_lot::Mutex::default(),
+            pool: deps.pool,
+            quarantine: Arc::new(quarantine),
+            bucket_isolated: deps.bucket_isolated,
             opener,
             open_requests,
             log,
@@ -242,21 +222,68 @@ pub fn start(
             clock: deps.clock,
             metrics: Metrics::new(&deps.registry)?,
             scratch,
+            is_stopping: AtomicBool::new(false),
+            stopped_empty: AtomicBool::new(false),
             left: CancellationToken::new(),
             stop: CancellationToken::new(),
         }));
-        ingester.open_known().await?;
+        let is_only_ingester = ingester.topology.borrow().ingesters().len() <= 1;
+        for opened in ingester.resolve_unopened().await {
+            match opened {
+                Err(error) if is_only_ingester && error.is_damage() => return Err(error),
+                // Other replicas take over from a damaged one, and all other failures are retried.
+                _ => {}
+            }
+        }
         ingester.watch_disk_once();
         let task = tokio::spawn(run(ingester.clone(), open_receiver, lock, deps.shutdown));
         let ingest = IngestServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        let raft = RaftServer::new(ingester.clone()).max_decoding_message_size(MAX_MESSAGE);
+        let consensus =
+            ConsensusServer::new(ingester.clone()).max_decoding_message_size(MAX_MESSAGE);
         let store = StoreServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        Ok(StartedIngester { ingest, raft, store, ingester, task })
+        Ok(StartedIngester { ingest, consensus, store, ingester, task })
     })
+}
+
+/// Opens the WAL and the quarantine directory, and finds the replicas on disk.
+async fn recover(
+    config: &Config,
+    deps: &Deps,
+) -> Result<(Arc<SegmentLog>, BTreeMap<u64, Unopened>, Quarantine)> {
+    let space = deps.disk.space(&deps.data_dir);
+    let space = space.map_err(IngesterError::io("read the disk usage of", &deps.data_dir))?;
+    // On a small disk, free space matters more than fast segment reuse.
+    let spare = usize::try_from(space.total / SPARE_SEGMENT_DIVISOR / config.wal_segment_size.0);
+    let defaults = SegmentLogConfig::default();
+    let settings = SegmentLogConfig {
+        spare_segments: defaults.spare_segments.min(spare.unwrap_or(usize::MAX)),
+        segment_bytes: config.wal_segment_size.0,
+        queue_bytes: usize::try_from(config.wal_queue_size.0).unwrap_or(usize::MAX),
+        stepped: config.wal_stepped,
+        metrics: varve_wal::Metrics::new(&deps.registry)?,
+        ..defaults
+    };
+    let (disk, clock, dir) =
+        (Arc::clone(&deps.disk), Arc::clone(&deps.clock), deps.data_dir.clone());
+    let (topology, address) = (Arc::clone(&deps.topology.borrow()), deps.address.clone());
+    blocking("opening the WAL", move || {
+        let quarantine = Quarantine::open(Arc::clone(&disk), clock, dir.join("quarantine"));
+        let recovery = Recovery {
+            disk: &disk,
+            wal_dir: &dir.join("log"),
+            replicas_dir: &dir.join(REPLICAS_DIR),
+            quarantine: &quarantine,
+            topology: &topology,
+            address: &address,
+        };
+        let (log, unopened) = recovery.run(settings)?;
+        Ok((log, unopened, quarantine))
+    })
+    .await
 }
 
 /// Locks the data directory against other processes for as long as the returned file is open. The
@@ -282,9 +309,12 @@ async fn run(
     shutdown: ShutdownToken,
 ) -> Result<()> {
     let done = work(&ingester, open_requests, &shutdown).await;
+    let mut is_empty = done.is_ok() && ingester.unopened.lock().is_empty();
     for hosted in ingester.hosted() {
         hosted.close().await;
+        is_empty = is_empty && ingester.opener.is_closed_empty(&hosted).await;
     }
+    ingester.stopped_empty.store(is_empty, Ordering::SeqCst);
     let log = Arc::clone(&ingester.log);
     let closed = blocking("closing the WAL", move || {
         log.close();
@@ -302,11 +332,14 @@ async fn work(
 ) -> Result<()> {
     let mut background: JoinSet<Result<()>> = JoinSet::new();
     let stop = &ingester.stop;
-    let watching = stop.clone().run_until_cancelled_owned(ingester.clone().watch_disk());
-    let disk_pressure_task =
-        stop.clone().run_until_cancelled_owned(ingester.clone().disk_pressure_loop());
-    background.spawn(watching.map(|_| Ok(())));
-    background.spawn(disk_pressure_task.map(|_| Ok(())));
+    for task in [
+        ingester.clone().watch_disk().boxed(),
+        ingester.clone().disk_pressure_loop().boxed(),
+        ingester.clone().run_raft_timers().boxed(),
+        ingester.clone().expire_quarantine().boxed(),
+    ] {
+        background.spawn(stop.clone().run_until_cancelled_owned(task).map(|_| Ok(())));
+    }
     background.spawn(ingester.clone().host(open_requests));
     let interrupted = |_| Err(IngesterError::Interrupted("background task"));
     let mut ended = tokio::select! {

@@ -22,6 +22,8 @@ pub(crate) struct Metrics {
     pub disk_used: Gauge,
     /// Fraction of the disk reserved for the next seal and block.
     pub disk_reserve: Gauge,
+    /// Whether appends are refused for lack of disk space.
+    pub disk_full: IntGauge,
     /// Failed seals.
     pub seal_failures: IntCounter,
     /// Shipped cuts.
@@ -38,6 +40,10 @@ pub(crate) struct Metrics {
     pub colliding_series: IntCounter,
     /// Replicas that were replaced by new replicas.
     pub replicas_replaced: IntCounter,
+    /// Replicas whose damaged files were quarantined.
+    pub replicas_quarantined: IntCounter,
+    /// Replicas that are damaged or cannot be opened.
+    pub failed_replicas: IntGauge,
     /// Unshipped cuts, by partition.
     pub unshipped: IntGaugeVec,
 }
@@ -112,6 +118,13 @@ impl Metrics {
                     "Fraction of the data disk reserved for the next seal and block.",
                 ),
             )?,
+            disk_full: add(
+                registry,
+                IntGauge::new(
+                    "varve_ingester_disk_full",
+                    "1 if the ingester refuses appends for lack of disk space, and 0 otherwise.",
+                ),
+            )?,
             seal_failures: counter(
                 "varve_ingester_seal_failures_total",
                 "Total number of seals started by this ingester that failed.",
@@ -142,6 +155,18 @@ impl Metrics {
                 "varve_ingester_replicas_replaced_total",
                 "Total number of replicas replaced because they diverged from their group or \
                  were restored from a backup.",
+            )?,
+            replicas_quarantined: counter(
+                "varve_ingester_replicas_quarantined_total",
+                "Total number of replicas whose damaged files were moved to the quarantine \
+                 directory.",
+            )?,
+            failed_replicas: add(
+                registry,
+                IntGauge::new(
+                    "varve_ingester_failed_replicas",
+                    "Number of local replicas that have damaged files or cannot be opened.",
+                ),
             )?,
             unshipped: add(registry, unshipped)?,
         })

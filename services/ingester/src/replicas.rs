@@ -12,19 +12,24 @@ use varve_wire::v1;
 use crate::Ingester;
 use crate::hosted::{HostedReplica, RetirementStage};
 
-/// Timeout for a majority to confirm that a replica is the leader.
-const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a majority to confirm that a replica is the leader. A follower responds only after
+/// its pending writes are on disk, so this must allow for slow disks.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Ingester {
     pub(crate) async fn run_replicas(&self, request: v1::ReplicasRequest) -> v1::ReplicasResponse {
-        let topology = self.pool().catch_up(&self.topology, request.version).await;
+        let topology = self.pool.catch_up(&self.topology, request.version).await;
         if request.only_version {
             return v1::ReplicasResponse { replicas: Vec::new(), version: topology.version() };
         }
-        // Also report replicas that are on disk but not in the local cluster table. They can exist
-        // after the disk has been full.
-        let unknown = self.unknown.lock().clone();
-        let hosted = self.hosted();
+        let is_requested = |partition: u32| {
+            request.partitions.is_empty() || request.partitions.binary_search(&partition).is_ok()
+        };
+
+        let (mut hosted, mut unopened) = self.local_replicas();
+        hosted.retain(|hosted| is_requested(hosted.id));
+        unopened
+            .retain(|r| topology.group_of(*r).is_none_or(|group| is_requested(group.partition)));
         let needed = hosted.iter().filter(|hosted| !hosted.is(RetirementStage::Unneeded));
         let replicas = needed.map(|hosted| async {
             let up_to_date =
@@ -33,8 +38,8 @@ impl Ingester {
             v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, up_to_date }
         });
         let mut replicas = join_all(replicas).await;
-        let unopened = |replica| v1::ReplicaStatus { replica, group: replica, up_to_date: false };
-        replicas.extend(unknown.into_iter().map(unopened));
+        let status = |replica| v1::ReplicaStatus { replica, group: replica, up_to_date: false };
+        replicas.extend(unopened.into_iter().map(status));
         // A partition that has stopped accepting batches has moved, even if this ingester has not
         // seen the new topology yet. Report a newer topology version, so that the reader refreshes
         // its topology.
@@ -52,6 +57,9 @@ impl Ingester {
 /// accepts no more batches and all of its samples have been shipped.
 async fn up_to_date(hosted: &HostedReplica) -> bool {
     let Some(group) = &hosted.group else { return true };
+    if hosted.check_damage().is_some() {
+        return false;
+    }
     if hosted.partition.has_ended() && hosted.is_empty() {
         return true;
     }

@@ -35,13 +35,22 @@ impl Ingester {
     /// Validates a scope. It covers the replicas it lists, or all local replicas if it lists none.
     ///
     /// # Errors
-    /// Fails if the scope has no valid tenant. `NotOpen` if a replica is not hosted here, or was
+    /// Fails if the scope has no valid tenant. `NotOpen` if a replica is not open here, or was
     /// reopened after it was reported to the reader as up to date (invariant Q-5).
     pub(crate) fn read_scope(&self, scope: Option<&v1::Scope>) -> Result<Scope> {
         let (tenant, range) = convert::read_scope(scope)?;
         let replicas = self.replicas.read();
         let partitions = match scope.map_or(&[][..], |scope| &scope.replicas) {
-            [] => replicas.values().map(|hosted| Arc::clone(&hosted.partition)).collect(),
+            [] => {
+                let topology = self.topology.borrow();
+                let is_needed = |replica: &&u64| {
+                    self.is_assigned(&topology, **replica) && !replicas.contains_key(replica)
+                };
+                if let Some(replica) = self.unopened.lock().keys().find(is_needed) {
+                    return Err(IngesterError::NotOpen(*replica));
+                }
+                replicas.values().map(|hosted| Arc::clone(&hosted.partition)).collect()
+            }
             listed => {
                 let find = |replica: &u64| {
                     let hosted = replicas.get(replica);

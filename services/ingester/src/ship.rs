@@ -6,13 +6,13 @@
 //! the catalog accepts each (tenant, partition, window, cut) only once.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 use ulid::Ulid;
 use varve_bucket::{Change, CommitOutcome, CutKey, paths};
 use varve_head::Cut;
@@ -34,6 +34,8 @@ const SMALL_BLOCK_BYTES: u64 = 1 << 20;
 /// The high bits hold a millisecond timestamp, and the whole number stays exactly representable in
 /// JSON.
 const GROUP_BITS: u32 = 12;
+/// How long a ship request waits for groups that have no leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial backoff after a failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -45,12 +47,13 @@ impl Ingester {
     /// request selects samples, ships only the partitions that hold them.
     pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<v1::ShipResponse> {
         let mut hosted = self.hosted();
-        let has_no_leader = |h: &&Arc<HostedReplica>| {
-            !h.is(RetirementStage::Shipped)
-                && h.group.as_ref().is_some_and(|group| group.status().leader == 0)
-        };
-        if let Some(hosted) = hosted.iter().find(has_no_leader) {
-            return Err(crate::IngesterError::NoLeader(hosted.id));
+        // A group that is electing a leader would otherwise be skipped by all its replicas.
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        for hosted in hosted.iter().filter(|hosted| !hosted.is(RetirementStage::Shipped)) {
+            if let Some(group) = &hosted.group {
+                let elected = timeout_at(deadline, group.has_leader()).await;
+                elected.map_err(|_| crate::IngesterError::NoLeader(hosted.id))?;
+            }
         }
         if let Some(only) = request.only {
             let samples = SelectedSamples::read(&only)?;

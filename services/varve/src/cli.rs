@@ -75,6 +75,10 @@ pub(crate) struct RunFlags {
     /// is in use, on the network interface used to connect to the bucket].
     #[arg(long, env = "VARVE_GRPC_LISTEN")]
     grpc_listen: Option<ListenAddress>,
+    /// Name of this node in the cluster. It should be unique, and stay the same if the node's disk
+    /// is replaced [default: the host name].
+    #[arg(long, env = "VARVE_NODE_NAME")]
+    node_name: Option<String>,
     /// URL of the object storage bucket: file:///path, s3://bucket/prefix, az://container/prefix,
     /// gs://bucket/prefix or memory://name [default: a directory inside the data directory].
     #[arg(long, env = "VARVE_BUCKET_URL")]
@@ -141,6 +145,9 @@ impl RunFlags {
         }
         if let Some(address) = &self.grpc_listen {
             config.server.grpc_listen = Some(address.clone());
+        }
+        if let Some(name) = &self.node_name {
+            config.cluster.node_name.clone_from(name);
         }
         if let Some(url) = &self.bucket_url {
             config.bucket.url.clone_from(url);

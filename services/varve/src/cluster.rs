@@ -15,8 +15,8 @@ pub(crate) enum ClusterCommand {
     /// Remove a node gracefully. The node moves its partitions to other nodes, ships
     /// its data, leaves the cluster and stops.
     Drain {
-        /// Node ID, as shown by `varve cluster status`.
-        node: u64,
+        /// Node name or ID, as shown by `varve cluster status`.
+        node: String,
         /// Cancel the drain and keep the node in the cluster.
         #[arg(long)]
         cancel: bool,
@@ -26,11 +26,34 @@ pub(crate) enum ClusterCommand {
     /// Permanently remove a node whose disk is lost. Without --yes, only shows which
     /// data would be lost.
     Forget {
-        /// Node ID, as shown by `varve cluster status`.
-        node: u64,
+        /// Node name or ID, as shown by `varve cluster status`.
+        node: String,
         /// Remove the node even if data is lost.
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Permanently remove all nodes that are down, so that processes with empty disks can
+    /// take over the bucket. Without --yes, only lists the nodes.
+    Recover {
+        /// Remove the nodes even if data is lost.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Accept a possible data loss. Queries of its time range no longer return a warning.
+    AcknowledgeLoss {
+        /// ID of the node whose disk was lost, as shown by `varve cluster status`.
+        node: u64,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Change the number of replicas of each partition.
+    SetReplication {
+        /// Number of replicas, from 1 to 7.
+        factor: u32,
         #[command(flatten)]
         server: ServerFlags,
     },
@@ -63,10 +86,17 @@ impl ClusterCommand {
         match self {
             Self::Status(server) => commands::status(&server.client()?).await,
             Self::Drain { node, cancel, server } => {
-                commands::drain(&server.client()?, node, cancel).await
+                commands::drain(&server.client()?, &node, cancel).await
             }
             Self::Forget { node, yes, server } => {
-                commands::forget(&server.client()?, node, yes).await
+                commands::forget(&server.client()?, &node, yes).await
+            }
+            Self::Recover { yes, server } => commands::recover(&server.client()?, yes).await,
+            Self::AcknowledgeLoss { node, server } => {
+                commands::acknowledge_loss(&server.client()?, node).await
+            }
+            Self::SetReplication { factor, server } => {
+                commands::set_replication(&server.client()?, factor).await
             }
         }
     }

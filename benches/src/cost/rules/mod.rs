@@ -98,8 +98,8 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     std::fs::remove_file(&file)
 }
 
-/// Measures all servers concurrently. Returns the CPU seconds per minute used by other processes,
-/// and each server's recorded series at one timestamp.
+/// Measures all servers concurrently. Returns the machine's background load, in CPU seconds per
+/// minute. Also returns each server's recorded series at one timestamp.
 fn measure(
     all: &mut [MeasuredServer],
     params: Params,

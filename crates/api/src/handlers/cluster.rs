@@ -1,4 +1,4 @@
-//! Handlers for the cluster status and for draining and forgetting nodes.
+//! Handlers for the cluster status and for the operations that change the cluster table.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) async fn drain(
     form: Form,
 ) -> Result<StatusCode, ApiError> {
     form.check_syntax()?;
-    state.admin.drain(node(&form)?, form.flag("cancel")?).await?;
+    state.admin.drain(node(&state, &form).await?, form.flag("cancel")?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -32,12 +32,40 @@ pub(crate) async fn forget(
     form: Form,
 ) -> Result<StatusCode, ApiError> {
     form.check_syntax()?;
-    state.admin.forget(node(&form)?).await?;
+    state.admin.forget(node(&state, &form).await?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Parses the `node` parameter.
-fn node(form: &Form) -> Result<u64, ApiError> {
-    let number = unsigned(form.get("node"));
-    number.map_err(|e| ApiError::bad_data(format!("invalid parameter \"node\": {e}")))
+pub(crate) async fn acknowledge_loss(
+    State(state): State<Arc<ProcessState>>,
+    form: Form,
+) -> Result<StatusCode, ApiError> {
+    form.check_syntax()?;
+    state.admin.acknowledge_loss(number(&form, "node")?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(crate) async fn set_replication(
+    State(state): State<Arc<ProcessState>>,
+    form: Form,
+) -> Result<StatusCode, ApiError> {
+    form.check_syntax()?;
+    state.admin.set_replication_factor(number(&form, "factor")?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns the ID of the node that the `node` parameter identifies by its ID or name.
+async fn node(state: &ProcessState, form: &Form) -> Result<u64, ApiError> {
+    let name = form.get("node");
+    if name.bytes().all(|byte| byte.is_ascii_digit()) {
+        return number(form, "node");
+    }
+    let status = state.admin.cluster().await?;
+    let node = status.find_node(name);
+    Ok(node.map_err(|e| ApiError::bad_data(format!("invalid parameter \"node\": {e}")))?.node)
+}
+
+fn number(form: &Form, name: &str) -> Result<u64, ApiError> {
+    let number = unsigned(form.get(name));
+    number.map_err(|e| ApiError::bad_data(format!("invalid parameter {name:?}: {e}")))
 }

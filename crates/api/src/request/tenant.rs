@@ -35,6 +35,11 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TenantFromBasicAuth(pub(crate) bool);
 
+/// Request extension that marks a request as never applying to all tenants, even if it specifies no
+/// tenant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SingleTenant;
+
 /// Extractor for the tenant of a request, which defaults to `anonymous`.
 #[derive(Clone, Debug)]
 pub(crate) struct Tenant(pub(crate) TenantId);
@@ -64,10 +69,12 @@ impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
         };
         let by_user = parts.extensions.get().is_some_and(|TenantFromBasicAuth(on)| *on);
         let named = resolve(&parts.headers, path, by_user)?;
-        match identity(parts) {
-            Some(caller) => Ok(Self(caller.tenant(named)?)),
-            None => Ok(Self(named)),
-        }
+        let tenant = match identity(parts) {
+            Some(caller) => caller.tenant(named)?,
+            None => named,
+        };
+        let default = || parts.extensions.get().map(|SingleTenant| TenantId::anonymous());
+        Ok(Self(tenant.or_else(default)))
     }
 }
 

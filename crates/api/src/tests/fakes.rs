@@ -570,7 +570,8 @@ impl Admin for Fake {
     }
 
     async fn cluster(&self) -> Result<ClusterStatus, Error> {
-        let nodes = vec![NodeStatus { node: 3, address: "a:1".to_owned(), ..Default::default() }];
+        let (name, address) = ("varve-3".to_owned(), "a:1".to_owned());
+        let nodes = vec![NodeStatus { node: 3, name, address, ..Default::default() }];
         Ok(ClusterStatus { version: 7, nodes, ..Default::default() })
     }
 
@@ -581,6 +582,14 @@ impl Admin for Fake {
     async fn forget(&self, node: u64) -> Result<(), Error> {
         let missing = || Error::new(ErrorKind::NotFound, format!("there is no node {node}"));
         (node == 3).then_some(()).ok_or_else(missing)
+    }
+
+    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
+        self.forget(node).await
+    }
+
+    async fn set_replication_factor(&self, _: u64) -> Result<(), Error> {
+        Ok(())
     }
 
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error> {

@@ -97,11 +97,35 @@ async fn operational_routes_are_served_under_every_prefix() {
             ("/-/healthy", "Varve is healthy."),
             ("/-/ready", "not ready"),
             ("/version", "\"varveVersion\":\"9.9.9\""),
-            ("/metrics", "varve_api_requests_total"),
-            ("/config", "bucket: memory://"),
         ] {
             let got = get(&router, &format!("{prefix}{path}")).await;
             assert!(got.body.contains(expected), "{prefix}{path}: {} {}", got.status, got.body);
+        }
+    }
+}
+
+/// A proxy forwards everything under these prefixes on behalf of a tenant.
+#[tokio::test]
+async fn cluster_wide_routes_are_not_served_under_a_prefix() {
+    let (router, _) = fixture();
+    for (method, path) in [
+        ("GET", "/metrics"),
+        ("GET", "/config"),
+        ("GET", "/api/v1/status/config"),
+        ("GET", "/api/v1/status/self_metrics"),
+        ("GET", "/api/v1/admin/cluster"),
+        ("POST", "/api/v1/admin/cluster/drain?node=3"),
+        ("POST", "/api/v1/admin/cluster/forget?node=varve-3"),
+        ("POST", "/api/v1/admin/cluster/acknowledge_loss?node=3"),
+        ("POST", "/api/v1/admin/cluster/replication?factor=1"),
+        ("POST", "/api/v1/admin/ship"),
+    ] {
+        for prefix in ["", "/prometheus", "/tenant/a", "/tenant/a/prometheus", "//prometheus/"] {
+            let request = Request::builder().method(method).uri(format!("{prefix}{path}"));
+            let got = send(&router, request.body(Body::empty()).unwrap()).await;
+            let is_expected =
+                if prefix.is_empty() { got.status.is_success() } else { got.status == 404 };
+            assert!(is_expected, "{method} {prefix}{path}: {} {}", got.status, got.body);
         }
     }
 }

@@ -17,7 +17,7 @@ Varve implements the [Prometheus HTTP API](https://prometheus.io/docs/prometheus
 
 ## Conventions
 
-- **Prefixes.** Every route is also served under `/prometheus`, `/tenant/{tenant}` and `/tenant/{tenant}/prometheus`, and under `server.path_prefix` if it is set.
+- **Prefixes.** Routes are also served under `/prometheus`, `/tenant/{tenant}` and `/tenant/{tenant}/prometheus`, except for the routes whose permission is "all tenants". Every route is served under `server.path_prefix` if it is set.
 - **Tenant.** The `X-Scope-OrgID` header or the `/tenant/{tenant}` prefix selects the tenant. The default is `anonymous`.
 - **Parameters.** Parameters go in the query string or, with POST, in a form-encoded body.
 - **Responses.** Unless noted otherwise, responses use the JSON envelope of Prometheus, with `status` and either `data` or `errorType` and `error`.

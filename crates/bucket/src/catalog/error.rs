@@ -86,8 +86,8 @@ pub enum CatalogError {
     #[error(
         "too many active deletions for tenant {tenant}: {count} deletions, {bytes} bytes of \
          selectors including the new one; the limits are {} deletions and {} bytes. Apply the \
-         active deletions \
-         first (POST /api/v1/admin/tsdb/clean_tombstones), or use fewer and shorter selectors",
+         active deletions first (POST /api/v1/admin/tsdb/clean_tombstones), or use fewer and \
+         shorter selectors",
         limits.0, limits.1
     )]
     TooManyDeletions {

@@ -49,7 +49,7 @@ pub(crate) struct Scan {
     /// The `created_ms` of the last version read.
     pub(crate) last_created_ms: i64,
     /// Each leaf, with the last version that references it.
-    leaves: HashMap<String, (LeafRef, u64)>,
+    leaves: BTreeMap<String, (LeafRef, u64)>,
     /// The blocks that were listed directly in a manifest instead of in a leaf. Each value holds
     /// the block's cut and the last version that listed the block in this way.
     fresh: HashMap<Ulid, (Option<CutKey>, u64)>,

@@ -125,6 +125,7 @@ fn replicas_restored_from_a_backup_are_replaced() {
         (2, 1, false, true),
     ] {
         simulate(11, |mut world| async move {
+            world.replication_factor = if nodes < 3 { 1 } else { 3 };
             for number in 0..nodes {
                 world.add(ALL);
                 world.start(number).await;
@@ -205,7 +206,7 @@ fn drained_node_leaves_once_it_holds_no_data() {
         world.settle(60).await;
         let newest = world.newest();
         assert!(newest.node(number).is_none());
-        assert_eq!(newest.hosted().values().map(Vec::len).collect::<Vec<_>>(), [16, 16]);
+        assert_eq!(newest.hosted().values().map(Vec::len).collect::<Vec<_>>(), [32, 32]);
         // The drained data directory joins as a new node.
         let again = world.start(0).await;
         world.settle(60).await;

@@ -12,14 +12,22 @@ use crate::reports::{Report, Reports};
 use crate::table::{FORMAT, NodeInfo, Replica};
 use crate::{Address, ReplicaReport, Table, Topology};
 
-fn info(name: &str, roles: &[&str]) -> NodeInfo {
+pub(super) fn info(name: &str, roles: &[&str]) -> NodeInfo {
     let address = Address::Remote(format!("{name}:1"));
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-    NodeInfo { data_dir_id: name.to_owned(), address, zone: String::new(), roles, format: FORMAT }
+    NodeInfo {
+        data_dir_id: name.to_owned(),
+        name: name.to_owned(),
+        data_dir_path: String::new(),
+        address,
+        zone: String::new(),
+        roles,
+        format: FORMAT,
+    }
 }
 
 /// Builds a table of the named ingesters, in which the first hosts all partitions.
-fn table(names: &[&str], partitions: u32, replication: u32) -> Table {
+pub(super) fn table(names: &[&str], partitions: u32, replication: u32) -> Table {
     let first = info(names[0], &["ingester"]);
     let mut table = Table::bootstrap("c".to_owned(), first, (partitions, replication), 0);
     for name in &names[1..] {
@@ -28,7 +36,7 @@ fn table(names: &[&str], partitions: u32, replication: u32) -> Table {
     table
 }
 
-fn build_report(info: NodeInfo, node: u64, version: u64, held: &[u64]) -> Report {
+pub(super) fn build_report(info: NodeInfo, node: u64, version: u64, held: &[u64]) -> Report {
     let held = Some(ReplicaReport {
         replicas: held.iter().copied().collect(),
         ..ReplicaReport::default()
@@ -41,11 +49,12 @@ fn build_report(info: NodeInfo, node: u64, version: u64, held: &[u64]) -> Report
         replica_report: held,
         checkpoint_ms: 0,
         problems: vec![],
+        clock_offset_ms: 0,
     }
 }
 
 /// Builds a report from every node that is not in `down`. No node reports any data.
-fn report(table: &Table, down: &[u64], now: Instant) -> Reports {
+pub(super) fn report(table: &Table, down: &[u64], now: Instant) -> Reports {
     let mut reports = Reports::new(now);
     for node in table.nodes.iter().filter(|node| !down.contains(&node.number)) {
         reports.record(build_report(node.info.clone(), node.number, table.version, &[]), now);
@@ -53,12 +62,12 @@ fn report(table: &Table, down: &[u64], now: Instant) -> Reports {
     reports
 }
 
-fn all_report(table: &Table, now: Instant) -> Reports {
+pub(super) fn all_report(table: &Table, now: Instant) -> Reports {
     report(table, &[], now)
 }
 
 /// Reconciles a table until it no longer changes.
-fn converge(mut table: Table, down: &[u64], now: Instant) -> Table {
+pub(super) fn converge(mut table: Table, down: &[u64], now: Instant) -> Table {
     for _ in 0..100 {
         match next_table(&table, &report(&table, down, now), now, 1) {
             Some(next) => table = next,
@@ -68,7 +77,7 @@ fn converge(mut table: Table, down: &[u64], now: Instant) -> Table {
     panic!("reconciliation does not converge");
 }
 
-fn shares(table: &Table) -> Vec<usize> {
+pub(super) fn shares(table: &Table) -> Vec<usize> {
     table.nodes.iter().map(|n| table.hosted().get(&n.number).map_or(0, Vec::len)).collect()
 }
 
@@ -80,7 +89,7 @@ fn nodes(replicas: &[Replica]) -> Vec<u64> {
 #[test]
 fn new_node_gets_partitions_only_after_all_nodes_have_the_new_table() {
     let now = Instant::now();
-    let first = table(&["a"], 9, 0);
+    let first = table(&["a"], 9, 1);
     let mut reports = all_report(&first, now);
     assert_eq!(next_table(&first, &reports, now, 1), None, "nothing to do");
     reports.record(build_report(info("b", &["ingester"]), 0, 0, &[]), now);
@@ -98,7 +107,8 @@ fn new_node_gets_partitions_only_after_all_nodes_have_the_new_table() {
     let old = all_report(&second, now);
     assert_eq!(next_table(&third, &old, now, 1), None);
     let last = converge(third, &[], now);
-    assert_eq!((last.version, shares(&last)), (4, vec![5, 4]));
+    assert_eq!(shares(&last), [5, 4]);
+    assert!(last.groups().all(|(_, group)| group[0].id >= last.reach_since));
     assert!(last.partitions.iter().all(|p| p.former.is_empty()));
 }
 
@@ -246,14 +256,14 @@ fn group_is_dissolved_when_its_majority_is_forgotten() {
         );
     }
     assert!(Table::decode(&table.encode()).is_ok());
-    // The remaining nodes get new groups.
-    assert_eq!(shares(&converge(table, &[], now)), [2, 2]);
+    // Each remaining node gets a replica of every partition.
+    assert_eq!(shares(&converge(table, &[], now)), [4, 4]);
 }
 
 #[test]
 fn table_does_not_change_without_a_majority() {
     let now = Instant::now();
-    let even = converge(table(&["a", "b"], 4, 0), &[], now);
+    let even = converge(table(&["a", "b"], 4, 1), &[], now);
     assert_eq!(shares(&even), [2, 2]);
     let version = even.version;
     let mut reports = report(&even, &[2], now);
@@ -344,7 +354,8 @@ fn new_process_takes_over_the_address_of_an_old_node() {
     let now = Instant::now();
     let first = table(&["a", "b"], 2, 0);
     let mut reports = all_report(&first, now);
-    let new = NodeInfo { data_dir_id: "new".to_owned(), ..first.nodes[1].info.clone() };
+    let new =
+        NodeInfo { address: first.nodes[1].info.address.clone(), ..info("new", &["ingester"]) };
     reports.record(build_report(new.clone(), 0, 0, &[]), now);
     let second = next_table(&first, &reports, now, 1).unwrap();
     assert_eq!(second.nodes[1].info.address.to_string(), "node-2.invalid:1");

@@ -10,7 +10,15 @@ use crate::{Address, ReplicaState, Table, TableError, Topology};
 fn info(name: &str, roles: &[&str]) -> NodeInfo {
     let address = Address::Remote(format!("{name}:1"));
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-    NodeInfo { data_dir_id: name.to_owned(), address, zone: "z".to_owned(), roles, format: FORMAT }
+    NodeInfo {
+        data_dir_id: name.to_owned(),
+        name: name.to_owned(),
+        data_dir_path: String::new(),
+        address,
+        zone: "z".to_owned(),
+        roles,
+        format: FORMAT,
+    }
 }
 
 fn table() -> Table {

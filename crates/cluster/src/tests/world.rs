@@ -104,6 +104,10 @@ impl TableStore for MemoryStore {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         self.request(|objects| drop(objects.insert(name.to_owned(), bytes))).await
     }
+
+    fn is_failing(&self) -> bool {
+        self.unavailable.load(Ordering::Relaxed)
+    }
 }
 
 /// A clock based on Tokio's paused time, which advances when all tasks are idle.
@@ -186,10 +190,18 @@ impl Peers for Transport {
         self.travel(to).await;
         Ok(response?.into_inner())
     }
+
+    async fn check_bucket(&self, to: &Address) -> Result<(), Status> {
+        let request = Request::new(v1::CheckBucketRequest {});
+        let response = self.reach(to).await?.check_bucket(request).await;
+        self.travel(to).await;
+        response.map(drop)
+    }
 }
 
 /// A simulated machine: an address and a disk on which a process can run.
 pub(super) struct Machine {
+    pub(super) name: String,
     pub(super) address: Address,
     pub(super) disk: SimDisk,
     pub(super) roles: &'static [&'static str],
@@ -214,6 +226,7 @@ pub(super) struct World {
     pub(super) machines: Vec<Machine>,
     pub(super) random: StdRng,
     pub(super) partitions: u32,
+    pub(super) replication_factor: u32,
     clock: Arc<PausedClock>,
 }
 
@@ -241,6 +254,7 @@ impl World {
             machines: Vec::new(),
             random: StdRng::seed_from_u64(seed),
             partitions: 32,
+            replication_factor: 0,
             clock: Arc::new(PausedClock(Instant::now())),
         }
     }
@@ -251,7 +265,15 @@ impl World {
         let address = Address::Remote(format!("machine-{number}:9095"));
         let disk = self.new_disk();
         let (zone, held) = Default::default();
-        self.machines.push(Machine { address, disk, roles, zone, held, process: None });
+        self.machines.push(Machine {
+            name: format!("machine-{number}"),
+            address,
+            disk,
+            roles,
+            zone,
+            held,
+            process: None,
+        });
         number
     }
 
@@ -277,9 +299,12 @@ impl World {
             roles: machine.roles.iter().map(|role| (*role).to_owned()).collect(),
             cluster: ClusterConfig {
                 partitions: self.partitions,
+                replication_factor: self.replication_factor,
                 zone: machine.zone.clone(),
                 ..ClusterConfig::default()
             },
+            host_name: machine.name.clone(),
+            lacks_ingester_dir: false,
         };
         let transport = Transport { net: Arc::clone(&self.net), from: machine.address.clone() };
         let cluster = Cluster::open_with(config, deps, Arc::new(transport)).await.unwrap();

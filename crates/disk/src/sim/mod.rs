@@ -17,6 +17,7 @@ use std::ffi::OsStr;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -63,6 +64,7 @@ struct Shared {
     state: Mutex<State>,
     ignored: Mutex<Option<Arc<SyncFilter>>>,
     hook: Mutex<Option<Arc<Hook>>>,
+    sync_latency: Mutex<Duration>,
 }
 
 impl Shared {
@@ -83,7 +85,12 @@ impl SimDisk {
     /// Creates an empty disk with unlimited capacity.
     pub fn new(seed: u64) -> Self {
         let state = Mutex::new(State::new(seed));
-        let shared = Shared { state, ignored: Mutex::default(), hook: Mutex::default() };
+        let shared = Shared {
+            state,
+            ignored: Mutex::default(),
+            hook: Mutex::default(),
+            sync_latency: Mutex::default(),
+        };
         Self { shared: Arc::new(shared), epoch: 0 }
     }
 
@@ -115,6 +122,11 @@ impl SimDisk {
     /// Sets the size of the disk in bytes.
     pub fn set_capacity(&self, bytes: u64) {
         self.shared.state.lock().capacity = bytes;
+    }
+
+    /// Sets the value of [`Disk::simulated_sync_latency`], to simulate a slow or stalled disk.
+    pub fn set_sync_latency(&self, latency: Duration) {
+        *self.shared.sync_latency.lock() = latency;
     }
 
     /// Returns the number of bytes in use.
@@ -270,6 +282,10 @@ impl Disk for SimDisk {
         // Skip counting usage if the capacity is unlimited.
         let used = if total == u64::MAX { 0 } else { state.used() };
         Ok(Space { total, free: total.saturating_sub(used) })
+    }
+
+    fn simulated_sync_latency(&self) -> Duration {
+        *self.shared.sync_latency.lock()
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::io::IoSlice;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use varve_disk::{Disk, DiskFile};
 use varve_model::{TenantId, window_end};
@@ -179,7 +179,14 @@ impl<'a> Writer<'a> {
         self.flush()?;
         self.file.sync_data().map_err(HeadError::io("sync", self.path))?;
         let (path, sections) = (self.path.to_owned(), self.sections.finish());
-        Ok(Arc::new(SealFile { id, path, file: self.file, len: self.written, sections }))
+        Ok(Arc::new(SealFile {
+            id,
+            path,
+            file: self.file,
+            len: self.written,
+            sections,
+            damage: OnceLock::new(),
+        }))
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -255,7 +262,14 @@ pub(crate) fn open(
     let file = disk.open(path).map_err(HeadError::io("open", path))?;
     let len = file.len().map_err(HeadError::io("read", path))?;
     let fail = |offset: u64, detail: &str| Err(HeadError::corrupt(path, offset, detail));
-    let file = SealFile { id, path: path.to_owned(), file, len, sections: Vec::new() };
+    let file = SealFile {
+        id,
+        path: path.to_owned(),
+        file,
+        len,
+        sections: Vec::new(),
+        damage: OnceLock::new(),
+    };
     let Some(footer_at) = len.checked_sub(FOOTER as u64).filter(|at| *at >= MAGIC.len() as u64)
     else {
         return fail(len, "file is too short to contain a footer");

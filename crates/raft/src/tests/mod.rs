@@ -1,5 +1,6 @@
-//! Groups on simulated disks, over a network that does what it wants.
+//! Tests of replica groups on simulated disks and a simulated network.
 
-mod scripts;
+mod scenarios;
 mod simulation;
+mod storage;
 mod world;

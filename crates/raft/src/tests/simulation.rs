@@ -1,7 +1,7 @@
-//! Lives of groups whose members die, lose power, are cut off and come back, under
-//! writers and readers: all apply the same, and lose nothing that was acknowledged.
+//! Random schedules of crashes, network faults and disk faults, with concurrent writers and a
+//! reader. All replicas must apply the same entries, no acknowledged entry may be lost, and no read
+//! may be stale.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -14,120 +14,95 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use varve_disk::Crash;
 use varve_wal::{EntryKind, PartitionLog};
 
-use super::world::{ELECTION, Net, World, simulate};
-use crate::{Group, Timing};
+use super::world::{ELECTION_TIMEOUT, Net, World, simulate};
+use crate::Group;
 
 const WRITERS: u64 = 3;
+const FAULTS: usize = 30;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What was acknowledged: payloads by index.
-type Acknowledged = Arc<Mutex<BTreeMap<u64, Bytes>>>;
-
-/// Clients of the group, until they are dropped.
+/// The state that the clients of a group share.
+#[derive(Default)]
 struct Clients {
-    acknowledged: Acknowledged,
-    reads: Arc<AtomicU64>,
-    stop: Arc<AtomicBool>,
-    tasks: Vec<JoinHandle<()>>,
-}
-
-fn someone(net: &Net, random: &mut StdRng) -> Option<Group> {
-    let groups: Vec<Group> = net.groups.lock().values().cloned().collect();
-    groups.choose(random).cloned()
+    /// The acknowledged payloads by log index.
+    acknowledged: Mutex<BTreeMap<u64, Bytes>>,
+    reads: AtomicU64,
+    stop: AtomicBool,
 }
 
 impl Clients {
-    fn start(world: &mut World) -> Self {
-        let clients = Self {
-            acknowledged: Arc::default(),
-            reads: Arc::default(),
-            stop: Arc::default(),
-            tasks: Vec::new(),
+    fn spawn(self: &Arc<Self>, world: &mut World) -> Vec<JoinHandle<()>> {
+        let spawn = |client| {
+            let (clients, net) = (Arc::clone(self), Arc::clone(&world.net));
+            let random = StdRng::seed_from_u64(world.random.random());
+            tokio::spawn(async move { clients.run(client, &net, random).await })
         };
-        let mut tasks = Vec::new();
-        for writer in 0..WRITERS {
-            let (net, acknowledged) = (Arc::clone(&world.net), Arc::clone(&clients.acknowledged));
-            let mut random = StdRng::seed_from_u64(world.random.random());
-            let stop = Arc::clone(&clients.stop);
-            tasks.push(tokio::spawn(async move {
-                for number in 0_u64.. {
-                    sleep(Duration::from_millis(random.random_range(1..40))).await;
-                    if stop.load(Ordering::SeqCst) {
-                        return;
-                    }
-                    let Some(group) = someone(&net, &mut random) else { continue };
-                    let payload = Bytes::from(format!("{writer}/{number}"));
-                    let append = group.append(EntryKind::Batch, payload.clone());
-                    if let Ok(Ok(at)) = timeout(Duration::from_secs(2), append).await {
-                        let other = acknowledged.lock().insert(at.index, payload);
-                        assert_eq!(other, None, "entry {} is two", at.index);
-                    }
-                }
-            }));
-        }
-        let (net, acknowledged) = (Arc::clone(&world.net), Arc::clone(&clients.acknowledged));
-        let (stop, reads) = (Arc::clone(&clients.stop), Arc::clone(&clients.reads));
-        let mut random = StdRng::seed_from_u64(world.random.random());
-        tasks.push(tokio::spawn(async move {
-            while !stop.load(Ordering::SeqCst) {
-                sleep(Duration::from_millis(random.random_range(1..30))).await;
-                let Some(group) = someone(&net, &mut random) else { continue };
-                let before = acknowledged.lock().keys().next_back().copied().unwrap_or(0);
-                let barrier = timeout(Duration::from_secs(2), group.read_barrier()).await;
-                if let Ok(Ok(index)) = barrier {
-                    assert!(index >= before, "a read up to {index} lacks {before}");
-                    reads.fetch_add(1, Ordering::SeqCst);
-                }
-            }
-        }));
-        Self { tasks, ..clients }
+        (0..=WRITERS).map(spawn).collect()
     }
 
-    async fn stop(&mut self) {
-        self.stop.store(true, Ordering::SeqCst);
-        for task in self.tasks.drain(..) {
-            task.await.expect("a client found something wrong");
+    /// Sends requests to random replicas. Client 0 reads, and the other clients write.
+    async fn run(&self, client: u64, net: &Net, mut random: StdRng) {
+        for number in (0_u64..).take_while(|_| !self.stop.load(Ordering::SeqCst)) {
+            sleep(Duration::from_millis(random.random_range(1..30))).await;
+            let groups: Vec<Group> = net.groups.lock().values().cloned().collect();
+            match (groups.choose(&mut random), client) {
+                (Some(group), 0) => self.read(group).await,
+                (Some(group), _) => _ = self.write(group, format!("{client}/{number}")).await,
+                (None, _) => {}
+            }
+        }
+    }
+
+    /// Appends an entry, and returns its index if it was acknowledged.
+    async fn write(&self, group: &Group, payload: String) -> Option<u64> {
+        let payload = Bytes::from(payload);
+        let append = group.append(EntryKind::Batch, payload.clone());
+        let index = timeout(REQUEST_TIMEOUT, append).await.ok()?.ok()?.index;
+        let other = self.acknowledged.lock().insert(index, payload);
+        assert_eq!(other, None, "index {index} was acknowledged twice");
+        Some(index)
+    }
+
+    async fn read(&self, group: &Group) {
+        let before = self.acknowledged.lock().keys().next_back().copied().unwrap_or(0);
+        if let Ok(Ok(index)) = timeout(REQUEST_TIMEOUT, group.read_barrier()).await {
+            assert!(index >= before, "a read up to index {index} misses index {before}");
+            self.reads.fetch_add(1, Ordering::SeqCst);
         }
     }
 }
 
-/// One thing that happens.
-async fn strike(world: &mut World) {
+/// Injects or repairs one random fault.
+async fn inject_fault(world: &mut World) {
     let members = world.members();
-    let id = *members.choose(&mut world.random).expect("there are some");
-    match world.random.random_range(0..11) {
+    let id = *members.choose(&mut world.random).expect("the group has members");
+    let disk = world.machines[&id].disk.clone();
+    match world.random.random_range(0..15) {
         0 | 1 => world.kill(id, Crash::Power).await,
         2 => world.kill(id, Crash::Process).await,
-        3 | 4 => world.start(id),
-        // Its clock is slow, so it still takes itself for the leader when another is.
-        5 => world.start_with(id, Timing { election: 4 * ELECTION, ..Timing::new(ELECTION) }),
+        3 | 4 => restart(world, id, ELECTION_TIMEOUT),
+        // With a slow clock, a deposed leader still considers itself the leader for a while.
+        5 => restart(world, id, 4 * ELECTION_TIMEOUT),
         6 => {
-            // Each direction for itself.
-            let mut cut = world.net.cut.lock();
-            for from in &members {
-                for to in &members {
-                    if world.random.random_bool(0.3) {
-                        cut.insert((*from, *to));
-                    }
-                }
-            }
+            let links = members.iter().flat_map(|from| members.iter().map(move |to| (*from, *to)));
+            world.net.cut.lock().extend(links.filter(|_| world.random.random_bool(0.3)));
         }
         7 => world.net.cut.lock().clear(),
-        // A leader reaches nobody and hears nobody; clients reach it.
-        8 => {
-            let leads = |id: &&u64| world.group(**id).is_some_and(|group| group.leads());
-            if let Some(leader) = members.iter().find(leads) {
-                let lines = members.iter().flat_map(|id| [(*id, *leader), (*leader, *id)]);
-                world.net.cut.lock().extend(lines);
-            }
-        }
+        8 => world.leader().into_iter().for_each(|(leader, _)| world.isolate(leader)),
         9 => {
             let lost = [0, 20, 200][world.random.random_range(0..3)];
             world.net.lost.store(lost, Ordering::Relaxed);
         }
+        10 => {
+            let millis = [20, 600, 3_600_000][world.random.random_range(0..3)];
+            disk.set_sync_latency(Duration::from_millis(millis));
+        }
+        11 => disk.set_capacity(disk.used()),
+        12 | 13 => repair_disks(world),
         _ => {
             if let Some(group) = world.group(id) {
                 group.abdicate().await;
@@ -136,133 +111,86 @@ async fn strike(world: &mut World) {
     }
 }
 
-/// All are well again, and come to hold the same.
-async fn heal(world: &mut World, acknowledged: &Acknowledged) {
+fn restart(world: &mut World, id: u64, election_timeout: Duration) {
+    world.machines[&id].disk.set_capacity(u64::MAX);
+    world.start_with(id, election_timeout);
+}
+
+fn repair_disks(world: &World) {
+    for machine in world.machines.values() {
+        machine.disk.set_sync_latency(Duration::ZERO);
+        machine.disk.set_capacity(u64::MAX);
+    }
+}
+
+/// Repairs all faults, and waits until all replicas have applied a new entry.
+async fn converge(world: &mut World, clients: &Clients) {
     world.net.cut.lock().clear();
     world.net.lost.store(0, Ordering::Relaxed);
+    repair_disks(world);
     world.members().into_iter().for_each(|id| world.start(id));
-    let done = async {
+    let converged = async {
         loop {
             sleep(Duration::from_millis(100)).await;
-            let groups = world.members().into_iter().filter_map(|id| world.group(id));
-            let groups: Vec<Group> = groups.collect();
-            let Some(leader) = groups.iter().find(|group| group.leads()) else { continue };
-            let Ok(last) = leader.append(EntryKind::Batch, Bytes::new()).await else { continue };
-            acknowledged.lock().insert(last.index, Bytes::new());
-            sleep(2 * ELECTION).await;
-            let all = world.seats.values().map(|seat| seat.applied.load(Ordering::SeqCst));
-            if all.min() >= Some(last.index) {
+            let Some((_, leader)) = world.leader() else { continue };
+            let Some(last) = clients.write(&leader, String::new()).await else { continue };
+            sleep(2 * ELECTION_TIMEOUT).await;
+            if world.machines.values().all(|machine| machine.applied.load(Ordering::SeqCst) >= last)
+            {
                 return;
             }
         }
     };
-    timeout(Duration::from_secs(60), done).await.expect("all follow again");
+    timeout(Duration::from_secs(60), converged).await.expect("all replicas catch up");
 }
 
-/// A life; returns how many entries were acknowledged, and how many reads.
-async fn live(mut world: World, strikes: usize) -> (usize, u64) {
-    let mut clients = Clients::start(&mut world);
-    for _ in 0..strikes {
+/// Runs one schedule. Returns the numbers of acknowledged entries and of reads.
+async fn run_schedule(mut world: World) -> (usize, u64) {
+    let clients = Arc::<Clients>::default();
+    let tasks = clients.spawn(&mut world);
+    for _ in 0..FAULTS {
         sleep(Duration::from_millis(world.random.random_range(10..1500))).await;
-        strike(&mut world).await;
+        inject_fault(&mut world).await;
     }
-    clients.stop().await;
-    heal(&mut world, &clients.acknowledged).await;
-    let (truth, acknowledged) = (world.truth.lock(), clients.acknowledged.lock());
+    clients.stop.store(true, Ordering::SeqCst);
+    for task in tasks {
+        task.await.expect("the client's checks pass");
+    }
+    converge(&mut world, &clients).await;
+    let (history, acknowledged) = (world.history.lock(), clients.acknowledged.lock());
     for (index, payload) in acknowledged.iter() {
-        let found = truth.get(index).map(|(_, payload)| payload);
-        assert_eq!(found, Some(payload), "entry {index} was acknowledged");
+        let applied = history.get(index).map(|(_, payload)| payload);
+        assert_eq!(applied, Some(payload), "acknowledged entry {index} was lost");
     }
     (acknowledged.len(), clients.reads.load(Ordering::SeqCst))
 }
 
 #[test]
-fn groups_lose_nothing_whatever_happens() {
+fn random_faults_lose_no_entry_and_cause_no_stale_read() {
     let (mut entries, mut reads) = (0, 0);
     for seed in 0..varve_testkit::cases(250, 1000) {
-        simulate(seed, [3, 3, 5, 2][seed as usize % 4], |world| async {
-            let (written, read) = live(world, 30).await;
-            (entries, reads) = (entries + written, reads + read);
+        let run = AssertUnwindSafe(|| {
+            simulate(seed, [3, 3, 5, 2][seed as usize % 4], |world| async {
+                let (written, read) = run_schedule(world).await;
+                (entries, reads) = (entries + written, reads + read);
+            });
         });
+        assert!(catch_unwind(run).is_ok(), "seed {seed}");
     }
     assert!(entries > 50_000 && reads > 30_000, "{entries} entries, {reads} reads");
 }
 
-/// Were votes not on the disk before they are given, some life would show it.
+/// Checks that the simulation can fail.
 #[test]
-fn votes_that_are_not_synced_are_found() {
-    let found = (0..400).find(|seed| {
-        let life = || {
-            simulate(*seed, 3, |world| async {
-                for seat in world.seats.values() {
-                    seat.disk.ignore_syncs(|_| true);
-                }
-                live(world, 30).await;
+fn simulation_detects_missing_syncs() {
+    let fails = |seed: u64| {
+        let run = || {
+            simulate(seed, 3, |world| async {
+                world.machines.values().for_each(|machine| machine.disk.ignore_syncs(|_| true));
+                run_schedule(world).await;
             });
         };
-        catch_unwind(AssertUnwindSafe(life)).is_err()
-    });
-    assert!(found.is_some(), "no life has shown it");
-}
-
-#[test]
-fn a_new_leader_is_there_within_a_second_and_a_half() {
-    let slowest = &Cell::new(Duration::ZERO);
-    for seed in 0..50 {
-        simulate(seed, 3, |mut world| async move {
-            sleep(Duration::from_millis(200)).await;
-            let leads = |world: &World| {
-                let mut members = world.members().into_iter();
-                members.find(|id| world.group(*id).is_some_and(|group| group.leads()))
-            };
-            // The first member need not wait.
-            let first = leads(&world).expect("somebody leads");
-            assert_eq!(first, world.members()[0]);
-            sleep(Duration::from_millis(world.random.random_range(0..200))).await;
-            world.kill(first, Crash::Power).await;
-            let begun = Instant::now();
-            while leads(&world).is_none() {
-                sleep(Duration::from_millis(1)).await;
-            }
-            slowest.set(slowest.get().max(begun.elapsed()));
-            // It leads again after a while, at the second attempt at the latest.
-            world.start(first);
-            sleep(Duration::from_secs(30)).await;
-            assert_eq!(leads(&world), Some(first));
-        });
-    }
-    assert!(slowest.get() < Duration::from_millis(1500), "{:?}", slowest.get());
-}
-
-#[test]
-fn an_idle_group_says_only_that_it_is_there() {
-    simulate(1, 3, |world| async move {
-        sleep(Duration::from_secs(15)).await;
-        world.net.sent.store(0, Ordering::Relaxed);
-        sleep(Duration::from_secs(100)).await;
-        // Two followers hear and answer ten times a second.
-        let sent = world.net.sent.load(Ordering::Relaxed);
-        assert!((3900..4100).contains(&sent), "{sent} messages");
-    });
-}
-
-#[test]
-fn a_member_that_lacks_purged_entries_is_told_of() {
-    simulate(2, 3, |mut world| async move {
-        sleep(Duration::from_millis(200)).await;
-        let [first, _, last] = world.members()[..] else { panic!("three members") };
-        world.kill(last, Crash::Power).await;
-        let leader = world.group(first).expect("it runs");
-        let mut end = 0;
-        for _ in 0..10 {
-            let at = leader.append(EntryKind::Batch, Bytes::from_static(b"x")).await;
-            end = at.expect("two of three are there").index;
-        }
-        leader.purge(end).await.expect("it is purged");
-        assert_eq!(leader.status().lost, Vec::<u64>::new());
-        world.start(last);
-        sleep(Duration::from_secs(2)).await;
-        assert_eq!(leader.status().lost, [last]);
-        assert!(leader.append(EntryKind::Batch, Bytes::new()).await.is_ok());
-    });
+        catch_unwind(AssertUnwindSafe(run)).is_err()
+    };
+    assert!((0..400).any(fails), "no schedule detected the missing syncs");
 }

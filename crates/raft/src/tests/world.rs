@@ -1,4 +1,4 @@
-//! The members of one group, each with a disk of its own, and the lines between them.
+//! The replicas of one group, each with its own disk, and the network between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,172 +8,248 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prometheus::Registry;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 use varve_disk::{Crash, SimDisk};
 use varve_runtime::SimScheduler;
 use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
-use varve_wire::v1::RaftMessage;
+use varve_wire::v1::{RaftBeacon, RaftMessage};
 
-use crate::{Group, GroupConfig, Network, Timing};
+use crate::{Group, GroupConfig, Host, Impairment, Metrics, Transport};
 
-/// The log that the group is about.
-const PARTITION: u32 = 7;
-pub(super) const ELECTION: Duration = Duration::from_millis(500);
+/// The WAL's log number for the group.
+pub(super) const LOG: u32 = 7;
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All lines between members.
+/// The network between all replicas.
 pub(super) struct Net {
     pub(super) groups: Mutex<BTreeMap<u64, Group>>,
-    /// From whom nothing reaches whom.
+    /// The broken links, as (sender, receiver).
     pub(super) cut: Mutex<BTreeSet<(u64, u64)>>,
-    /// Messages of a thousand that get lost; as many come twice.
+    /// How many of 1,000 messages are dropped. The same number is duplicated.
     pub(super) lost: AtomicU64,
+    /// A fixed one-way latency. Without it, latencies are random and reorder messages.
+    pub(super) latency: Mutex<Option<Duration>>,
+    /// While this is `Some`, messages on broken links are stored here instead of being dropped.
+    pub(super) held: Mutex<Option<Vec<RaftMessage>>>,
+    /// Number of requests and responses sent, excluding beacons.
     pub(super) sent: AtomicU64,
     random: Mutex<StdRng>,
 }
 
-struct Lines(Arc<Net>);
-
-impl Network for Lines {
-    fn send(&self, message: RaftMessage) {
-        let Self(net) = self;
-        net.sent.fetch_add(1, Ordering::Relaxed);
-        let mut random = net.random.lock();
-        let lost = net.lost.load(Ordering::Relaxed);
+impl Net {
+    /// Returns the delay of each copy of a message that will arrive.
+    fn delays(&self) -> Vec<Duration> {
+        let (mut random, lost) = (self.random.lock(), self.lost.load(Ordering::Relaxed));
         let copies = match random.random_range(0..1000) {
-            luck if luck < lost => 0,
-            luck if luck < 2 * lost => 2,
+            draw if draw < lost => 0,
+            draw if draw < 2 * lost => 2,
             _ => 1,
         };
-        for _ in 0..copies {
-            // Most are quick, some take another way.
-            let slow = random.random_bool(0.05);
-            let micros = random.random_range(100..if slow { 200_000 } else { 3_000 });
-            let (net, message) = (Arc::clone(net), message.clone());
+        let mut random_delay = || {
+            // A few messages are delayed for long enough to cross an election.
+            let max_micros = match random.random_range(0..1000) {
+                0..2 => 3_000_000,
+                2..50 => 200_000,
+                _ => 3_000,
+            };
+            Duration::from_micros(random.random_range(100..max_micros))
+        };
+        (0..copies).map(|_| self.latency.lock().unwrap_or_else(&mut random_delay)).collect()
+    }
+
+    /// Returns the receiving replica, if it is running and the link works.
+    fn receiver(&self, from: u64, to: u64) -> Option<Group> {
+        self.groups.lock().get(&to).filter(|_| !self.cut.lock().contains(&(from, to))).cloned()
+    }
+}
+
+struct SimTransport(Arc<Net>);
+
+impl Transport for SimTransport {
+    fn send(&self, message: RaftMessage) {
+        self.0.sent.fetch_add(1, Ordering::Relaxed);
+        for delay in self.0.delays() {
+            let (net, message) = (Arc::clone(&self.0), message.clone());
             tokio::spawn(async move {
-                sleep(Duration::from_micros(micros)).await;
-                if !net.cut.lock().contains(&(message.from, message.to)) {
-                    let group = net.groups.lock().get(&message.to).cloned();
-                    group.into_iter().for_each(|group| group.receive(message.clone()));
+                sleep(delay).await;
+                match net.receiver(message.from, message.to) {
+                    Some(group) => group.receive(message),
+                    None => net.held.lock().iter_mut().for_each(|held| held.push(message.clone())),
                 }
             });
         }
     }
+
+    fn announce(&self, beacons: Vec<RaftBeacon>) {
+        for beacon in beacons {
+            for delay in self.0.delays() {
+                let net = Arc::clone(&self.0);
+                tokio::spawn(async move {
+                    sleep(delay).await;
+                    if let Some(group) = net.receiver(beacon.from, beacon.to) {
+                        group.receive_beacon(&beacon);
+                    }
+                });
+            }
+        }
+    }
 }
 
-/// What was found at one index of the group's log, by whoever applied it first.
-pub(super) type Truth = Arc<Mutex<BTreeMap<u64, (u64, Bytes)>>>;
+/// The term and payload at each log index, as first applied by any replica.
+pub(super) type History = Arc<Mutex<BTreeMap<u64, (u64, Bytes)>>>;
 
-pub(super) struct Seat {
+/// The machine of one replica.
+pub(super) struct Machine {
     pub(super) disk: SimDisk,
-    log: Option<Arc<SegmentLog>>,
-    /// The last index that it has applied since its start.
+    pub(super) impairment: Arc<Mutex<Impairment>>,
+    process: Option<Process>,
+    /// The last index that the replica has applied since it started.
     pub(super) applied: Arc<AtomicU64>,
+}
+
+struct Process {
+    wal: Arc<SegmentLog>,
+    ticker: JoinHandle<()>,
+    applier: JoinHandle<()>,
 }
 
 pub(super) struct World {
     pub(super) net: Arc<Net>,
-    pub(super) seats: BTreeMap<u64, Seat>,
-    pub(super) truth: Truth,
+    pub(super) machines: BTreeMap<u64, Machine>,
+    pub(super) history: History,
     pub(super) random: StdRng,
-    timing: Timing,
 }
 
-/// Runs a simulation in which all that is random follows from the seed.
+/// Runs `scenario` in simulated time, on a group whose replicas have just started.
 pub(super) fn simulate<F: Future<Output = ()>>(
     seed: u64,
-    members: u64,
-    life: impl FnOnce(World) -> F,
+    replicas: u64,
+    scenario: impl FnOnce(World) -> F,
 ) {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
     SimScheduler::new(seed).enter();
-    runtime.block_on(async { life(World::new(seed, members)).await });
+    runtime.block_on(async { scenario(World::new(seed, replicas)).await });
+}
+
+/// Opens a WAL that writes on the calling task.
+pub(super) fn open_wal(disk: &SimDisk) -> Arc<SegmentLog> {
+    let config =
+        SegmentLogConfig { segment_bytes: 32 << 10, stepped: true, ..SegmentLogConfig::default() };
+    SegmentLog::open(Arc::new(disk.clone()), Path::new("/log"), config).expect("open the WAL")
 }
 
 impl World {
-    fn new(seed: u64, members: u64) -> Self {
+    fn new(seed: u64, replicas: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let net = Net {
             groups: Mutex::default(),
             cut: Mutex::default(),
             lost: AtomicU64::new(0),
+            latency: Mutex::default(),
+            held: Mutex::default(),
             sent: AtomicU64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(!seed)),
         };
-        let seat =
-            |_| Seat { disk: SimDisk::new(random.random()), log: None, applied: Arc::default() };
-        let seats: Vec<Seat> = (0..members).map(seat).collect();
-        let mut world = Self {
-            net: Arc::new(net),
-            seats: (11..).zip(seats).collect(),
-            truth: Truth::default(),
-            random,
-            timing: Timing::new(ELECTION),
+        let machine = |id| {
+            let (impairment, process, applied) = Default::default();
+            (id, Machine { disk: SimDisk::new(random.random()), impairment, process, applied })
         };
-        for id in world.members() {
-            world.start(id);
-        }
+        let machines = (11..11 + replicas).map(machine).collect();
+        let mut world = Self { net: Arc::new(net), machines, history: History::default(), random };
+        world.members().into_iter().for_each(|id| world.start(id));
         world
     }
 
     pub(super) fn members(&self) -> Vec<u64> {
-        self.seats.keys().copied().collect()
+        self.machines.keys().copied().collect()
     }
 
     pub(super) fn group(&self, id: u64) -> Option<Group> {
         self.net.groups.lock().get(&id).cloned()
     }
 
-    /// Starts the member, which applies its log from the beginning.
-    pub(super) fn start(&mut self, id: u64) {
-        self.start_with(id, self.timing);
+    /// Returns the replica that considers itself the leader, preferring the latest term.
+    pub(super) fn leader(&self) -> Option<(u64, Group)> {
+        let groups = self.net.groups.lock().clone().into_iter();
+        groups.filter(|(_, group)| group.leads()).max_by_key(|(_, group)| group.status().term)
     }
 
-    /// The same with a sense of time of its own.
-    pub(super) fn start_with(&mut self, id: u64, timing: Timing) {
-        let members = self.members();
-        let Some(seat) = self.seats.get_mut(&id).filter(|seat| seat.log.is_none()) else { return };
-        let settings = SegmentLogConfig {
-            segment_bytes: 32 << 10,
-            stepped: true,
-            ..SegmentLogConfig::default()
+    /// Waits for a leader.
+    pub(super) async fn wait_for_leader(&self) -> (u64, Group) {
+        let found = async {
+            loop {
+                match self.leader() {
+                    Some(leader) => return leader,
+                    None => sleep(Duration::from_millis(1)).await,
+                }
+            }
         };
-        let disk = Arc::new(seat.disk.clone());
-        let log = SegmentLog::open(disk, Path::new("/log"), settings).expect("the log opens");
-        let config = GroupConfig { own: id, members, timing, retained: Arc::default() };
-        let lines = Arc::new(Lines(Arc::clone(&self.net)));
-        let group = Group::start(config, log.replica(PARTITION), lines);
-        seat.log = Some(log);
-        seat.applied = Arc::default();
-        let (events, truth) = (group.subscribe(1), Arc::clone(&self.truth));
-        tokio::spawn(apply(events, truth, Arc::clone(&seat.applied)));
+        timeout(Duration::from_secs(60), found).await.expect("a leader is elected")
+    }
+
+    /// Breaks all links to and from a replica.
+    pub(super) fn isolate(&self, id: u64) {
+        let links = self.members().into_iter().flat_map(|other| [(id, other), (other, id)]);
+        self.net.cut.lock().extend(links);
+    }
+
+    /// Starts a replica unless it is running.
+    pub(super) fn start(&mut self, id: u64) {
+        self.start_with(id, ELECTION_TIMEOUT);
+    }
+
+    /// Starts a replica with its own election timeout.
+    pub(super) fn start_with(&mut self, id: u64, election_timeout: Duration) {
+        let members = self.members();
+        let Some(machine) = self.machines.get_mut(&id).filter(|m| m.process.is_none()) else {
+            return;
+        };
+        let wal = open_wal(&machine.disk);
+        let transport = Arc::new(SimTransport(Arc::clone(&self.net)));
+        let metrics = Metrics::new(&Registry::new()).expect("register the metrics");
+        let host = Host::new(Arc::clone(&wal), transport, election_timeout, metrics);
+        let group = host.start(GroupConfig { partition: 0, own: id, members }, LOG);
+        let impairment = Arc::clone(&machine.impairment);
+        let ticker = tokio::spawn(async move { host.run(|| *impairment.lock()).await });
+
+        let purged = wal.replica(LOG).purged().index;
+        machine.applied = Arc::new(purged.into());
+        let (events, history) = (group.subscribe(purged + 1), Arc::clone(&self.history));
+        let applier = tokio::spawn(apply(events, history, Arc::clone(&machine.applied)));
+        machine.process = Some(Process { wal, ticker, applier });
         self.net.groups.lock().insert(id, group);
     }
 
-    /// Ends a member: its process, or the power of its machine.
+    /// Kills a replica's process, or cuts the power of its machine.
     pub(super) async fn kill(&mut self, id: u64, crash: Crash) {
-        let Some(seat) = self.seats.get_mut(&id) else { return };
-        let Some(log) = seat.log.take() else { return };
-        seat.disk.crash(crash);
+        let Some(machine) = self.machines.get_mut(&id) else { return };
+        let Some(process) = machine.process.take() else { return };
+        machine.disk.crash(crash);
+        machine.disk.set_sync_latency(Duration::ZERO);
+        process.ticker.abort();
         let group = self.net.groups.lock().remove(&id);
         if let Some(group) = group {
             group.close().await;
         }
-        log.close();
-        seat.disk = seat.disk.reboot();
+        process.applier.await.expect("the replica applied the same entries as the others");
+        process.wal.close();
+        machine.disk = machine.disk.reboot();
     }
 }
 
-/// Holds what is applied against what others have applied.
-async fn apply(mut events: mpsc::Receiver<LogEvent>, truth: Truth, applied: Arc<AtomicU64>) {
+/// Checks that a replica applies entries in order, and the same entries as all other replicas.
+async fn apply(mut events: mpsc::Receiver<LogEvent>, history: History, applied: Arc<AtomicU64>) {
     while let Some(event) = events.recv().await {
         let LogEvent::Entry(entry) = event else { continue };
-        assert_eq!(entry.index, applied.fetch_add(1, Ordering::SeqCst) + 1, "in order");
         let found = (entry.term, entry.payload);
-        let known = truth.lock().entry(entry.index).or_insert_with(|| found.clone()).clone();
-        assert_eq!(known, found, "entry {} is two", entry.index);
+        let first = history.lock().entry(entry.index).or_insert_with(|| found.clone()).clone();
+        assert_eq!(first, found, "replicas applied different entries at index {}", entry.index);
+        assert_eq!(entry.index, applied.fetch_add(1, Ordering::SeqCst) + 1, "entry out of order");
     }
 }

@@ -104,14 +104,6 @@ impl Batch {
                 bounds.last = Position { term: last.term.max(FIRST_TERM), index: next };
                 Ok(bounds.last)
             }
-            Operation::Append { at: Placement::InTerm(term), .. } => {
-                // L-12: check leadership here, where no other append can interleave.
-                if !request.state.is_leader_in(term) || term < last.term {
-                    return Err(LogError::NotLeader { partition });
-                }
-                bounds.last = Position { term, index: next };
-                Ok(bounds.last)
-            }
             Operation::Append { at: Placement::At(at), .. }
                 if at.index == next && at.term >= last.term =>
             {

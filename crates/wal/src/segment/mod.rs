@@ -8,6 +8,7 @@ mod batch;
 mod files;
 mod format;
 mod index;
+mod progress;
 mod read;
 mod recover;
 mod replay;
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -33,6 +34,7 @@ use varve_disk::{Disk, Space};
 
 use crate::{LogError, Metrics, PartitionLog};
 use index::Index;
+use progress::WriteProgress;
 pub use replica::Replica;
 use request::Request;
 use writer::Writer;
@@ -95,6 +97,7 @@ struct Shared {
     queue_permits: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<u32, Arc<PartitionState>>>,
     closed: watch::Sender<Option<Closed>>,
+    progress: WriteProgress,
 }
 
 #[derive(Default)]
@@ -113,8 +116,7 @@ struct Closed {
 struct PartitionState {
     id: u32,
     index: Mutex<Index>,
-    /// The term in which this replica is the leader, or 0 if it is not.
-    leading: AtomicU64,
+
     /// Publishes the last durable index to subscribers.
     durable: watch::Sender<u64>,
 }
@@ -167,6 +169,7 @@ impl SegmentLog {
             config,
             partitions: RwLock::new(partitions),
             closed: watch::Sender::new(None),
+            progress: WriteProgress::default(),
         });
         let writer = Writer::new(Arc::clone(&shared), recovered);
         let running = if shared.config.stepped {
@@ -211,6 +214,24 @@ impl SegmentLog {
         self.shared.disk.space(&self.shared.dir)
     }
 
+    /// Returns a number that identifies the write and sync in progress, or `None` if the writer is
+    /// idle. A caller that keeps seeing the same number knows that the disk is slow or stalled.
+    pub fn current_write(&self) -> Option<u64> {
+        self.shared.progress.current()
+    }
+
+    /// Returns whether the WAL in `dir` has any segment file. Every WAL that was ever written has
+    /// at least one.
+    ///
+    /// # Errors
+    /// Fails if `dir` exists but cannot be listed.
+    pub fn exists(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+        match disk.list(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            names => Ok(names?.iter().any(|name| name.ends_with(recover::SUFFIX))),
+        }
+    }
+
     /// Waits for a fatal error (a failed write or sync) and returns it.
     ///
     /// No further appends are possible. The state of the disk is unknown until recovery runs, so
@@ -236,11 +257,7 @@ impl SegmentLog {
 impl PartitionState {
     fn new(id: u32, index: Index) -> Self {
         let durable = watch::Sender::new(index.last.index);
-        Self { id, index: Mutex::new(index), leading: AtomicU64::new(0), durable }
-    }
-
-    fn is_leader_in(&self, term: u64) -> bool {
-        self.leading.load(Ordering::SeqCst) == term
+        Self { id, index: Mutex::new(index), durable }
     }
 }
 

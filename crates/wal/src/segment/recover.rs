@@ -20,7 +20,7 @@ use super::scan::{Content, Item, Scan, scan};
 use crate::LogError;
 
 /// File name suffix of segments.
-const SUFFIX: &str = ".segment";
+pub(super) const SUFFIX: &str = ".segment";
 /// Maximum number of threads that scan segments concurrently.
 const MAX_SCAN_THREADS: usize = 4;
 

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -78,26 +77,6 @@ impl Replica {
             }
             Ok(())
         })
-    }
-
-    /// Sets the term in which this replica is the leader, or 0 if it is not. [`Replica::append_in`]
-    /// then refuses entries of any other term, including entries that are already queued.
-    pub fn set_leader_term(&self, term: u64) {
-        self.state.leading.store(term, Ordering::SeqCst);
-    }
-
-    /// Appends an entry as the leader of `term`. On `Ok` the entry is durable on this disk.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`PartitionLog::append`].
-    pub async fn append_in(
-        &self,
-        term: u64,
-        kind: EntryKind,
-        payload: Bytes,
-    ) -> Result<Position, LogError> {
-        self.check_size(&payload)?;
-        self.request(Operation::Append { at: Placement::InTerm(term), kind, payload }).await
     }
 
     /// Removes all entries after `index`. The partition's subscriptions end with `Truncated`.
@@ -203,6 +182,9 @@ impl Replica {
     }
 
     async fn await_response(&self, response: ResponseReceiver) -> Result<Position, LogError> {
+        if self.shared.config.stepped && response.is_empty() {
+            self.shared.wait_for_simulated_sync().await;
+        }
         self.thread.step().await;
         response.await.map_err(|_| self.closed_error())?
     }
@@ -213,7 +195,11 @@ impl Replica {
             .unwrap_or_else(|| LogError::Closed { reason: "the writer thread has stopped".into() })
     }
 
-    fn check_size(&self, payload: &Bytes) -> Result<(), LogError> {
+    /// Checks that `payload` fits in a segment.
+    ///
+    /// # Errors
+    /// Returns `TooLarge` if it does not.
+    pub fn check_size(&self, payload: &Bytes) -> Result<(), LogError> {
         let limit = usize::try_from(self.shared.config.segment_bytes / 2).unwrap_or(usize::MAX);
         if payload.len() > limit {
             return Err(LogError::TooLarge { size: payload.len(), limit });

@@ -43,8 +43,6 @@ pub(super) enum Placement {
     Next,
     /// At exactly this position.
     At(Position),
-    /// After the last entry, provided that this replica is the leader in this term.
-    InTerm(u64),
 }
 
 impl Operation {

@@ -60,6 +60,8 @@ impl Writer {
     }
 
     fn write_or_close(&mut self, requests: VecDeque<Request>) -> bool {
+        let shared = Arc::clone(&self.shared);
+        let _write = shared.progress.begin();
         let result = self.write_all(requests);
         if let Err(error) = result {
             tracing::error!(%error, "failed to write WAL; no further writes will be acknowledged");
@@ -70,6 +72,7 @@ impl Writer {
     }
 
     fn mark_idle(&mut self) {
+        let _write = self.shared.progress.begin();
         if let Err(error) = self.files.mark() {
             tracing::warn!(%error, "failed to write WAL end mark");
         }

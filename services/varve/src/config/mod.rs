@@ -98,8 +98,8 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ServerConfig {
     /// Listen address of the HTTP API, such as `:9009` or `localhost:9009`. If empty, Varve listens
-    /// on port 9009 of 127.0.0.1. With a remote bucket, it also listens on the network interface
-    /// used to connect to the bucket.
+    /// on port 9009 of 127.0.0.1 and, with a remote bucket, of the network interface that connects
+    /// to the bucket.
     pub http_listen: Option<ListenAddress>,
     /// Listen address for gRPC between Varve processes. If empty, Varve listens on the network
     /// interface used to connect to the bucket, on port 9095 or on a free port if 9095 is in use.
@@ -267,6 +267,11 @@ impl Config {
         } else {
             self.bucket.url.clone()
         }
+    }
+
+    /// Returns the directory of the ingester's WAL and sealed files.
+    pub(crate) fn ingester_dir(&self) -> PathBuf {
+        self.data_dir.join("ingester")
     }
 
     /// Returns the configuration as YAML, with provider options, headers and passwords masked.

@@ -53,7 +53,8 @@ pub(crate) struct ProcessAdmin {
 impl Admin for ProcessAdmin {
     /// Checks readiness. A process stays ready while its bucket is unavailable, because it can
     /// still store writes on its disk and serve recent data. All processes share the bucket, so
-    /// marking them unready would stop all traffic.
+    /// marking them unready would stop all traffic. A process that alone cannot reach the bucket is
+    /// not ready.
     async fn ready(&self) -> Result<Option<String>, String> {
         if !self.ready.load(Ordering::Acquire) {
             let failure = self
@@ -70,6 +71,10 @@ impl Admin for ProcessAdmin {
         // cause a loss of quorum.
         if let Some(problem) = self.stale_address_problem() {
             return Err(format!("{}: {}", problem.summary, problem.remedy));
+        }
+        let reason = self.cluster.get().and_then(Cluster::not_ready_reason);
+        if let Some(reason) = reason.or_else(|| self.ingester.get()?.not_ready_reason()) {
+            return Err(reason);
         }
         let bucket =
             self.bucket_problem().map(|bucket| format!("{}: {}", bucket.summary, bucket.error));
@@ -144,6 +149,14 @@ impl Admin for ProcessAdmin {
         self.cluster()?.forget(node).await
     }
 
+    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
+        self.cluster()?.acknowledge_loss(node).await
+    }
+
+    async fn set_replication_factor(&self, factor: u64) -> Result<(), Error> {
+        self.cluster()?.set_replication_factor(factor).await
+    }
+
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error> {
         let receipts = self.catalog()?.receipts(&tenant, MAX_RECEIPTS).await?;
         Ok(receipts.into_iter().map(receipt).collect())
@@ -158,7 +171,7 @@ impl ProcessAdmin {
             impact: "the process accepts no more writes; replicated partitions fail over to other \
                  nodes"
                 .to_owned(),
-            remedy: "restart the process; if its data directory is empty, it joins as a new node"
+            remedy: "restart the process; if its data directory is empty, it replaces the old node"
                 .to_owned(),
         });
         let bucket = self.bucket_problem().map(|problem| ClusterProblem {
@@ -167,8 +180,12 @@ impl ProcessAdmin {
             remedy: format!("{}; last error: {}", problem.remedy, problem.error),
         });
         let rule_problems = self.ruler.get().map(RulerServices::problems).unwrap_or_default();
-        let own = [failure, self.stale_address_problem(), self.full_disk_problem(), bucket];
-        own.into_iter().flatten().chain(rule_problems).collect()
+        let ingester = self.ingester.get().zip(self.cluster.get());
+        let disk_problems = ingester
+            .into_iter()
+            .flat_map(|(ingester, cluster)| ingester.problems(&cluster.label()));
+        let own = [failure, self.stale_address_problem(), bucket];
+        own.into_iter().flatten().chain(disk_problems).chain(rule_problems).collect()
     }
 
     fn stale_address_problem(&self) -> Option<ClusterProblem> {
@@ -182,17 +199,6 @@ impl ProcessAdmin {
             remedy: "the other nodes learn the new address when the bucket is available; do not \
                  restart any other node until then"
                 .to_owned(),
-        })
-    }
-
-    fn full_disk_problem(&self) -> Option<ClusterProblem> {
-        let cause = self.ingester.get()?.disk_problem()?;
-        Some(ClusterProblem {
-            summary: format!("the disk of {} is full", self.cluster.get()?.address()),
-            impact: "writes to the partitions that this node leads fail with 503".to_owned(),
-            remedy: format!(
-                "free space in the node's data directory, or drain the node; details: {cause}"
-            ),
         })
     }
 

@@ -1,21 +1,24 @@
 //! Cluster membership of this process, and its metrics.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus::{IntGauge, Registry};
+use prometheus::{Gauge, Registry};
 use tokio::sync::watch;
-use varve_bucket::Bucket;
+use varve_bucket::{Bucket, paths};
 use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
 use varve_disk::RealDisk;
 use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
 use super::table_store::BucketTableStore;
 use crate::cli::Failure;
-use crate::config::Config;
+use crate::config::{Config, Role};
 
-/// Interval between updates of `varve_cluster_problems`.
-const PROBLEM_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between updates of the metrics about the cluster's health.
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Creates this process's cluster node, backed by the cluster table in the bucket.
 pub(super) async fn open(
@@ -30,6 +33,9 @@ pub(super) async fn open(
         address,
         roles: config.roles.iter().map(|role| role.name().to_owned()).collect(),
         cluster: config.cluster.clone(),
+        host_name: super::host_name(),
+        lacks_ingester_dir: config.has(Role::Ingester)
+            && matches!(config.ingester_dir().try_exists(), Ok(false)),
     };
     let deps = Deps {
         store: Arc::new(BucketTableStore(bucket.clone())),
@@ -38,6 +44,20 @@ pub(super) async fn open(
         clock: Arc::clone(clock),
     };
     Ok(Cluster::open(node, deps).await?)
+}
+
+/// Denies other users access to the cluster table if the bucket is a local directory, because the
+/// table contains the cluster secret. The directory's group keeps its access.
+pub(super) fn protect_local_table(config: &Config) {
+    let url = config.bucket_url();
+    let root = url.strip_prefix("file://").unwrap_or(&url);
+    let dir = Path::new(root).join(paths::cluster().to_string());
+    let mode = fs::metadata(&dir).map_or(0, |metadata| metadata.permissions().mode());
+    if mode & 0o007 != 0
+        && let Err(error) = fs::set_permissions(&dir, Permissions::from_mode(mode & !0o007))
+    {
+        tracing::warn!(%error, dir = %dir.display(), "failed to restrict access to the cluster table");
+    }
 }
 
 /// Runs the cluster membership protocol until shutdown. Stops the process if the node leaves the
@@ -62,8 +82,8 @@ pub(super) fn export_metrics(
     cluster: Cluster,
     mut topology: watch::Receiver<Arc<Topology>>,
 ) -> Result<(), Failure> {
-    let gauge = |name: &str, help: &str| -> Result<IntGauge, Failure> {
-        let gauge = IntGauge::new(name, help)?;
+    let gauge = |name: &str, help: &str| -> Result<Gauge, Failure> {
+        let gauge = Gauge::new(name, help)?;
         registry.register(Box::new(gauge.clone()))?;
         Ok(gauge)
     };
@@ -76,16 +96,37 @@ pub(super) fn export_metrics(
         "Number of problems that `varve cluster status` reports. Only the controller counts \
          problems; all other processes report 0.",
     )?;
+    let under_replicated = gauge(
+        "varve_cluster_under_replicated_partitions",
+        "Number of partitions with fewer running replicas than were configured or previously \
+         reached. Only the controller counts them; all other processes report 0.",
+    )?;
+    let losses = gauge(
+        "varve_cluster_data_losses",
+        "Number of possible data losses that no operator has acknowledged.",
+    )?;
+    let clock_offset = gauge(
+        "varve_cluster_clock_offset_seconds",
+        "How far this node's clock is ahead of the median clock of all nodes, in seconds.",
+    )?;
+    let bucket_isolated = gauge(
+        "varve_cluster_bucket_isolated",
+        "1 if this node cannot reach the bucket while other nodes can, and 0 otherwise.",
+    )?;
     tokio::spawn(async move {
         loop {
-            let count = cluster.known_problems();
-            problems.set(i64::try_from(count).unwrap_or(i64::MAX));
-            tokio::time::sleep(PROBLEM_POLL_INTERVAL).await;
+            let health = cluster.health();
+            problems.set(health.problems as f64);
+            under_replicated.set(health.under_replicated.into());
+            losses.set(health.losses as f64);
+            clock_offset.set(health.clock_offset_ms as f64 / 1000.0);
+            bucket_isolated.set(u8::from(health.bucket_isolated).into());
+            tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
         }
     });
     tokio::spawn(async move {
         loop {
-            version.set(topology.borrow_and_update().version().cast_signed());
+            version.set(topology.borrow_and_update().version() as f64);
             if topology.changed().await.is_err() {
                 return;
             }

@@ -190,6 +190,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
         }
     };
     let _ = admin.topology.set(topology.clone());
+    cluster::protect_local_table(&config);
     cluster::export_metrics(&registry, cluster.clone(), topology.clone())?;
 
     let timeout = config.server.shutdown_timeout.0;
@@ -239,7 +240,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
     if let Some(cause) = shared.shutdown.failure() {
         return Err(cause.into());
     }
-    if started.ingester.is_some_and(|ingester| ingester.held().replicas.is_empty()) {
+    if started.ingester.is_some_and(|ingester| ingester.has_stopped_empty()) {
         shared.cluster.stopped_empty().await;
     }
     tracing::info!("stopped");
@@ -247,12 +248,16 @@ async fn serve(config: Config) -> Result<(), Failure> {
 }
 
 fn process_info() -> Result<varve_api::ProcessInfo, Failure> {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     Ok(varve_api::ProcessInfo {
         working_dir: std::env::current_dir()?.to_string_lossy().into_owned(),
-        host: host.trim().to_owned(),
+        host: host_name(),
         cores: std::thread::available_parallelism().map_or(1, usize::from),
     })
+}
+
+/// Returns the host name, or an empty string if it is unknown.
+fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
 /// Installs signal handlers and returns a future that resolves on SIGTERM or SIGINT.

@@ -69,7 +69,7 @@ pub(super) async fn start(
     if shared.config.has(Role::Ingester) {
         let running = ingester(shared).await?;
         routes.add_service(running.ingest);
-        routes.add_service(running.raft);
+        routes.add_service(running.consensus);
         let ingester = running.ingester.clone();
         shared.cluster.set_replica_report_fn(move || ingester.held());
         let _ = admin.ingester.set(running.ingester.clone());
@@ -122,7 +122,8 @@ pub(super) async fn start(
 
 async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester, Failure> {
     let deps = varve_ingester::Deps {
-        data_dir: shared.config.data_dir.join("ingester"),
+        data_dir: shared.config.ingester_dir(),
+        bucket_isolated: shared.cluster.bucket_isolated(),
         topology: shared.topology.clone(),
         address: shared.cluster.address().clone(),
         pool: Arc::clone(&shared.pool),

@@ -44,6 +44,10 @@ impl TableStore for BucketTableStore {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         Ok(self.0.put(&path(name), bytes).await?)
     }
+
+    fn is_failing(&self) -> bool {
+        self.0.problem().is_some()
+    }
 }
 
 fn path(name: &str) -> ObjectPath {

@@ -91,7 +91,7 @@ mod tests {
     use super::prometheus_count;
 
     #[test]
-    fn correction_count_doubles_like_prometheus() {
+    fn monotonicity_fix_count_doubles_as_in_prometheus() {
         for (by_step, count) in
             [(&[0, 3][..], 3), (&[1], 1), (&[1, 0], 2), (&[0, 1, 1, 0], 8), (&[], 0)]
         {

@@ -217,7 +217,7 @@ fn daily_rollups_are_joined_into_weeks_and_quarters() {
 }
 
 #[test]
-fn joined_rollup_is_split_into_weeks_and_affected_days() {
+fn removing_days_splits_rollup_into_weeks_and_days() {
     let range = |range: (i64, i64)| TimeRange::new(range.0 * DAY_MS, range.1 * DAY_MS);
     let days = |parts: Vec<TimeRange>| {
         let parts = parts.into_iter().map(|part| (part.start / DAY_MS, part.end / DAY_MS));

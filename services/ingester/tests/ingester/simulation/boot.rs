@@ -133,6 +133,7 @@ impl World {
         let catalog = Arc::new(catalog.map_err(|e| format!("catalog: {e}"))?);
         let shutdown = Shutdown::new();
         let deps = Deps {
+            bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
             topology: watch::channel(topology(&PARTITIONS)).1,
             address: here(),
@@ -147,6 +148,11 @@ impl World {
         let mark = if self.random.random_bool(0.5) { 1.0 } else { 0.95 };
         let StartedIngester { ingester, .. } =
             start(config(mark), deps).await.map_err(|e| e.to_string())?;
+        // The ingester would retry such a replica in real time. Here, the next boot does that.
+        let mut problems = ingester.problems("the node").into_iter().map(|p| p.summary);
+        if let Some(problem) = problems.find(|problem| problem.contains("cannot be opened")) {
+            return Err(problem);
+        }
         Ok(RunningIngester { ingester, catalog, _shutdown: shutdown })
     }
 

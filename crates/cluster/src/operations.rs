@@ -1,0 +1,76 @@
+//! The operations that an operator performs on the cluster table. Each writes the next version
+//! directly, without the controller.
+
+use varve_model::{Error, ErrorKind};
+
+use crate::Table;
+use crate::member::Member;
+use crate::peers::with_timeout;
+use crate::replication::MAX_FACTOR;
+
+impl Member {
+    /// Marks a node as leaving, or clears the mark if `cancel` is set.
+    pub(crate) async fn drain(&self, number: u64, cancel: bool) -> Result<(), Error> {
+        let mark = |table: &mut Table| {
+            let node = table.nodes.iter_mut().find(|node| node.number == number);
+            let node = node.ok_or_else(|| node_not_found(number))?;
+            let changes = node.leaving == cancel;
+            node.leaving = !cancel;
+            Ok(changes)
+        };
+        self.change(mark).await
+    }
+
+    /// Removes an unreachable node from the cluster and records any possible data loss.
+    pub(crate) async fn forget(&self, number: u64) -> Result<(), Error> {
+        let newest = self.store.newest().await?;
+        let node = newest.as_ref().and_then(|table| table.node(number));
+        let node = node.ok_or_else(|| node_not_found(number))?;
+        let address = &node.info.address;
+        let hello = with_timeout(self.peers.hello(address)).await;
+        if hello.is_ok_and(|other| other.data_dir_id == node.info.data_dir_id) {
+            let text = format!(
+                "{} is still running at {address}: drain it to avoid losing data, or stop it first",
+                node.label()
+            );
+            return Err(Error::new(ErrorKind::Execution, text));
+        }
+        let (oldest, now) = (self.oldest_unshipped(node).await?, self.clock.now_ms());
+        let forget_node = |table: &mut Table| {
+            let is_there = table.node(number).is_some();
+            table.forget_node(number, oldest, now);
+            Ok(is_there)
+        };
+        self.change(forget_node).await
+    }
+
+    /// Removes the possible data losses that are recorded for a node.
+    pub(crate) async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
+        let acknowledge = |table: &mut Table| {
+            if table.losses.extract_if(.., |loss| loss.node == node).count() == 0 {
+                let text = format!("no data loss is recorded for node {node}");
+                return Err(Error::new(ErrorKind::NotFound, text));
+            }
+            Ok(true)
+        };
+        self.change(acknowledge).await
+    }
+
+    /// Sets the number of replicas per partition.
+    pub(crate) async fn set_replication_factor(&self, factor: u64) -> Result<(), Error> {
+        let valid = u32::try_from(factor).ok().filter(|factor| (1..=MAX_FACTOR).contains(factor));
+        let factor = valid.ok_or_else(|| {
+            let text = format!("the replication factor must be 1 to {MAX_FACTOR}, got {factor}");
+            Error::new(ErrorKind::Invalid, text)
+        })?;
+        let set_factor = |table: &mut Table| {
+            table.reached_replication = table.reached_replication.min(factor);
+            Ok(std::mem::replace(&mut table.replication, factor) != factor)
+        };
+        self.change(set_factor).await
+    }
+}
+
+fn node_not_found(node: u64) -> Error {
+    Error::new(ErrorKind::NotFound, format!("the cluster has no node {node}"))
+}
