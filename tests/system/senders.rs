@@ -117,7 +117,7 @@ fn cardinality_spike_is_reported() {
         let sample = series(&labels, &[(SystemClock.now_ms() - ago_s * 1000, size)]);
         assert_eq!(send(&varve.write_url(), "anonymous", body(vec![sample])).status, 204);
     };
-    // Write the number of scraped series per job, both for one hour ago and for now.
+    // Write the number of scraped series per job, at the current time and one hour earlier.
     ["shop", "node"].iter().for_each(|job| write(job, 3660, 500.0));
     write("node", 0, 600.0);
     write("shop", 0, 9_000.0);

@@ -21,7 +21,7 @@ export interface Range {
 
 export class TimeRangePicker {
   #range = 3600;
-  /** End of the range in Unix seconds, or null for now. */
+  /** End of the range in Unix seconds, or null for the current time. */
   #until: number | null = null;
   /** Step in seconds, or null to derive it from the graph's width. */
   #step: number | null = null;

@@ -1,6 +1,6 @@
 //! Measures stored bytes per sample.
 //!
-//! The size includes labels, indexes and Varve's block catalog. All samples lie in one two-hour
+//! The size includes labels, indexes and Varve's block catalog. All samples are in one two-hour
 //! window, which is the time range that Varve uploads as one block.
 
 use std::io;

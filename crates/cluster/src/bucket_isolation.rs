@@ -18,7 +18,7 @@ use crate::member::Member;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for another node to read the bucket.
 const PEER_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of other nodes that are asked to read the bucket.
+/// Maximum number of other nodes that receive a request to check the bucket.
 const MAX_PEERS: usize = 5;
 
 impl Member {

@@ -28,7 +28,7 @@ pub struct Coverage {
     /// The result then includes all written samples, but ignores later imports and deletions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_bucket: bool,
-    /// The ingest partitions that were read.
+    /// The ingest partitions that the result covers, including partitions outside the tenant's reach.
     pub partitions: BTreeSet<u32>,
     /// Number of blocks that were read.
     pub blocks: u64,

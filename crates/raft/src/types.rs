@@ -1,4 +1,4 @@
-//! openraft's type parameters, and the mapping between its types and those of the WAL.
+//! openraft's type parameters, and the mapping between openraft types and WAL types.
 //!
 //! WAL indexes start at 1, and position 0 means "no entry". openraft's indexes start at 0, and
 //! `None` means "no entry". All other modules use WAL positions and convert them here.

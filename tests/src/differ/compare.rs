@@ -341,7 +341,7 @@ fn strip_position(annotation: &str) -> &str {
     annotation.rsplit_once(" (").map_or(annotation, |(text, _)| text)
 }
 
-/// Returns whether `value` lies in `[min - width, max + width]`, where `min` and `max` are the
+/// Returns whether `value` is in `[min - width, max + width]`, where `min` and `max` are the
 /// extremes of `others` and `width` is `max - min`.
 fn within_extended_range(value: Option<&String>, others: &[Option<&String>]) -> bool {
     let number = |v: Option<&String>| v.and_then(|v| v.parse::<f64>().ok());

@@ -223,7 +223,7 @@ impl SeriesSource for Store {
     }
 }
 
-/// Returns the samples of `s` that lie in the requested range. Omitting all other samples makes
+/// Returns the samples of `s` that are in the requested range. Omitting all other samples makes
 /// tests fail if the engine requests too short a range.
 fn samples_in_range(s: &Series, request: &SelectRequest) -> Series {
     let mut out = Series { labels: s.labels.clone(), ..Series::default() };

@@ -73,7 +73,7 @@ fn harness_with(partitions: u32, limits: LimitsPatch, config: Config) -> Harness
     Harness { distributor: start(config, deps).unwrap(), fake, clock, limits, registry }
 }
 
-/// A simplified write result.
+/// The parts of a write result that the tests check.
 #[derive(Debug)]
 struct Reply {
     /// `written`, `refused`, or the kind of the failure.
