@@ -32,7 +32,7 @@ struct Shared {
     pending_appends: watch::Sender<usize>,
     /// Index of the last appended entry.
     end: watch::Sender<u64>,
-    /// The first WAL error since the last reset. Any error stops the openraft instance.
+    /// The WAL error that caused all others since the last reset. Any error stops the openraft instance.
     error: Mutex<Option<LogError>>,
 }
 
@@ -107,7 +107,11 @@ impl LogStore {
 
     /// Records a WAL error and converts it for openraft.
     fn failed(&self, error: LogError) -> io::Error {
-        self.0.error.lock().get_or_insert_with(|| error.clone());
+        let mut first = self.0.error.lock();
+        // The appends after a failed one are misplaced, and they may complete before it does.
+        if matches!(*first, None | Some(LogError::Misplaced { .. })) {
+            *first = Some(error.clone());
+        }
         io::Error::other(error)
     }
 
