@@ -13,9 +13,10 @@ use varve_wal::SegmentLog;
 
 use crate::config::{LEASE_RENEWAL_INTERVAL, QUEUE_LEN};
 use crate::disk_monitor::DiskMonitor;
-use crate::liveness::{Action, ELECTION_TICKS, NodeState};
+use crate::liveness::{Action, ELECTION_TICKS, IDLE_TICKS, NodeState};
 use crate::member::Member;
-use crate::{DiskHealth, Group, GroupConfig, Impairment, Metrics, Transport, instance};
+use crate::peer_watch::PeerWatches;
+use crate::{DiskHealth, Group, GroupConfig, Impairment, Metrics, PeerWatch, Transport, instance};
 
 /// Minimum interval between log lines about replicas that restart after a WAL error.
 const RESTART_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,6 +39,7 @@ pub struct Host {
     wal: Arc<SegmentLog>,
     members: Mutex<Vec<Weak<Member>>>,
     disk: Mutex<DiskMonitor>,
+    peers: Mutex<PeerWatches>,
 }
 
 impl Host {
@@ -57,7 +59,8 @@ impl Host {
             retained: AtomicU64::new(0),
             restart_log: RateLimitedLog::new(RESTART_LOG_INTERVAL),
         };
-        Self { context: Arc::new(context), wal, members: Mutex::default(), disk: Mutex::default() }
+        let (members, disk, peers) = Default::default();
+        Self { context: Arc::new(context), wal, members, disk, peers }
     }
 
     /// Starts a replica on the WAL's log number `log`. Must be called inside a Tokio runtime.
@@ -84,34 +87,61 @@ impl Host {
         self.disk.lock().health()
     }
 
+    /// Returns a watch for a new beacon stream from another node.
+    pub fn watch_peer(&self) -> PeerWatch {
+        self.peers.lock().add()
+    }
+
     /// Sends beacons, and starts elections and leadership transfers. Never returns.
     ///
     /// `impairment` is called five times per election timeout. It reports the node's faults other
     /// than a slow or stalled disk, which the host detects itself.
     pub async fn run(&self, mut impairment: impl FnMut() -> Impairment) {
+        let (mut node, mut alert_ticks) = (NodeState::default(), 0);
         loop {
             sleep(self.context.tick).await;
-            self.tick(impairment());
+            let (disk_impairment, sync_time, disk) = {
+                let mut disk = self.disk.lock();
+                disk.sample(self.wal.current_write(), self.context.tick);
+                (disk.impairment(), disk.expected_latency(), disk.health())
+            };
+            let impairment = impairment().max(disk_impairment);
+            alert_ticks = match self.peers.lock().tick() || impairment != node.impairment {
+                true => ELECTION_TICKS,
+                false => u32::saturating_sub(alert_ticks, 1),
+            };
+            node = NodeState {
+                clock: node.clock.wrapping_add(1),
+                is_alert: alert_ticks > 0,
+                impairment,
+                sync_ticks: self.ticks(sync_time),
+            };
+            self.tick_replicas(node, disk.is_stalled());
+            self.context.metrics.pending_write_seconds.set(disk.pending.as_secs_f64());
+            self.context.metrics.disk_slow.set(disk.slow.is_some().into());
         }
     }
 
-    fn tick(&self, impairment: Impairment) {
-        let Context { tick, metrics, transport, .. } = &*self.context;
-        let ticks = |time: Duration| u32::try_from(time.as_nanos() / tick.as_nanos());
-        let (node, disk) = {
-            let mut disk = self.disk.lock();
-            disk.sample(self.wal.current_write(), *tick);
-            let sync_ticks = ticks(disk.expected_latency()).unwrap_or(0);
-            (NodeState { impairment: impairment.max(disk.impairment()), sync_ticks }, disk.health())
-        };
-        let heartbeat_ticks = ticks(LEASE_RENEWAL_INTERVAL).unwrap_or(u32::MAX).max(1);
+    /// Converts a time to a number of ticks.
+    fn ticks(&self, time: Duration) -> u32 {
+        u32::try_from(time.as_nanos() / self.context.tick.as_nanos()).unwrap_or(u32::MAX)
+    }
+
+    fn tick_replicas(&self, node: NodeState, is_stalled: bool) {
+        let Context { metrics, transport, .. } = &*self.context;
+        let includes_idle = node.is_alert || node.clock.is_multiple_of(IDLE_TICKS);
+        let heartbeat_ticks = self.ticks(LEASE_RENEWAL_INTERVAL).max(1);
         let (mut beacons, mut led, mut leaderless, mut lag) = (Vec::new(), 0, 0, 0);
         self.members.lock().retain(|member| {
-            let Some(member) = member.upgrade().filter(|m| !m.stopped.is_cancelled()) else {
+            let Some(member) = member.upgrade() else { return false };
+            if !includes_idle && member.is_idle.load(Ordering::Relaxed) {
+                return true;
+            }
+            if member.stopped.is_cancelled() {
                 return false;
-            };
+            }
             // A replica that cannot write stays silent, so that its leader sends it no entries.
-            let can_write = member.raft.lock().is_some() && !disk.is_stalled();
+            let can_write = member.raft.lock().is_some() && !is_stalled;
             let end = member.store.end();
             let action = member.update(|liveness| {
                 let action = liveness.tick(node, end, heartbeat_ticks);
@@ -124,13 +154,14 @@ impl Host {
             member.act(action.filter(|_| can_write));
             true
         });
-        if !beacons.is_empty() {
+        // The silence of a stalled node wakes the idle groups on the other nodes.
+        if !is_stalled {
             transport.announce(beacons);
         }
-        metrics.led_groups.set(led.into());
-        metrics.leaderless_groups.set(leaderless.into());
-        metrics.replication_lag.set(i64::try_from(lag).unwrap_or(i64::MAX));
-        metrics.pending_write_seconds.set(disk.pending.as_secs_f64());
-        metrics.disk_slow.set(disk.slow.is_some().into());
+        if includes_idle {
+            metrics.led_groups.set(led.into());
+            metrics.leaderless_groups.set(leaderless.into());
+            metrics.replication_lag.set(i64::try_from(lag).unwrap_or(i64::MAX));
+        }
     }
 }

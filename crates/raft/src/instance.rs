@@ -95,6 +95,7 @@ async fn run_instance(
         () = commands.for_each_concurrent(QUEUE_LEN, |command| instance.handle(command)) => {}
     }
     drop(instance);
+    member.announce();
     let _ = raft.shutdown().await;
     let state = raft.metrics().borrow_watched().running_state.clone();
     state.map_or_else(|error| format!("openraft failed: {error}"), |()| "openraft panicked".into())

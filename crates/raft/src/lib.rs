@@ -28,6 +28,7 @@ mod log_store;
 mod member;
 mod metrics;
 mod network;
+mod peer_watch;
 mod replication;
 mod state_machine;
 mod subscribe;
@@ -42,6 +43,7 @@ pub use group::Group;
 pub use host::Host;
 pub use liveness::{Impairment, Status};
 pub use metrics::Metrics;
+pub use peer_watch::PeerWatch;
 
 use varve_wire::v1::{RaftBeacon, RaftMessage};
 
@@ -52,5 +54,8 @@ pub trait Transport: Send + Sync {
     fn send(&self, message: RaftMessage);
 
     /// Sends beacons. They must not wait behind the messages of [`Transport::send`].
+    ///
+    /// Every call must send a message to each node that shares a group with this node, even if no
+    /// beacon is addressed to that node. The message feeds the node's [`PeerWatch`].
     fn announce(&self, beacons: Vec<RaftBeacon>);
 }

@@ -2,7 +2,12 @@
 //!
 //! At every *tick*, each replica sends a small *beacon* to the other replicas of its group. A
 //! leader's beacon *claims* the leadership. A follower that receives no claim for five ticks starts
-//! an election. Beacons never reach openraft, so an idle group wakes none of its tasks.
+//! an election. Beacons never reach openraft, so they wake none of the group's tasks.
+//!
+//! A replica is *settled* while it has a leader and all of its peers are up. Once all replicas report
+//! that, the group is *idle* and runs only every tenth tick, regardless of its writes. It wakes up
+//! when a replica is no longer settled, which includes the case that its node suspects a failure
+//! (`peer_watch.rs`).
 //!
 //! Nothing here affects safety. A wrong decision costs at most an unnecessary election. Time is
 //! counted in ticks, so a process that was paused does not conclude that its peers are down.
@@ -15,6 +20,10 @@ use crate::GroupConfig;
 
 /// Number of ticks in an election timeout. A replica that has been silent for this long is down.
 pub(crate) const ELECTION_TICKS: u32 = 5;
+/// Number of the node's ticks between two ticks of an idle group.
+pub(crate) const IDLE_TICKS: u32 = 10;
+/// Number of ticks without a message from a peer after which a replica is no longer settled.
+const UNSETTLE_TICKS: u32 = 3;
 /// Number of ticks between the turns of two followers to start an election.
 const TURN_TICKS: u32 = 2;
 /// Maximum number of times that the delay between failed elections doubles.
@@ -62,6 +71,10 @@ pub struct Status {
 /// The state of the local node at a tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NodeState {
+    /// The number of the node's tick.
+    pub(crate) clock: u32,
+    /// Whether the node keeps its groups awake, because a node has recently failed or recovered.
+    pub(crate) is_alert: bool,
     pub(crate) impairment: Impairment,
     /// The duration of a recent slow disk sync in ticks, or 0 if syncs are fast.
     pub(crate) sync_ticks: u32,
@@ -85,6 +98,7 @@ struct Peer {
     /// Ticks since the last message from the peer.
     silent_ticks: u32,
     impairment: u32,
+    is_settled: bool,
     /// The term in which the local replica, as the leader, learned `matched` and `is_lost`.
     term: u64,
     /// Index of the last entry that the peer has acknowledged.
@@ -122,6 +136,17 @@ struct Leadership {
     earlier_ends: [u64; 2],
 }
 
+impl Leadership {
+    /// Counts one tick of the node, at which the log ends at `end`. Returns the number of ticks.
+    fn advance(&mut self, end: u64) -> u32 {
+        self.ticks = self.ticks.wrapping_add(1);
+        if self.ticks.is_multiple_of(CATCH_UP_TICKS) {
+            self.earlier_ends = [self.earlier_ends[1], end];
+        }
+        self.ticks
+    }
+}
+
 /// The timers of one replica, and its knowledge of the other replicas.
 #[derive(Default)]
 pub(crate) struct Liveness {
@@ -139,6 +164,10 @@ pub(crate) struct Liveness {
     pause_ticks: u32,
     /// Number of elections since the last claim.
     elections: u32,
+    /// Whether the replica was settled at its last tick.
+    was_settled: bool,
+    /// Whether the group has been idle at any time since its last tick.
+    was_idle: bool,
 }
 
 impl Liveness {
@@ -177,11 +206,13 @@ impl Liveness {
     pub(crate) fn record_beacon(&mut self, beacon: &RaftBeacon) -> Option<Action> {
         let peer = self.peer(beacon.from)?;
         (peer.silent_ticks, peer.impairment) = (0, beacon.impairment);
+        peer.is_settled = beacon.is_settled;
         let is_superseded = self.has_claim(ELECTION_TICKS) && beacon.term < self.claim.term;
         if beacon.claims_leadership && beacon.term >= self.term && !is_superseded {
             self.claim = Status { term: beacon.term, leader: beacon.from };
             (self.unclaimed_ticks, self.pause_ticks, self.elections) = (0, 0, 0);
         }
+        self.was_idle |= self.is_idle();
         (self.leadership.is_some() && beacon.term > self.term).then_some(Action::Heartbeat)
     }
 
@@ -244,6 +275,11 @@ impl Liveness {
         self.has_claim(ELECTION_TICKS - 1)
     }
 
+    /// Returns whether the group needs only one in [`IDLE_TICKS`] ticks.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.was_settled && self.is_settled() && self.peers.iter().all(|peer| peer.is_settled)
+    }
+
     /// Returns one beacon for each peer.
     pub(crate) fn beacons(&self) -> impl Iterator<Item = RaftBeacon> {
         let beacon = RaftBeacon {
@@ -252,6 +288,7 @@ impl Liveness {
             term: self.term,
             claims_leadership: self.claims_leadership(),
             impairment: self.node.impairment as u32,
+            is_settled: self.was_settled,
         };
         self.peers.iter().map(move |peer| RaftBeacon { to: peer.id, ..beacon })
     }
@@ -264,19 +301,26 @@ impl Liveness {
         end: u64,
         heartbeat_ticks: u32,
     ) -> Option<Action> {
+        let elapsed = node.clock.wrapping_sub(self.node.clock).min(IDLE_TICKS);
         self.node = node;
-        self.peers.iter_mut().for_each(|p| p.silent_ticks = p.silent_ticks.saturating_add(1));
-        self.unclaimed_ticks = self.unclaimed_ticks.saturating_add(1);
-        self.pause_ticks = self.pause_ticks.saturating_sub(1);
-        let Some(leadership) = &mut self.leadership else { return self.tick_follower() };
-        leadership.ticks = leadership.ticks.wrapping_add(1);
-        if leadership.ticks.is_multiple_of(CATCH_UP_TICKS) {
-            leadership.earlier_ends = [leadership.earlier_ends[1], end];
-        }
-        // The replica ID staggers the heartbeats of the groups on one node.
-        let phase = self.own.wrapping_add(leadership.ticks.into());
-        let heartbeat = phase.is_multiple_of(heartbeat_ticks.into()).then_some(Action::Heartbeat);
-        if self.should_transfer() { self.transfer() } else { heartbeat }
+        // The first tick after waking adds no silence, so that the peers have time to wake up too.
+        let is_waking = self.was_idle && !self.is_idle();
+        let count = |ticks: u32| if is_waking { ticks.max(1) } else { ticks.saturating_add(1) };
+        self.peers.iter_mut().for_each(|peer| peer.silent_ticks = count(peer.silent_ticks));
+        self.unclaimed_ticks = count(self.unclaimed_ticks);
+        self.pause_ticks = self.pause_ticks.saturating_sub(elapsed);
+        let action = match self.leadership {
+            Some(_) => self.tick_leader(elapsed, end, heartbeat_ticks),
+            None => self.tick_follower(),
+        };
+        self.was_settled = self.is_settled();
+        self.was_idle = self.is_idle();
+        action
+    }
+
+    /// Wakes the group with the next beacons.
+    pub(crate) fn unsettle(&mut self) {
+        self.was_settled = false;
     }
 
     /// Starts or repeats a leadership transfer. Returns `None` if no follower can take over.
@@ -294,6 +338,19 @@ impl Liveness {
         let delay =
             (ELECTION_TICKS + TURN_TICKS * self.turn()) << self.elections.min(MAX_DOUBLINGS);
         self.pause_ticks = delay + SYNCS_PER_ELECTION * self.node.sync_ticks;
+    }
+
+    fn tick_leader(&mut self, elapsed: u32, end: u64, heartbeat_ticks: u32) -> Option<Action> {
+        let leadership = self.leadership.as_mut()?;
+        let mut heartbeat = None;
+        for _ in 0..elapsed {
+            // The replica ID staggers the heartbeats of the groups on one node.
+            let phase = self.own.wrapping_add(leadership.advance(end).into());
+            if phase.is_multiple_of(heartbeat_ticks.into()) {
+                heartbeat = Some(Action::Heartbeat);
+            }
+        }
+        if self.should_transfer() { self.transfer() } else { heartbeat }
     }
 
     fn tick_follower(&mut self) -> Option<Action> {
@@ -350,6 +407,16 @@ impl Liveness {
     fn followers(&self) -> impl Iterator<Item = &Peer> {
         let is_leader = self.leadership.is_some();
         self.peers.iter().filter(move |peer| is_leader && peer.is_up())
+    }
+
+    fn is_settled(&self) -> bool {
+        let has_stable_leader = match &self.leadership {
+            Some(l) => l.is_established && l.transfers == 0 && l.impaired_ticks == 0,
+            None => self.has_claim(UNSETTLE_TICKS),
+        };
+        has_stable_leader
+            && !self.node.is_alert
+            && self.peers.iter().all(|peer| peer.silent_ticks < UNSETTLE_TICKS)
     }
 
     fn claims_leadership(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The state of one local replica, shared by its handle, its tasks and the node's ticker.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -38,6 +39,8 @@ pub(crate) struct Member {
     /// Modified only through [`Member::update`].
     pub(crate) liveness: Mutex<Liveness>,
     pub(crate) status: watch::Sender<Status>,
+    /// A copy of [`Liveness::is_idle`], which the ticker reads without locking.
+    pub(crate) is_idle: AtomicBool,
     /// IDs of the peers that are up.
     peers_up: watch::Sender<Vec<u64>>,
     commands: mpsc::Sender<Command>,
@@ -64,6 +67,7 @@ impl Member {
             raft: Mutex::default(),
             status: watch::Sender::new(liveness.status()),
             liveness: Mutex::new(liveness),
+            is_idle: AtomicBool::new(false),
             peers_up: watch::Sender::default(),
             commands,
             failure: OnceLock::new(),
@@ -75,6 +79,7 @@ impl Member {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Liveness) -> T) -> T {
         let mut liveness = self.liveness.lock();
         let result = change(&mut liveness);
+        self.is_idle.store(liveness.is_idle(), Ordering::Relaxed);
         let status = liveness.status();
         if status != *self.status.borrow() {
             self.status.send_replace(status);
@@ -102,9 +107,12 @@ impl Member {
         self.context.transport.send(RaftMessage { to, from, call, sequence, content });
     }
 
-    /// Sends beacons to all peers now, instead of at the next tick.
+    /// Wakes the group's other replicas by sending beacons now, instead of at the next tick.
     pub(crate) fn announce(&self) {
-        let beacons = self.liveness.lock().beacons().collect();
+        let beacons = self.update(|liveness| {
+            liveness.unsettle();
+            liveness.beacons().collect()
+        });
         self.context.transport.announce(beacons);
     }
 

@@ -28,8 +28,11 @@ impl Consensus for Ingester {
         &self,
         request: Request<Streaming<RaftBeacons>>,
     ) -> Result<Response<RaftStreamEnd>, Status> {
-        let receive =
-            |frame: RaftBeacons| frame.beacons.into_iter().for_each(|b| self.receive_beacon(b));
+        let watch = self.opener.raft.watch_peer();
+        let receive = |frame: RaftBeacons| {
+            watch.record_message();
+            frame.beacons.into_iter().for_each(|beacon| self.receive_beacon(beacon));
+        };
         self.read_stream(request.into_inner(), receive).await
     }
 }

@@ -1,7 +1,7 @@
 //! The outgoing side of the Raft transport. Each peer has two gRPC streams that all groups share:
 //! one for requests and responses, and one for beacons.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,6 +99,8 @@ pub(crate) struct Links {
     pool: Arc<Pool>,
     messages: Streams<RaftMessage>,
     beacons: Streams<Vec<RaftBeacon>>,
+    /// The nodes that have been sent beacons and are still ingesters.
+    peers: Mutex<BTreeSet<Address>>,
 }
 
 impl Links {
@@ -108,6 +110,7 @@ impl Links {
             pool,
             messages: Streams(Mutex::default()),
             beacons: Streams(Mutex::default()),
+            peers: Mutex::default(),
         }
     }
 
@@ -133,8 +136,11 @@ impl Transport for Links {
                 by_peer.entry(to).or_default().push(beacon);
             }
         }
-        for (to, beacons) in by_peer {
-            self.beacons.send(&self.pool, to, beacons);
+        let mut peers = self.peers.lock();
+        peers.retain(|peer| topology.ingesters().contains(peer));
+        peers.extend(by_peer.keys().map(|peer| (*peer).clone()));
+        for peer in peers.iter() {
+            self.beacons.send(&self.pool, peer, by_peer.remove(peer).unwrap_or_default());
         }
     }
 }

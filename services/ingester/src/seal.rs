@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::Ingester;
@@ -78,6 +78,8 @@ impl Ingester {
 async fn wait(hosted: &HostedReplica, pause: Duration, share: u64) {
     let end = Instant::now() + pause;
     loop {
+        // Only the leader decides when to seal.
+        let _ = timeout_at(end, hosted.wait_until(true)).await;
         sleep_until(end.min(Instant::now() + MEMORY_POLL_INTERVAL)).await;
         if Instant::now() >= end || hosted.partition.unsealed_bytes() >= share {
             return;

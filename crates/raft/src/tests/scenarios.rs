@@ -78,6 +78,60 @@ fn idle_group_only_renews_its_lease() {
 }
 
 #[test]
+fn healthy_group_sends_one_beacon_per_second_and_peer() {
+    for (seed, latency) in [(1, 1), (2, 25), (3, 60)] {
+        with_leader(seed, |mut world, [_, second, third]| async move {
+            *world.net.latency.lock() = Some(ms(latency));
+            // Restarts put the nodes' ticks out of phase.
+            for id in [second, third] {
+                world.kill(id, Crash::Process).await;
+                sleep(ms(world.random.random_range(0..1000))).await;
+                world.start(id);
+            }
+            slowest_write(&world, Duration::from_secs(20)).await;
+            world.net.beacons.store(0, Ordering::Relaxed);
+            slowest_write(&world, Duration::from_secs(100)).await;
+            let beacons = world.net.beacons.load(Ordering::Relaxed);
+            assert!((590..610).contains(&beacons), "{beacons} beacons at {latency} ms");
+        });
+    }
+}
+
+#[test]
+fn idle_group_replaces_its_leader_within_800_ms() {
+    for seed in 0..60 {
+        with_leader(seed, |mut world, [first, ..]| async move {
+            sleep(ms(world.random.random_range(5000..6000))).await;
+            let started = Instant::now();
+            match seed % 3 {
+                0 => world.kill(first, Crash::Power).await,
+                1 => world.isolate(first),
+                // The replica stops, but its node keeps running.
+                _ => world.group(first).expect("it runs").close().await,
+            }
+            while world.leader().is_none_or(|(leader, _)| leader == first) {
+                assert!(started.elapsed() < ms(800), "seed {seed}");
+                sleep(ms(1)).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn idle_group_keeps_its_leader_when_a_follower_fails() {
+    for seed in 0..20 {
+        with_leader(seed, |mut world, [first, second, _]| async move {
+            *world.net.latency.lock() = Some(ms(100));
+            sleep(ms(world.random.random_range(5000..6000))).await;
+            world.kill(second, Crash::Power).await;
+            let leader = world.group(first).expect("it runs");
+            let deposed = timeout(Duration::from_secs(10), leader.wait_until(false)).await;
+            assert!(deposed.is_err(), "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn write_takes_one_round_trip_and_one_request_per_follower() {
     with_leader(1, |world, [first, ..]| async move {
         *world.net.latency.lock() = Some(ms(25));

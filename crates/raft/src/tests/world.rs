@@ -19,7 +19,7 @@ use varve_runtime::SimScheduler;
 use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::v1::{RaftBeacon, RaftMessage};
 
-use crate::{Group, GroupConfig, Host, Impairment, Metrics, Transport};
+use crate::{Group, GroupConfig, Host, Impairment, Metrics, PeerWatch, Transport};
 
 /// The WAL's log number for the group.
 pub(super) const LOG: u32 = 7;
@@ -28,6 +28,8 @@ pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The network between all replicas.
 pub(super) struct Net {
     pub(super) groups: Mutex<BTreeMap<u64, Group>>,
+    /// The watches of the running replicas, by (sender, receiver).
+    watches: Mutex<BTreeMap<(u64, u64), PeerWatch>>,
     /// The broken links, as (sender, receiver).
     pub(super) cut: Mutex<BTreeSet<(u64, u64)>>,
     /// How many of 1,000 messages are dropped. The same number is duplicated.
@@ -38,6 +40,8 @@ pub(super) struct Net {
     pub(super) held: Mutex<Option<Vec<RaftMessage>>>,
     /// Number of requests and responses sent, excluding beacons.
     pub(super) sent: AtomicU64,
+    /// Number of beacons sent.
+    pub(super) beacons: AtomicU64,
     random: Mutex<StdRng>,
 }
 
@@ -68,7 +72,8 @@ impl Net {
     }
 }
 
-struct SimTransport(Arc<Net>);
+/// The network, and the ID of the sending replica.
+struct SimTransport(Arc<Net>, u64);
 
 impl Transport for SimTransport {
     fn send(&self, message: RaftMessage) {
@@ -86,13 +91,22 @@ impl Transport for SimTransport {
     }
 
     fn announce(&self, beacons: Vec<RaftBeacon>) {
-        for beacon in beacons {
-            for delay in self.0.delays() {
-                let net = Arc::clone(&self.0);
+        let Self(net, from) = self;
+        // A killed replica sends nothing while it is being closed.
+        if !net.groups.lock().contains_key(from) {
+            return;
+        }
+        net.beacons.fetch_add(beacons.len() as u64, Ordering::Relaxed);
+        let links: Vec<_> = net.watches.lock().keys().filter(|l| l.0 == *from).copied().collect();
+        for (from, to) in links {
+            let beacon = beacons.iter().find(|beacon| beacon.to == to).copied();
+            for delay in net.delays() {
+                let net = Arc::clone(net);
                 tokio::spawn(async move {
                     sleep(delay).await;
-                    if let Some(group) = net.receiver(beacon.from, beacon.to) {
-                        group.receive_beacon(&beacon);
+                    if let Some(group) = net.receiver(from, to) {
+                        net.watches.lock()[&(from, to)].record_message();
+                        beacon.iter().for_each(|beacon| group.receive_beacon(beacon));
                     }
                 });
             }
@@ -149,11 +163,13 @@ impl World {
         let mut random = StdRng::seed_from_u64(seed);
         let net = Net {
             groups: Mutex::default(),
+            watches: Mutex::default(),
             cut: Mutex::default(),
             lost: AtomicU64::new(0),
             latency: Mutex::default(),
             held: Mutex::default(),
             sent: AtomicU64::new(0),
+            beacons: AtomicU64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(!seed)),
         };
         let machine = |id| {
@@ -211,9 +227,11 @@ impl World {
             return;
         };
         let wal = open_wal(&machine.disk);
-        let transport = Arc::new(SimTransport(Arc::clone(&self.net)));
+        let transport = Arc::new(SimTransport(Arc::clone(&self.net), id));
         let metrics = Metrics::new(&Registry::new()).expect("register the metrics");
         let host = Host::new(Arc::clone(&wal), transport, election_timeout, metrics);
+        let peers = members.iter().filter(|peer| **peer != id);
+        self.net.watches.lock().extend(peers.map(|peer| ((*peer, id), host.watch_peer())));
         let group = host.start(GroupConfig { partition: 0, own: id, members }, LOG);
         let impairment = Arc::clone(&machine.impairment);
         let ticker = tokio::spawn(async move { host.run(|| *impairment.lock()).await });
