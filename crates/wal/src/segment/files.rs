@@ -10,6 +10,7 @@ use varve_disk::{is_full, is_out_of_files};
 use super::Shared;
 use super::format::{BATCH_HEADER, BatchHeader, FIRST_BATCH, SegmentHeader};
 use super::index::Segment;
+use super::marker::Marker;
 use super::recover::{FreeSegment, RecoveredState, file_name};
 use crate::LogError;
 
@@ -21,6 +22,7 @@ pub(super) struct SegmentFiles {
     free: Vec<FreeSegment>,
     /// The newest generation and the end offset of its batches.
     newest: (u64, u64),
+    marker: Marker,
     next_file: u64,
 }
 
@@ -35,8 +37,8 @@ pub(super) struct ActiveSegment {
 
 impl SegmentFiles {
     pub(super) fn new(shared: Arc<Shared>, recovered: RecoveredState) -> Self {
-        let RecoveredState { live, free, newest, next_file, .. } = recovered;
-        let mut files = Self { shared, active: None, live, free, newest, next_file };
+        let RecoveredState { live, free, newest, marker, next_file, .. } = recovered;
+        let mut files = Self { shared, active: None, live, free, newest, marker, next_file };
         files.release();
         files
     }
@@ -77,6 +79,7 @@ impl SegmentFiles {
             });
         }
         file.sync_data().map_err(|e| LogError::io("initialize", &path, e))?;
+        self.marker.advance(&*self.shared.disk, &self.shared.dir, generation);
         let segment = Arc::new(Segment { generation, path, file });
         let next = ActiveSegment { segment, tail: FIRST_BATCH, marked: true };
         if let Some(done) = self.active.replace(next) {

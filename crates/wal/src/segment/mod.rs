@@ -8,6 +8,7 @@ mod batch;
 mod files;
 mod format;
 mod index;
+mod marker;
 mod progress;
 mod read;
 mod recover;
@@ -220,15 +221,16 @@ impl SegmentLog {
         self.shared.progress.current()
     }
 
-    /// Returns whether the WAL in `dir` has any segment file. Every WAL that was ever written has
-    /// at least one.
+    /// Returns whether the WAL in `dir` has any file. Every WAL that was ever written has one.
     ///
     /// # Errors
     /// Fails if `dir` exists but cannot be listed.
     pub fn exists(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
         match disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            names => Ok(names?.iter().any(|name| name.ends_with(recover::SUFFIX))),
+            names => Ok(names?
+                .iter()
+                .any(|name| name.ends_with(recover::SUFFIX) || name.starts_with(marker::PREFIX))),
         }
     }
 

@@ -15,6 +15,7 @@ use varve_disk::{Disk, DiskFile};
 
 use super::format::{SEGMENT_HEADER, SegmentHeader};
 use super::index::{Index, Segment};
+use super::marker::Marker;
 use super::replay::Replay;
 use super::scan::{Content, Item, Scan, scan};
 use crate::LogError;
@@ -47,6 +48,7 @@ pub(crate) struct RecoveredState {
     pub(crate) free: Vec<FreeSegment>,
     /// The newest generation and the end offset of its batches, or zeros if there is none.
     pub(crate) newest: (u64, u64),
+    pub(crate) marker: Marker,
     pub(crate) partitions: BTreeMap<u32, Index>,
     /// Number for the next new file.
     pub(crate) next_file: u64,
@@ -71,6 +73,7 @@ pub(crate) fn recover(
     let mut recovered = RecoveredState::default();
     let names = disk.list(dir).map_err(|e| LogError::io("list", dir, e))?;
     let mut paths = Vec::new();
+    recovered.marker = Marker::find(&names);
     for name in names {
         if let Some(number) = name.strip_suffix(SUFFIX).and_then(|n| n.parse::<u64>().ok()) {
             recovered.next_file = recovered.next_file.max(number + 1);
@@ -106,6 +109,7 @@ pub(crate) fn recover(
     // files, which are about to be reused (L-2).
     disk.sync_dir(dir).map_err(|e| LogError::io("sync", dir, e))?;
     check_headers(&unused, recovered.newest.0)?;
+    recovered.marker.check(dir, recovered.newest.0)?;
     let ends = check_ends(&used)?;
     let mut replay = Replay::default();
     for (generation, file) in used {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use varve_disk::{Disk, SimDisk};
 
-use super::{append, dir, open, read};
+use super::{append, dir, open, read, segment_count};
 use crate::segment::format::{BATCH_HEADER, FIRST_BATCH};
 use crate::{LogError, Vote};
 
@@ -82,7 +82,7 @@ async fn torn_tail_is_dropped_permanently() {
     let log = open(&disk).unwrap();
     assert_eq!(read(&*log.partition(1), 1).await.unwrap().len(), 9);
     assert_eq!(append(&*log.partition(1), b"new").await.unwrap(), 10);
-    assert_eq!(disk.list(dir()).unwrap().len(), 2);
+    assert_eq!(segment_count(&disk), 2);
     drop(log);
     let log = open(&disk).unwrap();
     let entries = read(&*log.partition(1), 1).await.unwrap();
@@ -142,6 +142,15 @@ async fn missing_segment_fails_recovery() {
 }
 
 #[tokio::test]
+async fn missing_newest_segment_fails_recovery() {
+    let disk = ten_entries().await;
+    append(&*open(&disk).unwrap().partition(1), b"in the next segment").await.unwrap();
+    disk.remove(&dir().join("00000001.segment")).unwrap();
+    let Err(error) = open(&disk) else { panic!("recovery succeeded despite a missing segment") };
+    assert!(error.to_string().contains("newest segment (generation 2) is missing"), "{error}");
+}
+
+#[tokio::test]
 async fn recycled_segment_never_returns_old_entries() {
     let disk = SimDisk::new(3);
     let log = open(&disk).unwrap();
@@ -160,5 +169,5 @@ async fn recycled_segment_never_returns_old_entries() {
     let entries = read(&*log.partition(1), last).await.unwrap();
     assert_eq!(entries.len(), 1);
     assert_eq!(entries[0].payload[..], [99; 4000]);
-    assert!(disk.list(dir()).unwrap().len() <= 3);
+    assert!(segment_count(&disk) <= 3);
 }

@@ -30,6 +30,10 @@ fn dir() -> &'static Path {
     Path::new("/data/log")
 }
 
+fn segment_count(disk: &impl Disk) -> usize {
+    disk.list(dir()).unwrap().iter().filter(|name| name.ends_with(".segment")).count()
+}
+
 fn open(disk: &(impl Disk + Clone)) -> Result<Arc<SegmentLog>, LogError> {
     SegmentLog::open(Arc::new(disk.clone()), dir(), small())
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use varve_disk::{Disk, SimDisk};
 use varve_model::ErrorKind;
 
-use super::{append, dir, open, read};
+use super::{append, dir, open, read, segment_count};
 use crate::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica, Vote};
 
 fn at(term: u64, index: u64) -> Position {
@@ -91,7 +91,7 @@ async fn partition_state_survives_segment_reuse() {
         }
         busy.purge(last).await.unwrap();
     }
-    assert!(disk.list(dir()).unwrap().len() <= 5);
+    assert!(segment_count(&disk) <= 5);
     drop((log, quiet, purged, busy));
     for _ in 0..2 {
         let log = open(&disk).unwrap();
@@ -116,7 +116,7 @@ async fn truncation_frees_segments() {
         log.truncate(1).await.unwrap();
     }
     assert!(log.held_bytes() < 100, "{}", log.held_bytes());
-    assert!(disk.list(dir()).unwrap().len() <= 5);
+    assert!(segment_count(&disk) <= 5);
     drop(log);
     assert_eq!(positions_of(&open(&disk).unwrap().replica(1)).await, "1/1 ");
 }
