@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An ingester has damaged files."
-          description: "{{ $labels.instance }} has replicas that are damaged, cannot be opened, or were quarantined in the last hour."
+          description: "{{ $labels.instance }} has replicas that are damaged, cannot be opened or sealed, or were quarantined in the last hour."
       - alert: VarveNodeCannotReachBucket
         expr: varve_cluster_bucket_isolated == 1
         labels: {severity: warning}

@@ -117,7 +117,7 @@ pub(crate) async fn run(
         roles: [role.to_owned()].into(),
         cluster: ClusterConfig { partitions: PARTITIONS, ..ClusterConfig::default() },
         host_name: machine.name.clone(),
-        lacks_ingester_dir: false,
+        ingester_dir: machine.dir.path().join("ingester"),
     };
     let store = Arc::new(BucketTableStore(bucket));
     let deps = Deps { store, pool: Arc::clone(&pool), disk: disk.clone(), clock };
@@ -185,6 +185,7 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
     let deps = varve_ingester::Deps {
         data_dir: machine.dir.path().join("ingester"),
         topology: topology.clone(),
+        was_deleted: cluster.has_lost_ingester_dir(),
         bucket_isolated: cluster.bucket_isolated(),
         address: cluster.address().clone(),
         pool,
@@ -196,6 +197,7 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
     };
     let varve_ingester::StartedIngester { ingest, consensus, store, ingester, task } =
         varve_ingester::start(config, deps).await?;
+    cluster.claim_ingester_dir().await;
     machine.has_started.set(true);
     let needs_operator = Arc::clone(&machine.needs_operator);
     cluster.set_replica_report_fn(move || {

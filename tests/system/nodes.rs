@@ -221,7 +221,7 @@ fn queries_warn_about_samples_lost_with_a_disk() {
 }
 
 /// Starts a process and asserts that it exits and logs `reason`.
-fn assert_start_fails(varve: &mut Varve, reason: &str) {
+pub(crate) fn assert_start_fails(varve: &mut Varve, reason: &str) {
     varve.launch();
     let log = varve.process().log();
     varve.wait_for_exit();

@@ -14,7 +14,10 @@ use varve_tests::proxy::Proxy;
 use varve_tests::tmpfs::Tmpfs;
 use varve_tests::varve::{Varve, status};
 
+use crate::BINARY;
 use crate::cluster::Cluster;
+use crate::nodes::assert_start_fails;
+use crate::replicas::delete_dir;
 use crate::storage_failures::ProxiedBucket;
 use crate::tenants::{TIMEOUT, assert_sample_count, tenants, try_write, write};
 
@@ -230,13 +233,89 @@ fn node_recovers_from_a_deleted_wal() {
     });
 }
 
+/// Returns the paths of a node's WAL segments.
+fn wal_segments(varve: &Varve) -> Vec<PathBuf> {
+    let mut segments = files(&varve.data_dir().join("ingester/log"));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "segment"));
+    segments
+}
+
+#[test]
+fn node_recovers_from_deleted_wal_segments() {
+    assert_recovers_from(|varve| {
+        for segment in wal_segments(varve) {
+            fs::remove_file(segment).expect("delete a WAL segment");
+        }
+    });
+}
+
 #[test]
 fn node_recovers_from_a_corrupt_wal() {
     assert_recovers_from(|varve| {
-        for segment in files(&varve.data_dir().join("ingester/log")) {
+        for segment in wal_segments(varve) {
             flip_bit(&segment, 10);
         }
     });
+}
+
+#[test]
+fn node_recovers_from_a_deleted_ingester_directory() {
+    assert_recovers_from(|varve| {
+        fs::remove_dir_all(varve.data_dir().join("ingester")).expect("delete the directory");
+    });
+}
+
+#[test]
+fn replica_directories_deleted_while_running_are_replaced() {
+    let dir = temp_dir();
+    let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
+    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), &config)) else {
+        return;
+    };
+    let (damaged, other) = fixture.busiest_and_other();
+    let all = &fixture.cluster.all;
+    wait_for_seals(&all[damaged]);
+    let replicas = fs::read_dir(all[damaged].data_dir().join("ingester/partitions"));
+    replicas.expect("list the replicas").flatten().for_each(|entry| delete_dir(&entry.path()));
+    let since = Instant::now();
+    write(&all[other], 1);
+    fixture.assert_reported(other, since, "quarantined", "VarveReplicaDamaged");
+    fixture.assert_repaired((damaged, other), 2);
+}
+
+#[test]
+fn single_node_keeps_its_samples_when_its_identity_file_is_lost() {
+    let dir = temp_dir();
+    let mut varve = Varve::new(BINARY, "varve", dir.path());
+    let path = varve.data_dir().join("cluster.json");
+    varve.start();
+    for (round, content) in [(0, None), (1, Some("{"))] {
+        write(&varve, round);
+        varve.kill();
+        content
+            .map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text))
+            .expect("damage the file");
+        varve.start();
+        assert_sample_count(&varve, round as usize + 1);
+    }
+}
+
+#[test]
+fn single_node_refuses_to_start_without_its_unshipped_samples() {
+    let dir = temp_dir();
+    let mut varve = Varve::new(BINARY, "varve", dir.path());
+    let (path, moved) = (varve.data_dir().join("ingester"), dir.path().join("moved"));
+    varve.start();
+    write(&varve, 0);
+    varve.kill();
+    fs::rename(&path, &moved).expect("move the ingester's directory");
+    for _ in 0..2 {
+        assert_start_fails(&mut varve, "No other node has these samples");
+    }
+    fs::remove_dir_all(&path).expect("delete the new directory");
+    fs::rename(&moved, &path).expect("restore the ingester's directory");
+    varve.start();
+    assert_sample_count(&varve, 1);
 }
 
 #[test]

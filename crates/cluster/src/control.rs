@@ -78,6 +78,9 @@ impl Member {
         };
         if self.number(&table).is_none() {
             self.write_join_request().await?;
+        } else if table.nodes.len() > 1 {
+            // The node has lost its saved table. Its other files may be from a backup.
+            self.pool.confirm(false);
         }
         self.state.lock().bucket_checked = true;
         self.adopt(table).await?;

@@ -2,15 +2,21 @@
 //!
 //! `cluster.json` preserves the node's identity across restarts, even if no other node is
 //! reachable. `checkpoints.json` is used to detect that the directory was restored from a backup.
+//!
+//! The ingester's replicas belong to that identity, so each side records the other. The file
+//! `owner` in the ingester's directory holds the ID, and `cluster.json` records that the file
+//! exists. If one of them is lost, the other reveals it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
+use ulid::Ulid;
 use varve_disk::{Disk, read_file, write_file_atomic, write_private_file_atomic};
 use varve_runtime::spawn_blocking;
 
@@ -21,6 +27,8 @@ use crate::checkpoint::Checkpoints;
 const MAX_BYTES: u64 = 64 << 20;
 /// File name of the checkpoints.
 const CHECKPOINTS_FILE: &str = "checkpoints.json";
+/// Name of the file in the ingester's directory that holds the data directory's ID.
+const OWNER_FILE: &str = "owner";
 
 /// How long a new table waits to be saved before it takes effect anyway. A node with a stalled disk
 /// must keep reporting and following the table.
@@ -33,15 +41,22 @@ pub(crate) struct DataDir {
     path: PathBuf,
     /// The data directory's ID, a ULID.
     pub(crate) id: String,
+    owner_path: PathBuf,
+    /// Whether the ingester's directory may hold replicas that the cluster depends on.
+    has_replicas: Arc<AtomicBool>,
+    /// Whether the ingester's directory was missing or empty at startup, despite `has_replicas`.
+    pub(crate) has_lost_replicas: bool,
     /// Locked while `cluster.json` is being written.
     writing: Arc<Mutex<()>>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct ClusterFile {
     /// The data directory's ID.
     #[serde(rename = "folder")]
     data_dir_id: String,
+    #[serde(default)]
+    has_replicas: bool,
     /// The last cluster table that the node adopted; absent until it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     table: Option<serde_json::Value>,
@@ -49,34 +64,82 @@ struct ClusterFile {
 
 impl DataDir {
     /// Reads `cluster.json` in `dir`, or creates it with the ID `new_id`. Also returns the saved
-    /// table.
+    /// table. A missing or corrupt file is restored if `ingester_dir` records the ID.
     ///
     /// # Errors
     /// Returns a message with the file path and the cause.
     pub(crate) async fn open(
         disk: Arc<dyn Disk>,
-        dir: PathBuf,
+        (dir, ingester_dir): (&Path, &Path),
         new_id: String,
     ) -> Result<(Self, Option<Table>), String> {
-        let path = dir.join("cluster.json");
-        let with_path =
-            |e: &dyn std::fmt::Display| format!("failed to load {}: {e}", path.display());
-        let Some(bytes) = read(&disk, path.clone()).await.map_err(|e| with_path(&e))? else {
-            let data_dir = Self { disk, path: path.clone(), id: new_id, writing: Arc::default() };
+        let (path, owner_path) = (dir.join("cluster.json"), ingester_dir.join(OWNER_FILE));
+        let failed = |path: &Path, e: &dyn std::fmt::Display| {
+            format!("failed to load {}: {e}", path.display())
+        };
+        let owner = read(&disk, owner_path.clone()).await.map_err(|e| failed(&owner_path, &e))?;
+        let owner =
+            owner.and_then(|id| String::from_utf8(id).ok()).filter(|id| id.parse::<Ulid>().is_ok());
+        let bytes = read(&disk, path.clone()).await.map_err(|e| failed(&path, &e))?;
+        let parsed = bytes.map(|bytes| serde_json::from_slice::<ClusterFile>(&bytes));
+        let is_saved = matches!(parsed, Some(Ok(_)));
+        let content = match (parsed, &owner) {
+            (Some(Ok(content)), _) => content,
+            (_, Some(owner)) => {
+                tracing::warn!(path = %path.display(), "restoring the node's identity, because its file is missing or corrupt");
+                ClusterFile { data_dir_id: owner.clone(), has_replicas: true, table: None }
+            }
+            (None, None) => ClusterFile { data_dir_id: new_id, ..ClusterFile::default() },
+            (Some(Err(error)), None) => {
+                let remedy = "restore the file, or delete it to join as a new node";
+                return Err(failed(&path, &format_args!("{error}; {remedy}")));
+            }
+        };
+        let ClusterFile { data_dir_id: id, has_replicas, table } = content;
+        if let Some(owner) = owner.as_ref().filter(|owner| **owner != id) {
+            return Err(format!(
+                "{} belongs to data directory {owner}, but {} has the ID {id}; check that the \
+                 right volumes are mounted. If cluster.json or the owner file is corrupt, delete it",
+                ingester_dir.display(),
+                path.display()
+            ));
+        }
+        let table = table.map(|table| Table::decode(table.to_string().as_bytes()));
+        let table = table.transpose().map_err(|e| failed(&path, &e))?;
+        let data_dir = Self {
+            disk,
+            path: path.clone(),
+            id,
+            owner_path,
+            has_replicas: Arc::new(has_replicas.into()),
+            has_lost_replicas: has_replicas && owner.is_none(),
+            writing: Arc::default(),
+        };
+        if !is_saved {
             let saved = data_dir.save(None).await;
             saved.map_err(|e| format!("failed to create {}: {e}", path.display()))?;
-            return Ok((data_dir, None));
-        };
-        let content: ClusterFile = serde_json::from_slice(&bytes).map_err(|e| with_path(&e))?;
-        let table = content.table.map(|table| Table::decode(table.to_string().as_bytes()));
-        let table = table.transpose().map_err(|e| with_path(&e))?;
-        let id = content.data_dir_id;
-        let data_dir = Self { disk, path: path.clone(), id, writing: Arc::default() };
-        // Earlier builds created the file readable by all users.
-        if let Err(error) = data_dir.save_promptly(table.as_ref()).await {
+        } else if let Err(error) = data_dir.save_promptly(table.as_ref()).await {
+            // Earlier builds created the file readable by all users.
             tracing::warn!(%error, path = %path.display(), "failed to restrict the file's permissions");
         }
         Ok((data_dir, table))
+    }
+
+    /// Records whether the ingester's directory may hold replicas, and saves `table`. Both are
+    /// durable on return.
+    pub(crate) async fn set_has_replicas(
+        &self,
+        has_replicas: bool,
+        table: Option<&Table>,
+    ) -> io::Result<()> {
+        if self.has_replicas.load(Ordering::Relaxed) == has_replicas && !self.has_lost_replicas {
+            return Ok(());
+        }
+        let writing = Arc::clone(&self.writing).lock_owned().await;
+        let (disk, path, id) = (Arc::clone(&self.disk), self.owner_path.clone(), self.id.clone());
+        blocking(move || write_file_atomic(&*disk, &path, id.as_bytes())).await?;
+        self.has_replicas.store(has_replicas, Ordering::Relaxed);
+        self.write(table, writing).await
     }
 
     /// Like [`Self::save`], but fails if the disk is too slow. The write may still finish later.
@@ -87,10 +150,17 @@ impl DataDir {
     /// Saves the table to `cluster.json`. It is durable on return. Only the file's owner can read
     /// it, because the table contains the cluster secret.
     async fn save(&self, table: Option<&Table>) -> io::Result<()> {
-        let table = table.map(serde_json::to_value).transpose()?;
-        let bytes = serde_json::to_vec(&ClusterFile { data_dir_id: self.id.clone(), table })?;
-        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
         let writing = Arc::clone(&self.writing).try_lock_owned().map_err(|_| disk_too_slow())?;
+        self.write(table, writing).await
+    }
+
+    async fn write(&self, table: Option<&Table>, writing: OwnedMutexGuard<()>) -> io::Result<()> {
+        let bytes = serde_json::to_vec(&ClusterFile {
+            data_dir_id: self.id.clone(),
+            has_replicas: self.has_replicas.load(Ordering::Relaxed),
+            table: table.map(serde_json::to_value).transpose()?,
+        })?;
+        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
         blocking(move || {
             let _writing = writing;
             write_private_file_atomic(&*disk, &path, &bytes)
@@ -133,8 +203,13 @@ impl DataDir {
     /// Removes the node's identity, so that the next process in this directory joins as a new node.
     pub(crate) async fn leave(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
-        blocking(move || disk.remove(&path).and_then(|()| disk.sync_parent(&path))).await
+        let (disk, paths) = (Arc::clone(&self.disk), [self.path.clone(), self.owner_path.clone()]);
+        // A leftover owner file restores the old ID, which is harmless after the node has left.
+        let remove = move |path: &PathBuf| match disk.remove(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| disk.sync_parent(path)),
+        };
+        blocking(move || paths.iter().try_for_each(remove)).await
     }
 }
 

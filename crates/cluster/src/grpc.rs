@@ -73,7 +73,7 @@ impl Member {
         let other = || {
             status(
                 ErrorKind::Unavailable,
-                format!("the request is for node {to}, but this process is not that node"),
+                format!("another process now uses the address of node {to}"),
             )
         };
         let table = table.ok_or_else(other)?;

@@ -141,7 +141,11 @@ impl Member {
         };
         if response.format < MIN_FORMAT {
             let cause = incompatible_build(response.format.max(1));
-            self.wait_for(format!("{label} at {address} is incompatible: {cause}"), String::new());
+            let reason = format!("{label} at {address} is incompatible: {cause}");
+            if self.state.lock().incompatible_peer.replace(reason.clone()).is_none() {
+                tracing::error!("{reason}");
+            }
+            self.wait_for(reason, String::new());
             return Ok(false);
         }
         if response.has_other_bucket {

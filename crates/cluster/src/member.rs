@@ -18,6 +18,7 @@ use crate::data_dir::DataDir;
 use crate::delta::Deltas;
 use crate::lease::LeaseWatch;
 use crate::peers::Peers;
+use crate::problems::problem;
 use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
 use crate::{Address, ClusterError, Pool, Table, TableStore, Topology};
@@ -110,6 +111,8 @@ pub(crate) struct State {
     /// How far this node's clock is ahead of the median clock, as last reported by the controller,
     /// in milliseconds.
     pub(crate) clock_offset_ms: i64,
+    /// The last node that turned out to run an incompatible build, and the cause.
+    pub(crate) incompatible_peer: Option<String>,
 }
 
 impl State {
@@ -132,6 +135,7 @@ impl State {
             lease_renewed_at: None,
             lease_watch: None,
             controller_probes: 0,
+            incompatible_peer: None,
             clock_offset_ms: 0,
         }
     }
@@ -269,10 +273,21 @@ impl Member {
         }
     }
 
+    /// Returns a problem that makes this process unable to serve requests, although it has joined.
+    pub(crate) fn blocking_problem(&self) -> Option<ClusterProblem> {
+        // A confirmed node is in contact with a compatible one, so it is the other node that fails.
+        let peer =
+            self.state.lock().incompatible_peer.clone().filter(|_| !self.pool.is_confirmed());
+        let incompatible = peer.map(|summary| {
+            problem(summary, "this node cannot store or query samples", "finish the upgrade")
+        });
+        incompatible.or_else(|| self.bucket_isolation_problem())
+    }
+
     /// Returns this process's current problems, excluding problems with cluster membership.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
-        all.splice(..0, self.bucket_isolation_problem());
+        all.splice(..0, self.blocking_problem());
         all.truncate(MAX_PROBLEMS);
         all
     }
@@ -306,6 +321,19 @@ impl Member {
         }
         self.follow(new);
         Ok(())
+    }
+
+    /// Records in the data directory whether the ingester's directory may hold replicas.
+    pub(crate) async fn set_has_replicas(&self, has_replicas: bool) {
+        let _adopting = self.adopting.lock().await;
+        if matches!(*self.phase.borrow(), Phase::Ended(_)) {
+            // A node that has left must not write its identity again.
+            return;
+        }
+        let table = self.table();
+        if let Err(error) = self.data_dir.set_has_replicas(has_replicas, table.as_deref()).await {
+            tracing::warn!(%error, "failed to record the ingester's directory in cluster.json");
+        }
     }
 
     /// Returns the reason why this process is no longer in the table: it was drained or forgotten.

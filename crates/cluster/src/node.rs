@@ -97,9 +97,8 @@ pub struct NodeConfig {
     pub cluster: ClusterConfig,
     /// The node's name unless `cluster.node_name` is set.
     pub host_name: String,
-    /// Whether the ingester's directory is missing from the data directory. If the node has hosted
-    /// replicas before, they are replaced, as after a restore from a backup.
-    pub lacks_ingester_dir: bool,
+    /// The directory that holds the node's replicas, if it is or has been an ingester.
+    pub ingester_dir: PathBuf,
 }
 
 /// Figures about the cluster's health, for metrics.
@@ -165,8 +164,7 @@ impl Cluster {
         deps: Deps,
         peers: Arc<dyn Peers>,
     ) -> Result<Self, ClusterError> {
-        let NodeConfig { data_dir, address, roles, cluster, host_name, lacks_ingester_dir } =
-            config;
+        let NodeConfig { data_dir, address, roles, cluster, host_name, ingester_dir } = config;
         cluster.validate().map_err(ClusterError::Refused)?;
         let Deps { store, pool, disk, clock } = deps;
         let (name, data_dir_path) = match cluster.node_name.as_str() {
@@ -176,9 +174,9 @@ impl Cluster {
             }
             name => (name.to_owned(), String::new()),
         };
-        let data_dir = DataDir::open(disk, data_dir, new_id(&*clock)).await;
+        let data_dir = DataDir::open(disk, (&data_dir, &ingester_dir), new_id(&*clock)).await;
         let (data_dir, table) = data_dir.map_err(ClusterError::Refused)?;
-        let mut checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
+        let checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
         let node = table.as_ref().and_then(|table| table.node_of(&data_dir.id));
         if let Some((table, node)) = table.as_ref().zip(node)
             && let Some(hosted) = table.hosted().get(&node.number)
@@ -190,12 +188,6 @@ impl Cluster {
                 node.label(),
                 hosted.len()
             )));
-        }
-        // Without its checkpoint, the node is treated like one that was restored from a backup.
-        if lacks_ingester_dir && node.is_some_and(|node| checkpoints.remove(&node.number).is_some())
-        {
-            let saved = data_dir.save_checkpoints(&checkpoints).await;
-            saved.map_err(|e| ClusterError::Refused(format!("failed to save checkpoints: {e}")))?;
         }
         pool.set_own_address(address.clone());
         pool.tables.get_or_init(|| Arc::clone(&store));
@@ -367,7 +359,7 @@ impl Cluster {
              shipped yet; do not restart any other node until then"
                 .to_owned()
         });
-        self.0.bucket_isolation_problem().map(|problem| problem.summary).or(restoring)
+        self.0.blocking_problem().map(|problem| problem.summary).or(restoring)
     }
 
     /// Starts draining a node: its partitions move away and it then leaves the table. With
@@ -416,5 +408,22 @@ impl Cluster {
     /// data directory can then take over immediately. Call this last during shutdown.
     pub async fn stopped_empty(&self) {
         tokio::join!(self.0.publish_stopped_empty(), self.0.release_lease());
+        // No other node relies on the votes of a single node, so its directory is now dispensable.
+        if self.0.table().is_some_and(|table| table.nodes.len() == 1) {
+            self.0.set_has_replicas(false).await;
+        }
+    }
+
+    /// Returns whether the ingester's directory has been deleted or replaced by an empty one, although
+    /// it may have held replicas.
+    pub fn has_lost_ingester_dir(&self) -> bool {
+        self.0.data_dir.has_lost_replicas
+    }
+
+    /// Records durably that the ingester's directory belongs to this node. Call this after the
+    /// ingester has started, and before it serves requests. A failure is only logged, because a
+    /// node must be able to start on a full disk.
+    pub async fn claim_ingester_dir(&self) {
+        self.0.set_has_replicas(true).await;
     }
 }

@@ -28,7 +28,8 @@ impl Member {
             status.node = table.as_ref().and_then(|table| self.number(table)).unwrap_or(0);
             // The controller may not have received this process's problems yet.
             add_problems(&mut status.problems, &self.problems());
-            status.problems.splice(..0, self.waiting());
+            let waiting = self.waiting().filter(|waiting| !status.problems.contains(waiting));
+            status.problems.splice(..0, waiting);
             return status;
         }
         self.own_status()

@@ -27,6 +27,7 @@ use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
 use crate::seal::{self, LoadedSeal, Sealer};
+use crate::sealing::SealFailure;
 use crate::select::select;
 use crate::state::{ApplyResult, ENDED};
 use crate::stats::PartitionStats;
@@ -91,6 +92,7 @@ impl Partition {
             waiters: PendingProposals::default(),
             offered: DecodedBatches::default(),
             failure,
+            seal_failure: parking_lot::Mutex::default(),
             metrics,
         });
         let inner = Arc::new(Inner {
@@ -171,10 +173,24 @@ impl Partition {
         *self.inner.shared.applied.borrow()
     }
 
-    /// Returns the error of a read that found a sealed file corrupt or unreadable, if there was
-    /// one. The partition keeps running, but reads that need the damaged chunks fail.
+    /// Returns the error of a read or seal that found a sealed file corrupt, unreadable or missing,
+    /// if there was one. The partition keeps running, but reads that need the damaged chunks fail.
     pub fn damage(&self) -> Option<String> {
-        self.inner.shared.state.read().files.all().find_map(|file| file.damage.get().cloned())
+        let shared = &self.inner.shared;
+        let unreadable = shared.state.read().files.all().find_map(|f| f.damage.get().cloned());
+        unreadable.or_else(|| match &*shared.seal_failure.lock() {
+            Some(SealFailure::Damage(error)) => Some(error.clone()),
+            _ => None,
+        })
+    }
+
+    /// Returns the error of the last seal, if it failed for a reason other than damage or a full
+    /// disk. Memory usage and the log keep growing until a seal succeeds.
+    pub fn seal_error(&self) -> Option<String> {
+        match &*self.inner.shared.seal_failure.lock() {
+            Some(SealFailure::Other(error)) => Some(error.clone()),
+            _ => None,
+        }
     }
 
     /// Waits until the entry at `index` has been applied.

@@ -5,6 +5,7 @@
 //! is not applied until that seal is complete. A replica with a slower disk than the leader
 //! therefore holds the data of at most two seals in memory.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +14,32 @@ use tokio::sync::OwnedMutexGuard;
 use varve_runtime::failpoint;
 use varve_wal::EntryKind;
 
-use crate::Result;
 use crate::entry::SealEntry;
 use crate::partition::{Inner, blocking, millis};
 use crate::seal::{Job, Sealer};
 use crate::state::{ApplyResult, State};
+use crate::{HeadError, Result};
+
+/// The reason why a seal could not write its files.
+pub(crate) enum SealFailure {
+    /// The partition's directory or an earlier sealed file is missing or corrupt.
+    Damage(String),
+    /// Another I/O error occurred.
+    Other(String),
+}
+
+impl SealFailure {
+    /// Returns `None` for errors that are reported elsewhere: a full disk, and errors of the log.
+    fn new(error: &HeadError) -> Option<Self> {
+        let kind = match error {
+            HeadError::Corrupt { .. } => Self::Damage,
+            HeadError::Io { source, .. } if source.kind() == ErrorKind::NotFound => Self::Damage,
+            HeadError::Io { source, .. } if !varve_disk::is_full(source) => Self::Other,
+            _ => return None,
+        };
+        Some(kind(error.to_string()))
+    }
+}
 
 impl Inner {
     /// Proposes a seal and waits until it is written. The seal drops the cuts that were shipped
@@ -74,6 +96,7 @@ impl Inner {
             let index = job.index;
             let sealed = inner.write_seal(sealer, job).await;
             let (partition, waiters) = (inner.shared.partition, &inner.shared.waiters);
+            *inner.shared.seal_failure.lock() = sealed.as_ref().err().and_then(SealFailure::new);
             if let Err(error) = &sealed {
                 inner.shared.metrics.seal_failures.inc();
                 // Log the error only if no local proposer is waiting to receive it.

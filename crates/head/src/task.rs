@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
-use parking_lot::{RwLock, RwLockUpgradableReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use tokio::sync::{mpsc, watch};
 use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 
 use crate::decoded_batches::{DecodedBatch, DecodedBatches};
 use crate::partition::Inner;
 use crate::pending_proposals::PendingProposals;
+use crate::sealing::SealFailure;
 use crate::state::{ApplyResult, Command, State};
 use crate::tenant::{self, PreloadedChunks};
 use crate::{AppendOutcome, HeadError, Metrics, Result};
@@ -26,6 +27,8 @@ pub(crate) struct Shared {
     pub(crate) offered: DecodedBatches,
     /// The first failure, if any.
     pub(crate) failure: watch::Sender<Option<String>>,
+    /// The error of the last seal, if it failed.
+    pub(crate) seal_failure: Mutex<Option<SealFailure>>,
     pub(crate) metrics: Metrics,
 }
 

@@ -211,7 +211,7 @@ impl Ingester {
             self.watch_disk_once();
             self.metrics.disk_full.set(self.disk_problem().is_some().into());
             let failed = self.unopened.lock().values().filter(|u| u.failure.is_some()).count();
-            let failed = failed + self.damaged_replicas().len();
+            let failed = failed + self.damaged_replicas().len() + self.seal_errors().len();
             self.metrics.failed_replicas.set(i64::try_from(failed).unwrap_or(i64::MAX));
         }
     }

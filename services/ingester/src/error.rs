@@ -38,12 +38,13 @@ pub enum IngesterError {
         /// The partition that the tenant has not used before.
         partition: u32,
     },
-    /// The WAL is corrupt or missing, and no other node has some of its samples.
+    /// The WAL or a sealed file is corrupt or missing, and no other node has some of its samples.
     #[error(
-        "{0}. No other node has this WAL's samples. Restore the WAL, or abandon the node's \
-         unshipped samples: start it with an empty data directory and run `varve cluster forget`"
+        "{0}. No other node has these samples. Restore the files, or abandon the node's unshipped \
+         samples: delete `ingester` and `cluster.json` in the data directory, start the node, and \
+         run `varve cluster forget`"
     )]
-    WalLost(String),
+    OnlyReplicaLost(String),
     /// Appends are refused because disk space is low.
     #[error(
         "disk is {used:.1}% full and {reserve:.1}% is reserved for writing in-memory samples to \
@@ -122,7 +123,7 @@ impl IngesterError {
             | Self::Overloaded(_)
             | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,
-            Self::WalLost(_) => ErrorKind::Corrupt,
+            Self::OnlyReplicaLost(_) => ErrorKind::Corrupt,
             Self::Request(error) => error.kind(),
             Self::Head(error) => error.kind(),
             Self::Log(error) => error.kind(),

@@ -62,8 +62,8 @@ impl Ingester {
             ),
         });
         let all = [self.latency_problem(node), full, self.damage_problem(node)];
-        let all = all.into_iter().chain([self.open_problem(node), self.quarantine_problem(node)]);
-        all.flatten().collect()
+        let all = all.into_iter().chain([self.open_problem(node), self.seal_problem(node)]);
+        all.chain([self.quarantine_problem(node)]).flatten().collect()
     }
 
     fn latency_problem(&self, node: &str) -> Option<ClusterProblem> {
@@ -114,6 +114,21 @@ impl Ingester {
             summary: format!("{count} replica(s) on {node} cannot be opened or removed: {cause}"),
             impact: "if a partition has no other replica, its writes and queries fail".to_owned(),
             remedy: "fix the cause of the error; the node retries every few seconds".to_owned(),
+        })
+    }
+
+    /// Returns the errors of the replicas whose last seal failed.
+    pub(crate) fn seal_errors(&self) -> Vec<String> {
+        self.hosted().iter().filter_map(|hosted| hosted.partition.seal_error()).collect()
+    }
+
+    fn seal_problem(&self, node: &str) -> Option<ClusterProblem> {
+        let errors = self.seal_errors();
+        let (count, cause) = (errors.len(), errors.first()?);
+        Some(ClusterProblem {
+            summary: format!("{count} replica(s) on {node} cannot write sealed files: {cause}"),
+            impact: "the node's memory usage and WAL keep growing".to_owned(),
+            remedy: "fix the cause of the error; the next seal includes all samples".to_owned(),
         })
     }
 

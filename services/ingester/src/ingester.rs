@@ -49,6 +49,8 @@ const REPLICAS_DIR: &str = "partitions";
 pub struct Deps {
     /// Directory for the WAL, seals and scratch files. The ingester locks it for exclusive use.
     pub data_dir: PathBuf,
+    /// Whether `data_dir` has held replicas, and was then deleted or emptied.
+    pub was_deleted: bool,
     /// The assignment of partitions to ingesters, updated as it changes.
     pub topology: watch::Receiver<Arc<Topology>>,
     /// This ingester's address in the topology.
@@ -230,7 +232,11 @@ pub fn start(
         let is_only_ingester = ingester.topology.borrow().ingesters().len() <= 1;
         for opened in ingester.resolve_unopened().await {
             match opened {
-                Err(error) if is_only_ingester && error.is_damage() => return Err(error),
+                Err(error) if is_only_ingester && error.is_damage() => {
+                    let dir = ingester.opener.dir.display();
+                    let cause = format!("sealed files in {dir} are corrupt or missing: {error}");
+                    return Err(IngesterError::OnlyReplicaLost(cause));
+                }
                 // Other replicas take over from a damaged one, and all other failures are retried.
                 _ => {}
             }
@@ -270,6 +276,7 @@ async fn recover(
     let (disk, clock, dir) =
         (Arc::clone(&deps.disk), Arc::clone(&deps.clock), deps.data_dir.clone());
     let (topology, address) = (Arc::clone(&deps.topology.borrow()), deps.address.clone());
+    let was_deleted = deps.was_deleted;
     blocking("opening the WAL", move || {
         let quarantine = Quarantine::open(Arc::clone(&disk), clock, dir.join("quarantine"));
         let recovery = Recovery {
@@ -279,6 +286,7 @@ async fn recover(
             quarantine: &quarantine,
             topology: &topology,
             address: &address,
+            was_deleted,
         };
         let (log, unopened) = recovery.run(settings)?;
         Ok((log, unopened, quarantine))

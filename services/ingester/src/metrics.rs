@@ -165,7 +165,7 @@ impl Metrics {
                 registry,
                 IntGauge::new(
                     "varve_ingester_failed_replicas",
-                    "Number of local replicas that have damaged files or cannot be opened.",
+                    "Number of local replicas that have damaged files, or cannot be opened or sealed.",
                 ),
             )?,
             unshipped: add(registry, unshipped)?,

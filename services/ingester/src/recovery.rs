@@ -30,13 +30,15 @@ pub(crate) struct Recovery<'a> {
     pub quarantine: &'a Quarantine,
     pub topology: &'a Topology,
     pub address: &'a Address,
+    /// Whether the ingester's whole directory was deleted or emptied.
+    pub was_deleted: bool,
 }
 
 impl Recovery<'_> {
     /// Opens the WAL and finds the replicas on disk. This call blocks.
     ///
     /// # Errors
-    /// Returns `WalLost` if the WAL is corrupt or missing and held the only copy of some samples.
+    /// Returns `OnlyReplicaLost` if the WAL is corrupt or missing and held the only copy of some samples.
     pub(crate) fn run(
         &self,
         config: SegmentLogConfig,
@@ -67,6 +69,9 @@ impl Recovery<'_> {
         replicas.retain(|replica| self.marker(*replica).is_none());
         let exists = SegmentLog::exists(&**self.disk, self.wal_dir);
         let exists = exists.map_err(IngesterError::io("list", self.wal_dir))?;
+        if self.was_deleted && !exists {
+            replicas.extend(self.topology.groups().filter_map(|g| g.member_at(self.address)));
+        }
         // A replica's directory is created only after the WAL has its first segment.
         let cause = if exists || replicas.is_empty() {
             match open() {
@@ -74,10 +79,10 @@ impl Recovery<'_> {
                 opened => return Ok(opened?),
             }
         } else {
-            format!("WAL is missing: {} has no segment files", self.wal_dir.display())
+            format!("WAL is missing: {} has no WAL files", self.wal_dir.display())
         };
         if replicas.iter().any(|replica| self.may_be_only_copy(*replica)) {
-            return Err(IngesterError::WalLost(cause));
+            return Err(IngesterError::OnlyReplicaLost(cause));
         }
         tracing::error!(
             cause,
@@ -85,8 +90,10 @@ impl Recovery<'_> {
         );
         // The markers must be durable first, because the new WAL looks like an intact one.
         for replica in replicas {
-            let path = self.replicas_dir.join(replica.to_string()).join(WAL_LOST_MARKER);
-            let written = write_file_atomic(&**self.disk, &path, cause.as_bytes());
+            let dir = self.replicas_dir.join(replica.to_string());
+            let path = dir.join(WAL_LOST_MARKER);
+            let written = (self.disk.create_dir_all(&dir))
+                .and_then(|()| write_file_atomic(&**self.disk, &path, cause.as_bytes()));
             written.map_err(IngesterError::io("write", &path))?;
         }
         if exists {

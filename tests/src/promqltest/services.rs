@@ -129,6 +129,7 @@ async fn start_roles(
     let local = Arc::new(LocalNetwork::new());
     let pool = Arc::new(Pool::new(RpcConfig::default(), Arc::clone(&local)));
     let deps = varve_ingester::Deps {
+        was_deleted: false,
         bucket_isolated: tokio::sync::watch::channel(false).1,
         data_dir: dir.path().join("ingester"),
         topology: watch::channel(Arc::new(Topology::local(1))).1,

@@ -1,8 +1,9 @@
 //! Tests for the controller's reaction to empty disks, damaged replicas, wrong clocks and old builds.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::Request;
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster as _;
@@ -138,4 +139,26 @@ fn process_of_an_old_build_is_refused() {
         assert!(error.message().contains("stop all nodes and start them with the new"), "{error}");
         assert_eq!(world.newest().nodes.len(), 1);
     });
+}
+
+#[test]
+fn node_among_nodes_of_an_old_build_is_not_ready() {
+    for upgraded in 0..3 {
+        simulate(1, |mut world| async move {
+            for number in 0..3 {
+                world.add(ALL);
+                world.start(number).await;
+                world.settle(60).await;
+            }
+            world.kill(upgraded).await;
+            world.net.has_old_peers.store(true, Ordering::Relaxed);
+            let cluster = world.start(upgraded).await;
+            sleep(Duration::from_secs(5)).await;
+            let reason = cluster.not_ready_reason().unwrap();
+            assert!(reason.contains("stop all nodes and start them with the new"), "{reason}");
+            world.net.has_old_peers.store(false, Ordering::Relaxed);
+            world.settle(60).await;
+            assert_eq!(cluster.not_ready_reason(), None);
+        });
+    }
 }

@@ -47,7 +47,7 @@ async fn start(store: &Arc<MemoryStore>, shutdown: &Shutdown) -> Process {
         roles: ALL.iter().map(|role| (*role).to_owned()).collect(),
         cluster: ClusterConfig { partitions: 9, ..ClusterConfig::default() },
         host_name: address.to_string(),
-        lacks_ingester_dir: false,
+        ingester_dir: "/data/ingester".into(),
     };
     let cluster = Cluster::open(config, deps).await.unwrap();
     cluster.set_replica_report_fn(ReplicaReport::default);

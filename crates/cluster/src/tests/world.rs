@@ -125,6 +125,8 @@ impl Clock for PausedClock {
 
 /// The simulated network between all processes.
 pub(super) struct Net {
+    /// Whether responses to reports look like those of a build with cluster format 1.
+    pub(super) has_old_peers: AtomicBool,
     members: Mutex<BTreeMap<Address, Weak<Member>>>,
     /// One side of a network partition: these addresses reach only each other.
     pub(super) isolated: Mutex<BTreeSet<Address>>,
@@ -179,7 +181,10 @@ impl Peers for Transport {
     ) -> Result<v1::ReportResponse, Status> {
         let response = self.reach(to).await?.report(Request::new(report)).await;
         self.travel(to).await;
-        let response = response?.into_inner();
+        let mut response = response?.into_inner();
+        if self.net.has_old_peers.load(Ordering::Relaxed) {
+            response.format = 0;
+        }
         let bytes = response.deltas.iter().chain([&response.table]).map(|bytes| bytes.len() as u64);
         self.net.bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
         Ok(response)
@@ -241,6 +246,7 @@ pub(super) fn simulate<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(
 impl World {
     fn new(seed: u64) -> Self {
         let net = Net {
+            has_old_peers: AtomicBool::new(false),
             members: Mutex::default(),
             isolated: Mutex::default(),
             lost: AtomicU64::new(0),
@@ -304,7 +310,7 @@ impl World {
                 ..ClusterConfig::default()
             },
             host_name: machine.name.clone(),
-            lacks_ingester_dir: false,
+            ingester_dir: "/data/ingester".into(),
         };
         let transport = Transport { net: Arc::clone(&self.net), from: machine.address.clone() };
         let cluster = Cluster::open_with(config, deps, Arc::new(transport)).await.unwrap();

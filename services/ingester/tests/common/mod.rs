@@ -116,6 +116,7 @@ impl Node {
     pub async fn try_start(&self) -> Result<RunningIngester, IngesterError> {
         let (shutdown, registry) = (Shutdown::new(), Registry::new());
         let deps = Deps {
+            was_deleted: false,
             bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
             topology: self.topology.subscribe(),

@@ -15,7 +15,7 @@ use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
 use super::table_store::BucketTableStore;
 use crate::cli::Failure;
-use crate::config::{Config, Role};
+use crate::config::Config;
 
 /// Interval between updates of the metrics about the cluster's health.
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,8 +34,7 @@ pub(super) async fn open(
         roles: config.roles.iter().map(|role| role.name().to_owned()).collect(),
         cluster: config.cluster.clone(),
         host_name: super::host_name(),
-        lacks_ingester_dir: config.has(Role::Ingester)
-            && matches!(config.ingester_dir().try_exists(), Ok(false)),
+        ingester_dir: config.ingester_dir(),
     };
     let deps = Deps {
         store: Arc::new(BucketTableStore(bucket.clone())),

@@ -125,6 +125,7 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
         data_dir: shared.config.ingester_dir(),
         bucket_isolated: shared.cluster.bucket_isolated(),
         topology: shared.topology.clone(),
+        was_deleted: shared.cluster.has_lost_ingester_dir(),
         address: shared.cluster.address().clone(),
         pool: Arc::clone(&shared.pool),
         catalog: Arc::clone(&shared.catalog),
@@ -133,7 +134,9 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
         registry: shared.registry.clone(),
         shutdown: shared.shutdown.register(STAGE_ROLES, "ingester"),
     };
-    Ok(varve_ingester::start(shared.config.ingester.clone(), deps).await?)
+    let started = varve_ingester::start(shared.config.ingester.clone(), deps).await?;
+    shared.cluster.claim_ingester_dir().await;
+    Ok(started)
 }
 
 async fn store_gateway(shared: &SharedDeps) -> Result<varve_store_gateway::Gateway, Failure> {

@@ -133,6 +133,7 @@ impl World {
         let catalog = Arc::new(catalog.map_err(|e| format!("catalog: {e}"))?);
         let shutdown = Shutdown::new();
         let deps = Deps {
+            was_deleted: false,
             bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
             topology: watch::channel(topology(&PARTITIONS)).1,
