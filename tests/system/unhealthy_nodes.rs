@@ -206,6 +206,20 @@ fn damaged_chunks_on_a_leader_are_repaired() {
     }
 }
 
+#[test]
+fn node_that_missed_the_first_write_of_a_group_restores_its_majority() {
+    let dir = temp_dir();
+    let mut cluster = Cluster::of_three(dir.path(), CONFIG).started();
+    cluster.all[2].kill();
+    write(&cluster.all[0], 0);
+    cluster.all[1].kill();
+    // Wait until the leaders on the first node have noticed that they have no majority.
+    std::thread::sleep(Duration::from_secs(2));
+    cluster.all[2].start();
+    write(&cluster.all[0], 1);
+    assert_sample_count(&cluster.all[0], 2);
+}
+
 /// Stops a node, applies `damage` to it, and asserts that the node recovers without an operator.
 fn assert_recovers_from(damage: impl Fn(&Varve)) {
     let dir = temp_dir();

@@ -1,6 +1,6 @@
 //! The incoming side of the Raft transport: the `Consensus` gRPC service.
 //!
-//! A request from another replica, or a leader's beacon, opens the addressed replica if necessary.
+//! A request or a beacon from another replica opens the addressed replica if necessary.
 
 use std::sync::Arc;
 
@@ -78,9 +78,11 @@ impl Ingester {
         if let Some(hosted) = self.replicas.read().get(&beacon.to) {
             return hosted.group.iter().for_each(|group| group.receive_beacon(&beacon));
         }
-        if beacon.claims_leadership && !self.unopened.lock().contains_key(&beacon.to) {
-            let ingester = self.clone();
-            tokio::spawn(async move { ingester.open_for(beacon.to, beacon.from, true).await });
+        // A leader without a majority does not claim the leadership, and sends nothing but beacons to
+        // a replica that it considers down. It may need this replica to regain its majority.
+        if beacon.term > 0 && !self.unopened.lock().contains_key(&beacon.to) {
+            let (ingester, RaftBeacon { to, from, claims_leadership, .. }) = (self.clone(), beacon);
+            tokio::spawn(async move { ingester.open_for(to, from, claims_leadership).await });
         }
     }
 

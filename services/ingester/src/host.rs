@@ -157,7 +157,11 @@ impl Ingester {
                 Ok(hosted) => self.start_replica(hosted, tasks),
                 Err(error) if error.is_damage() => self.record_damage(*replica, error.to_string()),
                 // The replica has no data yet. The next request for it tries again.
-                Err(error) => tracing::error!(replica, %error, "failed to open replica"),
+                Err(error) => {
+                    if let Some(more) = self.open_log.pass(self.clock.monotonic()) {
+                        tracing::error!(replica, %error, more, "failed to open replica");
+                    }
+                }
             }
         }
         let replicas = self.replicas.read();

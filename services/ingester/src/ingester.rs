@@ -19,7 +19,7 @@ use varve_bucket::Catalog;
 use varve_cluster::{Address, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
 use varve_raft::Host;
-use varve_runtime::{Clock, ShutdownToken};
+use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::v1::consensus_server::ConsensusServer;
 use varve_wire::v1::ingest_server::IngestServer;
@@ -121,6 +121,8 @@ pub struct Inner {
     /// A lock that allows only one block to be built and uploaded at a time. It is used only under
     /// disk pressure.
     pub(crate) single_build: Mutex<()>,
+    /// Limits the log lines about replicas that cannot be opened, which every beacon retries.
+    pub(crate) open_log: RateLimitedLog,
     pub(crate) selects: Arc<Semaphore>,
     /// Whether the ingester is transferring its leaderships before a shutdown.
     pub(crate) is_stopping: AtomicBool,
@@ -207,6 +209,7 @@ pub fn start(
             builders: Arc::new(Semaphore::new(config.build_concurrency)),
             uploads: Semaphore::new(config.upload_concurrency),
             single_build: Mutex::default(),
+            open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
             selects: Arc::new(Semaphore::new(config.select_concurrency)),
             config,
             topology: deps.topology,

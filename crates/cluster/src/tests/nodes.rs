@@ -388,9 +388,9 @@ fn error_for_unreadable_cluster_file_includes_its_path() {
         let disk = world.machines[0].disk.clone();
         varve_disk::write_file_atomic(&disk, path, b"{\"folder\":\"x\",\"table\":{\"format\":9}}")
             .unwrap();
-        let dir = std::path::PathBuf::from("/data");
+        let dirs = (std::path::Path::new("/data"), std::path::Path::new("/data/ingester"));
         let opened =
-            crate::data_dir::DataDir::open(std::sync::Arc::new(disk.clone()), dir, "y".into());
+            crate::data_dir::DataDir::open(std::sync::Arc::new(disk.clone()), dirs, "y".into());
         let error = opened.await.err().unwrap();
         assert!(
             error.starts_with("failed to load /data/cluster.json") && error.contains("newer build"),
