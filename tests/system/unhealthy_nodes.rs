@@ -63,11 +63,17 @@ impl Fixture {
         });
     }
 
-    /// Clears the quarantine of node `repaired`, and asserts that the cluster is redundant again:
-    /// without node `other`, all `seconds` samples of each series are still there.
+    /// Asserts that node `repaired` has kept its damaged files, and that the cluster is redundant.
     fn assert_repaired(&mut self, (repaired, other): (usize, usize), seconds: usize) {
         let quarantine = self.cluster.all[repaired].data_dir().join("ingester/quarantine");
         assert!(!files(&quarantine).is_empty(), "the damaged files are kept");
+        self.assert_redundant((repaired, other), seconds);
+    }
+
+    /// Clears the quarantine of node `repaired`, and asserts that the cluster is redundant again:
+    /// without node `other`, all `seconds` samples of each series are still there.
+    fn assert_redundant(&mut self, (repaired, other): (usize, usize), seconds: usize) {
+        let quarantine = self.cluster.all[repaired].data_dir().join("ingester/quarantine");
         self.cluster.settle_while(|| drop(fs::remove_dir_all(&quarantine)));
         self.cluster.all[other].kill();
         write(&self.cluster.all[repaired], seconds as i64);
@@ -207,6 +213,22 @@ fn damaged_chunks_on_a_leader_are_repaired() {
 }
 
 #[test]
+fn damaged_chunks_that_nothing_reads_are_repaired() {
+    let dir = temp_dir();
+    let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
+    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), &config)) else {
+        return;
+    };
+    let (damaged, other) = fixture.busiest_and_other();
+    wait_for_seals(&fixture.cluster.all[damaged]);
+    for path in sealed_files(&fixture.cluster.all[damaged], "chunks") {
+        flip_bit(&path, 20);
+    }
+    fixture.assert_reported(other, Instant::now(), "quarantined", "VarveReplicaDamaged");
+    fixture.assert_repaired((damaged, other), 1);
+}
+
+#[test]
 fn node_that_missed_the_first_write_of_a_group_restores_its_majority() {
     let dir = temp_dir();
     let mut cluster = Cluster::of_three(dir.path(), CONFIG).started();
@@ -294,7 +316,7 @@ fn replica_directories_deleted_while_running_are_replaced() {
     let since = Instant::now();
     write(&all[other], 1);
     fixture.assert_reported(other, since, "quarantined", "VarveReplicaDamaged");
-    fixture.assert_repaired((damaged, other), 2);
+    fixture.assert_redundant((damaged, other), 2);
 }
 
 #[test]

@@ -184,6 +184,15 @@ impl Partition {
         })
     }
 
+    /// Reads all sealed chunks and verifies their checksums. [`Partition::damage`] then returns any
+    /// damage that was found.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn scrub(&self) -> Result<()> {
+        self.inner.scrub().await
+    }
+
     /// Returns the error of the last seal, if it failed for a reason other than damage or a full
     /// disk. Memory usage and the log keep growing until a seal succeeds.
     pub fn seal_error(&self) -> Option<String> {

@@ -132,6 +132,11 @@ impl Files {
         self.0.iter().flatten().map(|file| &**file)
     }
 
+    /// Returns handles to all files.
+    pub(crate) fn handles(&self) -> Vec<Arc<SealFile>> {
+        self.0.iter().flatten().cloned().collect()
+    }
+
     /// Returns the first free slot, or `None` if the table is full.
     pub(crate) fn free(&self) -> Option<u16> {
         let at = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());

@@ -123,6 +123,8 @@ pub struct Inner {
     pub(crate) single_build: Mutex<()>,
     /// Limits the log lines about replicas that cannot be opened, which every beacon retries.
     pub(crate) open_log: RateLimitedLog,
+    /// Notified when a replica is found to be damaged.
+    pub(crate) damage_found: tokio::sync::Notify,
     pub(crate) selects: Arc<Semaphore>,
     /// Whether the ingester is transferring its leaderships before a shutdown.
     pub(crate) is_stopping: AtomicBool,
@@ -209,6 +211,7 @@ pub fn start(
             builders: Arc::new(Semaphore::new(config.build_concurrency)),
             uploads: Semaphore::new(config.upload_concurrency),
             single_build: Mutex::default(),
+            damage_found: tokio::sync::Notify::new(),
             open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
             selects: Arc::new(Semaphore::new(config.select_concurrency)),
             config,
@@ -348,6 +351,7 @@ async fn work(
         ingester.clone().disk_pressure_loop().boxed(),
         ingester.clone().run_raft_timers().boxed(),
         ingester.clone().expire_quarantine().boxed(),
+        ingester.clone().scrub_loop().boxed(),
     ] {
         background.spawn(stop.clone().run_until_cancelled_owned(task).map(|_| Ok(())));
     }

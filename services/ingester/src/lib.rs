@@ -36,6 +36,7 @@ mod reach;
 mod recovery;
 mod replicas;
 mod scope;
+mod scrub;
 mod seal;
 mod select;
 mod ship;

@@ -105,5 +105,6 @@ impl Ingester {
         tracing::error!(replica, error, "replica has damaged files");
         self.unopened.lock().insert(replica, Unopened { damage: Some(error), failure: None });
         self.pool.report_now();
+        self.damage_found.notify_one();
     }
 }

@@ -13,6 +13,7 @@ mod load;
 mod manifest;
 mod names;
 mod placement;
+mod scrub;
 mod series_file;
 mod write;
 

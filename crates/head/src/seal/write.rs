@@ -36,7 +36,7 @@ const SLICE_PAGES: usize = 32;
 
 /// Writes a partition's seals and tracks its files between them.
 pub(crate) struct Sealer {
-    pub(crate) disk: Arc<dyn Disk>,
+    pub(super) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) partition: u32,
     /// Chunk files listed in the manifest.
