@@ -19,6 +19,7 @@ mod shutdown;
 #[cfg(feature = "failpoints")]
 mod simulation;
 mod telemetry;
+mod watchdog;
 
 pub use backoff::Backoff;
 pub use blocking::{may_block, spawn_blocking, spawn_on_own_thread};
@@ -34,3 +35,4 @@ pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]
 pub use simulation::SimScheduler;
 pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};
+pub use watchdog::{TaskStatus, Watchdog, background_tasks};

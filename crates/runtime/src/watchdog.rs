@@ -1,0 +1,106 @@
+//! Detects background tasks that have stopped making progress.
+//!
+//! A task that hangs logs no error and increments no failure counter. Each periodic task therefore
+//! records its completed rounds in a [`Watchdog`], and the process reports the age of the last one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The watchdogs of all tasks of this process.
+static WATCHDOGS: Mutex<Vec<Weak<State>>> = Mutex::new(Vec::new());
+
+/// A task is stalled after this many intervals without a completed round.
+const STALLED_INTERVALS: u32 = 24;
+
+/// The progress record of one running task. Dropping it ends the supervision.
+#[derive(Debug)]
+pub struct Watchdog(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    task: &'static str,
+    max_age: Duration,
+    /// The end of the last completed round, and the error of the last round since then.
+    progress: Mutex<(Instant, Option<String>)>,
+}
+
+/// The progress of a background task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskStatus {
+    /// The task's name, such as `shipping`.
+    pub task: &'static str,
+    /// Time since the task last completed a round, or since it started.
+    pub age: Duration,
+    /// Whether `age` exceeds the task's limit.
+    pub is_stalled: bool,
+    /// The error of the last round, if that round failed.
+    pub last_error: Option<String>,
+}
+
+impl Watchdog {
+    /// Starts supervising a task that begins a round every `interval`.
+    ///
+    /// The task is stalled when it has completed no round for 24 intervals, or for `longest_round`
+    /// if that is longer. Several instances may use the same name, such as one per partition.
+    pub fn start(task: &'static str, interval: Duration, longest_round: Duration) -> Self {
+        let max_age = interval.saturating_mul(STALLED_INTERVALS).max(longest_round);
+        let state = Arc::new(State { task, max_age, progress: Mutex::new((Instant::now(), None)) });
+        let mut all = WATCHDOGS.lock();
+        all.retain(|state| state.strong_count() > 0);
+        all.push(Arc::downgrade(&state));
+        Self(state)
+    }
+
+    /// Records that a round has completed.
+    pub fn completed(&self) {
+        *self.0.progress.lock() = (Instant::now(), None);
+    }
+
+    /// Records that a round has failed.
+    pub fn failed(&self, error: &impl ToString) {
+        self.0.progress.lock().1 = Some(error.to_string());
+    }
+}
+
+/// Returns the status of each supervised task, sorted by name. A task with several instances has
+/// the status of the instance whose last completed round is oldest.
+pub fn background_tasks() -> Vec<TaskStatus> {
+    let mut tasks: BTreeMap<&str, TaskStatus> = BTreeMap::new();
+    for state in WATCHDOGS.lock().iter().filter_map(Weak::upgrade) {
+        let (completed_at, last_error) = state.progress.lock().clone();
+        let (task, age) = (state.task, completed_at.elapsed());
+        if tasks.get(task).is_none_or(|other| other.age < age) {
+            tasks.insert(
+                task,
+                TaskStatus { task, age, is_stalled: age > state.max_age, last_error },
+            );
+        }
+    }
+    tasks.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn task_is_stalled_while_any_instance_completes_no_round() {
+        let start = || Watchdog::start("task", Duration::from_secs(1), Duration::from_secs(60));
+        let status = || background_tasks().pop().map(|task| (task.is_stalled, task.last_error));
+        let (healthy, failing) = (start(), start());
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert_eq!(status(), Some((false, None)));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        healthy.completed();
+        failing.failed(&"no response");
+        assert_eq!(status(), Some((true, Some("no response".to_owned()))));
+        failing.completed();
+        assert_eq!(status(), Some((false, None)));
+        drop((healthy, failing));
+        assert_eq!(status(), None);
+    }
+}
