@@ -3,6 +3,7 @@
 #   apt   Prometheus, node_exporter, Alertmanager and Chromium
 #   pip   moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
 #   npm   Azurite and Playwright, which controls Chromium
+#   conda SeaweedFS, if micromamba is installed
 #   Go    Prometheus 3, Thanos and the OpenTelemetry Collector, which have no packages
 #
 # The script is idempotent, skips installed programs and leaves no service running.
@@ -73,6 +74,13 @@ fi
 if [ ! -d "$tools/node_modules/playwright-core" ]; then
     mkdir -p "$tools"
     npm install --silent --no-audit --no-fund --prefix "$tools" playwright-core
+fi
+
+# --- conda-forge -----------------------------------------------------------
+if ! have weed && [ ! -x "$tools/bin/weed" ] && have micromamba; then
+    micromamba create --quiet --yes --prefix "$tools/seaweedfs" --channel conda-forge 'seaweedfs>=4.18'
+    mkdir -p "$tools/bin"
+    ln -sf "$tools/seaweedfs/bin/weed" "$tools/bin/weed"
 fi
 
 # --- go --------------------------------------------------------------------

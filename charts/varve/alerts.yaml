@@ -160,8 +160,39 @@ groups:
           summary: "Varve cannot send alerts to an Alertmanager."
           description: "{{ $labels.job }} is failing to send alerts to {{ $labels.alertmanager }}."
       - alert: VarveBlocksQuarantined
-        expr: sum by (job) (increase(varve_compactor_blocks_quarantined_total[1h])) > 0
+        expr: max by (job) (varve_compactor_quarantined_blocks) > 0 or sum by (job) (increase(varve_catalog_blocks_quarantined_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Varve has quarantined unreadable blocks."
-          description: "{{ $labels.job }} quarantined blocks in the last hour. Queries over their time range return incomplete results with a warning."
+          description: "{{ $labels.job }} has quarantined blocks. Queries over their time range return incomplete results with a warning."
+      - alert: VarveBlocksStranded
+        expr: max by (job) (varve_compactor_stranded_blocks) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The bucket has shipped blocks that no catalog lists."
+          description: "{{ $labels.job }} has {{ $value }} blocks whose samples queries do not return."
+      - alert: VarveCommitsLost
+        expr: sum by (job) (increase(varve_ingester_lost_commits_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket has lost catalog commits."
+          description: "{{ $labels.job }} found shipped blocks missing from a catalog in the last hour, and shipped them again."
+      - alert: VarveBackgroundTaskStalled
+        expr: varve_background_task_age_seconds and varve_background_task_stalled == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A background task has stopped making progress."
+          description: "The {{ $labels.task }} task of {{ $labels.instance }} has not completed a round for {{ $value | humanizeDuration }}."
+      - alert: VarveClockAheadOfBucket
+        expr: varve_compactor_bucket_clock_offset_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "A compactor's clock is ahead of the bucket's clock."
+          description: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead, so its compactor has paused."
+      - alert: VarveRetentionDisagreement
+        expr: max by (job) (varve_compactor_retention_disagreement) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compactors have different retention settings."
+          description: "The compactors of {{ $labels.job }} apply the longest of their retention periods."

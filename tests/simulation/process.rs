@@ -186,6 +186,7 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         data_dir: machine.dir.path().join("ingester"),
         topology: topology.clone(),
         was_deleted: cluster.has_lost_ingester_dir(),
+        cluster: Some(cluster.clone()),
         bucket_isolated: cluster.bucket_isolated(),
         address: cluster.address().clone(),
         pool,

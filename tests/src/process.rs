@@ -1,11 +1,11 @@
 //! Child processes that log to a file and are killed by PID.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+
+pub use varve_testkit::free_port;
 
 /// A child process that is killed when dropped.
 pub struct Process {
@@ -148,22 +148,6 @@ pub fn thread_cpu_time() -> Duration {
         .expect("read /proc/thread-self/schedstat");
     let nanoseconds = stat.split(' ').next().and_then(|n| n.parse().ok());
     Duration::from_nanos(nanoseconds.expect("parse the thread's CPU time"))
-}
-
-/// Returns a loopback port that is currently free.
-///
-/// The port is below Linux's ephemeral range, so no outgoing connection can take it. Each call in a
-/// process returns a different port.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let offset = std::process::id().wrapping_mul(97);
-    loop {
-        let n = offset.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = 10_000 + (n % 20_000) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// Polls `check` until it returns a value. Panics after `limit`, with `condition` in the message.

@@ -183,8 +183,8 @@ fn local_bucket_survives_node_replacement_and_catalog_rebuild() {
 
 #[test]
 fn s3_bucket_survives_node_replacement() {
-    let Some(server) = servers::moto("whole") else { return };
-    let server = server.expect("start moto");
+    let Some(server) = servers::seaweedfs("whole") else { return };
+    let server = server.expect("start SeaweedFS");
     let dir = tempfile::tempdir().expect("create a directory");
     let bucket = bucket_config(
         "s3://whole/some/prefix",

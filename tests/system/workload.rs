@@ -32,13 +32,13 @@ const MAX_STEPS: i64 = 10_000;
 ///
 /// Samples are written to local files (sealed) about seven times per second, and each two-hour
 /// window is shipped up to twice per second. Garbage collection runs every second, and WAL segments
-/// are small.
+/// are small. The compactor competes with all these shipments, so its commits need many attempts.
 pub(crate) const CONFIG: &str = "
 limits: {inline: {defaults: {partitions: 65536, out_of_order_window: 96h}}}
 distributor: {request_timeout: 500ms, retry_after: 1s}
 ingester: {shipped_retention: 200ms, seal_interval: 150ms, ship_check_interval: 100ms, cut_delay: 0, cut_spread: 0, late_cut_interval: 500ms, wal_segment_size: 256KiB}
 compactor: {interval: 1s}
-catalog: {max_staleness: 100ms, max_pin_duration: 5s, deletion_delay: 10s, orphan_min_age: 40s, commit_timeout: 1s}
+catalog: {max_staleness: 100ms, max_pin_duration: 5s, deletion_delay: 10s, orphan_min_age: 40s, commit_timeout: 10s}
 ";
 
 /// The URLs for writing samples, running queries and triggering shipping.

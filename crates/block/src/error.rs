@@ -90,6 +90,11 @@ impl BlockError {
         }
     }
 
+    /// Returns whether a file is corrupt or missing, as opposed to temporarily unavailable.
+    pub fn is_damage(&self) -> bool {
+        matches!(self.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
+    }
+
     /// Creates an error for a failed fetch of `file`, with the store's error kind and message.
     pub fn read(file: &str, kind: ErrorKind, message: impl std::fmt::Display) -> Self {
         Self::Read { file: file.to_owned(), kind, message: message.to_string() }

@@ -18,6 +18,12 @@ pub trait BlockFiles: Send + Sync {
     /// Reads exactly the bytes in `range` from `file`. A range past the end of the file is an
     /// error.
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes>;
+
+    /// Drops any cached copy of a range whose bytes have failed verification.
+    fn discard(&self, _file: &str, _range: Range<u64>) {}
+
+    /// Reports that a file is missing or fails verification, even when it is read again.
+    fn report_damage(&self) {}
 }
 
 /// The files of a block in a local directory. File I/O is synchronous and blocks the calling

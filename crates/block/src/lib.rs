@@ -34,6 +34,6 @@ pub use estimate::Estimate;
 pub use files::{BlockFiles, LocalFiles};
 pub use meta::{BLOCK_JSON, BLOCK_VERSION, BlockCounts, BlockMeta, FileMeta};
 pub use order::{SORT_LABELS, block_order};
-pub use read::{BlockReader, LabelPool, SeriesExemplars, verify};
+pub use read::{BlockReader, ReaderPool, SeriesExemplars, verify};
 pub use rollup::{EncodedRollup, EncodedWindows, IntegerSlice};
 pub use write::{BlockSpec, BlockWriter, FinishedBlock, Layout};

@@ -5,25 +5,32 @@
 //! (which Azure lacks), and does not rely on the order of listings. File uploads are in
 //! `upload.rs`.
 
-use std::future::Future;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt};
-use object_store::{Error as StoreError, GetOptions, GetRange, ObjectMeta, ObjectStore};
+use futures::TryStreamExt;
+use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 use object_store::{ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use prometheus::Registry;
+use tokio::sync::{Mutex, OnceCell};
 use varve_disk::Disk;
-use varve_runtime::Backoff;
 
 use crate::health::Health;
+use crate::hedge::Hedger;
 use crate::local::LocalStore;
 use crate::metrics::Metrics;
-use crate::open::{StorePair, open};
+use crate::open::{StorePair, is_remote, open};
 use crate::paths::ObjectPath;
-use crate::{BucketConfig, BucketError, Result};
+use crate::retry::within;
+use crate::{BucketConfig, BucketError, Defect, Result};
+
+/// Maximum duration of one attempt to list a directory, in addition to `bucket.client.timeout`.
+const LIST_DIR_TIMEOUT: Duration = Duration::from_secs(60);
+/// The first-byte timeout is at least this multiple of the usual latency.
+const FIRST_BYTE_FACTOR: u32 = 4;
 
 /// The outcome of [`Bucket::put_if_absent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +55,10 @@ pub struct ObjectInfo {
 /// The result of a non-recursive listing.
 #[derive(Clone, Debug, Default)]
 pub struct DirListing {
-    /// The objects directly in the directory, in no particular order.
+    /// The objects directly in the directory, sorted by path.
     pub objects: Vec<ObjectInfo>,
-    /// Names (last path segments) of the subdirectories, in no particular order.
+    /// Names (last path segments) of the subdirectories, sorted. Some servers still list a
+    /// subdirectory for a while after its last object was deleted.
     pub dirs: Vec<String>,
 }
 
@@ -58,6 +66,7 @@ pub struct DirListing {
 #[derive(Clone)]
 pub struct Bucket(pub(crate) Arc<Inner>);
 
+#[derive(Clone)]
 pub(crate) struct Inner {
     pub(crate) plain: Arc<dyn ObjectStore>,
     pub(crate) retrying: Arc<dyn ObjectStore>,
@@ -65,6 +74,19 @@ pub(crate) struct Inner {
     pub(crate) metrics: Metrics,
     pub(crate) health: Arc<Health>,
     pub(crate) url: String,
+    /// `None` for a local directory, memory and wrapped stores.
+    pub(crate) remote: Option<Arc<Remote>>,
+    /// Whether the modification times of objects come from a clock outside this process.
+    pub(crate) has_clock: bool,
+}
+
+/// The state that only a bucket on a server needs.
+pub(crate) struct Remote {
+    hedger: Hedger,
+    /// The result of the check of the store, once it has completed.
+    pub(crate) defects: OnceCell<Vec<Defect>>,
+    /// The number of the last intent, if the process is the single writer.
+    intents: Mutex<u64>,
 }
 
 impl Bucket {
@@ -85,8 +107,20 @@ impl Bucket {
     pub fn open_with(url: &str, config: &BucketConfig, metrics: Metrics) -> Result<Self> {
         let StorePair { plain, retrying } = open(url, config)?;
         let (config, url) = (config.clone(), url.to_owned());
-        let health = Arc::default();
-        Ok(Self(Arc::new(Inner { plain, retrying, config, metrics, health, url })))
+        let hedger = Hedger::new(config.max_hedged_percent);
+        let remote = Remote { hedger, defects: OnceCell::new(), intents: Mutex::default() };
+        let (health, remote) = (Arc::default(), is_remote(&url).then(|| Arc::new(remote)));
+        let has_clock = !url.starts_with("memory://");
+        Ok(Self(Arc::new(Inner {
+            plain,
+            retrying,
+            config,
+            metrics,
+            health,
+            url,
+            remote,
+            has_clock,
+        })))
     }
 
     /// Opens a directory on `disk` as a bucket, like [`Bucket::open`] with a path. Performs
@@ -113,12 +147,18 @@ impl Bucket {
         let (plain, retrying, config) = (store.clone(), store, config.clone());
         let url = plain.to_string();
         let health = Arc::default();
-        Self(Arc::new(Inner { plain, retrying, config, metrics, health, url }))
+        let (remote, has_clock) = (None, false);
+        Self(Arc::new(Inner { plain, retrying, config, metrics, health, url, remote, has_clock }))
     }
 
     /// Returns the URL that the bucket was opened with.
     pub fn url(&self) -> &str {
         &self.0.url
+    }
+
+    /// Returns whether `bucket.client.single_writer` is set.
+    pub fn is_single_writer(&self) -> bool {
+        self.0.config.single_writer
     }
 
     /// Returns the bucket's metrics.
@@ -128,18 +168,7 @@ impl Bucket {
 
     /// Reads a whole object. Fails with `TooLarge` if it is larger than `limit` bytes.
     pub async fn get(&self, path: &ObjectPath, limit: u64) -> Result<Bytes> {
-        let store = &self.0.plain;
-        // The object's size is unknown until the response starts. Wait for the response headers
-        // with the base timeout, not with the longer timeout for an object of `limit` bytes.
-        let response_timeout = self.0.config.timeout(0);
-        let result = self.run("get", path, limit, || async {
-            let request = store.get_opts(path.inner(), GetOptions::new());
-            let got = match tokio::time::timeout(response_timeout, request).await {
-                Ok(got) => got?,
-                Err(e) => {
-                    return Err(StoreError::Generic { store: "bucket", source: Box::new(e) });
-                }
-            };
+        let result = self.read("get", path, (GetOptions::new(), limit), |got| async move {
             let size = got.meta.size;
             if size > limit { Ok(Err(size)) } else { got.bytes().await.map(Ok) }
         });
@@ -160,12 +189,8 @@ impl Bucket {
         if want == 0 {
             return Ok(Bytes::new());
         }
-        let store = &self.0.plain;
-        let bytes = self.run("get_range", path, want, || async {
-            let bounded = Some(GetRange::Bounded(range.clone()));
-            let got = store.get_opts(path.inner(), GetOptions::new().with_range(bounded)).await?;
-            got.bytes().await
-        });
+        let options = GetOptions::new().with_range(Some(GetRange::Bounded(range.clone())));
+        let bytes = self.read("get_range", path, (options, want), GetResult::bytes);
         let bytes = match bytes.await {
             // Stores have no distinct error for a range that starts beyond the end of the object.
             Err(BucketError::Store { .. }) if self.ends_at_or_before(path, range.start).await => {
@@ -193,9 +218,39 @@ impl Bucket {
 
     /// Returns the size and modification time of an object.
     pub async fn head(&self, path: &ObjectPath) -> Result<ObjectInfo> {
-        let store = &self.0.plain;
-        let meta = self.run("head", path, 0, || store.head(path.inner())).await?;
+        let options = GetOptions::new().with_head(true);
+        let meta = self.read("head", path, (options, 0), |got| async { Ok(got.meta) }).await?;
         Ok(ObjectInfo { path: path.clone(), ..info(meta) })
+    }
+
+    /// Runs a read of at most `bytes` bytes, whose response `receive` consumes. Reads from a server
+    /// are hedged, and are retried early if their response does not begin.
+    async fn read<T, Fut: Future<Output = object_store::Result<T>>>(
+        &self,
+        operation: &'static str,
+        path: &ObjectPath,
+        (options, bytes): (GetOptions, u64),
+        receive: impl Fn(GetResult) -> Fut,
+    ) -> Result<T> {
+        let Inner { plain, config, metrics, remote, .. } = &*self.0;
+        let (options, receive) = (&options, &receive);
+        let request = move |first_byte| async move {
+            receive(within(first_byte, plain.get_opts(path.inner(), options.clone())).await?).await
+        };
+        let attempt = |number: u32| async move {
+            let Some(Remote { hedger, .. }) = remote.as_deref() else {
+                return request(config.timeout(0)).await;
+            };
+            let base = config.first_byte_timeout.0.max(hedger.usual_latency() * FIRST_BYTE_FACTOR);
+            let first_byte = match number > config.max_retries {
+                true => config.timeout(0),
+                false => base.saturating_mul(1 << (number - 1).min(16)).min(config.timeout(0)),
+            };
+            // Without a range, `bytes` is only a limit, and most objects are far smaller.
+            let expected = if options.range.is_some() { bytes } else { 0 };
+            hedger.run(expected, &metrics.hedged, || request(first_byte)).await
+        };
+        self.run(operation, path, config.timeout(bytes), attempt).await
     }
 
     /// Writes an object, replacing any existing one. The object is durable on success. After an
@@ -203,7 +258,7 @@ impl Bucket {
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> Result<()> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
-        self.run("put", path, size, || {
+        self.run("put", path, self.0.config.timeout(size), |_| {
             store.put(path.inner(), PutPayload::from_bytes(bytes.clone()))
         })
         .await?;
@@ -217,10 +272,22 @@ impl Bucket {
     /// Exactly one of several concurrent callers gets `Created`, provided that `bytes` is unique to
     /// each caller. If a response is lost and the retry finds an existing object, this method
     /// compares the object with `bytes` to determine whether its own earlier attempt created it.
+    ///
+    /// The first call checks the store, and all calls fail if it is unsuitable
+    /// ([`Bucket::verify`]).
     pub async fn put_if_absent(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
+        self.verify().await?;
+        match self.0.remote.as_ref().filter(|_| self.0.config.single_writer) {
+            Some(remote) => self.create_as_single_writer(path, bytes, &remote.intents).await,
+            None => self.create(path, bytes).await,
+        }
+    }
+
+    /// Sends a conditional create, without regard to whether the store honors the condition.
+    pub(crate) async fn create(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
-        let result = self.run("create", path, size, || {
+        let result = self.run("create", path, self.0.config.timeout(size), |_| {
             let options = PutOptions::from(PutMode::Create);
             store.put_opts(path.inner(), PutPayload::from_bytes(bytes.clone()), options)
         });
@@ -250,120 +317,61 @@ impl Bucket {
     /// Deletes an object. Succeeds if the object does not exist.
     pub async fn delete(&self, path: &ObjectPath) -> Result<()> {
         let store = &self.0.plain;
-        match self.run("delete", path, 0, || store.delete(path.inner())).await {
+        let delete = |_| async {
+            match store.delete(path.inner()).await {
+                // Garage reports a missing key inside a successful `DeleteObjects` response. The
+                // client has no error variant for that.
+                Err(error @ StoreError::Generic { .. })
+                    if error.to_string().contains("NoSuchKey") =>
+                {
+                    Ok(())
+                }
+                result => result,
+            }
+        };
+        match self.run("delete", path, self.0.config.timeout(0), delete).await {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
 
-    /// Lists all objects under a directory recursively, in no particular order. The listing is
-    /// paginated, so the stream can fail midway.
-    pub fn list(&self, dir: &ObjectPath) -> BoxStream<'static, Result<ObjectInfo>> {
-        self.0.metrics.operations.with_label_values(&["list"]).inc();
-        let (metrics, path) = (self.0.metrics.clone(), dir.to_string());
+    /// Lists all objects under a directory recursively, sorted by path. The timeout applies to each
+    /// page of the listing.
+    pub async fn list(&self, dir: &ObjectPath) -> Result<Vec<ObjectInfo>> {
         let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
-        let listing = self.0.retrying.list(prefix);
-        listing
-            .map(move |item| {
-                item.map(info).map_err(|source| {
-                    let error = classify("list", path.clone(), source, 1);
-                    metrics.errors.with_label_values(&["list", error.kind().as_str()]).inc();
-                    error
-                })
-            })
-            .boxed()
+        let attempt = |_| async {
+            let (mut listing, mut objects) = (self.0.retrying.list(prefix), Vec::new());
+            while let Some(meta) = within(self.0.config.timeout(0), listing.try_next()).await? {
+                objects.push(info(meta));
+            }
+            Ok(objects)
+        };
+        self.run("list", dir, Duration::MAX, attempt).await.map(sorted)
     }
 
     /// Lists the objects and subdirectories directly in a directory, fetching all pages.
     pub async fn list_dir(&self, dir: &ObjectPath) -> Result<DirListing> {
         let store = &self.0.retrying;
         let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
-        // Allow a minute more than for a single request, because there may be many pages.
-        let result = self.run("list", dir, 60 << 18, || store.list_with_delimiter(prefix));
-        let result = result.await?;
+        let timeout = self.0.config.timeout(0) + LIST_DIR_TIMEOUT;
+        let result = self.run("list", dir, timeout, |_| store.list_with_delimiter(prefix)).await?;
         let name = |p: object_store::path::Path| ObjectPath::listed(p).file_name().to_owned();
-        Ok(DirListing {
-            objects: result.objects.into_iter().map(info).collect(),
-            dirs: result.common_prefixes.into_iter().map(name).collect(),
-        })
+        let dirs: BTreeSet<String> = result.common_prefixes.into_iter().map(name).collect();
+        let objects = sorted(result.objects.into_iter().map(info).collect());
+        Ok(DirListing { objects, dirs: dirs.into_iter().collect() })
     }
 
     pub(crate) fn record_bytes(&self, operation: &'static str, bytes: u64) {
         self.0.metrics.bytes.with_label_values(&[operation]).inc_by(bytes);
     }
-
-    /// Runs one operation with a timeout per attempt, retries transient failures and records
-    /// metrics.
-    pub(crate) async fn run<T, F, Fut>(
-        &self,
-        operation: &'static str,
-        path: &ObjectPath,
-        bytes: u64,
-        attempt: F,
-    ) -> Result<T>
-    where
-        F: Fn() -> Fut,
-        Fut: Future<Output = object_store::Result<T>>,
-    {
-        let Inner { config, metrics, health, .. } = &*self.0;
-        metrics.operations.with_label_values(&[operation]).inc();
-        let _timer = metrics.seconds.with_label_values(&[operation]).start_timer();
-        let timeout = config.timeout(bytes);
-        let mut backoff = Backoff::new(config.min_backoff.0, config.max_backoff.0);
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let error = match tokio::time::timeout(timeout, attempt()).await {
-                Ok(Ok(done)) => {
-                    health.note(operation, None, &metrics.up);
-                    return Ok(done);
-                }
-                Ok(Err(source)) => classify(operation, path.to_string(), source, attempts),
-                Err(_) => BucketError::Timeout {
-                    operation,
-                    path: path.to_string(),
-                    seconds: timeout.as_secs(),
-                    attempts,
-                },
-            };
-            if attempts > config.max_retries || !is_transient(&error) {
-                metrics.errors.with_label_values(&[operation, error.kind().as_str()]).inc();
-                health.note(operation, Some(&error), &metrics.up);
-                return Err(error);
-            }
-            tracing::debug!(%error, "bucket operation failed, retrying");
-            metrics.retries.with_label_values(&[operation]).inc();
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
-    }
 }
 
-/// Returns whether a retry of the same request may succeed.
-fn is_transient(error: &BucketError) -> bool {
-    match error {
-        BucketError::Timeout { .. } => true,
-        BucketError::Store { source, .. } => {
-            matches!(source, StoreError::Generic { .. } | StoreError::JoinError { .. })
-        }
-        _ => false,
-    }
-}
-
-fn classify(
-    operation: &'static str,
-    path: String,
-    source: StoreError,
-    attempts: u32,
-) -> BucketError {
-    match source {
-        // For a write or a listing, "not found" means that the bucket itself is missing.
-        StoreError::NotFound { .. }
-            if !matches!(operation, "put" | "create" | "upload" | "list") =>
-        {
-            BucketError::NotFound { operation, path }
-        }
-        source => BucketError::Store { operation, path, source, attempts },
-    }
+/// Sorts a listing and removes duplicates. Some servers do not list in byte order, and may repeat
+/// a key on the next page.
+fn sorted(mut objects: Vec<ObjectInfo>) -> Vec<ObjectInfo> {
+    objects.sort_by(|a, b| a.path.cmp(&b.path));
+    objects.dedup_by(|a, b| a.path == b.path);
+    objects
 }
 
 fn info(meta: ObjectMeta) -> ObjectInfo {

@@ -22,6 +22,12 @@ pub struct BucketConfig {
     /// Timeout for one attempt of a request, after which the request is retried. An upload gets one
     /// extra second for every 256 KiB.
     pub timeout: HumanDuration,
+    /// Timeout for the response to a read to begin, after which the read is retried. It doubles
+    /// with each retry and grows if the bucket is slow. The last attempt uses `timeout`.
+    pub first_byte_timeout: HumanDuration,
+    /// Maximum number of hedged requests, as a percentage of all reads. A read that takes twice as
+    /// long as usual is sent again, and the first response is used. 0 disables hedging.
+    pub max_hedged_percent: u32,
     /// Maximum number of retries after a transient failure. 0 disables retries.
     pub max_retries: u32,
     /// Delay before the first retry. The delay doubles with each retry up to `max_backoff`, and is
@@ -32,6 +38,9 @@ pub struct BucketConfig {
     /// Part size of multipart uploads, which are used for files larger than this. A larger value
     /// needs fewer requests but more memory per upload.
     pub part_size: ByteSize,
+    /// Allows a store that lacks create-if-absent, such as Garage. Only one server may then use
+    /// the bucket. A second server and tools that write are refused.
+    pub single_writer: bool,
 }
 
 impl Default for BucketConfig {
@@ -39,10 +48,13 @@ impl Default for BucketConfig {
         Self {
             options: BTreeMap::new(),
             timeout: HumanDuration::from_secs(30),
+            first_byte_timeout: HumanDuration::from_secs(2),
+            max_hedged_percent: 5,
             max_retries: 6,
             min_backoff: HumanDuration::from_millis(100),
             max_backoff: HumanDuration::from_secs(5),
             part_size: ByteSize(16 << 20),
+            single_writer: false,
         }
     }
 }
@@ -59,10 +71,13 @@ impl std::fmt::Debug for BucketConfig {
         f.debug_struct("BucketConfig")
             .field("options", &self.options.keys().collect::<Vec<_>>())
             .field("timeout", &self.timeout)
+            .field("first_byte_timeout", &self.first_byte_timeout)
+            .field("max_hedged_percent", &self.max_hedged_percent)
             .field("max_retries", &self.max_retries)
             .field("min_backoff", &self.min_backoff)
             .field("max_backoff", &self.max_backoff)
             .field("part_size", &self.part_size)
+            .field("single_writer", &self.single_writer)
             .finish()
     }
 }

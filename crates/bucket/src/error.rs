@@ -5,7 +5,11 @@
 use tokio::task::JoinError;
 use varve_model::{Error, ErrorKind, with_causes};
 
+use crate::Defect;
 use crate::paths::ObjectPath;
+
+/// The documentation page that lists the object stores that pass the check.
+const TESTED_SERVERS: &str = "docs/operations/object-storage.md#tested-servers";
 
 /// An error from a bucket operation.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +21,14 @@ pub enum BucketError {
         url: String,
         /// A description of the problem.
         detail: String,
+    },
+    /// The object store lacks a feature that Varve relies on.
+    #[error("bucket {url} is unsuitable for Varve: {}", explain(.defects))]
+    Unsuitable {
+        /// The bucket's URL.
+        url: String,
+        /// The missing features.
+        defects: Vec<Defect>,
     },
     /// The path is not a valid object path.
     #[error("invalid object path {path:?}: {detail}")]
@@ -105,7 +117,7 @@ impl BucketError {
             Self::NotFound { .. } => ErrorKind::NotFound,
             Self::Length { .. } | Self::TooLarge { .. } => ErrorKind::Corrupt,
             Self::Timeout { .. } => ErrorKind::Timeout,
-            Self::Local { .. } => ErrorKind::Unavailable,
+            Self::Local { .. } | Self::Unsuitable { .. } => ErrorKind::Unavailable,
             Self::Store { source, .. } => match source {
                 E::AlreadyExists { .. } | E::Precondition { .. } => ErrorKind::Conflict,
                 E::InvalidPath { .. } | E::UnknownConfigurationKey { .. } => ErrorKind::Invalid,
@@ -129,6 +141,19 @@ impl BucketError {
     pub fn is_not_found(&self) -> bool {
         self.kind() == ErrorKind::NotFound
     }
+}
+
+/// Describes the defects of an object store and the options of its operator.
+fn explain(defects: &[Defect]) -> String {
+    let causes: Vec<_> = defects.iter().map(Defect::to_string).collect();
+    let waiver = match defects.iter().all(|defect| defect.allows_single_writer()) {
+        true => ", or run only one server and set bucket.client.single_writer",
+        false => "",
+    };
+    format!(
+        "{}. Use another object store{waiver}. Tested servers and versions: {TESTED_SERVERS}",
+        causes.join(", and ")
+    )
 }
 
 impl From<BucketError> for Error {

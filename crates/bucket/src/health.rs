@@ -12,7 +12,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use varve_model::ErrorKind;
+use varve_runtime::Watchdog;
 
+use crate::bucket::Inner;
 use crate::{Bucket, BucketConfig, BucketError, paths};
 
 /// Interval between health probes.
@@ -118,15 +120,9 @@ impl Bucket {
     pub async fn watch(self, writes: bool) {
         // Disable retries, which would delay the detection of a problem.
         let config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
-        let (plain, health) = (Arc::clone(&self.0.plain), Arc::clone(&self.0.health));
-        let once = Self(Arc::new(crate::bucket::Inner {
-            retrying: Arc::clone(&plain),
-            plain,
-            config,
-            metrics: self.0.metrics.clone(),
-            health,
-            url: self.0.url.clone(),
-        }));
+        let retrying = Arc::clone(&self.0.plain);
+        let once = Self(Arc::new(Inner { retrying, config, ..(*self.0).clone() }));
+        let watchdog = Watchdog::start("bucket_probe", PROBE_INTERVAL, Duration::ZERO);
         let mut warned = false;
         loop {
             let _ = once.list_dir(&paths::probe()).await;
@@ -142,6 +138,7 @@ impl Bucket {
                 None => {}
             }
             warned = self.problem().is_some();
+            watchdog.completed();
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }

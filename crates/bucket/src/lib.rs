@@ -14,18 +14,24 @@ pub mod paths;
 
 mod bucket;
 mod cache;
+mod check;
+mod clock;
 mod config;
 mod error;
 mod files;
 mod health;
+mod hedge;
 mod local;
 mod metrics;
 mod open;
+mod retry;
+mod single_writer;
 mod upload;
 
 pub use bucket::{Bucket, DirListing, ObjectInfo, PutOutcome};
-pub use cache::{CacheConfig, CachedFiles, FileCache};
+pub use cache::{CacheConfig, CachedFiles, FileCache, Suspect};
 pub use catalog::{Catalog, CatalogConfig, CatalogError, Change, CommitOutcome, CutKey, Snapshot};
+pub use check::Defect;
 pub use config::BucketConfig;
 pub use error::{BucketError, Result};
 pub use files::BucketFiles;

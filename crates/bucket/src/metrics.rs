@@ -14,6 +14,8 @@ pub struct Metrics {
     pub(crate) errors: IntCounterVec,
     /// Retries, by operation.
     pub(crate) retries: IntCounterVec,
+    /// Reads that were sent a second time because they were slow.
+    pub(crate) hedged: IntCounter,
     /// Bytes transferred, by operation.
     pub(crate) bytes: IntCounterVec,
     /// Operation duration including retries, by operation.
@@ -30,6 +32,8 @@ pub struct Metrics {
     pub(crate) catalog_lists: IntCounter,
     /// Objects deleted by garbage collection, by kind.
     pub(crate) collected: IntCounterVec,
+    /// Blocks that this process has quarantined.
+    pub(crate) quarantined: IntCounter,
     /// Page lookups in the block file cache, by result: memory, disk, miss.
     pub(crate) cache_pages: IntCounterVec,
     /// Bytes of block files fetched from the bucket into the cache.
@@ -96,6 +100,10 @@ impl Metrics {
                 "Number of retries of bucket operations.",
                 &["operation"],
             ),
+            hedged: s(
+                "varve_bucket_hedged_requests_total",
+                "Number of reads that were sent a second time because they were slow.",
+            ),
             bytes: c(
                 "varve_bucket_bytes_total",
                 "Bytes read from and written to the bucket.",
@@ -127,6 +135,10 @@ impl Metrics {
                 "varve_catalog_gc_deleted_objects_total",
                 "Number of objects deleted by garbage collection, by kind: manifest, leaf or block.",
                 &["kind"],
+            ),
+            quarantined: s(
+                "varve_catalog_blocks_quarantined_total",
+                "Number of blocks that were found unreadable and quarantined.",
             ),
             cache_pages: c(
                 "varve_bucket_cache_pages_total",

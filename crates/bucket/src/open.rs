@@ -31,6 +31,11 @@ pub(crate) struct StorePair {
     pub(crate) retrying: Arc<dyn ObjectStore>,
 }
 
+/// Returns whether `url` refers to a server, and not to a local directory or to memory.
+pub(crate) fn is_remote(url: &str) -> bool {
+    url.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "file" | "memory"))
+}
+
 /// In-memory buckets by name. They live as long as the process.
 static MEMORY: Mutex<Option<HashMap<String, Arc<InMemory>>>> = Mutex::new(None);
 

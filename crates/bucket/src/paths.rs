@@ -8,12 +8,18 @@
 //! <tenant>/has-catalog                          marker: the tenant has a catalog
 //! <tenant>/blocks/<ulid>/<file>                 a block's files, marks and quarantine note
 //! <tenant>/gone/<ulid>.json                     cuts whose blocks were garbage collected
+//! <tenant>/lost/<partition>_<window>_<cut>      marker: the loss of a cut has been reported
 //! <tenant>/deletions/<ulid>.json                a deletion of samples
 //! <tenant>/deletions/<ulid>-erased-<v>-<ms>     no block holds the samples since version v
 //! <tenant>/deletions/<ulid>-gone-<ms>           no file holds the samples since this time
 //! <tenant>/raw-horizon/<ms>                     raw samples up to this time have expired
 //! __varve/written                               written by the health probe
+//! __varve/clock                                 written to read the store's clock
+//! __varve/retention/<hash>.json                 the retention settings of a compactor
+//! __varve/check/<ulid>/<n>                      temporary objects of the startup check
+//! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
+//! __varve/has-cluster                           marker: the bucket has had a cluster
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
 //! __varve/pushed/<hash>.json                    metrics last pushed by a batch job
@@ -24,6 +30,8 @@ use std::fmt;
 use object_store::path::Path;
 use ulid::Ulid;
 use varve_model::TenantId;
+
+use crate::catalog::CutKey;
 
 /// File name of the note that is stored with a quarantined block.
 pub const QUARANTINE_NOTE: &str = "set-aside.json";
@@ -87,9 +95,35 @@ pub fn probe() -> ObjectPath {
     ObjectPath::from_parts(["__varve"])
 }
 
+/// Returns the directory in which the check of the object store creates its objects.
+pub(crate) fn checks() -> ObjectPath {
+    probe().join("check")
+}
+
+/// Returns the directory that holds a single writer's intents to create the object at `path`.
+pub(crate) fn intents(path: &ObjectPath) -> ObjectPath {
+    let hash = xxhash_rust::xxh3::xxh3_128(path.as_str().as_bytes());
+    probe().join("intents").join(&format!("{hash:032x}"))
+}
+
 /// Returns the directory of the cluster table.
 pub fn cluster() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "cluster"])
+}
+
+/// Returns the path of the marker that shows that the bucket has had a cluster.
+pub fn has_cluster() -> ObjectPath {
+    probe().join("has-cluster")
+}
+
+/// Returns the directory in which compactors publish their retention settings.
+pub fn retention() -> ObjectPath {
+    probe().join("retention")
+}
+
+/// Returns the path of the retention settings of the compactor on `node`.
+pub fn retention_of(node: &str) -> ObjectPath {
+    retention().join(&format!("{:032x}.json", xxhash_rust::xxh3::xxh3_128(node.as_bytes())))
 }
 
 /// Returns the directory of uploaded rule groups.
@@ -249,6 +283,12 @@ pub fn blocks(tenant: &TenantId) -> ObjectPath {
 /// collected. A catalog rebuild uses these records to skip duplicate uploads.
 pub fn gone(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("gone")
+}
+
+/// Returns the path of the marker that shows that the loss of a cut has been reported.
+pub(crate) fn lost_cut(tenant: &TenantId, cut: CutKey) -> ObjectPath {
+    let CutKey { partition, window_end, cut } = cut;
+    self::tenant(tenant).join("lost").join(&format!("{partition}_{window_end}_{cut}"))
 }
 
 /// Returns the directory of one block.

@@ -53,6 +53,9 @@ impl Member {
             return Ok(true);
         }
         let Some(number) = number else { return self.enter(&table).await };
+        if self.guard_table(&table).await? {
+            return Ok(true);
+        }
         if table.nodes.len() == 1 {
             self.renew_lease(number).await?;
         }
@@ -66,6 +69,7 @@ impl Member {
     async fn load_or_bootstrap(&self) -> Result<bool, RoundError> {
         let table = match self.store.newest().await? {
             Some(table) => table,
+            None if !self.may_found_cluster().await? => return Ok(false),
             None => {
                 let (info, now) = (self.info.clone(), self.clock.now_ms());
                 let table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
@@ -73,6 +77,8 @@ impl Member {
                     return Ok(true);
                 }
                 tracing::info!(cluster = table.cluster, "bootstrapped a new cluster");
+                // The controller repeats this, so a failure only delays the marker.
+                let _ = self.store.mark().await;
                 table
             }
         };
@@ -159,13 +165,25 @@ impl Member {
     async fn control(&self) -> Result<bool, RoundError> {
         let Some(table) = self.table() else { return Ok(false) };
         let (own, now) = (self.report(&table), Instant::now());
-        let next = {
+        let (is_outdated, next) = {
             let mut state = self.state.lock();
             let Some(reports) = &mut state.reports else { return Ok(false) };
             reports.record(own, now);
             reports.prune(&table, now);
-            next_table(&table, reports, now, self.clock.now_ms())
+            let is_outdated =
+                reports.live(&table, now).any(|(_, report)| report.version > table.version);
+            (is_outdated, next_table(&table, reports, now, self.clock.now_ms()))
         };
+        // If the bucket has lost later versions, the next number may be in use although its object is
+        // missing. Wait until the newest version is restored, and find it with a listing.
+        if is_outdated {
+            let Some(newer) = self.store.newest().await?.filter(|t| t.version > table.version)
+            else {
+                return Ok(false);
+            };
+            self.adopt(newer).await?;
+            return Ok(true);
+        }
         let Some(next) = next else { return Ok(false) };
         if self.store.publish(&next).await? {
             self.adopt(next).await?;

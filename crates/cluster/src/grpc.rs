@@ -16,6 +16,7 @@ use crate::checkpoint::{merge_checkpoints, peer_checkpoints};
 use crate::clocks::median_offset_ms;
 use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
+use crate::problems::problem;
 use crate::reports::Report;
 use crate::table::{FORMAT, MIN_FORMAT};
 
@@ -114,6 +115,15 @@ impl Member {
         // removal.
         let is_former = report.node != 0 && table.node_of(&report.info.data_dir_id).is_none();
         if is_controller && !is_former {
+            // Recording the report would admit the caller, and move partitions to it.
+            if self.store.is_single_writer() && table.node_of(&report.info.data_dir_id).is_none() {
+                response.join_conflict = Some(problem(
+                    "the running server has bucket.client.single_writer set, so it admits no other",
+                    "this process cannot join the cluster",
+                    "stop this process, or use an object store that supports create-if-absent",
+                ));
+                return Ok(response);
+            }
             if let Some(address) = self.find_original(&report).await {
                 response.duplicate_address = address;
                 return Ok(response);

@@ -148,6 +148,13 @@ impl Member {
             self.wait_for(reason, String::new());
             return Ok(false);
         }
+        if self.store.is_single_writer() {
+            return Err(ClusterError::Refused(format!(
+                "{label} at {address} already uses this bucket, and bucket.client.single_writer \
+                 allows only one server; to run several, use an object store that supports \
+                 create-if-absent and remove the setting from all servers"
+            )));
+        }
         if response.has_other_bucket {
             return Err(ClusterError::Refused(format!(
                 "this process's bucket is a copy of the bucket used by {label} at {address}: \

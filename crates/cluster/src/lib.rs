@@ -44,6 +44,7 @@ mod serve;
 mod status;
 mod store;
 mod table;
+mod table_guard;
 #[cfg(test)]
 mod tests;
 mod topology;

@@ -21,6 +21,7 @@ use crate::peers::Peers;
 use crate::problems::problem;
 use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
+use crate::table_guard::TableGuard;
 use crate::{Address, ClusterError, Pool, Table, TableStore, Topology};
 
 /// Interval between a node's reports.
@@ -111,6 +112,7 @@ pub(crate) struct State {
     /// How far this node's clock is ahead of the median clock, as last reported by the controller,
     /// in milliseconds.
     pub(crate) clock_offset_ms: i64,
+    pub(crate) guard: TableGuard,
     /// The last node that turned out to run an incompatible build, and the cause.
     pub(crate) incompatible_peer: Option<String>,
 }
@@ -136,6 +138,7 @@ impl State {
             lease_watch: None,
             controller_probes: 0,
             incompatible_peer: None,
+            guard: TableGuard::default(),
             clock_offset_ms: 0,
         }
     }
@@ -287,7 +290,7 @@ impl Member {
     /// Returns this process's current problems, excluding problems with cluster membership.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
-        all.splice(..0, self.blocking_problem());
+        all.splice(..0, self.blocking_problem().into_iter().chain(self.missing_table_problem()));
         all.truncate(MAX_PROBLEMS);
         all
     }

@@ -349,6 +349,14 @@ impl Cluster {
         self.0.bucket_isolated.subscribe()
     }
 
+    /// Returns a name for this node that does not change when its disk is replaced.
+    pub fn stable_name(&self) -> String {
+        match &self.0.info {
+            NodeInfo { name, data_dir_path, .. } if data_dir_path.is_empty() => name.clone(),
+            NodeInfo { name, data_dir_path, .. } => format!("{name}:{data_dir_path}"),
+        }
+    }
+
     /// Returns the reason why this node should not be considered ready although it has joined.
     pub fn not_ready_reason(&self) -> Option<String> {
         let is_restoring = self.0.table().is_some_and(|table| {
@@ -378,6 +386,15 @@ impl Cluster {
     /// Returns the same errors as [`Cluster::drain`], and `Execution` if the node is still running.
     pub async fn forget(&self, node: u64) -> Result<(), Error> {
         self.0.forget(node).await
+    }
+
+    /// Records in the cluster table that the bucket has lost samples that were shipped since
+    /// `from_ms`, in milliseconds since the epoch. Queries of that time then return a warning.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub async fn record_bucket_rollback(&self, from_ms: i64) -> Result<(), Error> {
+        self.0.record_bucket_rollback(from_ms).await
     }
 
     /// Stops reporting the possible data losses that are recorded for a node.

@@ -3,10 +3,13 @@
 
 use varve_model::{Error, ErrorKind};
 
-use crate::Table;
-use crate::member::Member;
+use crate::member::{Member, REPORT_INTERVAL};
 use crate::peers::with_timeout;
 use crate::replication::MAX_FACTOR;
+use crate::{Loss, Table};
+
+/// Rollbacks that are noticed within this time of each other count as one, in milliseconds.
+const SAME_ROLLBACK_MS: i64 = 600_000;
 
 impl Member {
     /// Marks a node as leaving, or clears the mark if `cancel` is set.
@@ -42,6 +45,26 @@ impl Member {
             Ok(is_there)
         };
         self.change(forget_node).await
+    }
+
+    /// Records that shipped samples since `from_ms` may be missing from the bucket. All tenants
+    /// usually notice the same rollback, so overlapping records are merged.
+    pub(crate) async fn record_bucket_rollback(&self, from_ms: i64) -> Result<(), Error> {
+        let to_ms = self.clock.now_ms();
+        let record = |table: &mut Table| {
+            let is_same =
+                |loss: &&mut Loss| loss.node == 0 && loss.to_ms > to_ms - SAME_ROLLBACK_MS;
+            match table.losses.iter_mut().find(is_same) {
+                Some(loss) if loss.from_ms <= from_ms => return Ok(false),
+                Some(loss) => loss.from_ms = from_ms,
+                None => table.losses.push(Loss { node: 0, name: String::new(), from_ms, to_ms }),
+            }
+            Ok(true)
+        };
+        self.change(record).await?;
+        // Queries must warn before the caller continues, so give all nodes time to get the table.
+        tokio::time::sleep(3 * REPORT_INTERVAL).await;
+        Ok(())
     }
 
     /// Removes the possible data losses that are recorded for a node.

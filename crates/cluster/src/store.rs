@@ -27,6 +27,17 @@ pub trait TableStore: Send + Sync {
     /// Creates or replaces an object.
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error>;
 
+    /// Writes a marker that shows that the bucket has a cluster. It is stored outside the table's
+    /// directory, so that it outlives the table.
+    async fn write_marker(&self) -> Result<(), Error>;
+
+    /// Returns whether the marker exists.
+    async fn has_marker(&self) -> Result<bool, Error>;
+
+    /// Returns whether the store lacks an atomic [`TableStore::create`], so that only one process
+    /// may use it.
+    fn is_single_writer(&self) -> bool;
+
     /// Returns whether this process's most recent requests to the bucket have failed, including
     /// requests for other objects. Makes no request.
     fn is_failing(&self) -> bool;

@@ -80,7 +80,7 @@ pub struct Table {
 /// forgotten or restored from a backup, and too few other replicas held its samples.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Loss {
-    /// The ID of the node that held the samples.
+    /// The ID of the node that held the samples, or 0 if the bucket has lost them.
     pub node: u64,
     /// The name of that node; may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -97,8 +97,11 @@ impl fmt::Display for Loss {
         let utc = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)));
         let from = Some(self.from_ms).filter(|from| *from > i64::MIN).map(utc);
         let from = from.as_deref().unwrap_or("an unknown time");
-        let (to, node) = (utc(self.to_ms), node_label(self.node, &self.name));
-        write!(f, "samples from {from} to {to} may be missing: the disk of {node} was lost")
+        write!(f, "samples from {from} to {} may be missing: ", utc(self.to_ms))?;
+        match self.node {
+            0 => write!(f, "the bucket was rolled back, for example by a restore from a backup"),
+            node => write!(f, "the disk of {} was lost", node_label(node, &self.name)),
+        }
     }
 }
 

@@ -46,6 +46,21 @@ impl dyn TableStore {
         with_timeout(self.create(&name(table.version), table.encode())).await
     }
 
+    /// Overwrites a damaged version with `table`, which must be a copy of that version.
+    pub(crate) async fn repair(&self, table: &Table) -> Result<(), Error> {
+        with_timeout(self.put(&name(table.version), table.encode())).await
+    }
+
+    /// Records that the bucket has a cluster.
+    pub(crate) async fn mark(&self) -> Result<(), Error> {
+        with_timeout(self.write_marker()).await
+    }
+
+    /// Returns whether the bucket has had a cluster.
+    pub(crate) async fn is_marked(&self) -> Result<bool, Error> {
+        with_timeout(self.has_marker()).await
+    }
+
     /// Reads an auxiliary object, such as the lease or a join request.
     pub(crate) async fn note(&self, name: &str) -> Result<Option<Bytes>, Error> {
         with_timeout(self.get(name)).await

@@ -57,7 +57,7 @@ mod tests;
 mod windows;
 
 pub use config::{AppendLimits, HeadConfig};
-pub use cut::{Cut, CutKey};
+pub use cut::{Cut, CutKey, ReleasedCuts, ShippedCut};
 pub use cut_read::{CutRead, CutSeries};
 pub use digest::SealDigest;
 pub use disk_use::DiskUse;
@@ -67,5 +67,6 @@ pub use metrics::Metrics;
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};
 pub use partition::Partition;
 pub use read::{FamilyMetadata, HeadResult, SeriesExemplars};
-pub use select::HeadRead;
+pub use select::{HeadRead, Selection};
 pub use stats::{PartitionStats, TenantStats};
+pub use windows::NOT_IN_CATALOG;

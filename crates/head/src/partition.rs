@@ -28,7 +28,7 @@ use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
 use crate::seal::{self, LoadedSeal, Sealer};
 use crate::sealing::SealFailure;
-use crate::select::select;
+use crate::select::Selection;
 use crate::state::{ApplyResult, ENDED};
 use crate::stats::PartitionStats;
 use crate::task::{self, Shared};
@@ -36,6 +36,7 @@ use crate::{
     AppendLimits, AppendOutcome, Cut, CutKey, CutRead, DiskUse, FamilyMetadata, HeadConfig,
     HeadError, HeadRead, HeadResult, LabelSets, Metrics, Result, SealDigest, SeriesExemplars,
 };
+use crate::{ReleasedCuts, ShippedCut};
 
 /// The head of one ingest partition.
 ///
@@ -211,23 +212,12 @@ impl Partition {
 
     /// Returns the matching series. Their chunks may extend beyond `range`.
     pub fn select(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> HeadRead {
-        self.select_excluding_shipped(0, tenant, matchers, range)
+        self.find(tenant, matchers).snapshot(range, 0)
     }
 
-    /// Returns the matching series like [`Partition::select`], but omits samples that the caller
-    /// reads from blocks.
-    ///
-    /// A sample is omitted if it is in a block that the tenant's catalog lists at `version`,
-    /// including blocks created by compaction. This prevents reading shipped samples twice while
-    /// the head still retains them.
-    pub fn select_excluding_shipped(
-        &self,
-        version: u64,
-        tenant: &TenantId,
-        matchers: &[Matcher],
-        range: TimeRange,
-    ) -> HeadRead {
-        select(&self.inner.shared.state, tenant, matchers, (range, version))
+    /// Finds the matching series, so that the caller can reserve memory for their snapshot.
+    pub fn find<'a>(&'a self, tenant: &'a TenantId, matchers: &[Matcher]) -> Selection<'a> {
+        Selection::new(&self.inner.shared.state, tenant, matchers)
     }
 
     /// Returns the label sets of the matching series that have samples in `range`. The iterator
@@ -308,7 +298,7 @@ impl Partition {
     /// # Errors
     /// Fails if the disk is full or returns an error. The partition keeps running without the seal.
     pub async fn seal(&self) -> Result<()> {
-        self.inner.seal(self.inner.config.shipped_retention, false).await
+        self.seal_shipped_before(self.inner.config.shipped_retention, false).await
     }
 
     /// Seals the partition like [`Partition::seal`], but drops all shipped samples immediately,
@@ -317,7 +307,7 @@ impl Partition {
     /// # Errors
     /// Returns the same errors as [`Partition::seal`].
     pub async fn release(&self) -> Result<()> {
-        self.inner.seal(Duration::ZERO, false).await
+        self.seal_shipped_before(Duration::ZERO, false).await
     }
 
     /// Seals the partition like [`Partition::seal`], but uses as little disk space as possible.
@@ -328,7 +318,41 @@ impl Partition {
     /// # Errors
     /// Returns the same errors as [`Partition::seal`].
     pub async fn seal_low_space(&self) -> Result<()> {
-        self.inner.seal(Duration::ZERO, true).await
+        self.seal_shipped_before(Duration::ZERO, true).await
+    }
+
+    async fn seal_shipped_before(&self, age: Duration, low_space: bool) -> Result<()> {
+        let due: Vec<Cut> = self.shipped_cuts(age).into_iter().map(|shipped| shipped.cut).collect();
+        self.seal_and_release(&due, low_space).await
+    }
+
+    /// Seals the partition like [`Partition::seal`], but releases only the shipped cuts in `cuts`.
+    /// With `low_space`, uses as little disk space as [`Partition::seal_low_space`].
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Partition::seal`].
+    pub async fn seal_and_release(&self, cuts: &[Cut], low_space: bool) -> Result<()> {
+        self.inner.seal(cuts, low_space).await
+    }
+
+    /// Returns the unreleased cuts that were shipped at least `age` ago, oldest window first.
+    pub fn shipped_cuts(&self, age: Duration) -> Vec<ShippedCut> {
+        let latest_ms = self.inner.clock.now_ms().saturating_sub(millis(age));
+        let mut cuts = self.inner.shared.state.read().windows.shipped();
+        cuts.retain(|shipped| shipped.shipped_ms <= latest_ms);
+        cuts
+    }
+
+    /// Returns the released cuts of each tenant that has any.
+    pub fn released_cuts(&self) -> BTreeMap<TenantId, ReleasedCuts> {
+        let state = self.inner.shared.state.read();
+        let released = state.tenants.iter().filter(|(_, tenant)| tenant.released_at > 0);
+        released
+            .map(|(id, tenant)| {
+                let recent = tenant.released_cuts.clone();
+                (id.clone(), ReleasedCuts { version: tenant.released_at, recent })
+            })
+            .collect()
     }
 
     /// Returns a hash of the head's state at the last seal, which should be equal on all replicas.
@@ -421,8 +445,8 @@ impl Partition {
     }
 
     /// Durably records that the blocks of a cut are committed to the catalog. `versions` maps each
-    /// tenant to the catalog version that added its block. The samples stay readable until their
-    /// retention expires.
+    /// tenant to the catalog version that added its block. The samples stay readable until they are
+    /// released. A later call replaces the versions, for example with [`crate::NOT_IN_CATALOG`].
     ///
     /// # Errors
     /// `NoCut` if the cut does not exist. `NotShipped` if `versions` lacks a tenant that has
@@ -433,7 +457,9 @@ impl Partition {
             let state = self.inner.shared.state.read();
             let cut_state = state.windows.find(window_end, number);
             let cut_state = cut_state.ok_or(HeadError::NoCut { window_end, number })?;
-            if cut_state.shipped.is_some() {
+            if cut_state.released
+                || cut_state.shipped.as_ref().is_some_and(|s| s.versions == versions)
+            {
                 return Ok(());
             }
             let missing = state.cut_tenants(cut).into_iter().find(|t| !versions.contains_key(t));

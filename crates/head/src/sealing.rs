@@ -7,7 +7,6 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::RwLockWriteGuard;
 use tokio::sync::OwnedMutexGuard;
@@ -18,7 +17,7 @@ use crate::entry::SealEntry;
 use crate::partition::{Inner, blocking, millis};
 use crate::seal::{Job, Sealer};
 use crate::state::{ApplyResult, State};
-use crate::{HeadError, Result};
+use crate::{Cut, HeadError, Result};
 
 /// The reason why a seal could not write its files.
 pub(crate) enum SealFailure {
@@ -42,20 +41,18 @@ impl SealFailure {
 }
 
 impl Inner {
-    /// Proposes a seal and waits until it is written. The seal drops the cuts that were shipped
-    /// more than `shipped_retention` ago. If `low_space` is set, the seal writes as little as
-    /// possible.
-    pub(crate) async fn seal(&self, shipped_retention: Duration, low_space: bool) -> Result<()> {
+    /// Proposes a seal and waits until it is written. The seal drops the shipped cuts in `release`.
+    /// If `low_space` is set, the seal writes as little as possible.
+    pub(crate) async fn seal(&self, release: &[Cut], low_space: bool) -> Result<()> {
         let _one = self.sealing.lock().await;
         // Wait for any seal in progress. Opening the partition or another replica may have started
         // one.
         let mut sealer = self.sealer().await;
         sealer.low_space = low_space;
         let now = self.clock.now_ms();
-        let shipped_retention = millis(shipped_retention);
         let (release, applied, sealed) = {
             let state = self.shared.state.read();
-            (state.windows.releasable(now, shipped_retention), state.applied, state.sealed)
+            (state.windows.releasable(release), state.applied, state.sealed)
         };
         if release.is_empty() && applied == sealed {
             // There is nothing to seal, but readers may have closed obsolete files, and an earlier

@@ -29,6 +29,8 @@ use crate::windows::CutVisibility;
 
 /// Number of series captured per lock acquisition. Tests use a smaller value.
 const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
+/// The peak memory usage of a read per series, in bytes. Measured values range from 67 to 91.
+const SNAPSHOT_BYTES: u64 = 96;
 
 /// An iterator over the series that a select returned.
 ///
@@ -248,38 +250,59 @@ impl Snapshot {
     }
 }
 
-/// Takes a snapshot of the matching series, omitting data that is in the blocks of catalog
-/// `version`.
-pub(crate) fn select(
-    state: &RwLock<State>,
-    tenant: &TenantId,
-    matchers: &[Matcher],
-    (range, version): (TimeRange, u64),
-) -> HeadRead {
-    let (references, mut released_at) = {
-        let state = state.read();
-        let tenant = state.tenants.get(tenant);
-        let references = tenant.map(|t| t.index.select(matchers, |r| t.pairs(r)));
-        (references.unwrap_or_default(), tenant.map_or(0, |t| t.released_at))
-    };
-    let mut slices = Vec::with_capacity(references.len().div_ceil(SLICE));
-    for references in references.chunks(SLICE) {
-        let state = state.read();
-        // The head may have dropped shipped samples since the last slice. Update `released_at`, so
-        // that the reader finds them in blocks.
-        let Some(tenant_state) = state.tenants.get(tenant) else { continue };
-        released_at = released_at.max(tenant_state.released_at);
-        let context = Context {
-            range,
-            in_blocks: state.windows.in_blocks(tenant, version),
-            dictionary: tenant_state.index.dictionary().clone(),
-            files: state.files.clone(),
-        };
-        let series = snapshots(tenant_state, references, &context);
-        drop(state);
-        slices.push(Slice::new(context, series));
+/// The series that match a selector, before their snapshot is taken.
+pub struct Selection<'a> {
+    state: &'a RwLock<State>,
+    tenant: &'a TenantId,
+    references: Vec<u64>,
+    released_at: u64,
+}
+
+impl<'a> Selection<'a> {
+    pub(crate) fn new(
+        state: &'a RwLock<State>,
+        tenant: &'a TenantId,
+        matchers: &[Matcher],
+    ) -> Self {
+        let locked = state.read();
+        let found = locked.tenants.get(tenant);
+        let references = found.map(|t| t.index.select(matchers, |r| t.pairs(r)));
+        let released_at = found.map_or(0, |t| t.released_at);
+        Self { state, tenant, references: references.unwrap_or_default(), released_at }
     }
-    HeadRead::new(released_at, slices)
+
+    /// Returns an upper bound on the memory that [`Selection::snapshot`] allocates, in bytes.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.references.len() as u64 * SNAPSHOT_BYTES
+    }
+
+    /// Takes a snapshot of the series that have samples in `range`, and omits samples that the
+    /// caller reads from blocks.
+    ///
+    /// A sample is omitted if it is in a block that the tenant's catalog lists at `version`,
+    /// including blocks created by compaction. This prevents reading shipped samples twice while
+    /// the head still retains them.
+    pub fn snapshot(self, range: TimeRange, version: u64) -> HeadRead {
+        let Self { state, tenant, references, mut released_at } = self;
+        let mut slices = Vec::with_capacity(references.len().div_ceil(SLICE));
+        for references in references.chunks(SLICE) {
+            let state = state.read();
+            // The head may have dropped shipped samples since the last slice. Update `released_at`, so
+            // that the reader finds them in blocks.
+            let Some(tenant_state) = state.tenants.get(tenant) else { continue };
+            released_at = released_at.max(tenant_state.released_at);
+            let context = Context {
+                range,
+                in_blocks: state.windows.in_blocks(tenant, version),
+                dictionary: tenant_state.index.dictionary().clone(),
+                files: state.files.clone(),
+            };
+            let series = snapshots(tenant_state, references, &context);
+            drop(state);
+            slices.push(Slice::new(context, series));
+        }
+        HeadRead::new(released_at, slices)
+    }
 }
 
 fn snapshots(tenant: &Tenant, references: &[u64], context: &Context) -> Vec<Snapshot> {

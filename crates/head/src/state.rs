@@ -18,9 +18,11 @@ use crate::kind::Kind;
 use crate::seal::Placement;
 use crate::sealed::Files;
 use crate::tenant::{PreloadedChunks, RefusedSamples, Tenant};
-use crate::windows::{CutState, ShippedState, Windows};
+use crate::windows::{CutState, NOT_IN_CATALOG, ShippedState, Windows};
 use crate::{AppendOutcome, Cut, HeadError, Refusal, RefusalReason, Result};
 
+/// Number of released cuts that are remembered per tenant, to detect their loss from the catalog.
+const MAX_RELEASED_CUTS: usize = 16;
 /// The value of `next_reference` once an `End` entry has been applied and the partition accepts no
 /// more batches.
 pub(crate) const ENDED: u64 = u64::MAX;
@@ -265,11 +267,19 @@ impl State {
         for (end, number) in &entry.release {
             let Some(cut) = self.windows.find_mut(*end, *number) else { continue };
             let Some(shipped) = cut.shipped.as_mut().filter(|_| !cut.released) else { continue };
+            if shipped.versions.values().any(|version| *version == NOT_IN_CATALOG) {
+                // The catalog was found to lack the cut after the seal had been prepared.
+                break;
+            }
             cut.released = true;
             released.insert((*end, *number));
             for (id, version) in std::mem::take(&mut shipped.versions) {
                 if let Some(tenant) = self.tenants.get_mut(&id) {
                     tenant.released_at = tenant.released_at.max(version);
+                    if tenant.released_cuts.len() >= MAX_RELEASED_CUTS {
+                        tenant.released_cuts.remove(0);
+                    }
+                    tenant.released_cuts.push((*end, *number));
                 }
             }
         }
@@ -324,7 +334,7 @@ impl State {
     fn apply_shipped(&mut self, entry: ShippedEntry) {
         let ShippedEntry { window_end, number, at_ms, versions } = entry;
         let cut = self.windows.find_mut(window_end, number);
-        if let Some(cut) = cut.filter(|c| c.shipped.is_none()) {
+        if let Some(cut) = cut.filter(|c| !c.released) {
             cut.shipped = Some(ShippedState { at_ms, versions });
         }
     }

@@ -45,6 +45,8 @@ pub(crate) struct Tenant {
     pub(crate) out_of_order: i64,
     /// The highest catalog version that contains samples that the head has dropped after shipping.
     pub(crate) released_at: u64,
+    /// The window end and the number of the most recently released cuts, oldest first.
+    pub(crate) released_cuts: Vec<(i64, u64)>,
     /// The series whose newest timestamp could not be derived from their chunks at the last seal,
     /// for example because the newest chunk was released. Each item is a series reference and that
     /// timestamp.
@@ -109,6 +111,7 @@ impl Default for Tenant {
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
             released_at: 0,
+            released_cuts: Vec::new(),
             newest_overrides: Vec::new(),
             sealed_until: i64::MIN,
             memory: 0,

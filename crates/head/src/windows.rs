@@ -9,7 +9,11 @@ use std::collections::BTreeMap;
 
 use varve_model::TenantId;
 
-use crate::Cut;
+use crate::{Cut, ShippedCut};
+
+/// The catalog version that is recorded for a tenant whose block the catalog has lost. No reader has
+/// this version, so all readers get the samples from the head.
+pub const NOT_IN_CATALOG: u64 = u64::MAX;
 
 /// A cut and its shipping state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,15 +99,23 @@ impl Windows {
         cuts.filter(|(_, c)| c.shipped.is_none()).map(|(end, c)| c.cut(end)).collect()
     }
 
-    /// Returns the shipped cuts whose retention has expired at `now`. The cuts of one window are
-    /// released in the order they were made.
-    pub(crate) fn releasable(&self, now: i64, hold_ms: i64) -> Vec<(i64, u64)> {
-        let over = |c: &&CutState| {
-            let expired = |s: &ShippedState| now >= s.at_ms.saturating_add(hold_ms);
-            c.released || c.shipped.as_ref().is_some_and(expired)
+    /// Returns the cuts that are shipped but not released, oldest window first.
+    pub(crate) fn shipped(&self) -> Vec<ShippedCut> {
+        let cuts = self.by_end.iter().flat_map(|(end, w)| w.cuts.iter().map(move |c| (*end, c)));
+        let shipped = |(end, cut): (i64, &CutState)| {
+            let ShippedState { at_ms, versions } = cut.shipped.clone().filter(|_| !cut.released)?;
+            Some(ShippedCut { cut: cut.cut(end), shipped_ms: at_ms, versions })
         };
+        cuts.filter_map(shipped).collect()
+    }
+
+    /// Returns the cuts among `cuts` that can be released. The cuts of one window are released in
+    /// the order they were made.
+    pub(crate) fn releasable(&self, cuts: &[Cut]) -> Vec<(i64, u64)> {
         let window = |(end, w): (&i64, &Window)| {
-            let due = w.cuts.iter().take_while(over).filter(|c| !c.released);
+            let may_go =
+                |c: &&CutState| c.released || (c.shipped.is_some() && cuts.contains(&c.cut(*end)));
+            let due = w.cuts.iter().take_while(may_go).filter(|c| !c.released);
             due.map(|c| (*end, c.number)).collect::<Vec<_>>()
         };
         self.by_end.iter().flat_map(window).collect()

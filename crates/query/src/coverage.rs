@@ -48,6 +48,9 @@ pub struct Coverage {
     /// The possible data losses that overlap the queried range.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<Loss>,
+    /// Whether the catalog is older than the blocks that the ingesters have already released.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
     /// The federated clusters that are missing from the result, by the value of their cluster
     /// label.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -66,7 +69,7 @@ impl Coverage {
     /// Sets `complete` unless data is known to be missing. Failed sources need no check, because
     /// they fail the whole read.
     pub(crate) fn update_complete(&mut self) {
-        self.complete = self.quarantined.is_empty() && self.lost.is_empty();
+        self.complete = self.quarantined.is_empty() && self.lost.is_empty() && !self.rolled_back;
     }
 
     /// Records that a block was skipped because it is quarantined for `reason`.
@@ -91,6 +94,7 @@ impl Coverage {
         self.complete &= other.complete;
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
+        self.rolled_back |= other.rolled_back;
         self.partitions.extend(other.partitions);
         self.blocks += other.blocks;
         self.resolutions = self.resolutions.union(other.resolutions);
@@ -114,11 +118,16 @@ impl Coverage {
                 self.catalog_version
             )
         });
+        let rolled_back = self.rolled_back.then(|| {
+            "recent samples may be missing: the catalog in the bucket has been rolled back"
+                .to_owned()
+        });
         self.quarantined
             .values()
             .cloned()
             .chain(self.lost.iter().map(Loss::to_string))
             .chain(without_bucket)
+            .chain(rolled_back)
     }
 
     /// Returns the coverage as one line of JSON.

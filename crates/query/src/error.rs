@@ -13,7 +13,7 @@ pub(crate) fn catalog(e: CatalogError) -> Error {
 pub(crate) fn lost(e: Error) -> Error {
     Error::new(
         ErrorKind::Corrupt,
-        format!("a block in the catalog is missing from the bucket: {e}"),
+        format!("an object that the catalog lists is missing from the bucket: {e}"),
     )
 }
 

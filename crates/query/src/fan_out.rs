@@ -89,7 +89,7 @@ impl Session {
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);
         let released_at = released_at.max(self.released_by_expired_groups().await?);
         if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
-            snapshot = self.repin(version).await?;
+            snapshot = self.repin_after_release(version).await?;
             blocks = self.query_blocks(&snapshot, range, matchers, allowed, &call).await;
         }
         for _ in 1..MAX_ATTEMPTS {

@@ -189,6 +189,24 @@ impl Session {
         Ok(self.remember(&mut pinned, newest))
     }
 
+    /// Pins a version that contains the samples that the heads have released. If the catalog lacks
+    /// that version, it was rolled back. The newest version is then pinned, and the result is
+    /// incomplete.
+    pub(crate) async fn repin_after_release(&self, version: u64) -> Result<Arc<Snapshot>, Error> {
+        let error = match self.repin(version).await {
+            Ok(snapshot) => return Ok(snapshot),
+            Err(error) if error.kind == ErrorKind::NotFound => error,
+            Err(error) => return Err(error),
+        };
+        // Boxed, because this rare step would otherwise enlarge the future of every query.
+        let reload = Box::pin(self.reader.catalog.reload(&self.tenant));
+        let Ok(newest) = reload.await else { return Err(error) };
+        if newest.version() < version {
+            self.update_coverage(|c| (c.rolled_back, c.complete) = (true, false));
+        }
+        Ok(self.remember(&mut *self.pinned.lock().await, newest))
+    }
+
     fn remember(
         &self,
         pinned: &mut Option<Arc<Snapshot>>,

@@ -1,10 +1,10 @@
-//! Runs object storage emulators as child processes: moto (S3) and Azurite (Azure Blob Storage).
+//! Runs object storage emulators as child processes: SeaweedFS and moto (S3), and Azurite (Azure).
 //!
 //! Each server listens on a free local port and is killed when dropped. `tests/install-deps.sh`
 //! installs them. If one is missing, its tests are reported as skipped, or fail if `CI` is set.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::dependency::{require, require_python};
+use crate::free_port;
 
 /// Timeout for a server to start accepting connections.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +53,7 @@ impl Server {
         let mut last = std::io::Error::other("server was not started");
         for _ in 0..5 {
             let dir = TempDir::new()?;
-            let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+            let port = free_port();
             let child = Command::new(program)
                 .args(arguments(port, dir.path()))
                 .current_dir(dir.path())
@@ -117,6 +118,48 @@ main()
         let server = Server::start(&python, arguments)?;
         let response = request(server.port, "PUT", &format!("/{bucket}"), &[])?;
         expect_ok(&response)?;
+        Ok(server)
+    })())
+}
+
+/// Starts SeaweedFS, a real S3 server, and creates a bucket. It accepts any credentials. Returns
+/// `None` if SeaweedFS is not installed.
+pub fn seaweedfs(bucket: &str) -> Option<std::io::Result<Server>> {
+    let program = require("weed")?;
+    Some((|| {
+        let arguments = |port: u16, dir: &Path| {
+            let ports = ["master", "volume", "filer"].into_iter().flat_map(|service| {
+                ["port", "port.grpc"].map(|flag| format!("-{service}.{flag}={}", free_port()))
+            });
+            let fixed = [
+                "server",
+                "-s3",
+                "-s3.iam=false",
+                "-ip=127.0.0.1",
+                "-s3.port.iceberg=0",
+                "-master.telemetry=false",
+                "-master.volumeSizeLimitMB=64",
+                "-volume.max=32",
+            ];
+            let own = [
+                format!("-s3.port={port}"),
+                format!("-s3.port.grpc={}", free_port()),
+                format!("-dir={}", dir.display()),
+            ];
+            fixed.map(str::to_owned).into_iter().chain(own).chain(ports).collect()
+        };
+        let server = Server::start(&program, arguments)?;
+        let put = |path: &str, body| expect_ok(&request(server.port, "PUT", path, body)?);
+        put(&format!("/{bucket}"), &[])?;
+        // Writes fail until the volume server has registered with the master.
+        let (object, until) = (format!("/{bucket}/ready"), Instant::now() + START_TIMEOUT);
+        while let Err(error) = put(&object, b"ready") {
+            if Instant::now() > until {
+                return Err(error);
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        request(server.port, "DELETE", &object, &[])?;
         Ok(server)
     })())
 }

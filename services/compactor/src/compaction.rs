@@ -16,8 +16,8 @@ use varve_block::{
     BlockEntry, BlockReader, CompactError, CompactSpec, CompactTarget, FinishedBlock, Layout,
     compact,
 };
-use varve_bucket::catalog::{Cause, QuarantinedBlock};
-use varve_bucket::{Change, Snapshot, paths};
+use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
+use varve_bucket::{Change, paths};
 use varve_disk::{Disk, RealDisk, Space};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
@@ -131,22 +131,22 @@ impl Compactor {
         if has_rollups && newest_affecting > output.impact.newest_affecting {
             return Ok(Err(Outcome::Postponed));
         }
-        let (blocks, _dir) = match self.write(tenant, job, output, &newest).await? {
-            Ok(written) => written,
-            Err(CompactError::Source { block, error }) if is_permanent(error.kind()) => {
-                return self.quarantine(tenant, job, block, &error.to_string()).await.map(Err);
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let (blocks, _dir) =
+            match self.write(tenant, job, output, (newest.version(), newest.deletions())).await? {
+                Ok(written) => written,
+                Err(CompactError::Source { block, error })
+                    if is_permanent(error.kind())
+                        && let Some(block) =
+                            job.blocks.iter().find(|source| source.id == block) =>
+                {
+                    return self.quarantine(tenant, block, &error.to_string()).await.map(Err);
+                }
+                Err(error) => return Err(error.into()),
+            };
         if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
             return Ok(Err(Outcome::Conflict));
         }
-        for block in &blocks {
-            for (name, file) in &block.files {
-                let path = paths::block_file(tenant, block.entry.id, name);
-                self.catalog.bucket().put_file(&path, file).await?;
-            }
-        }
+        self.upload(tenant, &blocks).await?;
         // Set `data_version` to the version of the newest deletion that was applied. Existing
         // rollups still contain the deleted samples. The higher `data_version` makes those rollups
         // count as outdated, so that they are rebuilt.
@@ -161,6 +161,21 @@ impl Compactor {
         let blocks = new_blocks.len();
         tracing::info!(%tenant, day, %resolutions, sources, blocks, written, seconds, "compacted");
         Ok(Ok(new_blocks))
+    }
+
+    /// Uploads the files of new blocks.
+    pub(crate) async fn upload(
+        &self,
+        tenant: &TenantId,
+        blocks: &[FinishedBlock],
+    ) -> Result<(), Error> {
+        for block in blocks {
+            for (name, file) in &block.files {
+                let path = paths::block_file(tenant, block.entry.id, name);
+                self.catalog.bucket().put_file(&path, file).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Commits a replacement of blocks, unless another compactor has already replaced them.
@@ -193,10 +208,7 @@ impl Compactor {
                 summary.created.extend(blocks);
             }
             Outcome::Conflict => self.metrics.compactions.with_label_values(&["conflict"]).inc(),
-            Outcome::Quarantined(block) => {
-                self.metrics.quarantined.inc();
-                summary.quarantined.push(block);
-            }
+            Outcome::Quarantined(block) => summary.quarantined.push(block),
             Outcome::Postponed => {
                 summary.is_postponed = true;
                 return false;
@@ -220,16 +232,16 @@ impl Compactor {
     }
 
     /// Writes the new blocks to the local disk on a blocking thread. The thread stops soon after
-    /// this future is dropped.
-    async fn write(
+    /// this future is dropped. `deletions` must include all deletions up to `clean_version`.
+    pub(crate) async fn write(
         &self,
         tenant: &TenantId,
         job: &Job,
         OutputSpec { mut targets, filter, .. }: OutputSpec<'_>,
-        newest: &Snapshot,
+        (clean_version, deletions): (u64, &[ListedDeletion]),
     ) -> Result<Result<LocalBlocks, CompactError>, Error> {
-        let (now_ms, clean_version) = (self.clock.now_ms(), newest.version());
-        let deletions = || newest.deletions().iter().map(|listed| &listed.deletion);
+        let now_ms = self.clock.now_ms();
+        let deletions = || deletions.iter().map(|listed| &listed.deletion);
         let source = |block| self.reader(tenant, block).with_deletions(deletions());
         let sources: Vec<BlockReader> = job.blocks.iter().map(source).collect();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
@@ -286,23 +298,6 @@ impl Compactor {
         let is_source = |block: &BlockEntry| job.blocks.iter().any(|b| b.id == block.id);
         blocks.retain(|block| block.quarantine_reason.is_none() && is_source(block));
         Ok(blocks)
-    }
-
-    /// Quarantines an unreadable source block. If the block is no longer in the catalog, returns
-    /// `Outcome::Conflict` instead.
-    async fn quarantine(
-        &self,
-        tenant: &TenantId,
-        job: &Job,
-        id: Ulid,
-        reason: &str,
-    ) -> Result<Outcome, Error> {
-        let listed = self.remaining_sources(tenant, job).await?;
-        let Some(block) = listed.iter().find(|b| b.id == id) else { return Ok(Outcome::Conflict) };
-        self.catalog.quarantine(tenant, block, reason).await?;
-        tracing::error!(%tenant, block = %id, reason, "quarantined unreadable block");
-        let (range_end, reason) = (block.range.end, reason.to_owned());
-        Ok(Outcome::Quarantined(QuarantinedBlock { id, range_end, reason }))
     }
 }
 

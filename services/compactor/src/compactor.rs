@@ -1,18 +1,24 @@
 //! The compactor's main loop, which processes all tenants periodically or on request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::Semaphore;
 use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
+use varve_bucket::paths::ObjectPath;
 use varve_model::{Error, TenantId};
-use varve_runtime::{Clock, ShutdownToken};
+use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
+use crate::agreement::{PUBLISH_CHECK_INTERVAL, PUBLISH_INTERVAL, Settings};
+use crate::damage::Recheck;
+use crate::health::Findings;
 use crate::metrics::Metrics;
 use crate::tenant_locks::TenantLocks;
 use crate::{Config, RetentionSource};
@@ -28,10 +34,19 @@ pub struct Compactor {
     pub(crate) tenant_locks: TenantLocks,
     /// Limits the number of concurrent compactions.
     pub(crate) compactions: Semaphore,
+    pub(crate) node: String,
+    /// The retention settings of the other compactors and their paths, as of the last run.
+    pub(crate) other_settings: Mutex<Vec<(ObjectPath, Settings)>>,
+    pub(crate) findings: Mutex<Findings>,
+    /// The error of each block that a compaction could not read, although its checksums are correct.
+    pub(crate) failed_once: Mutex<HashMap<Ulid, String>>,
+    pub(crate) rechecks: Mutex<HashMap<Ulid, Recheck>>,
 }
 
 /// The dependencies of a [`Compactor`].
 pub struct Deps {
+    /// A description of this node that is unique and stays the same across restarts.
+    pub node: String,
     /// The catalogs of all tenants.
     pub catalog: Arc<Catalog>,
     /// The source of the current time.
@@ -78,7 +93,7 @@ pub enum StartError {
 /// Creates a compactor and clears its scratch directory. Call [`Compactor::run`] to start the
 /// periodic work.
 pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
-    let Deps { catalog, clock, retentions, scratch, registry } = deps;
+    let Deps { node, catalog, clock, retentions, scratch, registry } = deps;
     let metrics = Metrics::new(&registry)?;
     let emptied = match std::fs::remove_dir_all(&scratch) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -88,7 +103,13 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     emptied.map_err(|source| StartError::Scratch { path, source })?;
     let (tenant_locks, compactions) =
         (TenantLocks::default(), Semaphore::new(config.compaction_concurrency));
+    metrics.last_success.set(clock.now_ms() as f64 / 1000.0);
     Ok(Compactor {
+        node,
+        other_settings: Mutex::default(),
+        findings: Mutex::default(),
+        failed_once: Mutex::default(),
+        rechecks: Mutex::default(),
         config,
         catalog,
         clock,
@@ -105,20 +126,44 @@ impl Compactor {
     /// because the next run finds the remaining work.
     pub fn run(&self, token: ShutdownToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            loop {
-                tokio::select! {
-                    () = token.cancelled() => return,
-                    () = tokio::time::sleep(self.config.interval.0) => {}
-                }
-                tokio::select! {
-                    () = token.cancelled() => return,
-                    result = self.compact(None, false) => { if let Err(error) = result {
-                            tracing::warn!(%error, "compactor run failed, retrying at the next interval");
-                        }
-                    }
-                }
+            tokio::select! {
+                () = token.cancelled() => {}
+                () = self.run_periodically() => {}
+                () = self.publish_settings() => {}
             }
         })
+    }
+
+    async fn run_periodically(&self) {
+        let watchdog = Watchdog::start("compaction", self.config.interval.0, Duration::ZERO);
+        loop {
+            tokio::time::sleep(self.config.interval.0).await;
+            match self.compact(None, false).await {
+                Ok(_) => {
+                    watchdog.completed();
+                    self.metrics.last_success.set(self.clock.now_ms() as f64 / 1000.0);
+                }
+                Err(error) => {
+                    watchdog.failed(&error);
+                    tracing::warn!(%error, "compactor run failed, retrying at the next interval");
+                }
+            }
+        }
+    }
+
+    /// Keeps this compactor's retention settings in the bucket up to date.
+    async fn publish_settings(&self) {
+        let mut published: Option<(Settings, tokio::time::Instant)> = None;
+        loop {
+            let settings = self.settings();
+            let is_current = published
+                .as_ref()
+                .is_some_and(|(old, at)| *old == settings && at.elapsed() < PUBLISH_INTERVAL);
+            if !is_current && self.publish(&settings).await.is_ok() {
+                published = Some((settings, tokio::time::Instant::now()));
+            }
+            tokio::time::sleep(PUBLISH_CHECK_INTERVAL).await;
+        }
     }
 
     /// Performs all due work for `tenant`, or for all tenants if it is `None`.
@@ -134,6 +179,8 @@ impl Compactor {
         force: bool,
     ) -> BoxFuture<'_, Result<BTreeMap<TenantId, CompactionSummary>, Error>> {
         Box::pin(async move {
+            self.read_other_settings(self.check_clock().await?).await?;
+            self.metrics.disagreement.set(self.disagreement().is_some().into());
             let is_all_tenants = tenant.is_none();
             let tenants = match tenant {
                 Some(tenant) => vec![tenant],
@@ -141,6 +188,7 @@ impl Compactor {
             };
             let results = stream::iter(tenants.clone()).map(|tenant| async move {
                 let summary = self.process_tenant(&tenant, force).await;
+                self.note_catalog_damage(&tenant, summary.is_err()).await;
                 (tenant, summary)
             });
             let mut results = results.buffer_unordered(self.config.tenant_concurrency.max(1));
@@ -174,6 +222,7 @@ impl Compactor {
     ) -> Result<CompactionSummary, Error> {
         let mut settled_days = self.tenant_locks.lock(tenant).await;
         self.catalog.recover(tenant).await?;
+        let released = self.release_intact(tenant, force).await;
         let mut summary = CompactionSummary {
             expired: self.expire(tenant).await?,
             ..CompactionSummary::default()
@@ -188,6 +237,8 @@ impl Compactor {
         let expired = self.expire_by_resolution(tenant, &mut summary).await;
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
-        compacted.and(rolled).and(expired).map(|()| summary)
+        self.count_quarantined(tenant).await?;
+        self.process_stranded(tenant, report.stranded).await?;
+        released.and(compacted).and(rolled).and(expired).map(|()| summary)
     }
 }

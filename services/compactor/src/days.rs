@@ -36,7 +36,7 @@ impl Compactor {
         summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
-        let retention = self.retentions.retention(tenant);
+        let retention = self.retention(tenant);
         let days = self.days(&newest, &retention, force);
         settled.retain(|day, hash| days.get(day) == Some(hash));
         let mut first_error = None;

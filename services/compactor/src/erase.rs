@@ -51,6 +51,8 @@ impl Compactor {
         tenant: &'a TenantId,
     ) -> BoxFuture<'a, Result<CompactionSummary, Error>> {
         Box::pin(async move {
+            // Rewrites apply retention, so they need the same safeguards as a run.
+            self.read_other_settings(self.check_clock().await?).await?;
             let _lock = self.tenant_locks.lock(tenant).await;
             let mut summary = CompactionSummary::default();
             self.erase_and_roll_up(tenant, true, &mut summary).await.map(|()| summary)
@@ -261,7 +263,10 @@ async fn has_raw(snapshot: &Snapshot, rollup: &BlockEntry) -> Result<bool, Error
 }
 
 /// Returns whether the block has a chunk or rollup window that the deletion overlaps.
-async fn is_affected(reader: &BlockReader, deletion: &Deletion) -> Result<bool, BlockError> {
+pub(crate) async fn is_affected(
+    reader: &BlockReader,
+    deletion: &Deletion,
+) -> Result<bool, BlockError> {
     for selector in &deletion.selectors {
         let has_match = if reader.entry().resolution == 0 {
             reader.select(selector.clone(), deletion.range).try_next().await?.is_some()

@@ -25,7 +25,7 @@ struct Candidate<'a> {
 impl Compactor {
     /// Removes the blocks whose samples are all past retention, and returns their IDs.
     pub(crate) async fn expire(&self, tenant: &TenantId) -> Result<Vec<Ulid>, CatalogError> {
-        let Some(keep) = self.retentions.retention(tenant).longest() else { return Ok(Vec::new()) };
+        let Some(keep) = self.retention(tenant).longest() else { return Ok(Vec::new()) };
         let horizon = self.clock.now_ms().saturating_sub(keep);
         let snapshot = self.catalog.refresh(tenant).await?;
         let old = snapshot.blocks(TimeRange::new(i64::MIN, horizon)).await?;
@@ -45,7 +45,7 @@ impl Compactor {
         &self,
         tenants: &[TenantId],
     ) -> Result<BTreeMap<TenantId, Vec<Ulid>>, Error> {
-        let (limit, mut bytes) = (self.config.max_bucket_size.0, 0);
+        let (limit, mut bytes) = (self.max_bucket_size(), 0);
         let (mut all, mut dropped) = (Vec::new(), BTreeMap::new());
         if limit == 0 {
             return Ok(dropped);

@@ -14,16 +14,21 @@
 //! catalog commits. Any number of compactors may therefore run concurrently: if two changes
 //! conflict, only one of them is committed.
 
+mod agreement;
 mod compaction;
 mod compactor;
 mod config;
+mod damage;
 mod days;
 mod erase;
 mod expire;
+mod health;
 mod metrics;
 mod plan;
+mod restore;
 mod retention;
 mod rollups;
+mod stranded;
 mod tenant_locks;
 
 #[cfg(test)]
@@ -31,4 +36,6 @@ mod tests;
 
 pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
+pub use health::Problem;
+pub use restore::{Restored, restore_expired};
 pub use retention::{Retention, RetentionSource};

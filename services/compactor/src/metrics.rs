@@ -1,6 +1,9 @@
 //! Metrics for the compactor.
 
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::core::{Atomic, GenericGauge};
+use prometheus::{
+    Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+};
 
 #[derive(Clone)]
 pub(crate) struct Metrics {
@@ -11,7 +14,11 @@ pub(crate) struct Metrics {
     pub(crate) compaction_seconds: Histogram,
     pub(crate) bytes_read: IntCounter,
     pub(crate) bytes_written: IntCounter,
-    pub(crate) quarantined: IntCounter,
+    pub(crate) quarantined: IntGauge,
+    pub(crate) stranded: IntGauge,
+    pub(crate) disagreement: IntGauge,
+    pub(crate) last_success: Gauge,
+    pub(crate) clock_offset: Gauge,
 }
 
 impl Metrics {
@@ -64,10 +71,41 @@ impl Metrics {
                 "varve_compactor_written_bytes_total",
                 "Total size of the blocks written by compactions.",
             )?,
-            quarantined: counter(
-                "varve_compactor_blocks_quarantined_total",
-                "Total number of blocks that were found unreadable and quarantined.",
+            quarantined: gauge(
+                registry,
+                "varve_compactor_quarantined_blocks",
+                "Number of blocks of all tenants that are currently quarantined.",
+            )?,
+            stranded: gauge(
+                registry,
+                "varve_compactor_stranded_blocks",
+                "Number of shipped blocks of all tenants that are in the bucket but not in the catalog.",
+            )?,
+            disagreement: gauge(
+                registry,
+                "varve_compactor_retention_disagreement",
+                "1 if another compactor has different retention settings, and 0 otherwise.",
+            )?,
+            last_success: gauge(
+                registry,
+                "varve_compactor_last_successful_run_timestamp_seconds",
+                "Unix time at which the last run without errors ended, or at which the compactor started.",
+            )?,
+            clock_offset: gauge(
+                registry,
+                "varve_compactor_bucket_clock_offset_seconds",
+                "How far this node's clock was ahead of the bucket's clock at the last run.",
             )?,
         })
     }
+}
+
+fn gauge<P: Atomic + 'static>(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+) -> prometheus::Result<GenericGauge<P>> {
+    let gauge = GenericGauge::new(name, help)?;
+    registry.register(Box::new(gauge.clone()))?;
+    Ok(gauge)
 }

@@ -30,6 +30,9 @@ pub struct Retention {
 pub trait RetentionSource: Send + Sync {
     /// Returns the tenant's current settings.
     fn retention(&self, tenant: &TenantId) -> Retention;
+
+    /// Returns the default settings, and the settings of each tenant that has its own.
+    fn all(&self) -> (Retention, Vec<(TenantId, Retention)>);
 }
 
 impl Retention {
@@ -60,6 +63,15 @@ impl Retention {
     pub(crate) fn rollup_age(&self) -> Option<i64> {
         let after = (self.rollups_after > 0).then_some(self.rollups_after);
         after.into_iter().chain(self.raw()).min()
+    }
+
+    /// Returns whether some series are past their retention in a day that ended `age` ago.
+    pub(crate) fn expires_some_series(&self, age: i64) -> bool {
+        self.rules
+            .iter()
+            .map(|(_, keep)| *keep)
+            .chain([self.others])
+            .any(|keep| (1..=age).contains(&keep))
     }
 
     /// Returns a filter that keeps the series that are still within their retention period, for a

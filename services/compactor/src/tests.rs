@@ -22,6 +22,10 @@ impl RetentionSource for Retention {
     fn retention(&self, _: &TenantId) -> Retention {
         self.clone()
     }
+
+    fn all(&self) -> (Retention, Vec<(TenantId, Retention)>) {
+        (self.clone(), Vec::new())
+    }
 }
 
 struct Fixture {
@@ -55,6 +59,7 @@ impl Fixture {
 
     fn compactor_with(&self, name: &str, retention: Retention, config: Config) -> Compactor {
         let deps = Deps {
+            node: name.to_owned(),
             catalog: Arc::new(self.catalog()),
             clock: self.clock.clone(),
             retentions: Arc::new(retention),

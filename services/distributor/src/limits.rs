@@ -241,6 +241,11 @@ impl Overrides {
     pub fn tenant(&self, tenant: &TenantId) -> &Limits {
         self.tenants.get(tenant).unwrap_or(&self.defaults)
     }
+
+    /// Returns the default limits, and the limits of each tenant that has its own.
+    pub fn all(&self) -> (&Limits, &HashMap<TenantId, Limits>) {
+        (&self.defaults, &self.tenants)
+    }
 }
 
 fn check(limits: &Limits) -> Result<(), LimitsError> {

@@ -38,6 +38,10 @@ pub struct Config {
     /// Maximum number of series reads served concurrently. Further reads wait. Each read may occupy
     /// two threads and buffer a few response frames until the querier has received the response.
     pub select_concurrency: usize,
+    /// Maximum memory for the lists of series that in-flight reads have selected, at 96 bytes per
+    /// series. A read that would exceed it fails with 503, unless it is the only one or
+    /// selects fewer than 2,700 series.
+    pub max_inflight_read_bytes: ByteSize,
     /// Maximum backoff between shipping attempts while the bucket is unavailable. The backoff
     /// starts at 1s and doubles.
     pub ship_max_backoff: HumanDuration,
@@ -83,6 +87,7 @@ impl Default for Config {
             build_concurrency: 2,
             upload_concurrency: 8,
             select_concurrency: 128,
+            max_inflight_read_bytes: ByteSize::memory_share(8),
             ship_max_backoff: HumanDuration::from_secs(60),
             ship_on_shutdown: false,
             disk_high_watermark: 0.95,
@@ -131,6 +136,9 @@ impl Config {
         }
         if self.max_inflight_append_bytes.0 == 0 {
             return Err("ingester.max_inflight_append_bytes must be greater than 0".to_owned());
+        }
+        if self.max_inflight_read_bytes.0 == 0 {
+            return Err("ingester.max_inflight_read_bytes must be greater than 0".to_owned());
         }
         let intervals = [
             ("seal_interval", self.seal_interval),

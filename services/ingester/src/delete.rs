@@ -6,12 +6,13 @@
 //! after a deletion are therefore kept, regardless of when they are shipped.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use varve_model::{Matcher, TenantId, TimeRange};
+use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
-use crate::error::Result;
+use crate::error::{IngesterError, Result};
 use crate::hosted::HostedReplica;
 
 /// A selection of one tenant's samples to delete.
@@ -56,7 +57,13 @@ impl Ingester {
         // The cuts of a window are released in order, so all pending cuts must be shipped first.
         let mut pending_blocks = hosted.pending_blocks.lock().await;
         self.ship_cuts(hosted, &mut pending_blocks).await?;
-        hosted.partition.release().await?;
+        let shipped = hosted.partition.shipped_cuts(Duration::ZERO);
+        let (count, confirmed) = (shipped.len(), self.confirm_cuts(hosted, shipped).await?);
+        hosted.partition.seal_and_release(&confirmed, false).await?;
+        if confirmed.len() < count {
+            let text = "the catalog has lost shipped blocks; retry after they are shipped again";
+            return Err(IngesterError::CatalogCheck(Error::new(ErrorKind::Unavailable, text)));
+        }
         Ok(())
     }
 }

@@ -66,6 +66,16 @@ pub enum IngesterError {
         .0.held, .0.by_owner, .0.limit
     )]
     Overloaded(OverBudget),
+    /// The snapshots of in-flight reads have exhausted their memory budget.
+    #[error(
+        "in-flight reads use {} bytes ({} by this tenant), and the series that this query selects \
+         would exceed the limit of {} (ingester.max_inflight_read_bytes); retry the query",
+        .0.held, .0.by_owner, .0.limit
+    )]
+    ReadsOverloaded(OverBudget),
+    /// A check for lost catalog commits has timed out, or a loss could not be recorded.
+    #[error(transparent)]
+    CatalogCheck(varve_model::Error),
     /// The request is malformed.
     #[error(transparent)]
     Request(#[from] ConvertError),
@@ -121,9 +131,11 @@ impl IngesterError {
             | Self::OutOfReach { .. }
             | Self::DiskFull { .. }
             | Self::Overloaded(_)
+            | Self::ReadsOverloaded(_)
             | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,
             Self::OnlyReplicaLost(_) => ErrorKind::Corrupt,
+            Self::CatalogCheck(error) => error.kind,
             Self::Request(error) => error.kind(),
             Self::Head(error) => error.kind(),
             Self::Log(error) => error.kind(),

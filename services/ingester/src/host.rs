@@ -233,7 +233,7 @@ impl Ingester {
     /// Ships all samples of a replica whose partition has moved, then waits until no reader can
     /// hold an older catalog version.
     async fn drain(&self, hosted: &HostedReplica) {
-        while !(hosted.partition.has_ended() && hosted.is_empty()) {
+        while !self.is_drained(hosted).await {
             tokio::select! {
                 () = self.ship_remaining(hosted), if hosted.leads() => {}
                 () = hosted.wait_until(!hosted.leads()) => {}
@@ -251,6 +251,21 @@ impl Ingester {
         hosted.set_stage(RetirementStage::Shipped);
         sleep(config.max_pin_duration.0).await;
         hosted.set_stage(RetirementStage::Unneeded);
+    }
+
+    /// Returns whether a replica accepts no more batches and all of its samples are in the catalog.
+    async fn is_drained(&self, hosted: &HostedReplica) -> bool {
+        let is_shipped = || hosted.partition.has_ended() && hosted.is_empty();
+        if !is_shipped() {
+            return false;
+        }
+        let shipped = hosted.partition.shipped_cuts(Duration::ZERO);
+        let (count, confirmed) = (shipped.len(), self.confirm_cuts(hosted, shipped).await);
+        if confirmed.is_ok_and(|confirmed| confirmed.len() == count) {
+            return true;
+        }
+        sleep(SHIP_POLL_INTERVAL).await;
+        false
     }
 
     async fn ship_remaining(&self, hosted: &HostedReplica) {

@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
 
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use varve_cluster::{FIRST_REPLICA, Group as Replicas};
 use varve_disk::Disk;
-use varve_head::{HeadConfig, Partition};
+use varve_head::{HeadConfig, Partition, ShippedCut};
 use varve_model::{TenantId, WINDOW_MS};
 use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::{Clock, random_bytes};
 use varve_wal::{EntryKind, LogError, PartitionLog, SegmentLog};
 
 use crate::Config;
+use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
 
 use crate::ship::PendingBlocks;
@@ -51,6 +53,10 @@ pub(crate) struct HostedReplica {
     pub tenants: parking_lot::Mutex<HashSet<String>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
     pub damaged: CancellationToken,
+    /// When the replica next compares its shipped cuts with the catalogs. `None` means at once.
+    pub next_catalog_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
+    /// Notified when a catalog lacks a shipped block.
+    pub commit_lost: Notify,
     /// The current retirement stage, or 0 if the replica is not retiring.
     retirement: AtomicU8,
 }
@@ -69,7 +75,10 @@ pub(crate) enum RetirementStage {
 impl HostedReplica {
     /// Returns whether all of the replica's samples have been shipped.
     pub(crate) fn is_empty(&self) -> bool {
-        self.partition.uncut().is_empty() && self.partition.unfinished_cuts().is_empty()
+        let is_lost = |shipped: &ShippedCut| is_missing(&shipped.versions);
+        self.partition.uncut().is_empty()
+            && self.partition.unfinished_cuts().is_empty()
+            && !self.partition.shipped_cuts(Duration::ZERO).iter().any(is_lost)
     }
 
     /// Returns the start of the oldest window with unshipped samples, in milliseconds since the
@@ -200,6 +209,8 @@ impl Opener {
             is_readable: AtomicBool::new(false),
             tenants: parking_lot::Mutex::default(),
             damaged: CancellationToken::new(),
+            next_catalog_check: parking_lot::Mutex::default(),
+            commit_lost: Notify::new(),
             retirement: AtomicU8::new(0),
         }))
     }

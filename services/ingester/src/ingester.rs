@@ -16,10 +16,10 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use varve_bucket::Catalog;
-use varve_cluster::{Address, MAX_MESSAGE, Pool, Topology};
+use varve_cluster::{Address, Cluster, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
 use varve_raft::Host;
-use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
+use varve_runtime::{Clock, MemoryBudget, RateLimitedLog, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::v1::consensus_server::ConsensusServer;
 use varve_wire::v1::ingest_server::IngestServer;
@@ -27,6 +27,7 @@ use varve_wire::v1::store_server::StoreServer;
 
 use crate::Config;
 use crate::admission::Admission;
+use crate::confirm::CatalogReads;
 use crate::disk::DiskGuard;
 use crate::error::{IngesterError, Result};
 use crate::host::OpenRequest;
@@ -51,6 +52,8 @@ pub struct Deps {
     pub data_dir: PathBuf,
     /// Whether `data_dir` has held replicas, and was then deleted or emptied.
     pub was_deleted: bool,
+    /// The cluster in which a rollback of the bucket is recorded. Without it, a rollback is only logged.
+    pub cluster: Option<Cluster>,
     /// The assignment of partitions to ingesters, updated as it changes.
     pub topology: watch::Receiver<Arc<Topology>>,
     /// This ingester's address in the topology.
@@ -125,7 +128,11 @@ pub struct Inner {
     pub(crate) open_log: RateLimitedLog,
     /// Notified when a replica is found to be damaged.
     pub(crate) damage_found: tokio::sync::Notify,
+    pub(crate) catalog_reads: CatalogReads,
+    pub(crate) cluster: Option<Cluster>,
     pub(crate) selects: Arc<Semaphore>,
+    /// The budget for the snapshots of in-flight reads.
+    pub(crate) read_memory: Arc<MemoryBudget>,
     /// Whether the ingester is transferring its leaderships before a shutdown.
     pub(crate) is_stopping: AtomicBool,
     /// Whether the ingester has stopped with no unshipped samples on its disk.
@@ -214,6 +221,7 @@ pub fn start(
             damage_found: tokio::sync::Notify::new(),
             open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
             selects: Arc::new(Semaphore::new(config.select_concurrency)),
+            read_memory: MemoryBudget::new(config.max_inflight_read_bytes.0),
             config,
             topology: deps.topology,
             address: deps.address,
@@ -227,6 +235,8 @@ pub fn start(
             open_requests,
             log,
             catalog: deps.catalog,
+            catalog_reads: CatalogReads::default(),
+            cluster: deps.cluster,
             clock: deps.clock,
             metrics: Metrics::new(&deps.registry)?,
             scratch,

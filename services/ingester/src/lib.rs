@@ -17,6 +17,7 @@ mod build;
 mod cardinality;
 mod collisions;
 mod config;
+mod confirm;
 mod consensus;
 mod delete;
 mod disk;

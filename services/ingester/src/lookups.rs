@@ -28,11 +28,10 @@ impl Ingester {
         let matchers = convert::read_matchers(&request.matchers)?;
         // An estimate takes a snapshot of the head like a select, so it counts toward the select
         // concurrency limit.
-        let permit = self.permit("estimate request").await?;
+        let mut permit = self.permit(&scope, "estimate request").await?;
         blocking("estimate request", move || {
-            let _permit = permit;
             let (mut released_at, mut sum) = (0, Estimate::default());
-            for read in scope.select(&matchers) {
+            for read in scope.select(&matchers, &mut permit)? {
                 released_at = read.released_at.max(released_at);
                 sum += read.estimate();
             }

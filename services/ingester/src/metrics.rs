@@ -44,6 +44,7 @@ pub(crate) struct Metrics {
     pub replicas_quarantined: IntCounter,
     /// Replicas that are damaged or cannot be opened.
     pub failed_replicas: IntGauge,
+    pub lost_commits: IntCounter,
     /// Unshipped cuts, by partition.
     pub unshipped: IntGaugeVec,
 }
@@ -160,6 +161,13 @@ impl Metrics {
                 "varve_ingester_replicas_quarantined_total",
                 "Total number of replicas whose damaged files were moved to the quarantine \
                  directory.",
+            )?,
+            lost_commits: add(
+                registry,
+                IntCounter::new(
+                    "varve_ingester_lost_commits_total",
+                    "Number of shipped blocks that were missing from the catalog and are shipped again.",
+                ),
             )?,
             failed_replicas: add(
                 registry,

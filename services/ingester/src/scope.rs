@@ -6,10 +6,15 @@ use std::sync::atomic::Ordering;
 use tokio::sync::OwnedSemaphorePermit;
 use varve_head::{HeadRead, Partition};
 use varve_model::{Matcher, TenantId, TimeRange};
+use varve_runtime::Reservation;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
+
+/// The memory that each read may use without a reservation, in bytes. Large reads therefore cannot
+/// make small ones fail. `ingester.select_concurrency` bounds the total.
+const READ_ALLOWANCE: u64 = 256 << 10;
 
 /// A validated read scope.
 pub(crate) struct Scope {
@@ -20,14 +25,37 @@ pub(crate) struct Scope {
     catalog_version: u64,
 }
 
+/// The permission to hold a snapshot of recent series, and the memory reserved for it.
+pub(crate) struct ReadPermit {
+    _slot: OwnedSemaphorePermit,
+    memory: Reservation,
+    /// The unused part of [`READ_ALLOWANCE`].
+    allowance: u64,
+}
+
 impl Scope {
-    /// Selects the matching series from each partition.
-    pub(crate) fn select(&self, matchers: &[Matcher]) -> Vec<HeadRead> {
-        let Self { tenant, range, partitions, catalog_version } = self;
-        let select = |p: &Arc<Partition>| {
-            p.select_excluding_shipped(*catalog_version, tenant, matchers, *range)
+    /// Selects the matching series from each partition. The caller must keep `permit` for as long
+    /// as the reads exist.
+    ///
+    /// # Errors
+    /// `ReadsOverloaded` if the memory for the snapshots cannot be reserved.
+    pub(crate) fn select(
+        &self,
+        matchers: &[Matcher],
+        permit: &mut ReadPermit,
+    ) -> Result<Vec<HeadRead>> {
+        let select = |partition: &Arc<Partition>| {
+            let selection = partition.find(&self.tenant, matchers);
+            match permit.allowance.checked_sub(selection.snapshot_bytes()) {
+                Some(left) => permit.allowance = left,
+                None => permit
+                    .memory
+                    .grow(selection.snapshot_bytes())
+                    .map_err(IngesterError::ReadsOverloaded)?,
+            }
+            Ok(selection.snapshot(self.range, self.catalog_version))
         };
-        partitions.iter().map(select).collect()
+        self.partitions.iter().map(select).collect()
     }
 }
 
@@ -68,9 +96,15 @@ impl Ingester {
     ///
     /// # Errors
     /// `Interrupted` if the process is shutting down.
-    pub(crate) async fn permit(&self, operation: &'static str) -> Result<OwnedSemaphorePermit> {
-        let permit = Arc::clone(&self.selects).acquire_owned().await;
-        permit.map_err(|_| IngesterError::Interrupted(operation))
+    pub(crate) async fn permit(
+        &self,
+        scope: &Scope,
+        operation: &'static str,
+    ) -> Result<ReadPermit> {
+        let slot = Arc::clone(&self.selects).acquire_owned().await;
+        let _slot = slot.map_err(|_| IngesterError::Interrupted(operation))?;
+        let memory = self.read_memory.reservation(scope.tenant.as_str());
+        Ok(ReadPermit { _slot, memory, allowance: READ_ALLOWANCE })
     }
 }
 

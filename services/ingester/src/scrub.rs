@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
+use varve_runtime::Watchdog;
 
 use crate::Ingester;
 
@@ -21,6 +22,7 @@ impl Ingester {
     /// Verifies all replicas periodically, and at once when one of them is found to be damaged,
     /// because a failing disk rarely damages only one file. Never returns.
     pub(crate) async fn scrub_loop(self) {
+        let watchdog = Watchdog::start("scrubbing", MAX_SCRUB_INTERVAL, Duration::ZERO);
         let mut pause = MIN_SCRUB_INTERVAL;
         loop {
             let _ = timeout(pause, self.damage_found.notified()).await;
@@ -30,6 +32,7 @@ impl Ingester {
                     hosted.check_damage();
                 }
             }
+            watchdog.completed();
             pause =
                 (started.elapsed() * PAUSE_FACTOR).clamp(MIN_SCRUB_INTERVAL, MAX_SCRUB_INTERVAL);
         }

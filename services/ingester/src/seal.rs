@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
+use varve_runtime::Watchdog;
 
 use crate::Ingester;
 use crate::hosted::HostedReplica;
 
+/// How long a round of the background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(3600);
 /// Interval between checks of a partition's unsealed memory.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum delay before a failed seal is retried.
@@ -26,12 +29,16 @@ impl Ingester {
         };
         let mut pause = interval * position / total;
         let mut threshold = self.memory_share();
+        let watchdog = Watchdog::start("sealing", interval, LONGEST_ROUND);
         // Only the wait is canceled. A seal in progress always completes.
         while done.run_until_cancelled(wait(hosted, pause, threshold)).await.is_some() {
             // A failed seal frees no memory. After a failure, ignore the memory threshold, which
             // would trigger an immediate retry.
             (pause, threshold) = match self.seal_once(hosted, self.disk.is_under_pressure()).await {
-                true => (interval, self.memory_share()),
+                true => {
+                    watchdog.completed();
+                    (interval, self.memory_share())
+                }
                 false => (interval.min(MAX_RETRY_DELAY), u64::MAX),
             };
             if hosted.leads() {
@@ -61,11 +68,9 @@ impl Ingester {
         if !hosted.leads() {
             return true;
         }
-        let partition = &hosted.partition;
-        let sealed = match low_space {
-            true => partition.seal_low_space().await,
-            false => partition.seal().await,
-        };
+        let age = if low_space { Duration::ZERO } else { self.config.shipped_retention.0 };
+        let release = self.cuts_to_release(hosted, age).await;
+        let sealed = hosted.partition.seal_and_release(&release, low_space).await;
         if let Err(error) = &sealed {
             self.metrics.seal_failures.inc();
             tracing::warn!(partition = hosted.id, %error, "failed to seal partition; the next seal will include its data");

@@ -5,13 +5,12 @@
 //! channel, which limits how far it runs ahead of the reader. If the reader's own thread is allowed
 //! to block, that thread does the work of the first producer.
 
-use std::iter::from_fn;
+use std::iter::{from_fn, once};
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use varve_head::HeadRead;
 use varve_runtime::{may_block, spawn_blocking};
@@ -21,6 +20,7 @@ use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
+use crate::scope::ReadPermit;
 
 /// Number of series that a thread takes at a time. Large enough to outweigh the cost of waking a
 /// thread.
@@ -36,24 +36,35 @@ impl Ingester {
     ) -> Result<PartStream> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
-        let _permit = self.permit("select request").await?;
+        let mut permit = self.permit(&scope, "select request").await?;
         let series_sent = self.metrics.series_sent.clone();
         let (second, of_second) = BlockingSender::new();
-        let begin = move || {
-            let reads = scope.select(&matchers);
+        let begin = move || -> Box<dyn Iterator<Item = Result<SelectPart, Status>> + Send> {
+            let reads = match scope.select(&matchers, &mut permit) {
+                Ok(reads) => reads,
+                Err(error) => {
+                    second.send_all(None);
+                    return Box::new(once(Err(error.into())));
+                }
+            };
             let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
             let groups = reads.into_iter().flat_map(|read| read.split(SERIES_PER_GROUP));
             let groups: Vec<_> = groups.map(|one| one.newest_only(request.newest_only)).collect();
             let (is_large, groups) = (groups.len() > 1, Mutex::new(groups.into_iter()));
-            let state =
-                Arc::new(SelectState { released_at, groups, is_remote, series_sent, _permit });
+            let state = Arc::new(SelectState {
+                released_at,
+                groups,
+                is_remote,
+                series_sent,
+                _permit: permit,
+            });
             if is_large {
                 let state = Arc::clone(&state);
                 drop(spawn_blocking(move || second.send_all(state.parts())));
             } else {
                 second.send_all(None);
             }
-            state.parts()
+            Box::new(state.parts())
         };
         if may_block() {
             return Ok(stream::select(of_second, stream::iter(begin())).boxed());
@@ -72,7 +83,7 @@ struct SelectState {
     is_remote: bool,
     series_sent: IntCounter,
     /// Held until the last part is produced or the reader is dropped.
-    _permit: OwnedSemaphorePermit,
+    _permit: ReadPermit,
 }
 
 impl SelectState {

@@ -17,7 +17,7 @@ use ulid::Ulid;
 use varve_bucket::{Change, CommitOutcome, CutKey, paths};
 use varve_head::Cut;
 use varve_model::TenantId;
-use varve_runtime::{Backoff, failpoint};
+use varve_runtime::{Backoff, Watchdog, failpoint};
 use varve_wire::v1;
 
 use crate::Ingester;
@@ -26,6 +26,8 @@ use crate::delete::SelectedSamples;
 use crate::error::Result;
 use crate::hosted::{HostedReplica, RetirementStage};
 
+/// How long a round of the background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(3600);
 /// Maximum number of tenants whose blocks one partition ships concurrently.
 const TENANT_CONCURRENCY: usize = 32;
 /// Blocks smaller than this many bytes are uploaded without waiting for an upload slot.
@@ -33,7 +35,7 @@ const SMALL_BLOCK_BYTES: u64 = 1 << 20;
 /// Number of low bits that identify the replica group in the number that a cut has in the catalog.
 /// The high bits hold a millisecond timestamp, and the whole number stays exactly representable in
 /// JSON.
-const GROUP_BITS: u32 = 12;
+pub(crate) const GROUP_BITS: u32 = 12;
 /// How long a ship request waits for groups that have no leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial backoff after a failure.
@@ -75,22 +77,32 @@ impl Ingester {
     /// returns after the first success. Backs off after failures.
     pub(crate) async fn ship_loop(&self, hosted: &HostedReplica, all: bool) {
         let mut backoff = self.ship_backoff();
+        let watchdog =
+            Watchdog::start("shipping", self.config.ship_check_interval.0, LONGEST_ROUND);
         loop {
             let shipped =
                 if all { self.ship_all(hosted).await } else { self.ship_due(hosted).await };
             let pause = match shipped {
                 Ok(_) if all => return,
                 Ok(_) => {
+                    watchdog.completed();
                     backoff.reset();
                     self.config.ship_check_interval.0
                 }
                 Err(error) => {
+                    watchdog.failed(&error);
                     let pause = backoff.next_delay();
                     tracing::warn!(partition = hosted.id, %error, retry_in = ?pause, "failed to ship blocks, retrying");
                     pause
                 }
             };
-            tokio::time::sleep(pause).await;
+            // A new leader checks the catalogs at once, and a lost block is shipped again at once.
+            let is_leader = hosted.leads();
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = hosted.wait_until(true), if !is_leader => {}
+                () = hosted.commit_lost.notified() => {}
+            }
         }
     }
 
@@ -103,7 +115,9 @@ impl Ingester {
         for key in hosted.partition.due(self.clock.now_ms()) {
             hosted.partition.cut(key.window_end, false).await?;
         }
-        self.ship_cuts(hosted, &mut pending_blocks).await
+        let checked = self.check_catalogs(hosted).await;
+        let shipped = self.ship_cuts(hosted, &mut pending_blocks).await?;
+        checked.map(|()| shipped)
     }
 
     /// Cuts all windows and ships all unshipped cuts.
@@ -121,6 +135,19 @@ impl Ingester {
     /// Ships the partition's unshipped cuts, oldest first. A cut that fails to build does not block
     /// the others, but an unavailable bucket stops the attempt.
     pub(crate) async fn ship_cuts(
+        &self,
+        hosted: &HostedReplica,
+        pending_blocks: &mut PendingBlocks,
+    ) -> Result<Vec<Ulid>> {
+        let shipped = self.ship_new_cuts(hosted, pending_blocks).await;
+        if shipped.as_ref().is_err_and(|error| error.kind().is_retryable()) {
+            return shipped;
+        }
+        self.ship_again(hosted, pending_blocks).await?;
+        shipped
+    }
+
+    async fn ship_new_cuts(
         &self,
         hosted: &HostedReplica,
         pending_blocks: &mut PendingBlocks,
@@ -207,7 +234,7 @@ impl Ingester {
 
     /// Builds one block if necessary, then uploads and commits it. Returns the catalog version that
     /// contains the cut, and the block ID if this attempt committed it.
-    async fn ship_tenant(
+    pub(crate) async fn ship_tenant(
         &self,
         hosted: &HostedReplica,
         pending_blocks: &Mutex<&mut PendingBlocks>,
@@ -289,7 +316,7 @@ impl Ingester {
     }
 
     /// Returns the key that identifies a cut in the catalog.
-    fn key(&self, hosted: &HostedReplica, cut: &Cut) -> CutKey {
+    pub(crate) fn key(&self, hosted: &HostedReplica, cut: &Cut) -> CutKey {
         let cut_number = catalog_number(hosted, cut);
         CutKey { partition: hosted.id, window_end: cut.window_end, cut: cut_number }
     }

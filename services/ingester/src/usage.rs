@@ -21,11 +21,13 @@ impl Ingester {
         let matchers = convert::read_matchers(&request.matchers)?;
         // A usage request takes a snapshot of the head like a select, so it counts toward the
         // select concurrency limit.
-        let permit = self.permit("usage request").await?;
+        let mut permit = self.permit(&scope, "usage request").await?;
         let (outlet, receive) = BlockingSender::new();
         drop(varve_runtime::spawn_blocking(move || {
-            let _permit = permit;
-            let reads = scope.select(&matchers);
+            let reads = match scope.select(&matchers, &mut permit) {
+                Ok(reads) => reads,
+                Err(error) => return outlet.send_all([Err(error.into())]),
+            };
             let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
             // Always send one frame, so that the reader gets `released_at` even if nothing matches.
             let first = frames(&request.by, released_at, []);

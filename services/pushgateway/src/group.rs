@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
@@ -53,7 +52,7 @@ pub(crate) async fn load(bucket: &Bucket, path: &ObjectPath) -> Result<Option<Gr
 
 /// Reads the groups of all tenants, keyed by object path.
 pub(crate) async fn load_all(bucket: &Bucket) -> Result<BTreeMap<ObjectPath, Group>, Error> {
-    let objects: Vec<_> = bucket.list(&paths::pushed()).try_collect().await?;
+    let objects = bucket.list(&paths::pushed()).await?;
     let mut groups = BTreeMap::new();
     for object in objects {
         let group = load(bucket, &object.path).await?;

@@ -18,13 +18,15 @@ use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_cluster::{Address, Pool, RoleMembersFn};
 use varve_model::{Error, ErrorKind, Labels, TenantId};
-use varve_runtime::{Clock, ShutdownToken};
+use varve_runtime::{Clock, ShutdownToken, Watchdog};
 use varve_service::{Push, PushStore, Writer, write_samples};
 use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::{status, v1};
 
 use crate::group::Group;
 
+/// How long a round of the background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// The key that determines which ruler node is the owner. It must be the same in all versions of
 /// Varve.
 const OWNERSHIP_KEY: &str = "pushed";
@@ -68,8 +70,10 @@ impl Pushgateway {
     /// shutdown.
     pub async fn run(&self, shutdown: ShutdownToken) {
         let work = async {
+            let watchdog = Watchdog::start("pushgateway", POLL_INTERVAL, LONGEST_ROUND);
             loop {
                 self.rewrite_if_due().await;
+                watchdog.completed();
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

@@ -14,7 +14,7 @@ use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
 use varve_model::{TenantId, TimeRange};
-use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
+use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{BackfillReport, Querier, Writer};
 use varve_wire::v1::{ClusterProblem, RuleGroup};
 
@@ -25,6 +25,8 @@ use crate::metrics::Metrics;
 use crate::rules::{Group, GroupKey, RuleStore};
 use crate::storage::Storage;
 
+/// How long a round of the background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// Interval between checks of rule files, `for_each` label values and group ownership.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -156,8 +158,10 @@ impl Ruler {
             // Wait until the paused clusters are known, because evaluating a group whose cluster is
             // down would resolve its alerts. If the channel is closed, continue without them.
             let _ = self.shared.paused_clusters.clone().wait_for(Option::is_some).await;
+            let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
             loop {
                 self.sync_groups().await;
+                watchdog.completed();
                 tokio::time::sleep(SYNC_INTERVAL).await;
             }
         };

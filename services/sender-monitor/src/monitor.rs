@@ -16,7 +16,7 @@ use varve_bucket::Bucket;
 use varve_cluster::{Address, Pool, RoleMembersFn};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::config::HumanDuration;
-use varve_runtime::{Clock, ShutdownToken};
+use varve_runtime::{Clock, ShutdownToken, Watchdog};
 use varve_service::{Querier, Senders};
 use varve_wire::v1;
 
@@ -26,6 +26,8 @@ use crate::metrics::Metrics;
 use crate::tracker::Tracker;
 use crate::{collision, growth, rpc};
 
+/// How long a round of the background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// The key that determines which ruler node is the owner. It must be the same in all versions of
 /// Varve.
 const OWNERSHIP_KEY: &str = "senders";
@@ -104,6 +106,7 @@ impl SenderMonitor {
     /// polls the distributors and sends alerts. Returns on shutdown.
     pub async fn run(&self, shutdown: ShutdownToken) {
         let work = async {
+            let watchdog = Watchdog::start("sender_monitor", TICK, LONGEST_ROUND);
             let mut next_poll_ms = i64::MIN;
             loop {
                 let now = self.deps.clock.now_ms();
@@ -111,6 +114,7 @@ impl SenderMonitor {
                     next_poll_ms = now.saturating_add(self.poll_interval_ms());
                     self.update_stale_clusters(now).await;
                 }
+                watchdog.completed();
                 tokio::time::sleep(TICK).await;
             }
         };

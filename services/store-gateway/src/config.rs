@@ -10,9 +10,9 @@ use varve_runtime::config::ByteSize;
 pub struct Config {
     /// Settings for the block file cache, in memory and on local disk.
     pub cache: CacheConfig,
-    /// Maximum memory for parsed data of recently queried blocks. The cache holds file footers, the
-    /// series tables of blocks queried more than once (about 100 bytes per series), and the labels
-    /// of returned series. Labels are stored once for all blocks.
+    /// Maximum memory for parsed data of blocks: file footers, the decoded pages that queries have
+    /// needed, the labels of returned series, and the label dictionaries of running scans. When it is
+    /// full, queries cache no further pages, and each request scans one block at a time.
     pub reader_cache_size: ByteSize,
     /// Maximum number of blocks read concurrently per request. Label and series requests read four
     /// times as many. Higher values reduce latency if the bucket is slow to respond, but use more

@@ -1,86 +1,85 @@
-//! An LRU cache of block readers, bounded by memory.
+//! A cache of block readers, bounded by memory.
 //!
-//! A cached reader holds its block's parsed footers and, once the block is queried again, its
-//! decoded series table. Blocks are immutable, so entries never become stale.
+//! A reader holds its block's parsed footers and the decoded pages that queries have needed. Blocks
+//! are immutable, so entries never become stale.
+//!
+//! Readers stop caching pages when the budget is exhausted. Readers that are in use are then not
+//! evicted to make space: a query over more blocks than fit would otherwise evict each page just
+//! before its next use.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use varve_block::{BlockEntry, BlockReader, LabelPool};
+use tokio::time::Instant;
+use varve_block::{BlockEntry, BlockReader, ReaderPool};
 use varve_bucket::FileCache;
 use varve_model::TenantId;
 
-/// Fixed memory overhead of an open block reader, in bytes. It is added to the memory usage that
-/// the reader reports.
-const READER_OVERHEAD: usize = 4 << 10;
+/// How long a reader must have been unused before it is evicted to make space for other pages.
+const MIN_IDLE: Duration = Duration::from_secs(120);
 
 /// The block reader cache of one process.
 #[derive(Clone)]
 pub(crate) struct Readers {
     cache: FileCache,
     limit: usize,
-    labels: Arc<LabelPool>,
-    lru: Arc<Mutex<ReaderCache>>,
+    pool: Arc<ReaderPool>,
+    /// Each reader, with the time of its last use.
+    readers: Arc<Mutex<ReadersById>>,
 }
 
-#[derive(Default)]
-struct ReaderCache {
-    readers: HashMap<(TenantId, [u8; 16]), (u64, BlockReader)>,
-    /// Request counter, used as the LRU timestamp.
-    tick: u64,
-}
+type ReadersById = HashMap<(TenantId, [u8; 16]), (Instant, BlockReader)>;
 
 impl Readers {
-    /// Creates an empty cache that retains at most `limit` bytes between requests.
+    /// Creates an empty cache that holds at most `limit` bytes.
     pub(crate) fn new(cache: FileCache, limit: usize) -> Self {
-        Self { cache, limit, labels: Arc::default(), lru: Arc::default() }
+        Self { cache, limit, pool: Arc::new(ReaderPool::new(limit)), readers: Arc::default() }
+    }
+
+    /// Returns the memory usage in bytes.
+    fn memory(&self) -> usize {
+        self.pool.memory()
     }
 
     /// Returns readers for the blocks of one request, opening any that are not cached.
     pub(crate) fn get(&self, tenant: &TenantId, entries: Vec<BlockEntry>) -> Vec<BlockReader> {
-        let mut lru = self.lru.lock().unwrap_or_else(PoisonError::into_inner);
-        lru.tick += 1;
-        let tick = lru.tick;
+        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
         let one = |entry: BlockEntry| {
-            let key = (tenant.clone(), entry.id.to_bytes());
-            let cached = lru.readers.entry(key).or_insert_with(|| {
-                let files = Arc::new(self.cache.files(tenant, &entry));
-                (tick, BlockReader::with_pool(Arc::clone(&self.labels), entry, files))
-            });
-            cached.0 = tick;
+            let cached =
+                readers.entry((tenant.clone(), entry.id.to_bytes())).or_insert_with(|| {
+                    let files = Arc::new(self.cache.files(tenant, &entry));
+                    (now, BlockReader::with_pool(Arc::clone(&self.pool), entry, files))
+                });
+            cached.0 = now;
             cached.1.clone()
         };
-        let readers = entries.into_iter().map(one).collect();
-        lru.evict(self.limit, &self.labels);
-        readers
-    }
-}
-
-impl ReaderCache {
-    /// Evicts the least recently used readers if the cache exceeds `limit`. Frees at least an
-    /// eighth of the limit, so that not every request has to evict.
-    fn evict(&mut self, limit: usize, labels: &LabelPool) {
-        if self.memory(labels) <= limit {
-            return;
+        let requested = entries.into_iter().map(one).collect();
+        if self.memory() > self.limit {
+            // Footers are cached regardless of the budget, so they can exceed it.
+            self.evict(&mut readers, now);
+        } else if self.memory() > self.limit / 4 * 3
+            && let Some(idle_since) = now.checked_sub(MIN_IDLE)
+        {
+            self.evict(&mut readers, idle_since);
         }
-        let mut all: Vec<_> = self.readers.iter().map(|(key, (t, _))| (*t, key.clone())).collect();
-        all.sort_unstable_by_key(|(tick, _)| *tick);
-        // Always keep the most recent reader, however large it is.
-        all.pop();
-        for group in all.chunks(all.len().div_ceil(8).max(1)) {
-            for (_, key) in group {
-                self.readers.remove(key);
-            }
+        requested
+    }
+
+    /// Evicts readers that were last used before `before`, oldest first, until a quarter of the
+    /// budget is free.
+    fn evict(&self, readers: &mut ReadersById, before: Instant) {
+        let unused = readers.iter().filter(|(_, (used, _))| *used < before);
+        let mut unused: Vec<_> = unused.map(|(key, (used, _))| (*used, key.clone())).collect();
+        unused.sort_unstable_by_key(|(used, _)| *used);
+        for group in unused.chunks(unused.len().div_ceil(8).max(1)) {
+            group.iter().for_each(|(_, key)| drop(readers.remove(key)));
             // Free the label sets that no remaining reader uses.
-            labels.purge();
-            if self.memory(labels) <= limit - limit / 8 {
+            self.pool.purge();
+            if self.memory() <= self.limit / 4 * 3 {
                 break;
             }
         }
-    }
-
-    fn memory(&self, labels: &LabelPool) -> usize {
-        let readers = self.readers.values().map(|(_, reader)| READER_OVERHEAD + reader.memory());
-        readers.sum::<usize>() + labels.memory()
     }
 }

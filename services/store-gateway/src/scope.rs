@@ -52,6 +52,7 @@ impl Gateway {
         if !deletions.is_empty() {
             readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));
         }
+        BlockReader::share_request(&mut readers);
         self.metrics.blocks.inc_by(readers.len() as u64);
         Ok(Scope { readers, range, times })
     }

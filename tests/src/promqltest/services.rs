@@ -130,6 +130,7 @@ async fn start_roles(
     let pool = Arc::new(Pool::new(RpcConfig::default(), Arc::clone(&local)));
     let deps = varve_ingester::Deps {
         was_deleted: false,
+        cluster: None,
         bucket_isolated: tokio::sync::watch::channel(false).1,
         data_dir: dir.path().join("ingester"),
         topology: watch::channel(Arc::new(Topology::local(1))).1,

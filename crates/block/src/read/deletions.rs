@@ -79,7 +79,7 @@ impl BlockReader {
     #[must_use]
     pub fn with_deletions<'a>(&self, deletions: impl IntoIterator<Item = &'a Deletion>) -> Self {
         let deletions = Arc::new(Deletions::for_block(self.entry(), deletions));
-        Self { inner: Arc::clone(&self.inner), deletions }
+        Self { deletions, ..self.clone() }
     }
 
     /// Returns whether any deletion may affect the block.
@@ -101,7 +101,7 @@ impl BlockReader {
         }
         if !partly_deleted.is_empty() {
             partly_deleted.sort_unstable();
-            let mut remaining = self.with_samples(partly_deleted.into());
+            let mut remaining = self.nested().with_samples(partly_deleted.into());
             while let Some(series) = remaining.try_next().await? {
                 series.iter().for_each(|labels| _ = deleted.remove(labels));
             }

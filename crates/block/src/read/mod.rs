@@ -7,6 +7,7 @@
 //! Memory usage is bounded by the batch size. The caller must account for the memory of the batches
 //! that it receives.
 
+mod budget;
 mod column;
 mod deletions;
 mod extras;
@@ -15,18 +16,19 @@ mod pool;
 mod prune;
 mod rollups;
 mod rows;
+mod sample_table;
 mod samples;
 mod scan;
+mod scan_gate;
 mod sequential;
+mod series_table;
 mod source;
-mod tables;
 mod usage;
 mod vectors;
 mod verify;
 mod vocabulary;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::lock::Mutex;
@@ -35,14 +37,17 @@ use varve_model::{
     Exemplar, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
+use self::budget::Account;
 use self::deletions::{Deletions, apply_to_stream};
-pub use self::pool::LabelPool;
+pub use self::pool::ReaderPool;
 use self::rows::{LabelProjection, MatchedSeries};
+use self::sample_table::SampleTable;
 use self::samples::ChunkReader;
 use self::scan::{scan, schema_of};
+use self::scan_gate::ScanGate;
 pub(crate) use self::sequential::FullSeries;
+use self::series_table::SeriesTable;
 use self::source::Source;
-use self::tables::BlockTables;
 use self::vectors::VectorCache;
 pub use self::verify::verify;
 use crate::meta::BLOCK_VERSION;
@@ -53,9 +58,8 @@ use crate::{BlockEntry, BlockError, BlockFiles, Digests, EncodedSeries, Estimate
 
 /// The target size of a `select` batch, in bytes of encoded samples.
 const BATCH_BYTES: u64 = 4 << 20;
-/// The maximum number of series in a block whose labels and row metadata are cached in decoded form
-/// (see `BlockTables`).
-const MAX_CACHED_SERIES: u64 = 1 << 18;
+/// The approximate memory usage of a reader without any open file, in bytes.
+const READER_OVERHEAD: usize = 4 << 10;
 /// The Parquet files that a block may have.
 const FILES: [&str; 9] =
     [SERIES, LABELS, SAMPLES, TIMESTAMPS, EXEMPLARS, METADATA, ROLLUP, SUMS, VECTORS];
@@ -76,25 +80,21 @@ pub struct SeriesExemplars {
 pub struct BlockReader {
     inner: Arc<Inner>,
     deletions: Arc<Deletions>,
+    gate: ScanGate,
 }
 
 struct Inner {
     entry: BlockEntry,
     files: Arc<dyn BlockFiles>,
     open: [Mutex<Option<Source>>; FILES.len()],
-    /// Whether this reader has already run a `select`. `cached_tables` is loaded on the second
-    /// `select`, so that blocks that are queried only once are not cached.
-    selected: AtomicBool,
-    cached_tables: OnceLock<Arc<BlockTables>>,
-    /// The lock held while loading `cached_tables`, so that only one task loads them.
-    loading: Mutex<()>,
-    pool: Arc<LabelPool>,
+    tables: OnceLock<(Arc<SeriesTable>, Arc<SampleTable>)>,
+    pool: Arc<ReaderPool>,
     /// The cache of the timestamp sequences in `timestamps.parquet`.
     vectors: Arc<Mutex<VectorCache>>,
     /// The cache of the integer sequences in `vectors.parquet`, which only rollup blocks have.
     window_vectors: Arc<Mutex<VectorCache>>,
-    /// The memory used by footers, in bytes.
-    memory: AtomicUsize,
+    /// The memory used by the entry, the footers and the tables.
+    account: Arc<Account>,
 }
 
 impl BlockReader {
@@ -103,9 +103,10 @@ impl BlockReader {
         Self::with_pool(Arc::default(), entry, files)
     }
 
-    /// Creates a reader that interns its cached label sets in a shared pool.
-    pub fn with_pool(pool: Arc<LabelPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
-        Self { inner: Arc::new(Inner::new(pool, entry, files)), deletions: Arc::default() }
+    /// Creates a reader whose caches use the memory budget of `pool`.
+    pub fn with_pool(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
+        let gate = ScanGate::open(Arc::clone(&pool.budget));
+        Self { inner: Arc::new(Inner::new(pool, entry, files)), deletions: Arc::default(), gate }
     }
 
     /// Returns the block's catalog entry.
@@ -117,14 +118,6 @@ impl BlockReader {
     /// the block has no digests, or if deletions may have invalidated them.
     pub fn digests(&self) -> Option<&Digests> {
         self.entry().digests.as_ref().filter(|_| !self.has_deletions())
-    }
-
-    /// Returns the size in bytes of the cached footers and decoded tables. Label sets are accounted
-    /// for by the [`LabelPool`].
-    pub fn memory(&self) -> usize {
-        let cached_tables =
-            self.inner.cached_tables.get().map_or(0, |cached_tables| cached_tables.memory());
-        self.inner.memory.load(Ordering::Relaxed) + cached_tables
     }
 
     /// Streams the series that satisfy all matchers, with their chunks that overlap `times`.
@@ -151,15 +144,14 @@ impl BlockReader {
         if !entry.matches_names(&matchers) || !times.overlaps(entry.span()) {
             return stream::empty().boxed();
         }
-        let (inner, times) = (Arc::clone(&self.inner), Arc::new(times));
+        let (inner, gate, times) = (Arc::clone(&self.inner), self.gate.clone(), Arc::new(times));
         let open = async move {
-            let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
+            let ((series, table), chunks) = futures::try_join!(inner.tables(), inner.chunks())?;
             let entry = &inner.entry;
             let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
             let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
             let rows = chunks.rows_for(BATCH_BYTES);
-            let cached_tables = inner.cached_tables(&series, &chunks.samples).await?;
-            let matched = tables::find(series, cached_tables.as_deref(), matchers);
+            let matched = series.find(matchers, gate);
             let matched = matched.map_ok(move |mut matched| {
                 if !hashes.is_empty() {
                     matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
@@ -168,16 +160,9 @@ impl BlockReader {
             });
             let matched = matched.try_flatten();
             let read = move |matched: Result<Vec<MatchedSeries>>| {
-                let (chunks, cached_tables, times) =
-                    (chunks.clone(), cached_tables.clone(), Arc::clone(&times));
-                async move {
-                    match cached_tables {
-                        Some(cached_tables) => {
-                            chunks.read_cached(matched?, &cached_tables.samples, &times).await
-                        }
-                        None => chunks.read(matched?, &times, filter).await,
-                    }
-                }
+                let (chunks, table, times) =
+                    (chunks.clone(), Arc::clone(&table), Arc::clone(&times));
+                async move { chunks.read(matched?, &table, (&times, filter)).await }
             };
             Ok::<_, BlockError>(matched.map(read).buffered(BATCHES_AHEAD))
         };
@@ -199,7 +184,8 @@ impl BlockReader {
             return Ok(estimate);
         }
         let (series, samples) = futures::try_join!(inner.require(SERIES), inner.require(SAMPLES))?;
-        let (mut matched, mut rows) = (scan(series, matchers, LabelProjection::Location), 0_u64);
+        let (mut matched, mut rows) =
+            (scan(series, &self.gate, matchers, LabelProjection::Location), 0_u64);
         while let Some(batch) = matched.try_next().await? {
             estimate.series += batch.len() as u64;
             rows += batch.iter().map(|f| u64::try_from(f.rows).unwrap_or(0)).sum::<u64>();
@@ -230,7 +216,7 @@ impl BlockReader {
         let reader = self.clone();
         let open = async move {
             let series = reader.inner.require(SERIES).await?;
-            let matched = scan(series, matchers, LabelProjection::Labels);
+            let matched = scan(series, &reader.gate, matchers, LabelProjection::Labels);
             let matched = matched.and_then(move |matched| {
                 let reader = reader.clone();
                 async move {
@@ -263,7 +249,14 @@ impl BlockReader {
         if matchers.is_empty() && !self.has_deletions() {
             return match self.inner.open(LABELS).await? {
                 Some(source) => vocabulary::names(&source, page).await,
-                None => vocabulary::names_of_series(&self.inner.require(SERIES).await?, page).await,
+                None => {
+                    vocabulary::names_of_series(
+                        &self.inner.require(SERIES).await?,
+                        &self.gate,
+                        page,
+                    )
+                    .await
+                }
             };
         }
         let mut series = self.series(matchers, 0);
@@ -296,7 +289,7 @@ impl BlockReader {
                 Some(source) => vocabulary::values(&source, name, page).await,
                 None => {
                     let source = self.inner.require(SERIES).await?;
-                    vocabulary::values_of_series(&source, name, page).await
+                    vocabulary::values_of_series(&source, &self.gate, name, page).await
                 }
             };
         }
@@ -304,7 +297,8 @@ impl BlockReader {
             return Ok(());
         }
         let source = self.inner.require(SERIES).await?;
-        let mut matched = scan(source, matchers, LabelProjection::Only(name.to_owned()));
+        let mut matched =
+            scan(source, &self.gate, matchers, LabelProjection::Only(name.to_owned()));
         while let Some(batch) = matched.try_next().await? {
             for matched in batch {
                 page.add(matched.labels.get(name));
@@ -329,7 +323,7 @@ impl BlockReader {
                 continue;
             }
             let mut matched =
-                scan(self.inner.require(SERIES).await?, matchers, LabelProjection::All);
+                scan(self.inner.require(SERIES).await?, &self.gate, matchers, LabelProjection::All);
             while let Some(batch) = matched.try_next().await? {
                 series.extend(batch.into_iter().map(|f| (f.series, f.labels)));
             }
@@ -345,6 +339,16 @@ impl BlockReader {
         Ok(matched.into_iter().filter_map(to_result).collect())
     }
 
+    /// Reads every byte of the block's files and verifies its checksum. Needs no `block.json`.
+    pub async fn verify(&self) -> Result<()> {
+        for name in FILES {
+            if let Some(source) = self.inner.open(name).await? {
+                source.verify().await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns all metadata, sorted by metric family name.
     pub async fn metadata(&self) -> Result<Vec<(String, Metadata)>> {
         match self.inner.open(METADATA).await? {
@@ -355,41 +359,33 @@ impl BlockReader {
 }
 
 impl Inner {
-    fn new(pool: Arc<LabelPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
+    fn new(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
+        let account = Arc::new(pool.account());
+        account.charge(READER_OVERHEAD);
         Self {
             entry,
             files,
             open: Default::default(),
-            selected: AtomicBool::new(false),
-            cached_tables: OnceLock::new(),
-            loading: Mutex::default(),
+            tables: OnceLock::new(),
+            vectors: VectorCache::new(pool.account()),
+            window_vectors: VectorCache::new(pool.account()),
             pool,
-            vectors: Arc::default(),
-            window_vectors: Arc::default(),
-            memory: AtomicUsize::new(0),
+            account,
         }
     }
 
-    /// Returns the block's decoded labels and row metadata, which are loaded and cached on the
-    /// second call. Returns `None` on the first call, and for blocks with too many series to cache.
-    async fn cached_tables(
-        &self,
-        series: &Source,
-        samples: &Source,
-    ) -> Result<Option<Arc<BlockTables>>> {
-        let is_repeat = self.selected.swap(true, Ordering::Relaxed);
-        if !is_repeat || self.entry.series > MAX_CACHED_SERIES {
-            return Ok(None);
-        }
-        if let Some(cached_tables) = self.cached_tables.get() {
-            return Ok(Some(Arc::clone(cached_tables)));
-        }
-        let _loading = self.loading.lock().await;
-        if let Some(cached_tables) = self.cached_tables.get() {
-            return Ok(Some(Arc::clone(cached_tables)));
-        }
-        let read = Arc::new(BlockTables::read(series, samples, Arc::clone(&self.pool)).await?);
-        Ok(Some(Arc::clone(self.cached_tables.get_or_init(|| read))))
+    /// Returns the caches of the block's decoded series and row metadata.
+    async fn tables(&self) -> Result<(Arc<SeriesTable>, Arc<SampleTable>)> {
+        let (series, samples) = futures::try_join!(self.require(SERIES), self.require(SAMPLES))?;
+        let create = || {
+            let series =
+                SeriesTable::new(series, Arc::clone(&self.account), Arc::clone(&self.pool));
+            (
+                Arc::new(series),
+                Arc::new(SampleTable::new(samples.rows(), Arc::clone(&self.account))),
+            )
+        };
+        Ok(self.tables.get_or_init(create).clone())
     }
 
     /// Opens a file and caches its footer. Returns `None` if the block does not have the file.
@@ -420,7 +416,7 @@ impl Inner {
             _ => Ok(schema::metadata()),
         });
         let source = source.await?;
-        self.memory.fetch_add(source.metadata.metadata().memory_size(), Ordering::Relaxed);
+        self.account.charge(source.metadata.metadata().memory_size());
         *slot = Some(source.clone());
         Ok(Some(source))
     }

@@ -1,60 +1,87 @@
-//! An interning pool for cached label sets. Consecutive blocks of a tenant mostly contain the same
-//! series, so their readers share one copy.
+//! What the block readers of a process share: a memory budget, and an interning pool for cached
+//! label sets. Consecutive blocks of a tenant mostly contain the same series.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use varve_model::{LabelSet, Labels};
+
+use super::budget::{Account, Budget};
 
 /// The minimum pool size at which unused label sets are purged automatically.
 const MIN_SETS: usize = 1 << 12;
 
-/// A pool of label sets shared by several block readers.
-#[derive(Debug, Default)]
-pub struct LabelPool(Mutex<Sets>);
+/// The memory limit of a reader that shares no pool, in bytes.
+const DEFAULT_LIMIT: usize = 64 << 20;
 
-#[derive(Debug, Default)]
+/// The memory budget and the label sets that several block readers share.
+#[derive(Debug)]
+pub struct ReaderPool {
+    pub(super) budget: Arc<Budget>,
+    sets: Mutex<Sets>,
+}
+
+#[derive(Debug)]
 struct Sets {
     all: LabelSet,
-    /// The memory usage of all label sets in bytes.
-    memory: usize,
+    account: Account,
     /// The pool size that triggers the next purge.
     limit: usize,
 }
 
-impl LabelPool {
-    /// Returns the pooled label set equal to `labels`, adding it if necessary.
-    pub(super) fn intern(&self, labels: Labels) -> Labels {
-        let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pooled) = sets.all.get(&labels) {
-            return pooled.clone();
+impl Default for ReaderPool {
+    fn default() -> Self {
+        Self::new(DEFAULT_LIMIT)
+    }
+}
+
+impl ReaderPool {
+    /// Creates a pool whose readers cache at most `limit` bytes. Only the footers of open files, and
+    /// one scan per request ([`BlockReader::share_request`](super::BlockReader::share_request)), can
+    /// exceed the limit.
+    pub fn new(limit: usize) -> Self {
+        let budget = Budget::new(limit);
+        let sets = Sets { all: LabelSet::default(), account: budget.account(), limit: 0 };
+        Self { budget, sets: Mutex::new(sets) }
+    }
+
+    pub(super) fn account(&self) -> Account {
+        self.budget.account()
+    }
+
+    /// Returns the pooled label set equal to `labels`, adding it if necessary. Returns `None` if the
+    /// budget is exhausted.
+    pub(super) fn intern(&self, labels: &Labels) -> Option<Labels> {
+        let mut sets = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pooled) = sets.all.get(labels) {
+            return Some(pooled.clone());
         }
         if sets.all.len() >= sets.limit.max(MIN_SETS) {
             sets.purge();
             sets.limit = 2 * sets.all.len();
         }
-        sets.memory += size_of_set(&labels);
-        sets.all.insert(labels.clone());
-        labels
+        sets.account.try_reserve(size_of_set(labels)).then(|| {
+            sets.all.insert(labels.clone());
+            labels.clone()
+        })
     }
 
     /// Drops the label sets that are no longer referenced outside the pool.
     pub fn purge(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).purge();
+        self.sets.lock().unwrap_or_else(PoisonError::into_inner).purge();
     }
 
-    /// Returns the memory usage of the pool in bytes.
+    /// Returns the memory usage of the pool and all of its readers, in bytes.
     pub fn memory(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).memory
+        self.budget.used()
     }
 }
 
 impl Sets {
     fn purge(&mut self) {
-        let memory = &mut self.memory;
         self.all.retain(|labels| {
             let held = labels.is_shared();
             if !held {
-                *memory -= size_of_set(labels);
+                self.account.release(size_of_set(labels));
             }
             held
         });
@@ -72,14 +99,15 @@ mod tests {
 
     #[test]
     fn pool_interns_equal_sets_and_purges_unused_ones() {
-        let pool = LabelPool::default();
+        let pool = ReaderPool::default();
         let set = |i: usize| Labels::from_pairs([("a", i.to_string())]).expect("valid");
-        let held = pool.intern(set(0));
-        assert_eq!(pool.intern(set(0)).as_bytes().as_ptr(), held.as_bytes().as_ptr());
+        let intern = |i| pool.intern(&set(i)).expect("the budget suffices");
+        let held = intern(0);
+        assert_eq!(intern(0).as_bytes().as_ptr(), held.as_bytes().as_ptr());
         let one = pool.memory();
         assert!(one > 0);
         for i in 0..3 * MIN_SETS {
-            pool.intern(set(i));
+            intern(i);
         }
         assert!(pool.memory() <= (MIN_SETS + 1) * 2 * one, "{}", pool.memory());
         pool.purge();

@@ -12,13 +12,13 @@ use varve_model::varint::take_varint;
 use varve_model::{Matcher, TimeRange, TimeRanges};
 
 use super::rows::MatchedSeries;
+use super::sample_table::SampleTable;
 use super::samples::{ChunkReader, LocatedRow, row_ranges};
 use super::source::Source;
-use super::tables::{SampleTable, find};
 use super::vectors::{VectorCache, VectorsById};
 use super::{BATCH_BYTES, BATCHES_AHEAD, BlockReader, Inner, pages, split, until_error};
 use crate::rollup::{EncodedRollup, EncodedWindows, IntegerSlice, all_parts, row_span};
-use crate::schema::{ROLLUP, SERIES, SUMS, VECTORS};
+use crate::schema::{ROLLUP, SUMS, VECTORS};
 use crate::{BlockError, ChunkKind, Result};
 
 /// A reader for the files of a rollup block.
@@ -55,7 +55,7 @@ impl BlockReader {
         range: TimeRange,
         needs: RollupNeeds,
     ) -> BoxStream<'static, Result<Vec<EncodedRollup>>> {
-        let (inner, deletions) = (Arc::clone(&self.inner), Arc::clone(&self.deletions));
+        let Self { inner, deletions, gate } = self.clone();
         let open = async move {
             let rollups = RollupReader::open(&inner).await?;
             let all = all_parts(rollups.resolution);
@@ -70,19 +70,16 @@ impl BlockReader {
                 return Ok(stream::empty().boxed());
             }
             let rows = rollups.chunks.rows_for(BATCH_BYTES);
-            let series = inner.require(SERIES).await?;
-            let cached_tables = inner.cached_tables(&series, &rollups.chunks.samples).await?;
-            let matched = find(series, cached_tables.as_deref(), matchers);
+            let (series, table) = inner.tables().await?;
+            let matched = series.find(matchers, gate);
             let matched = matched
                 .map_ok(move |matched| stream::iter(split(matched, rows)).map(Ok))
                 .try_flatten();
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (rollups, deletions) = (rollups.clone(), Arc::clone(&deletions));
-                let cached_tables = cached_tables.clone();
+                let table = Arc::clone(&table);
                 async move {
-                    let cached_tables =
-                        cached_tables.as_ref().map(|cached_tables| &cached_tables.samples);
-                    let mut read = rollups.read(matched?, cached_tables, range, needs).await?;
+                    let mut read = rollups.read(matched?, Some(&table), range, needs).await?;
                     read.iter_mut().for_each(|one| deletions.apply_to_rollup(one));
                     Ok(read)
                 }
@@ -126,8 +123,13 @@ impl RollupReader {
         // Keep every row whose span (the day or week that contains the row) overlaps `range`, even
         // if the row's own samples do not. The first row of a span stores the aggregates for the
         // whole span.
-        let mut rows = match table {
-            Some(table) => table.locate(&matched, &TimeRange::ALL.into())?,
+        let mut cached = None;
+        if let Some(table) = table {
+            table.load(&self.chunks.samples, table.missing_pages(&matched)?).await?;
+            cached = table.locate(&matched, &TimeRange::ALL.into())?;
+        }
+        let mut rows = match cached {
+            Some(rows) => rows,
             None => self.chunks.locate(&matched).await?,
         };
         rows.retain(|r| row_span(self.resolution, r.row.min_time).overlaps(&range));

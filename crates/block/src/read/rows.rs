@@ -7,7 +7,7 @@ use arrow_array::RecordBatch;
 use varve_model::Labels;
 
 use super::column::{DictionaryColumn, ints, longs};
-use super::tables::SampleRow;
+use super::sample_table::SampleRow;
 use crate::schema::{LABEL_PREFIX, REST, SAMPLES, SERIES};
 use crate::{BlockError, Result};
 

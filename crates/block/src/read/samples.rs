@@ -18,8 +18,8 @@ use varve_model::{TimeRange, TimeRanges};
 use super::column::{Blobs, ints, longs};
 use super::pages;
 use super::rows::MatchedSeries;
+use super::sample_table::{SampleRow, SampleTable, read_rows};
 use super::source::{Source, batches, from_parquet};
-use super::tables::{SampleRow, SampleTable};
 use super::vectors::{SharedVectors, VectorCache};
 use crate::schema::{INLINE, SAMPLES};
 use crate::{BlockError, ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
@@ -86,18 +86,34 @@ impl SeriesBuilder {
 impl ChunkReader {
     /// Reads the chunks that overlap `times`, omitting series that have no such chunk.
     ///
+    /// If `table` has the series' row metadata, only the `chunk` column is fetched, plus the `times`
+    /// and `starts` columns if any row needs them. Otherwise all columns are fetched, and the
+    /// table is filled from the same bytes.
+    ///
     /// Set `filter` if some rows may be outside `times`. Those rows are then skipped before they
     /// are decoded.
     pub(super) async fn read(
         &self,
         matched: Vec<MatchedSeries>,
-        times: &TimeRanges,
-        filter: bool,
+        table: &SampleTable,
+        (times, filter): (&TimeRanges, bool),
     ) -> Result<Vec<EncodedSeries>> {
-        Ok(SeriesBuilder(self.read_all(matched, times, filter).await?).finish())
+        let Some(rows) = table.locate(&matched, times)? else {
+            let missing = table.missing_pages(&matched)?;
+            let reader = Self { samples: self.samples.remembering(), ..self.clone() };
+            let series = reader.read_all(matched, times, filter).await?;
+            table.load(&reader.samples, missing).await?;
+            return Ok(SeriesBuilder(series).finish());
+        };
+        let chunks = self.read_rows(&rows).await?;
+        let (mut out, mut chunks) = (SeriesBuilder::new(matched), chunks.into_iter());
+        for rows in rows.chunk_by(|a, b| a.at == b.at) {
+            out.0[rows[0].at].chunks = chunks.by_ref().take(rows.len()).collect();
+        }
+        Ok(out.finish())
     }
 
-    /// Reads chunks like [`Self::read`], but keeps series without chunks.
+    /// Reads chunks like [`Self::read`], but without a cache, and keeps series without chunks.
     pub(super) async fn read_all(
         &self,
         matched: Vec<MatchedSeries>,
@@ -111,26 +127,6 @@ impl ChunkReader {
             out.push(at, Self::chunk(&row, parts, &shared)?);
         }
         Ok(out.0)
-    }
-
-    /// Reads the chunks that overlap `times`, using the cached row metadata in `table` to locate
-    /// them.
-    ///
-    /// Only the `chunk` column is fetched, plus the `times` and `starts` columns if any row needs
-    /// them.
-    pub(super) async fn read_cached(
-        &self,
-        matched: Vec<MatchedSeries>,
-        table: &SampleTable,
-        times: &TimeRanges,
-    ) -> Result<Vec<EncodedSeries>> {
-        let rows = table.locate(&matched, times)?;
-        let chunks = self.read_rows(&rows).await?;
-        let (mut out, mut chunks) = (SeriesBuilder::new(matched), chunks.into_iter());
-        for rows in rows.chunk_by(|a, b| a.at == b.at) {
-            out.0[rows[0].at].chunks = chunks.by_ref().take(rows.len()).collect();
-        }
-        Ok(out.finish())
     }
 
     /// Reads the chunk of each row.
@@ -160,7 +156,7 @@ impl ChunkReader {
     pub(super) async fn locate(&self, matched: &[MatchedSeries]) -> Result<Vec<LocatedRow>> {
         let ranges: Vec<Range<u64>> = matched.iter().map(MatchedSeries::sample_rows).collect();
         let selections = group_selections(&self.samples, &ranges)?;
-        let mut read = SampleTable::read_rows(&self.samples, Some(selections)).await?.into_iter();
+        let mut read = read_rows(&self.samples, selections).await?.into_iter();
         let mut out = Vec::new();
         for (at, (one, numbers)) in matched.iter().zip(ranges).enumerate() {
             for (number, row) in numbers.zip(read.by_ref()) {

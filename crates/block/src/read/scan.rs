@@ -27,6 +27,7 @@ use super::prune::select_rows;
 use super::rows::{
     LOCATION_COLUMNS, LabelProjection, LabelRows, MatchedSeries, SampleLocations, parse_rest,
 };
+use super::scan_gate::ScanGate;
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{self, LABEL_PREFIX, MAX_LABEL_COLUMNS, REST, SERIES};
 use crate::{BlockError, Result};
@@ -35,7 +36,7 @@ use crate::{BlockError, Result};
 const BATCH_ROWS: usize = 4096;
 /// The maximum number of candidate rows in a row group for which all columns are read at once. With
 /// more rows, the columns are read and filtered one at a time.
-const MAX_SINGLE_READ_ROWS: usize = 64 << 10;
+pub(super) const MAX_SINGLE_READ_ROWS: usize = 64 << 10;
 /// The maximum number of dictionary keys that `ColumnFilter::may_match` evaluates in order to skip
 /// a batch. A batch with a wider key range is checked row by row.
 const MAX_PRECHECKED_KEYS: usize = 16;
@@ -56,16 +57,15 @@ pub(super) fn schema_of(metadata: &ParquetMetaData) -> Result<SchemaRef> {
 /// Streams the series that satisfy all matchers, in block order.
 pub(super) fn scan(
     source: Source,
+    gate: &ScanGate,
     matchers: Vec<Matcher>,
     projection: LabelProjection,
 ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
     let metadata = Arc::clone(source.metadata.metadata());
     let plan = Arc::new(Plan::new(&metadata, matchers, projection));
     let groups = metadata.num_row_groups();
-    let open = move |group: usize| {
-        let (source, plan) = (source.clone(), Arc::clone(&plan));
-        async move { plan.open(source, group) }
-    };
+    let gate = gate.clone();
+    let open = move |group| Arc::clone(&plan).open(source.clone(), gate.clone(), group);
     stream::iter(0..groups).then(open).try_flatten().boxed()
 }
 
@@ -126,9 +126,10 @@ impl Plan {
     }
 
     /// Streams the matching series of one row group.
-    fn open(
+    pub(super) async fn open(
         self: Arc<Self>,
         source: Source,
+        gate: ScanGate,
         group: usize,
     ) -> Result<BoxStream<'static, Result<Vec<MatchedSeries>>>> {
         let metadata = source.metadata.clone();
@@ -153,12 +154,15 @@ impl Plan {
                 output.push(i);
             }
         }
+        let mut columns = output.clone();
+        columns.extend(self.predicates.iter().map(|(at, _)| *at).filter(|at| !output.contains(at)));
+        let permit = gate.admit(metadata.metadata().row_group(group), &columns).await;
         let mut builder =
             ParquetRecordBatchStreamBuilder::new_with_metadata(source, metadata.clone())
                 .with_batch_size(BATCH_ROWS)
                 .with_row_group_selections(vec![RowGroupSelection::new(group, Some(selection))]);
         if is_small {
-            output.extend(self.predicates.iter().map(|(column, _)| *column));
+            output = columns;
         } else {
             let columns = self.predicates.iter().map(|(column, _)| mask(vec![*column]));
             let predicates = columns.zip(filters.drain(..)).map(|(m, t)| predicate(m, t)).collect();
@@ -169,7 +173,7 @@ impl Plan {
         let stream =
             builder.with_projection(mask(output)).build().map_err(|e| from_parquet(SERIES, e))?;
         let build = move |batch: Result<RecordBatch>| {
-            let batch = batch?;
+            let (batch, _held) = (batch?, &permit);
             let mut keep = vec![true; batch.num_rows()];
             for filter in &mut filters {
                 filter.run(&batch, &mut keep)?;

@@ -92,7 +92,7 @@ impl SequentialReader {
             _ => Some(RollupReader::open(inner).await?),
         };
         Ok(Self {
-            matched: scan(series, Vec::new(), LabelProjection::All),
+            matched: scan(series, &reader.gate, Vec::new(), LabelProjection::All),
             waiting: VecDeque::new(),
             sizes: Sizes::new(&chunks.samples, rollups.is_some())?,
             chunks,

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
@@ -26,6 +26,9 @@ const MAX_COALESCE_GAP: u64 = 256 << 10;
 const MAX_REQUEST: u64 = 16 << 20;
 /// The maximum number of concurrent requests per fetch.
 const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// The number of times that a range is read before it counts as damaged. The first attempt may be
+/// served from a cache.
+const MAX_READ_ATTEMPTS: u32 = 3;
 /// The maximum footer size in bytes.
 const MAX_FOOTER: u64 = 256 << 20;
 
@@ -39,6 +42,25 @@ pub(super) struct Source {
     /// `sums` cover this data.
     pages: u64,
     sums: Arc<[u32]>,
+    /// The ranges that were fetched so far, if [`Source::remembering`] created this source.
+    fetched: Option<Arc<FetchedRanges>>,
+}
+
+/// Verified bytes of a file, each with its offset.
+#[derive(Default)]
+struct FetchedRanges(Mutex<Vec<(u64, Bytes)>>);
+
+impl FetchedRanges {
+    fn insert(&self, offset: u64, bytes: Bytes) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((offset, bytes));
+    }
+
+    fn get(&self, range: &Range<u64>) -> Option<Bytes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(|(offset, bytes)| {
+            let (start, end) = (range.start.checked_sub(*offset)?, range.end - offset);
+            (end <= bytes.len() as u64).then(|| bytes.slice(start as usize..end as usize))
+        })
+    }
 }
 
 impl Source {
@@ -56,16 +78,12 @@ impl Source {
             return Err(BlockError::corrupt(name, detail));
         }
         let pages = size - footer_len;
-        let footer = files.read(name, pages..size).await?;
-        if footer.len() as u64 != footer_len {
-            let detail = format!("read {} footer bytes, expected {footer_len}", footer.len());
-            return Err(BlockError::corrupt(name, detail));
-        }
-        let found = crc32c::crc32c(&footer);
-        if found != footer_crc32c {
-            let detail = format!("footer has checksum {found:08x}, expected {footer_crc32c:08x}");
-            return Err(BlockError::corrupt(name, detail));
-        }
+        let footer = read_verified(&*files, name, pages..size, |footer| {
+            let found = crc32c::crc32c(footer);
+            (found != footer_crc32c)
+                .then(|| format!("footer has checksum {found:08x}, expected {footer_crc32c:08x}"))
+        });
+        let footer = footer.await?;
         let parsed = guard(name, || {
             let mut reader =
                 ParquetMetaDataReader::new().with_page_index_policy(PageIndexPolicy::Optional);
@@ -81,7 +99,13 @@ impl Source {
             Ok((metadata, sums))
         });
         let (metadata, sums) = parsed?;
-        Ok(Self { name, metadata, files, pages, sums })
+        Ok(Self { name, metadata, files, pages, sums, fetched: None })
+    }
+
+    /// Returns a source that keeps the bytes that it fetches until its last clone is dropped.
+    /// Reading the same pages again then takes no request.
+    pub(super) fn remembering(&self) -> Self {
+        Self { fetched: Some(Arc::default()), ..self.clone() }
     }
 
     /// Returns the number of rows in the file.
@@ -121,23 +145,59 @@ impl Source {
     /// Fetches `range` and verifies the checksum of each 64 KiB segment in it. The range must be
     /// aligned to these segments.
     async fn fetch_checked(&self, range: Range<u64>) -> Result<Bytes> {
-        let bytes = self.files.read(self.name, range.clone()).await?;
-        if bytes.len() as u64 != range.end - range.start {
-            let detail =
-                format!("read {} bytes for the range {}..{}", bytes.len(), range.start, range.end);
-            return Err(BlockError::corrupt(self.name, detail));
+        if let Some(bytes) = self.fetched.as_ref().and_then(|fetched| fetched.get(&range)) {
+            return Ok(bytes);
         }
-        let first = (range.start / CHECKSUM_BLOCK) as usize;
-        for (i, block) in bytes.chunks(CHECKSUM_BLOCK as usize).enumerate() {
-            let found = crc32c::crc32c(block);
-            let expected = self.sums.get(first + i).copied();
-            if expected != Some(found) {
-                let at = range.start + i as u64 * CHECKSUM_BLOCK;
-                let detail = format!("page checksum mismatch at offset {at}: got {found:08x}");
-                return Err(BlockError::corrupt(self.name, detail));
-            }
+        let (offset, first) = (range.start, (range.start / CHECKSUM_BLOCK) as usize);
+        let find_mismatch = |bytes: &[u8]| {
+            let sums = (first..).zip(bytes.chunks(CHECKSUM_BLOCK as usize).map(crc32c::crc32c));
+            let (number, found) = { sums }.find(|(at, found)| self.sums.get(*at) != Some(found))?;
+            let at = number as u64 * CHECKSUM_BLOCK;
+            Some(format!("page checksum mismatch at offset {at}: got {found:08x}"))
+        };
+        let bytes = read_verified(&*self.files, self.name, range, find_mismatch).await?;
+        if let Some(fetched) = &self.fetched {
+            fetched.insert(offset, bytes.clone());
         }
         Ok(bytes)
+    }
+
+    /// Reads and verifies all page data.
+    pub(super) async fn verify(&self) -> Result<()> {
+        for start in (0..self.pages).step_by(MAX_REQUEST as usize) {
+            self.fetch_checked(start..self.pages.min(start + MAX_REQUEST)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads a range, and reads it again if it appears to be damaged. `find_mismatch` describes why the
+/// bytes are wrong, if they are.
+async fn read_verified(
+    files: &dyn BlockFiles,
+    name: &str,
+    range: Range<u64>,
+    find_mismatch: impl Fn(&[u8]) -> Option<String>,
+) -> Result<Bytes> {
+    let Range { start, end } = range;
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let verified = files.read(name, start..end).await.and_then(|bytes| {
+            let mismatch = match bytes.len() as u64 == end - start {
+                true => find_mismatch(&bytes),
+                false => Some(format!("read {} bytes for the range {start}..{end}", bytes.len())),
+            };
+            mismatch.map_or(Ok(bytes), |detail| Err(BlockError::corrupt(name, detail)))
+        });
+        if !verified.as_ref().is_err_and(BlockError::is_damage) {
+            return verified;
+        }
+        files.discard(name, start..end);
+        if attempts == MAX_READ_ATTEMPTS {
+            files.report_damage();
+            return verified;
+        }
     }
 }
 

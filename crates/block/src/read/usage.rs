@@ -34,7 +34,7 @@ impl BlockReader {
             let inner = &reader.inner;
             let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
             let sizes = Arc::new(RowSizes::new(&chunks.samples, inner.entry.size())?);
-            let matched = scan(series, matchers, LabelProjection::All);
+            let matched = scan(series, &reader.gate, matchers, LabelProjection::All);
             let matched = matched.try_filter(|batch| std::future::ready(!batch.is_empty()));
             Ok::<_, BlockError>(matched.and_then(move |matched| {
                 let (reader, chunks) = (reader.clone(), chunks.clone());

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -12,6 +13,7 @@ use futures::lock::Mutex;
 use futures::stream::TryStreamExt;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 
+use super::budget::Account;
 use super::column::{Blobs, ints};
 use super::samples::{ChunkReader, group_selections};
 use super::source::{Source, batches, from_parquet};
@@ -27,10 +29,9 @@ const MAX_CACHE_BYTES: usize = 1 << 20;
 pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;
 
 /// A size-limited cache of vectors.
-#[derive(Default)]
 pub(super) struct VectorCache {
     by_id: VectorsById,
-    bytes: usize,
+    account: Account,
 }
 
 /// The timestamp sequences from `timestamps.parquet` that one read needs.
@@ -67,6 +68,9 @@ impl ChunkReader {
 }
 
 impl VectorCache {
+    pub(super) fn new(account: Account) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { by_id: VectorsById::default(), account }))
+    }
     /// Returns the vectors with the given IDs, fetching uncached vectors.
     pub(super) async fn read(
         all: &Mutex<Self>,
@@ -91,11 +95,14 @@ impl VectorCache {
         for (id, (count, bytes)) in &fetched {
             // Copy the bytes so that the cache does not retain the whole page.
             let bytes = Bytes::copy_from_slice(bytes);
-            if cache.bytes + bytes.len() > MAX_CACHE_BYTES {
-                *cache = Self::default();
+            let size = bytes.len() + size_of::<(i32, (u32, Bytes))>();
+            if cache.account.bytes() + size > MAX_CACHE_BYTES {
+                cache.by_id = VectorsById::default();
+                cache.account.release(cache.account.bytes());
             }
-            cache.bytes += bytes.len();
-            cache.by_id.insert(*id, (*count, bytes.clone()));
+            if cache.account.try_reserve(size) {
+                cache.by_id.insert(*id, (*count, bytes.clone()));
+            }
             vectors.insert(*id, (*count, bytes));
         }
         Ok(vectors)

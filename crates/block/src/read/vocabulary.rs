@@ -13,6 +13,7 @@ use varve_model::{Matcher, PageBuilder};
 use super::column::{DictionaryColumn, column};
 use super::prune::{select_after, select_rows};
 use super::rows::parse_rest;
+use super::scan_gate::ScanGate;
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{LABEL_PREFIX, LABELS, REST, SERIES};
 use crate::{BlockError, Result};
@@ -103,7 +104,11 @@ fn rows(
 ///
 /// The name of each label column can be added without reading the column, because at least one
 /// series has that label.
-pub(super) async fn names_of_series(source: &Source, page: &mut PageBuilder) -> Result<()> {
+pub(super) async fn names_of_series(
+    source: &Source,
+    gate: &ScanGate,
+    page: &mut PageBuilder,
+) -> Result<()> {
     for column in source.metadata.parquet_schema().columns() {
         if let Some(name) = column.name().strip_prefix(LABEL_PREFIX) {
             page.add(name);
@@ -115,12 +120,13 @@ pub(super) async fn names_of_series(source: &Source, page: &mut PageBuilder) -> 
         }
         Ok(())
     };
-    for_each_key(source, REST, add).await
+    for_each_key(source, gate, REST, add).await
 }
 
 /// Adds the values of label `name` in a block without `labels.parquet` to `page`.
 pub(super) async fn values_of_series(
     source: &Source,
+    gate: &ScanGate,
     name: &str,
     page: &mut PageBuilder,
 ) -> Result<()> {
@@ -131,19 +137,20 @@ pub(super) async fn values_of_series(
             page.add(column.text(key));
             Ok(())
         };
-        for_each_key(source, &own, add).await
+        for_each_key(source, gate, &own, add).await
     } else {
         let add = |rest: &DictionaryColumn<'_>, key: i32| {
             page.add(parse_rest(rest.binary(key))?.get(name));
             Ok(())
         };
-        for_each_key(source, REST, add).await
+        for_each_key(source, gate, REST, add).await
     }
 }
 
 /// Calls `add` for each distinct dictionary key in a column of `series.parquet`, once per batch.
 async fn for_each_key(
     source: &Source,
+    gate: &ScanGate,
     name: &str,
     mut add: impl FnMut(&DictionaryColumn<'_>, i32) -> Result<()>,
 ) -> Result<()> {
@@ -152,6 +159,12 @@ async fn for_each_key(
     let missing = || BlockError::corrupt(SERIES, format!("column {name:?} is missing"));
     // Select by index, because a column path would be split at dots in the label name.
     let position = columns.iter().position(|c| c.name() == name).ok_or_else(missing)?;
+    let groups = metadata.metadata().row_groups().iter();
+    let Some(largest) = groups.max_by_key(|group| group.column(position).uncompressed_size())
+    else {
+        return Ok(());
+    };
+    let _permit = gate.admit(largest, &[position]).await;
     let mask = ProjectionMask::leaves(metadata.parquet_schema(), [position]);
     let stream = ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), metadata)
         .with_batch_size(BATCH_ROWS)

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::StreamExt;
-use varve_block::{BlockError, BlockFiles, BlockReader, LocalFiles};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use varve_block::{BlockError, BlockFiles, BlockReader, LocalFiles, ReaderPool};
 use varve_model::{ErrorKind, Matcher, TimeRange};
 
 use crate::common;
@@ -113,4 +113,79 @@ fn store_errors_propagate_unchanged_and_end_the_stream() {
         fail += 1;
     }
     assert!(fail > 4, "only {fail} requests were made");
+}
+
+#[test]
+fn readers_cache_only_the_pages_that_queries_need_within_their_budget() {
+    let series = |i: usize| {
+        let (name, pod) = (format!("metric_{:03}", i / 400), format!("pod-{:04}", i % 400));
+        floats(labels(&[("__name__", &name), ("pod", &pod)]), &[1000], |_| i as f64)
+    };
+    let dir = tempfile::tempdir().expect("dir");
+    let block = write(dir.path(), WINDOW, &mut (0..40_000).map(series).collect::<Vec<_>>());
+    let open = |pool: &Arc<ReaderPool>| {
+        BlockReader::with_pool(
+            Arc::clone(pool),
+            block.entry.clone(),
+            CountingFiles::new(dir.path(), 0),
+        )
+    };
+    let count = |reader: &BlockReader, name: &str, value: &str| {
+        select(reader, &[Matcher::equal(name, value)], WINDOW).expect("select").len()
+    };
+
+    let pool = Arc::new(ReaderPool::new(1 << 30));
+    let reader = open(&pool);
+    let memory_after = |name, value, expected| {
+        (0..3).for_each(|_| assert_eq!(count(&reader, name, value), expected));
+        pool.memory()
+    };
+    let footers = memory_after("__name__", "missing", 0);
+    let one_metric = memory_after("__name__", "metric_050", 400) - footers;
+    let all_metrics = memory_after("pod", "pod-0007", 100) - footers;
+    assert!(
+        footers < 200 << 10 && one_metric * 4 < all_metrics,
+        "{footers} {one_metric} {all_metrics}"
+    );
+    drop(reader);
+    pool.purge();
+    assert_eq!(pool.memory(), 0);
+
+    let limit = 2 * all_metrics;
+    let pool = Arc::new(ReaderPool::new(limit));
+    let readers: Vec<_> = (0..6).map(|_| open(&pool)).collect();
+    for reader in readers.iter().cycle().take(12) {
+        assert_eq!(count(reader, "pod", "pod-0007"), 100);
+        assert!(pool.memory() <= limit, "{} of {limit} bytes", pool.memory());
+    }
+}
+
+#[test]
+fn scans_of_one_request_take_turns_while_the_budget_is_exhausted() {
+    let series = |i: usize| floats(labels(&[("id", &format!("{i:0100}"))]), &[1000], |_| 1.0);
+    let dir = tempfile::tempdir().expect("dir");
+    let block = write(dir.path(), WINDOW, &mut (0..10_000).map(series).collect::<Vec<_>>());
+    for (limit, waits) in [(1 << 20, true), (16 << 20, false)] {
+        let pool = Arc::new(ReaderPool::new(limit));
+        let open = |_| {
+            let files = CountingFiles::new(dir.path(), 0);
+            BlockReader::with_pool(Arc::clone(&pool), block.entry.clone(), files)
+        };
+        let mut readers = [0, 1, 2].map(open);
+        BlockReader::share_request(&mut readers[..2]);
+        BlockReader::share_request(&mut readers[2..]);
+        let [mut first, mut second, other] = readers.each_ref().map(|r| r.series(Vec::new(), 0));
+        let count = |stream| {
+            let batches: Vec<Vec<_>> =
+                common::run(TryStreamExt::try_collect(stream)).expect("scan");
+            batches.concat().len()
+        };
+        common::run(first.try_next()).expect("scan");
+        assert!(pool.memory() > 1_000_000, "the dictionary is charged: {}", pool.memory());
+        assert_eq!(second.try_next().now_or_never().is_none(), waits);
+        assert_eq!(count(other), 10_000, "another request does not wait");
+        drop(first);
+        assert!(count(second) > 0);
+        assert!(pool.memory() < 100_000, "{}", pool.memory());
+    }
 }

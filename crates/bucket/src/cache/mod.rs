@@ -3,13 +3,16 @@
 //! Files are divided into aligned pages. Files are immutable and block IDs are never reused, so a
 //! cached page is never stale, even after a restart. Adjacent missing pages are fetched with one
 //! request, and concurrent readers of a page share one fetch.
+//!
+//! Only the block reader knows a page's checksum. It discards the pages that fail verification, so
+//! one damaged response is never served twice.
 
 mod disk;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -17,10 +20,12 @@ use foyer::{HybridCache, HybridCacheBuilder, Source};
 use futures::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 use varve_block::{BlockEntry, BlockError, BlockFiles};
 use varve_model::TenantId;
 use varve_runtime::config::ByteSize;
 
+use crate::catalog::BlockKey;
 use crate::files::BlockObjects;
 use crate::paths::ObjectPath;
 use crate::{Bucket, BucketError, Result};
@@ -55,6 +60,9 @@ impl Default for CacheConfig {
     }
 }
 
+/// A block that could not be read even after its pages were fetched again.
+pub type Suspect = (TenantId, BlockKey);
+
 /// An in-flight fetch of a run of consecutive pages, which several readers can await.
 type Fetch = Shared<BoxFuture<'static, Result<Bytes, Arc<BucketError>>>>;
 
@@ -69,6 +77,7 @@ struct Inner {
     /// The in-flight fetches, by page key. Each value holds the number of the first page that the
     /// fetch reads, and the fetch itself.
     fetching: Mutex<HashMap<String, (u64, Fetch)>>,
+    suspects: OnceLock<mpsc::Sender<Suspect>>,
 }
 
 impl FileCache {
@@ -99,13 +108,21 @@ impl FileCache {
                 }
             };
             let pages = built.map_err(|e| fail(e.to_string()))?;
-            Ok(Self(Arc::new(Inner { bucket, config, pages, fetching: Mutex::default() })))
+            let (fetching, suspects) = Default::default();
+            Ok(Self(Arc::new(Inner { bucket, config, pages, fetching, suspects })))
         })
     }
 
     /// Returns a reader for the files of one block that reads through this cache.
     pub fn files(&self, tenant: &TenantId, entry: &BlockEntry) -> CachedFiles {
-        CachedFiles { cache: self.0.clone(), objects: BlockObjects::new(tenant, entry) }
+        let (objects, block) = (BlockObjects::new(tenant, entry), (tenant.clone(), entry.into()));
+        CachedFiles { cache: self.0.clone(), objects, block }
+    }
+
+    /// Sends each block that readers fail to read to `suspects`, unless that channel is full. Only
+    /// the first call has an effect.
+    pub fn report_suspects(&self, suspects: mpsc::Sender<Suspect>) {
+        let _ = self.0.suspects.set(suspects);
     }
 
     /// Flushes the in-memory pages to disk and closes the cache.
@@ -129,6 +146,7 @@ impl std::fmt::Debug for FileCache {
 pub struct CachedFiles {
     cache: Arc<Inner>,
     objects: BlockObjects,
+    block: Suspect,
 }
 
 #[async_trait]
@@ -137,6 +155,18 @@ impl BlockFiles for CachedFiles {
         let (path, size) = self.objects.find(file, &range)?;
         let read = self.cache.clone().read(path, size, range).await;
         read.map_err(|error| BlockError::read(file, error.kind(), error))
+    }
+
+    fn discard(&self, file: &str, range: Range<u64>) {
+        let Ok((path, _)) = self.objects.find(file, &range) else { return };
+        let page = self.cache.config.page_size.0;
+        for number in range.start / page..range.end.div_ceil(page) {
+            self.cache.pages.remove(&key(&path, number));
+        }
+    }
+
+    fn report_damage(&self) {
+        self.cache.suspects.get().iter().for_each(|s| drop(s.try_send(self.block.clone())));
     }
 }
 

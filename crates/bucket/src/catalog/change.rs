@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_block::BlockEntry;
 
-use super::ListedDeletion;
+use super::{ListedDeletion, Restore};
 
 /// Identifies a *cut*: the samples of one partition and time window that an ingester ships to the
 /// bucket together.
@@ -34,9 +34,11 @@ pub enum Cause {
     Rollup,
     /// Blocks have exceeded the tenant's retention period.
     Retention,
+    /// Blocks that retention has removed are listed again.
+    Restore,
     /// Samples are deleted.
     Erase,
-    /// Unreadable blocks are quarantined.
+    /// Blocks are quarantined, or released from quarantine.
     #[serde(rename = "set_aside")]
     Quarantine,
     /// Blocks are imported from another system.
@@ -99,6 +101,8 @@ pub struct Change {
     /// Blocks to quarantine. They stay listed, marked as unreadable. Blocks that were already
     /// removed are skipped.
     pub quarantine: Vec<QuarantinedBlock>,
+    /// A block to release from quarantine, and whether its samples count as newly added.
+    pub release: Option<(BlockKey, bool)>,
     /// The new *raw horizon*, in milliseconds since the epoch. Raw samples up to this time have
     /// expired, so queries use only rollups (downsampled blocks) for that period.
     pub raw_horizon: Option<i64>,
@@ -108,6 +112,8 @@ pub struct Change {
     /// commit also drops each deletion up to `CleanBlocks::version` that no longer affects any
     /// block.
     pub clean: Option<CleanBlocks>,
+    /// Set if the added blocks were listed before. See `Catalog::restore`.
+    pub restore: Option<Restore>,
     /// The reason for the change.
     pub cause: Cause,
 }
@@ -135,6 +141,11 @@ impl Change {
         let (id, range_end, reason) = (block.id, block.range.end, reason.to_owned());
         let quarantine = vec![QuarantinedBlock { id, range_end, reason }];
         Self { quarantine, ..Self::none(Cause::Quarantine) }
+    }
+
+    /// Creates a change that ends the quarantine of a block. See `Catalog::release`.
+    pub(crate) fn release(block: &BlockEntry, is_new: bool) -> Self {
+        Self { release: Some((block.into(), is_new)), ..Self::none(Cause::Quarantine) }
     }
 
     /// Creates a change that removes blocks.
@@ -176,8 +187,19 @@ impl Change {
 
     fn none(cause: Cause) -> Self {
         let (add, remove, required, quarantine) = Default::default();
-        let (raw_horizon, delete, clean) = Default::default();
-        Self { add, remove, required, quarantine, raw_horizon, delete, clean, cause }
+        let (release, restore, raw_horizon, delete, clean) = Default::default();
+        Self {
+            add,
+            remove,
+            required,
+            quarantine,
+            release,
+            restore,
+            raw_horizon,
+            delete,
+            clean,
+            cause,
+        }
     }
 }
 

@@ -96,6 +96,8 @@ impl Inner {
         batch: &mut Vec<Pending>,
     ) -> Result<Vec<Result<CommitOutcome>>> {
         let mut contention = Contention::new(self.clock.now_ms());
+        // A commit on top of a version that the bucket has lost would hide the loss.
+        self.verify_cache(tenant, state).await?;
         let cached = state.cache.lock().newest.clone();
         let (mut base, mut strict) = match cached {
             Some((newest, _)) => (newest, false),
@@ -121,7 +123,7 @@ impl Inner {
             let destination = self.choose_destination(state, &contention);
             let written = match self.write_draft(draft, destination, self.token()).await {
                 // The cached version and its leaves may have been garbage collected.
-                Err(CatalogError::VersionGone { .. }) if !strict => {
+                Err(error) if error.is_version_gone() && !strict => {
                     state.cache.lock().invalidate();
                     base = self.refresh(tenant, state, true).await?;
                     strict = true;

@@ -10,6 +10,12 @@ use crate::BucketError;
 /// A catalog error. It is cheap to clone, because all changes in a failed batch get the same error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CatalogError {
+    /// A change that depends on the whole catalog version was overtaken by another commit.
+    #[error("the catalog of tenant {tenant} has changed in the meantime")]
+    Changed {
+        /// The tenant.
+        tenant: TenantId,
+    },
     /// A bucket operation failed. If this is returned by a commit, the outcome is unknown and the
     /// caller should retry.
     #[error(transparent)]
@@ -27,6 +33,20 @@ pub enum CatalogError {
         version: u64,
         /// The highest version known to be garbage collected.
         floor: u64,
+    },
+    /// A leaf of the reader's catalog version does not exist. Usually, the version was garbage
+    /// collected. If the version is the newest, the catalog is damaged.
+    #[error(
+        "{path} is missing, but catalog version {version} refers to it; if this error persists, \
+         run `varve tools bucket rebuild-catalog --tenants {tenant}`"
+    )]
+    LeafMissing {
+        /// The tenant that owns the catalog.
+        tenant: TenantId,
+        /// The reader's version.
+        version: u64,
+        /// The object path of the leaf.
+        path: String,
     },
     /// No such version has been committed yet.
     #[error("catalog version {version} of tenant {tenant} does not exist")]
@@ -153,9 +173,11 @@ impl CatalogError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Bucket(error) => error.kind(),
-            Self::VersionGone { .. } | Self::BlockGone { .. } | Self::Overlap { .. } => {
-                ErrorKind::Conflict
-            }
+            Self::VersionGone { .. }
+            | Self::LeafMissing { .. }
+            | Self::Changed { .. }
+            | Self::BlockGone { .. }
+            | Self::Overlap { .. } => ErrorKind::Conflict,
             Self::NoSuchVersion { .. } => ErrorKind::NotFound,
             // Retrying the same change cannot succeed. The block must be built again.
             Self::BlockFile { .. } | Self::BlockTooOld { .. } | Self::Invalid(_) => {
@@ -170,7 +192,7 @@ impl CatalogError {
 
     /// Returns whether the reader's catalog version is no longer readable.
     pub fn is_version_gone(&self) -> bool {
-        matches!(self, Self::VersionGone { .. })
+        matches!(self, Self::VersionGone { .. } | Self::LeafMissing { .. })
     }
 }
 

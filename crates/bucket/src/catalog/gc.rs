@@ -31,11 +31,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
-use varve_block::BLOCK_JSON;
+use varve_block::{BLOCK_JSON, BlockEntry};
 use varve_model::TenantId;
 
 use super::error::Result;
 use super::floor::{self, Floor};
+use super::format::Manifest;
 use super::scan::References;
 use super::tenant::{Inner, Tenant};
 use super::{Catalog, Cause, Snapshot};
@@ -62,6 +63,8 @@ pub struct GcReport {
     pub replaced: Vec<Ulid>,
     /// The deleted orphan blocks, which no version referenced.
     pub orphans: Vec<Ulid>,
+    /// The orphan blocks that were kept, because they are stranded (`stranded.rs`).
+    pub stranded: Vec<BlockEntry>,
     /// Number of deleted block files.
     pub files: u64,
 }
@@ -126,19 +129,27 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
         let run = Run { inner, tenant, state, live, collected, now_ms };
         run.delete_manifests(&mut report).await?;
         let mut leaves = run.dead_leaves().await?;
-        let mut blocks = run.dead_blocks().await?;
+        let mut blocks = Vec::new();
+        for dead in run.dead_blocks().await? {
+            match if dead.orphan { inner.stranded(&newest, dead.id).await? } else { None } {
+                Some(entry) => report.stranded.push(entry),
+                None => blocks.push(dead),
+            }
+        }
         // A stalled commit may still be about to reference one of these orphans.
         let fenced = |id: Ulid| {
             age_ms(id, newest.created_ms()) >= inner.config.orphan_min_age.as_ms() / 4 * 3
         };
         let orphans = leaves.iter().chain(&blocks).filter(|dead| dead.orphan);
-        if orphans.clone().any(|dead| !fenced(dead.id)) && !run.fence(&newest).await? {
+        if orphans.clone().any(|dead| !fenced(dead.id))
+            && inner.fence(&run.state, &newest).await?.is_none()
+        {
             leaves.retain(|dead| !dead.orphan);
             blocks.retain(|dead| !dead.orphan);
         }
         run.delete_leaves(leaves, &mut report).await?;
         run.delete_blocks(blocks, &mut report).await?;
-        inner.update_receipts(&newest, report.floor, &run.live.blocks).await?;
+        inner.update_receipts(&newest, report.floor, &run.live.blocks, &report.stranded).await?;
         Ok(report)
     })
 }
@@ -149,6 +160,40 @@ fn age_ms(id: Ulid, now_ms: i64) -> i64 {
 }
 
 impl Inner {
+    /// Creates a fence, which is a catalog version without changes. Any stalled commit based on
+    /// `newest` then fails with a conflict. When that commit retries, its blocks are rejected as
+    /// too old (invariant C-6).
+    ///
+    /// Returns `None` if another process created the version first.
+    pub(crate) async fn fence(
+        &self,
+        state: &Tenant,
+        newest: &Snapshot,
+    ) -> Result<Option<Arc<Snapshot>>> {
+        let (tenant, version) = (newest.tenant(), newest.version() + 1);
+        let manifest = Manifest {
+            version,
+            token: self.token().to_string(),
+            created_ms: self.clock.now_ms(),
+            causes: vec![Cause::Fence],
+            ..newest.manifest().clone()
+        };
+        let path = paths::manifest(tenant, version);
+        if self.bucket.put_if_absent(&path, manifest.encode()?).await? == PutOutcome::Exists {
+            return Ok(None);
+        }
+        let floor = self.read_floor(tenant, state).await?;
+        if floor.version >= version {
+            self.bucket.delete(&path).await?;
+            return Ok(None);
+        }
+        if version == 1 {
+            self.put_catalog_marker(tenant).await?;
+        }
+        self.write_hint(tenant, version, floor).await;
+        Ok(Some(self.snapshot(tenant, manifest)))
+    }
+
     async fn raise(
         &self,
         tenant: &TenantId,
@@ -195,33 +240,6 @@ struct UnreferencedObject {
 }
 
 impl Run<'_> {
-    /// Creates a fence, which is a catalog version without changes. Any stalled commit based on
-    /// `newest` then fails with a conflict. When that commit retries, its blocks are rejected as
-    /// too old (invariant C-6).
-    ///
-    /// Returns `false` if another process created the version first.
-    async fn fence(&self, newest: &Snapshot) -> Result<bool> {
-        let (inner, tenant) = (self.inner, self.tenant);
-        let mut manifest = newest.manifest().clone();
-        manifest.version += 1;
-        manifest.token = inner.token().to_string();
-        manifest.created_ms = inner.clock.now_ms();
-        manifest.causes = vec![Cause::Fence];
-        let version = manifest.version;
-        let path = paths::manifest(tenant, version);
-        let bytes = manifest.encode()?;
-        if inner.bucket.put_if_absent(&path, bytes).await? == PutOutcome::Exists {
-            return Ok(false);
-        }
-        let floor = inner.read_floor(tenant, &self.state).await?;
-        if floor.version >= version {
-            inner.bucket.delete(&path).await?;
-            return Ok(false);
-        }
-        inner.write_hint(tenant, version, floor).await;
-        Ok(true)
-    }
-
     /// Deletes the manifest of every garbage collected version. This includes manifests that a
     /// stalled commit created again after an earlier run had deleted them.
     async fn delete_manifests(&self, report: &mut GcReport) -> Result<()> {
@@ -286,8 +304,7 @@ impl Run<'_> {
         self.inner.put_deleted_cuts(tenant, cuts.collect()).await?;
         for UnreferencedObject { id, orphan, .. } in dead {
             let dir = paths::block(tenant, id);
-            let files = bucket.list(&dir).map_ok(|info| info.path);
-            let files: Vec<ObjectPath> = files.try_collect().await?;
+            let files: Vec<_> = bucket.list(&dir).await?.into_iter().map(|o| o.path).collect();
             report.files += files.len() as u64;
             // Delete the files that identify the block first, so that a catalog rebuild does not
             // list a partially deleted block.

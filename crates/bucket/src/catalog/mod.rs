@@ -40,8 +40,11 @@ mod raw_horizon;
 mod receipts;
 mod recover;
 mod refresh_ahead;
+mod restore;
+mod rollback;
 mod scan;
 mod snapshot;
+mod stranded;
 mod tenant;
 
 pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey, QuarantinedBlock};
@@ -53,5 +56,6 @@ pub use format::{LeafRef, ListedDeletion};
 pub use last_known::{LastKnown, LatestSnapshot};
 pub use receipts::Receipt;
 pub use refresh_ahead::RefreshAhead;
+pub use restore::{ExpiredBlocks, Restore};
 pub use snapshot::{Pin, Snapshot};
 pub use tenant::Catalog;

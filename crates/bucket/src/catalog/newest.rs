@@ -42,6 +42,7 @@ impl Inner {
     ) -> BoxFuture<'a, Result<Arc<Snapshot>>> {
         Box::pin(async move {
             let _one_at_a_time = state.refreshing.lock().await;
+            self.verify_cache_if_due(tenant, state).await?;
             let mut is_lost = false;
             for _ in 0..MAX_RESTARTS {
                 let began_ms = self.clock.now_ms();
@@ -123,7 +124,7 @@ impl Inner {
 
     /// Returns the version number stored in the hint, and the floor. A missing or corrupt hint
     /// counts as version 0.
-    async fn hint(&self, tenant: &TenantId, state: &Tenant) -> Result<(u64, Floor)> {
+    pub(crate) async fn hint(&self, tenant: &TenantId, state: &Tenant) -> Result<(u64, Floor)> {
         let path = paths::hint(tenant);
         let hint = match self.bucket.get(&path, MAX_HINT_BYTES).await {
             Ok(bytes) => format::decode::<Hint>(&path, &bytes).ok(),

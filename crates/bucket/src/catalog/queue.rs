@@ -121,7 +121,12 @@ fn validate(change: &Change) -> Result<()> {
     }
     let lists = !change.add.is_empty() || !change.remove.is_empty();
     let erases = change.delete.is_some() || change.clean.is_some();
-    if !lists && !erases && change.quarantine.is_empty() && change.raw_horizon.is_none() {
+    if !lists
+        && !erases
+        && change.quarantine.is_empty()
+        && change.release.is_none()
+        && change.raw_horizon.is_none()
+    {
         return invalid("the change does not add, remove or quarantine any block".to_owned());
     }
     let mut ids = std::collections::HashSet::new();

@@ -62,6 +62,17 @@ pub fn rebuild_catalog<'a>(
     catalog.0.rebuild(tenant)
 }
 
+impl Catalog {
+    /// Returns the reason why a rebuild would skip a block, such as a damaged `block.json`. Returns
+    /// `None` if a rebuild can list the block.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub async fn rebuild_obstacle(&self, tenant: &TenantId, block: Ulid) -> Result<Option<String>> {
+        Ok(self.0.load_candidate(tenant, &block.to_string()).await?.err())
+    }
+}
+
 fn leaf_of(leaves: &mut BTreeMap<i64, Leaf>, window: i64) -> &mut Leaf {
     leaves.entry(window).or_insert_with(|| Leaf::empty(window))
 }
@@ -187,8 +198,7 @@ impl Inner {
         tenant: &TenantId,
         rebuilt: &mut RebuildReport,
     ) -> Result<Vec<Candidate>> {
-        let mut dirs = self.bucket.list_dir(&paths::blocks(tenant)).await?.dirs;
-        dirs.sort();
+        let dirs = self.bucket.list_dir(&paths::blocks(tenant)).await?.dirs;
         let read: Vec<(String, Result<Candidate, String>)> = stream::iter(dirs)
             .map(|dir| async move {
                 let block = self.load_candidate(tenant, &dir).await?;
@@ -209,7 +219,7 @@ impl Inner {
 
     /// Loads the block in a directory. The inner error explains why the block is incomplete, and
     /// the outer error is a bucket failure.
-    async fn load_candidate(
+    pub(crate) async fn load_candidate(
         &self,
         tenant: &TenantId,
         dir: &str,
@@ -217,11 +227,9 @@ impl Inner {
         let Ok(id) = Ulid::from_string(dir) else {
             return Ok(Err("the directory name is not a block ID".to_owned()));
         };
-        let files = self.bucket.list(&paths::block(tenant, id));
-        let files: BTreeMap<String, u64> = files
-            .map_ok(|info| (info.path.file_name().to_owned(), info.size))
-            .try_collect()
-            .await?;
+        let files = self.bucket.list(&paths::block(tenant, id)).await?.into_iter();
+        let files: BTreeMap<String, u64> =
+            files.map(|info| (info.path.file_name().to_owned(), info.size)).collect();
         let entry = if files.contains_key(paths::QUARANTINE_NOTE) {
             self.quarantined_entry(tenant, id).await?
         } else {

@@ -136,13 +136,14 @@ impl Inner {
     /// now all removed, and deletes expired receipts.
     ///
     /// `floor` is the highest garbage collected version after the run, and `live` holds the blocks
-    /// that the remaining versions reference. Any other block that is still in the bucket is too
-    /// young to be deleted.
+    /// that the remaining versions reference. Any other block that is still in the bucket is
+    /// `stranded`, or too young to be deleted.
     pub(crate) async fn update_receipts(
         &self,
         newest: &Snapshot,
         floor: u64,
         live: &HashSet<Ulid>,
+        stranded: &[BlockEntry],
     ) -> Result<()> {
         let (tenant, now_ms) = (newest.tenant(), self.clock.now_ms());
         let is_active = |id: Ulid| newest.deletions().iter().any(|listed| listed.id == id);
@@ -168,9 +169,15 @@ impl Inner {
         // An uncommitted block that was built from the old blocks also holds the samples.
         let listing = self.bucket.list_dir(&paths::blocks(tenant)).await?;
         let ids = listing.dirs.iter().filter_map(|id| Ulid::from_string(id).ok());
-        let oldest = ids.filter(|id| !live.contains(id)).map(|id| id.timestamp_ms()).min();
-        let oldest = oldest.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(i64::MAX);
+        let unlisted: Vec<Ulid> = ids.filter(|id| !live.contains(id)).collect();
         for (id, erased_ms) in waiting {
+            let Some(listed) = self.deletion(tenant, id).await? else { continue };
+            let is_unaffected = |id: &Ulid| {
+                stranded.iter().any(|b| b.id == *id && !b.may_be_affected_by(&listed.deletion))
+            };
+            let oldest =
+                unlisted.iter().filter(|id| !is_unaffected(id)).map(Ulid::timestamp_ms).min();
+            let oldest = oldest.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(i64::MAX);
             if erased_ms.saturating_add(self.config.deletion_delay.as_ms()) < oldest {
                 let path = paths::deletion_files_removed(tenant, id, now_ms);
                 self.bucket.put(&path, Default::default()).await?;

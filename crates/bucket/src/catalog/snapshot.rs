@@ -86,7 +86,7 @@ impl Snapshot {
     }
 
     /// Returns every block that may hold samples in `range`, sorted by window and ID. Fails with
-    /// `VersionGone` if this version has been garbage collected.
+    /// `LeafMissing` if this version has been garbage collected.
     pub async fn blocks(&self, range: TimeRange) -> Result<Vec<BlockEntry>> {
         let references: Vec<LeafRef> = self.leaves(range).cloned().collect();
         let leaves: Vec<Arc<Leaf>> = stream::iter(references)
@@ -109,6 +109,16 @@ impl Snapshot {
         self.blocks(TimeRange::ALL).await
     }
 
+    /// Returns the quarantined blocks. Reads only the leaves that list one.
+    pub async fn quarantined(&self) -> Result<Vec<BlockEntry>> {
+        let mut blocks = Vec::new();
+        for reference in self.manifest.leaves.iter().filter(|leaf| leaf.quarantined) {
+            let leaf = self.leaf(reference).await?;
+            blocks.extend(leaf.blocks.iter().filter(|b| b.quarantine_reason.is_some()).cloned());
+        }
+        Ok(blocks)
+    }
+
     /// Returns whether the blocks that an ingester shipped for `cut` have been committed, even if
     /// they have since been replaced.
     pub async fn has_cut(&self, cut: CutKey) -> Result<bool> {
@@ -120,6 +130,11 @@ impl Snapshot {
             Some(reference) => Ok(has(&*self.leaf(reference).await?)),
             None => Ok(false),
         }
+    }
+
+    /// Returns the committed cuts of the window that ends at `window_end`, sorted.
+    pub async fn cuts(&self, window_end: i64) -> Result<Vec<CutKey>> {
+        Ok(self.window(window_end).await?.cuts)
     }
 
     /// Returns all entries and cuts of a window, from both its leaf and its fresh entries.
@@ -139,7 +154,8 @@ impl Snapshot {
             match self.leaves.read(&self.tenant, reference).await {
                 Err(CatalogError::Bucket(error)) if error.is_not_found() => {
                     let (tenant, version) = (self.tenant.clone(), self.version());
-                    Err(CatalogError::VersionGone { tenant, version, floor: version })
+                    let path = crate::paths::leaf(&tenant, &reference.name).to_string();
+                    Err(CatalogError::LeafMissing { tenant, version, path })
                 }
                 other => other,
             }

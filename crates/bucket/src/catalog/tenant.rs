@@ -52,6 +52,8 @@ pub(crate) struct VersionCache {
     /// The newest version seen, and the last time at which it was known to be the newest.
     pub(crate) newest: Option<(Arc<Snapshot>, i64)>,
     pub(crate) floor: Floor,
+    /// The last time at which `newest` was compared with the bucket (`rollback.rs`).
+    pub(crate) verified_ms: i64,
     recent: VecDeque<Arc<Snapshot>>,
 }
 

@@ -1,11 +1,11 @@
-//! Runs the same contract tests against every backend: memory, a local directory, S3 (moto), Azure
-//! (azurite) and a fake GCS. Also tests the catalog with 24 concurrent writers on each.
+//! Runs the same contract tests against every backend: memory, a local directory, S3 (moto and
+//! SeaweedFS), Azure (azurite) and a fake GCS. Also tests the catalog with 24 concurrent writers on
+//! each.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
 use varve_bucket::{Bucket, BucketError, CommitOutcome, ObjectPath, PutOutcome, paths};
 use varve_model::ErrorKind;
 use varve_runtime::SystemClock;
@@ -28,6 +28,7 @@ async fn contract(bucket: &Bucket) {
     ranges(bucket).await;
     creation(bucket).await;
     listing(bucket).await;
+    listing_order(bucket).await;
     files(bucket).await;
 }
 
@@ -102,16 +103,28 @@ async fn listing(bucket: &Bucket) {
         bucket.put(&parent.join(name), Bytes::from_static(b"x")).await.unwrap();
     }
     bucket.put(&path(&["listing2", "x"]), Bytes::new()).await.unwrap();
-    let all: Vec<_> = bucket.list(&dir).try_collect().await.unwrap();
+    let all: Vec<_> = bucket.list(&dir).await.unwrap();
     let found: BTreeSet<String> = all.iter().map(|o| o.path.file_name().to_owned()).collect();
     assert_eq!((all.len(), found), (120, names));
     let one = bucket.list_dir(&dir).await.unwrap();
     assert_eq!(one.objects.len(), 108);
     assert_eq!(one.dirs.len(), 1);
-    let sub: Vec<_> = bucket.list(&path(&["listing", "sub-*"])).try_collect().await.unwrap();
+    let sub: Vec<_> = bucket.list(&path(&["listing", "sub-*"])).await.unwrap();
     assert_eq!(sub.len(), 12);
     bucket.delete(&sub[0].path).await.unwrap();
     assert!(bucket.head(&sub[0].path).await.unwrap_err().is_not_found());
+}
+
+/// SeaweedFS lists directory by directory, which puts `a/1` before `a-b/1`.
+async fn listing_order(bucket: &Bucket) {
+    let dir = path(&["order"]);
+    let expected = ["a-b", "a.c", "a", "a0"].map(|name| dir.join(name).join("1"));
+    for path in &expected {
+        bucket.put(path, Bytes::from_static(b"x")).await.unwrap();
+    }
+    let listed: Vec<_> = bucket.list(&dir).await.unwrap().into_iter().map(|o| o.path).collect();
+    assert_eq!(listed, expected);
+    assert_eq!(bucket.list_dir(&dir).await.unwrap().dirs, ["a", "a-b", "a.c", "a0"]);
 }
 
 async fn files(bucket: &Bucket) {
@@ -198,6 +211,12 @@ async fn local_backend_satisfies_contract() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s3_backend_satisfies_contract() {
     let Some(store) = Shared::s3() else { return };
+    all(store.open()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seaweedfs_satisfies_contract() {
+    let Some(store) = Shared::seaweedfs() else { return };
     all(store.open()).await;
 }
 

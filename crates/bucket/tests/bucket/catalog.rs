@@ -474,6 +474,10 @@ async fn stalled_commit_of_orphaned_files_fails() {
     };
     gate.arrived().await;
     rig.advance(25 * HOUR_MS);
+    // The block may be the only copy of its samples, so it is kept until it is discarded.
+    let report = gc::collect(&rig.catalog, &tenant()).await.unwrap();
+    assert_eq!((report.orphans.len(), report.stranded[0].id), (0, old));
+    rig.catalog.discard_stranded(&tenant(), &report.stranded[0]).await.unwrap();
     let report = gc::collect(&rig.catalog, &tenant()).await.unwrap();
     assert_eq!(report.orphans, [old]);
     gate.open();

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
@@ -149,8 +148,9 @@ async fn rebuild_restores_deletions() {
         rig.delete(a()).await.unwrap();
     }
     let before = rig.active_deletions().await;
-    let all = rig.bucket.list(&paths::catalog(&tenant())).map_ok(|o| o.path);
-    for path in all.try_collect::<Vec<_>>().await.unwrap() {
+    let all =
+        rig.bucket.list(&paths::catalog(&tenant())).await.unwrap().into_iter().map(|o| o.path);
+    for path in all.collect::<Vec<_>>() {
         rig.bucket.delete(&path).await.unwrap();
     }
     rig.catalog = catalog(&rig.bucket, &rig.clock);

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use ulid::Ulid;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
@@ -63,8 +62,8 @@ impl Fixture {
 
     /// Returns the file names in a block's directory.
     async fn files(&self, id: Ulid) -> Vec<String> {
-        let files = self.bucket.list(&paths::block(&tenant(), id));
-        files.map_ok(|o| o.path.file_name().to_owned()).try_collect().await.unwrap()
+        let files = self.bucket.list(&paths::block(&tenant(), id)).await;
+        files.unwrap().iter().map(|o| o.path.file_name().to_owned()).collect()
     }
 
     /// Commits and runs garbage collection until `version` is collected. Returns the newest
@@ -288,7 +287,7 @@ async fn gc_writes_missing_removal_mark_before_deleting() {
 #[tokio::test]
 async fn rebuild_restores_fresh_blocks() {
     let rig = rig().await;
-    let all: Vec<_> = rig.bucket.list(&paths::catalog(&tenant())).try_collect().await.unwrap();
+    let all: Vec<_> = rig.bucket.list(&paths::catalog(&tenant())).await.unwrap();
     for object in all {
         rig.bucket.delete(&object.path).await.unwrap();
     }
@@ -312,7 +311,7 @@ async fn rebuild_skips_blocks_of_collected_cuts() {
         rig.collect().await;
     }
     let other = shipment(&rig.bucket, &rig.clock, cut(2, 0, 0)).await.add[0].id;
-    let all: Vec<_> = rig.bucket.list(&paths::catalog(&tenant())).try_collect().await.unwrap();
+    let all: Vec<_> = rig.bucket.list(&paths::catalog(&tenant())).await.unwrap();
     for object in all {
         rig.bucket.delete(&object.path).await.unwrap();
     }

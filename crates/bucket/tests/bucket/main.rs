@@ -12,4 +12,5 @@ mod merged;
 mod paused_commits;
 mod readers;
 mod rebuild;
+mod s3_faults;
 mod store;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use ulid::Ulid;
 use varve_block::BlockEntry;
@@ -61,15 +60,22 @@ impl Fixture {
 
     /// Returns the files in a block's directory whose names start with `prefix`.
     async fn files(&self, id: Ulid, prefix: &str) -> Vec<paths::ObjectPath> {
-        let files = self.bucket.list(&paths::block(&tenant(), id)).map_ok(|o| o.path);
-        let mut files: Vec<_> = files.try_collect().await.unwrap();
+        let files = self
+            .bucket
+            .list(&paths::block(&tenant(), id))
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|o| o.path);
+        let mut files: Vec<_> = files.collect();
         files.retain(|path| path.file_name().starts_with(prefix));
         files
     }
 
     async fn rebuild(&mut self) {
-        let all = self.bucket.list(&paths::catalog(&tenant())).map_ok(|o| o.path);
-        for path in all.try_collect::<Vec<_>>().await.unwrap() {
+        let all =
+            self.bucket.list(&paths::catalog(&tenant())).await.unwrap().into_iter().map(|o| o.path);
+        for path in all.collect::<Vec<_>>() {
             self.bucket.delete(&path).await.unwrap();
         }
         self.catalog = catalog(&self.bucket, &self.clock);

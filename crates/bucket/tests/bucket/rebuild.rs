@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use proptest::prelude::*;
 use varve_block::BlockEntry;
@@ -27,7 +26,7 @@ type Loss = fn(&str) -> bool;
 
 async fn lose(bucket: &Bucket, is_lost: impl Fn(&str) -> bool) {
     let dir = paths::catalog(&tenant());
-    let all: Vec<_> = bucket.list(&dir).try_collect().await.unwrap();
+    let all: Vec<_> = bucket.list(&dir).await.unwrap();
     for object in all.into_iter().filter(|o| is_lost(o.path.as_str())) {
         bucket.delete(&object.path).await.unwrap();
     }

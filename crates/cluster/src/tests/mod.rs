@@ -6,6 +6,8 @@ mod nodes;
 mod reconcile;
 mod scale;
 mod simulation;
+mod single_writer;
 mod table;
+mod table_guard;
 mod tcp;
 mod world;

@@ -20,6 +20,12 @@ struct Cost {
     requests: u64,
 }
 
+/// Returns the maximum number of times that `nodes` nodes check within `seconds` that the table still
+/// exists. The controller checks every ten seconds, and each other node once a minute.
+pub(super) fn table_checks(nodes: u64, seconds: u64) -> u64 {
+    seconds.div_ceil(10) + (nodes - 1) * seconds.div_ceil(60)
+}
+
 async fn cost(world: &World, name: &str, until: impl Future<Output = ()>) -> Cost {
     let started = Instant::now();
     until.await;
@@ -57,10 +63,11 @@ fn large_cluster_starts_and_survives_zone_loss_at_linear_cost() {
             world.start(machine).await;
         }
         let start = cost(&world, "first start", placed(&world)).await;
-        assert!(start.seconds <= 20 && start.requests <= 8 * nodes, "{start:?}");
+        // Each node also reads the marker of a former cluster, and checks the table once.
+        assert!(start.seconds <= 20 && start.requests <= (8 + 2) * nodes, "{start:?}");
         cost(&world, "former groups ship", sleep(Duration::from_secs(60))).await;
         let idle = cost(&world, "idle", sleep(Duration::from_secs(20))).await;
-        assert!(idle.requests == 0 && idle.calls <= 21 * nodes, "{idle:?}");
+        assert!(idle.requests <= table_checks(nodes, 20) && idle.calls <= 21 * nodes, "{idle:?}");
 
         let machine = world.add(ALL);
         world.machines[machine].zone = "zone-1".to_owned();
@@ -75,14 +82,17 @@ fn large_cluster_starts_and_survives_zone_loss_at_linear_cost() {
         let loss = cost(&world, "a zone is lost", placed(&world)).await;
         // Replicas are reassigned only after their nodes have been down for five minutes.
         assert!(loss.seconds <= 330 && loss.calls <= loss.seconds * nodes, "{loss:?}");
-        assert!(loss.requests <= 2 * nodes, "{loss:?}");
+        assert!(loss.requests <= 2 * nodes + table_checks(nodes, loss.seconds), "{loss:?}");
     });
 }
 
 #[test]
-fn idle_cluster_makes_no_bucket_requests_unless_it_has_one_node() {
+fn idle_cluster_only_checks_its_table_and_renews_the_lease_of_a_single_node() {
     // Each lease renewal also checks for a duplicate process and for a newer table.
-    for (nodes, requests) in [(1, 3 * 59..=3 * 60), (3, 0..=0)] {
+    for (nodes, renewals) in [(1, 3 * 59..=3 * 60), (3, 0..=0)] {
+        // The hourly marker takes a write and a listing. A check can be up to a second late.
+        let requests = renewals.start() + table_checks(nodes, 3600) * 9 / 10
+            ..=renewals.end() + table_checks(nodes, 3600) + 2;
         simulate(8, |mut world| async move {
             for _ in 0..nodes {
                 let machine = world.add(ALL);

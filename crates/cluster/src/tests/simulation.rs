@@ -11,6 +11,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
+use super::scale::table_checks;
 use super::world::{ALL, World, simulate};
 use crate::{ClusterError, Table};
 
@@ -103,10 +104,10 @@ async fn run_scenario(mut world: World, nodes: usize) {
     sleep(Duration::from_secs(100)).await;
     let calls = world.net.calls.load(Ordering::Relaxed);
     assert!(calls <= 101 * nodes as u64, "{nodes} nodes made {calls} calls in 100 s");
-    assert_eq!(
-        world.store.requests.load(Ordering::Relaxed),
-        0,
-        "an idle cluster makes no bucket requests"
+    let requests = world.store.requests.load(Ordering::Relaxed);
+    assert!(
+        requests <= table_checks(nodes as u64, 100),
+        "{nodes} idle nodes made {requests} bucket requests in 100 s"
     );
 
     world.net.lost.store(20, Ordering::Relaxed);

@@ -39,6 +39,8 @@ pub(super) struct MemoryStore {
     pub(super) requests: AtomicU64,
     /// Whether the bucket has no tenant data.
     pub(super) blank: AtomicBool,
+    marked: AtomicBool,
+    pub(super) single_writer: AtomicBool,
 }
 
 impl MemoryStore {
@@ -52,6 +54,11 @@ impl MemoryStore {
             return Err(Error::new(ErrorKind::Unavailable, "the bucket is unavailable"));
         }
         Ok(operation(&mut self.objects.lock()))
+    }
+
+    /// Deletes all objects, as a lifecycle rule would.
+    pub(super) fn expire(&self) {
+        self.objects.lock().clear();
     }
 
     /// Returns a separate bucket with the same objects.
@@ -103,6 +110,18 @@ impl TableStore for MemoryStore {
 
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         self.request(|objects| drop(objects.insert(name.to_owned(), bytes))).await
+    }
+
+    async fn write_marker(&self) -> Result<(), Error> {
+        self.request(|_| self.marked.store(true, Ordering::Relaxed)).await
+    }
+
+    async fn has_marker(&self) -> Result<bool, Error> {
+        self.request(|_| self.marked.load(Ordering::Relaxed)).await
+    }
+
+    fn is_single_writer(&self) -> bool {
+        self.single_writer.load(Ordering::Relaxed)
     }
 
     fn is_failing(&self) -> bool {

@@ -50,6 +50,7 @@ pub(crate) struct TenantJob {
     pub(crate) max_time: i64,
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
+    pub(crate) released_cuts: Vec<(i64, u64)>,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// The series whose newest timestamp cannot be derived from their chunks, for example because
     /// the newest chunk was released. Each item is a series reference and that timestamp, sorted by
@@ -105,6 +106,7 @@ impl Job {
                 max_time: tenant.max_time,
                 out_of_order: tenant.out_of_order,
                 released_at: tenant.released_at,
+                released_cuts: tenant.released_cuts.clone(),
                 metadata: tenant.metadata.clone(),
                 newest,
                 pages: tenant.series.pages(),

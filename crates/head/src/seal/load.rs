@@ -95,6 +95,7 @@ pub(crate) fn load(
         let mut tenant = Tenant::default();
         (tenant.max_time, tenant.out_of_order) = (stored.max_time, stored.out_of_order);
         (tenant.metadata, tenant.released_at) = (stored.metadata, stored.released_at);
+        tenant.released_cuts = stored.released_cuts;
         state.tenants.insert(id, tenant);
     }
     for (id, count) in &manifest.series {

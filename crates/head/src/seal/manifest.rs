@@ -38,6 +38,7 @@ pub(crate) struct TenantManifest {
     pub(crate) max_time: i64,
     pub(crate) out_of_order: i64,
     pub(crate) released_at: u64,
+    pub(crate) released_cuts: Vec<(i64, u64)>,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// The series whose newest timestamp cannot be derived from their chunks, for example because
     /// the newest chunk was released. Each item is a series reference and that timestamp.
@@ -65,6 +66,13 @@ impl Manifest {
             put_u64(&mut out, *id);
             put_u64(&mut out, *count);
         }
+        for tenant in self.tenants.values() {
+            put_u64(&mut out, tenant.released_cuts.len() as u64);
+            for (window_end, number) in &tenant.released_cuts {
+                put_i64(&mut out, *window_end);
+                put_u64(&mut out, *number);
+            }
+        }
         out
     }
 
@@ -73,12 +81,19 @@ impl Manifest {
         let (partition, term, index) = (r.u32()?, r.u64()?, r.u64()?);
         let next_reference = r.u64()?;
         let windows = take_windows(&mut r)?;
-        let tenants = (0..r.count(6)?)
+        let mut tenants: BTreeMap<_, TenantManifest> = (0..r.count(6)?)
             .map(|_| Ok((take_tenant(&mut r)?, take_tenant_state(&mut r)?)))
             .collect::<Result<_, _>>()?;
         let chunks = (0..r.count(1)?).map(|_| r.u64()).collect::<Result<_, _>>()?;
         let series =
             (0..r.count(2)?).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, _>>()?;
+        // The manifests of earlier builds end here.
+        if r.remaining() > 0 {
+            for tenant in tenants.values_mut() {
+                tenant.released_cuts =
+                    (0..r.count(2)?).map(|_| Ok((r.i64()?, r.u64()?))).collect::<Result<_, _>>()?;
+            }
+        }
         r.end()?;
         Ok(Self { partition, term, index, next_reference, windows, tenants, chunks, series })
     }
@@ -119,7 +134,14 @@ fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, DecodeError> 
         metadata.insert(metric, texts);
     }
     let newest = (0..r.count(2)?).map(|_| Ok((r.u64()?, r.i64()?))).collect::<Result<_, _>>()?;
-    Ok(TenantManifest { max_time, out_of_order, released_at, metadata, newest })
+    Ok(TenantManifest {
+        max_time,
+        out_of_order,
+        released_at,
+        released_cuts: Vec::new(),
+        metadata,
+        newest,
+    })
 }
 
 fn put_windows(out: &mut Vec<u8>, windows: &Windows) {
@@ -192,6 +214,7 @@ mod tests {
             max_time: i64::MIN,
             out_of_order: 0,
             released_at: 4,
+            released_cuts: vec![(-7, 11)],
             metadata: BTreeMap::from([("up".into(), vec![metadata])]),
             newest: vec![(3, -1)],
         };

@@ -194,6 +194,7 @@ impl Sealer {
                 max_time: t.max_time,
                 out_of_order: t.out_of_order,
                 released_at: t.released_at,
+                released_cuts: t.released_cuts,
                 metadata: t.metadata,
                 newest: t.newest,
             };

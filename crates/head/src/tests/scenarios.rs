@@ -186,8 +186,7 @@ async fn shipped_cut_is_released_after_its_retention() {
     // version has in blocks.
     for sealed in [false, true] {
         let times = |version| -> Vec<Vec<i64>> {
-            let read =
-                fixture.partition.select_excluding_shipped(version, &id, &[], TimeRange::ALL);
+            let read = fixture.partition.find(&id, &[]).snapshot(TimeRange::ALL, version);
             assert_eq!(read.len(), read.estimate().series as usize);
             let estimated = read.estimate().samples as usize;
             let read = read.map(|s| s.unwrap().decode(TimeRange::ALL).unwrap().0.times);
@@ -195,8 +194,7 @@ async fn shipped_cut_is_released_after_its_retention() {
             assert_eq!(read.iter().map(Vec::len).sum::<usize>(), estimated, "{sealed}");
             read
         };
-        let other =
-            fixture.partition.select_excluding_shipped(42, &tenant("other"), &[], TimeRange::ALL);
+        let other = fixture.partition.find(&tenant("other"), &[]).snapshot(TimeRange::ALL, 42);
         assert!(other.is_empty());
         assert_eq!(times(0).len(), 2, "{sealed}");
         assert_eq!(times(41), times(0), "{sealed}");

@@ -3,6 +3,7 @@
 //! Each command runs to completion, reports its progress line by line through a [`PrintFn`]
 //! function, and returns an error if the process should exit with a failure status.
 
+mod bucket;
 mod export;
 mod import;
 mod rebuild;
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 
 use varve_bucket::{BucketConfig, Catalog};
 
+pub use self::bucket::{check_bucket, inspect_block, list_blocks, select_tenants, verify_blocks};
 pub use self::export::export;
 pub use self::import::{ImportSource, Retention, import};
 pub use self::rebuild::rebuild_catalogs;

@@ -24,7 +24,7 @@ impl Compactor {
         tenant: &TenantId,
         summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
-        let retention = self.retentions.retention(tenant);
+        let retention = self.retention(tenant);
         self.expire_raw(tenant, &retention, summary).await?;
         self.expire_rollups(tenant, &retention, summary).await
     }

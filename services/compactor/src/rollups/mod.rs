@@ -52,7 +52,7 @@ impl Compactor {
         tenant: &TenantId,
         summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
-        let retention = self.retentions.retention(tenant);
+        let retention = self.retention(tenant);
         if retention.rollup_age().is_none() {
             return Ok(());
         }
@@ -68,7 +68,7 @@ impl Compactor {
 
     /// Returns the filter of the series to keep in the day that ends at `day`.
     fn filter(&self, tenant: &TenantId, day: i64) -> SeriesFilter {
-        self.retentions.retention(tenant).filter(self.clock.now_ms().saturating_sub(day))
+        self.retention(tenant).filter(self.clock.now_ms().saturating_sub(day))
     }
 }
 

@@ -117,6 +117,7 @@ impl Node {
         let (shutdown, registry) = (Shutdown::new(), Registry::new());
         let deps = Deps {
             was_deleted: false,
+            cluster: None,
             bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
             topology: self.topology.subscribe(),

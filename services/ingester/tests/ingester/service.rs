@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use tonic::{Code, Request};
 use varve_disk::{Disk, SimDisk};
-use varve_model::{ErrorKind, WINDOW_MS};
+use varve_model::{ErrorKind, Matcher, WINDOW_MS};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
-use varve_wire::{status, v1};
+use varve_wire::{convert, status, v1};
 
 use crate::common::*;
 
@@ -321,4 +321,31 @@ async fn corrupt_wal_fails_startup() {
     };
     let location = format!("00000000.segment at offset {second}");
     assert!(error.to_string().contains(&location), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_reads_are_refused_while_their_memory_is_exhausted() {
+    let mut node = Node::new(&[1]);
+    node.config.max_inflight_read_bytes = ByteSize(1 << 20);
+    let live = node.start().await;
+    // The response must be too large to be buffered, so that an unread response holds its memory.
+    for from in (0..8000).step_by(1000) {
+        let mut content = content(from..from + 1000, MID_WINDOW, 400);
+        content.values_mut().flatten().for_each(|(time, value)| *value = (*time as f64).sin());
+        live.append(1, &content).await.unwrap();
+    }
+    let unread = Store::select(&live.ingester, Request::new(select_request())).await.unwrap();
+    let mut unread = unread.into_inner();
+    unread.next().await.unwrap().unwrap();
+
+    let refused = live.select(select_request()).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable);
+    assert!(refused.message().contains("ingester.max_inflight_read_bytes"), "{refused}");
+    let matchers = convert::matchers(&[Matcher::equal("__name__", "m0001")]);
+    let small = live.select(v1::SelectRequest { matchers, ..select_request() }).await;
+    assert_eq!(small.unwrap().1.len(), 1);
+
+    unread.for_each(|frame| async { drop(frame.unwrap()) }).await;
+    assert_eq!(live.read().await.len(), 8000);
+    live.stop().await;
 }

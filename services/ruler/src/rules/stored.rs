@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
@@ -34,7 +33,7 @@ impl RuleStore {
     /// # Errors
     /// Fails if the bucket cannot be read.
     pub(crate) async fn read(&mut self) -> Result<UploadedGroups, Error> {
-        let objects: Vec<_> = self.bucket.list(&paths::rules()).try_collect().await?;
+        let objects = self.bucket.list(&paths::rules()).await?;
         self.cache.retain(|path, _| objects.iter().any(|object| object.path.as_str() == path));
         for object in objects {
             let path = object.path.as_str().to_owned();

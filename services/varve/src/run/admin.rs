@@ -11,7 +11,7 @@ use tokio::task::JoinError;
 use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
-use varve_compactor::Compactor;
+use varve_compactor::{Compactor, Problem};
 use varve_distributor::Overrides;
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
@@ -21,6 +21,7 @@ use varve_wire::v1::{ClusterProblem, ClusterStatus};
 
 use super::delete::{Ingesters, delete_series};
 use super::ruler::RulerServices;
+use super::tasks;
 use crate::config::{Config, Role};
 
 /// Maximum number of deletion receipts returned.
@@ -185,7 +186,20 @@ impl ProcessAdmin {
             .into_iter()
             .flat_map(|(ingester, cluster)| ingester.problems(&cluster.label()));
         let own = [failure, self.stale_address_problem(), bucket];
-        own.into_iter().flatten().chain(disk_problems).chain(rule_problems).collect()
+        let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
+        let compactor = compactor.map(|Problem { summary, impact, remedy }| ClusterProblem {
+            summary,
+            impact: impact.to_owned(),
+            remedy,
+        });
+        let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
+        own.into_iter()
+            .flatten()
+            .chain(disk_problems)
+            .chain(tasks)
+            .chain(compactor)
+            .chain(rule_problems)
+            .collect()
     }
 
     fn stale_address_problem(&self) -> Option<ClusterProblem> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use varve_compactor::{Retention, RetentionSource};
-use varve_distributor::Overrides;
+use varve_distributor::{Limits, Overrides};
 use varve_model::TenantId;
 use varve_querier::CostLimits;
 use varve_service::QueryLimits;
@@ -26,18 +26,28 @@ impl CostLimits for TenantLimits {
 
 impl RetentionSource for TenantLimits {
     fn retention(&self, tenant: &TenantId) -> Retention {
+        retention(self.0.borrow().tenant(tenant))
+    }
+
+    fn all(&self) -> (Retention, Vec<(TenantId, Retention)>) {
         let overrides = self.0.borrow();
-        let limits = overrides.tenant(tenant);
-        let rules = limits.retention_rules.iter();
-        let rules = rules.map(|rule| (rule.series.matchers().to_vec(), rule.keep.as_ms()));
-        Retention {
-            rules: rules.collect(),
-            others: limits.retention.as_ms(),
-            raw: limits.raw_retention.as_ms(),
-            five_minutes: limits.rollup_5m_retention.as_ms(),
-            hour: limits.rollup_1h_retention.as_ms(),
-            rollups_after: limits.rollups_after.as_ms(),
-            min_density: limits.rollups_5m_min_samples,
-        }
+        let (default, tenants) = overrides.all();
+        let tenants = tenants.iter().map(|(tenant, limits)| (tenant.clone(), retention(limits)));
+        (retention(default), tenants.collect())
+    }
+}
+
+/// Returns the retention settings among a tenant's limits.
+pub(crate) fn retention(limits: &Limits) -> Retention {
+    let rules = limits.retention_rules.iter();
+    let rules = rules.map(|rule| (rule.series.matchers().to_vec(), rule.keep.as_ms()));
+    Retention {
+        rules: rules.collect(),
+        others: limits.retention.as_ms(),
+        raw: limits.raw_retention.as_ms(),
+        five_minutes: limits.rollup_5m_retention.as_ms(),
+        hour: limits.rollup_1h_retention.as_ms(),
+        rollups_after: limits.rollups_after.as_ms(),
+        min_density: limits.rollups_5m_min_samples,
     }
 }

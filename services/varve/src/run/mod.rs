@@ -19,6 +19,7 @@ mod ruler;
 mod store;
 mod store_api;
 mod table_store;
+mod tasks;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +40,7 @@ use crate::config::{Config, Role};
 use access::{TlsEndpoints, authenticator};
 use admin::ProcessAdmin;
 pub(crate) use check::check_files;
+pub(crate) use limits::retention;
 use listen::Listeners;
 
 /// The first shutdown stage: listeners.
@@ -86,6 +88,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
     tokio::spawn(crate::allocator::collect_periodically());
     let registry = Registry::new();
     registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
+    registry.register(Box::new(tasks::TaskMetrics::new()?))?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let shutdown = Shutdown::new();
     let local = Arc::new(LocalNetwork::new());
@@ -150,6 +153,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &registry)?;
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
     tokio::spawn(bucket.clone().watch(writes));
+    let mut unsuitable = tokio::spawn(bucket.clone().wait_until_unsuitable());
     let catalog =
         Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
     let _ = admin.catalog.set(Arc::clone(&catalog));
@@ -184,6 +188,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let mut signal = pin!(stop_signal()?);
     let topology = tokio::select! {
         joined = cluster.joined() => joined?,
+        error = &mut unsuitable => return Err(error?.into()),
         name = &mut signal => {
             tracing::info!(signal = name, "stopping before joining the cluster");
             return Ok(());
@@ -219,6 +224,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
 
     tokio::select! {
         name = signal => tracing::info!(signal = name, "stopping"),
+        error = unsuitable => shared.shutdown.fail(error?),
         () = shared.shutdown.requested() => tracing::info!("stopping after an internal shutdown request"),
     }
     admin.ready.store(false, Ordering::Release);

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::sync::mpsc;
 use tonic::service::Routes;
-use varve_bucket::{CacheConfig, FileCache};
+use varve_bucket::{CacheConfig, Catalog, FileCache};
 use varve_cluster::MAX_MESSAGE;
 use varve_compactor::Compactor;
 use varve_disk::RealDisk;
@@ -126,6 +127,7 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
         bucket_isolated: shared.cluster.bucket_isolated(),
         topology: shared.topology.clone(),
         was_deleted: shared.cluster.has_lost_ingester_dir(),
+        cluster: Some(shared.cluster.clone()),
         address: shared.cluster.address().clone(),
         pool: Arc::clone(&shared.pool),
         catalog: Arc::clone(&shared.catalog),
@@ -139,12 +141,18 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
     Ok(started)
 }
 
+/// Maximum number of unreadable blocks that wait to be verified.
+const MAX_SUSPECTS: usize = 64;
+
 async fn store_gateway(shared: &SharedDeps) -> Result<varve_store_gateway::Gateway, Failure> {
     let settings = &shared.config.store_gateway;
     let disk_dir: PathBuf =
         settings.cache.disk_dir.clone().unwrap_or_else(|| shared.config.data_dir.join("cache"));
     let cache = CacheConfig { disk_dir: Some(disk_dir), ..settings.cache.clone() };
     let cache = FileCache::open(shared.bucket.clone(), cache).await?;
+    let (sender, suspects) = mpsc::channel(MAX_SUSPECTS);
+    cache.report_suspects(sender);
+    tokio::spawn(Catalog::clone(&shared.catalog).quarantine_suspects(suspects));
     let token = shared.shutdown.register(STAGE_CACHES, "file-cache");
     let closing = cache.clone();
     tokio::spawn(async move {
@@ -187,6 +195,7 @@ fn start_querier(shared: &SharedDeps, stores: Stores) -> Result<Arc<dyn Querier>
 
 fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
     let deps = varve_compactor::Deps {
+        node: shared.cluster.stable_name(),
         catalog: Arc::clone(&shared.catalog),
         clock: Arc::clone(&shared.clock),
         retentions: Arc::new(TenantLimits(shared.overrides.clone())),

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
+
 use varve_bucket::paths::{self, ObjectPath};
 use varve_bucket::{Bucket, PutOutcome};
 use varve_cluster::TableStore;
@@ -17,9 +17,8 @@ pub(super) struct BucketTableStore(pub(super) Bucket);
 #[async_trait]
 impl TableStore for BucketTableStore {
     async fn names(&self) -> Result<Vec<String>, Error> {
-        let objects = self.0.list(&paths::cluster());
-        let names = objects.map_ok(|object| object.path.file_name().to_owned());
-        Ok(names.try_collect().await?)
+        let objects = self.0.list_dir(&paths::cluster()).await?.objects;
+        Ok(objects.iter().map(|object| object.path.file_name().to_owned()).collect())
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
@@ -43,6 +42,21 @@ impl TableStore for BucketTableStore {
 
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         Ok(self.0.put(&path(name), bytes).await?)
+    }
+
+    async fn write_marker(&self) -> Result<(), Error> {
+        Ok(self.0.put(&paths::has_cluster(), Bytes::from_static(b"varve")).await?)
+    }
+
+    async fn has_marker(&self) -> Result<bool, Error> {
+        match self.0.head(&paths::has_cluster()).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            found => Ok(found.map(|_| true)?),
+        }
+    }
+
+    fn is_single_writer(&self) -> bool {
+        self.0.is_single_writer()
     }
 
     fn is_failing(&self) -> bool {

@@ -6,7 +6,7 @@ use varve_migrate::import::ImportOptions;
 use varve_model::TenantId;
 use varve_runtime::{Files, configure_failpoints_from_env};
 
-use super::{context, parse_selector};
+use super::{parse_selector, writing_context};
 use crate::cli::{Failure, RunFlags};
 
 /// Flags of `varve tools import`.
@@ -64,7 +64,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
         let limits = overrides.tenant(tenant);
         Retention { total: limits.retention, raw: limits.raw_retention }
     };
-    import(context(&config)?, source, options, &retention).await
+    import(writing_context(&config)?, source, options, &retention).await
 }
 
 fn source(flags: &ImportFlags, replica_labels: &[String]) -> Result<ImportSource, Failure> {

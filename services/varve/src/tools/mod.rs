@@ -1,5 +1,6 @@
 //! Flags and wiring of `varve tools`. The commands are implemented in `varve-migrate`.
 
+mod bucket;
 mod compare;
 mod export;
 mod import;
@@ -9,12 +10,12 @@ use std::sync::Arc;
 use clap::Subcommand;
 use prometheus::Registry;
 use varve_bucket::{Bucket, Catalog};
-use varve_migrate::commands::{Context, rebuild_catalogs};
-use varve_model::{Matcher, TenantId};
+use varve_migrate::commands::Context;
+use varve_model::Matcher;
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
 
-use crate::cli::{Failure, RunFlags, print};
+use crate::cli::{Failure, print};
 use crate::config::Config;
 
 /// Subcommands of `varve tools`.
@@ -30,20 +31,7 @@ pub(crate) enum ToolsCommand {
     /// Maintain the bucket.
     Bucket {
         #[command(subcommand)]
-        command: BucketCommand,
-    },
-}
-
-/// Subcommands of `varve tools bucket`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum BucketCommand {
-    /// Rebuild the catalog from the blocks in the bucket.
-    RebuildCatalog {
-        /// Comma-separated tenants to rebuild [default: all tenants].
-        #[arg(long, value_delimiter = ',')]
-        tenants: Vec<String>,
-        #[command(flatten)]
-        flags: RunFlags,
+        command: bucket::BucketCommand,
     },
 }
 
@@ -55,16 +43,17 @@ impl ToolsCommand {
             Self::Import(flags) => runtime.block_on(import::run(flags)),
             Self::Export(flags) => runtime.block_on(export::run(flags)),
             Self::Compare(flags) => runtime.block_on(compare::run(flags)),
-            Self::Bucket { command: BucketCommand::RebuildCatalog { tenants, flags } } => {
-                runtime.block_on(rebuild(&flags.config()?, &tenants))
-            }
+            Self::Bucket { command } => runtime.block_on(bucket::run(command)),
         }
     }
 }
 
-async fn rebuild(config: &Config, tenants: &[String]) -> Result<(), Failure> {
-    let tenants = tenants.iter().map(|name| TenantId::new(name)).collect::<Result<_, _>>()?;
-    rebuild_catalogs(context(config)?, tenants).await
+/// Opens the configured bucket and its catalog for a command that commits to the catalog.
+fn writing_context(config: &Config) -> Result<Context, Failure> {
+    if config.bucket.client.single_writer {
+        return Err("this command writes to the bucket, but bucket.client.single_writer allows only the server to do so".into());
+    }
+    context(config)
 }
 
 /// Opens the configured bucket and its catalog.

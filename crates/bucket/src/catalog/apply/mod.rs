@@ -84,9 +84,8 @@ impl Window {
         self.rewritten = true;
     }
 
-    fn quarantine(&mut self, id: Ulid, reason: &str) {
-        let all = self.all.blocks.iter_mut().filter(|b| b.id == id);
-        all.for_each(|b| b.quarantine_reason = Some(reason.to_owned()));
+    fn modify(&mut self, id: Ulid, change: impl FnMut(&mut BlockEntry)) {
+        self.all.blocks.iter_mut().filter(|b| b.id == id).for_each(change);
         self.rewritten = true;
     }
 }
@@ -170,26 +169,47 @@ impl Draft {
                 damaged.push(block);
             }
         }
+        let mut released = change.release;
+        if let Some((block, _)) = released {
+            let listed = self.listed(block.id, block.range_end).await?;
+            released.take_if(|_| listed.is_none_or(|entry| entry.quarantine_reason.is_none()));
+        }
         let erasure = self.plan_erasure(change).await?;
-        let is_empty = change.add.is_empty() && present.is_empty() && damaged.is_empty();
+        let is_empty =
+            change.add.is_empty() && present.is_empty() && damaged.is_empty() && released.is_none();
         if is_empty && erasure.is_empty() && change.raw_horizon <= self.raw_horizon {
             return Ok(ApplyOutcome::AlreadyApplied);
         }
-        change.add.iter().try_for_each(admit)?;
+        match &change.restore {
+            None => change.add.iter().try_for_each(admit)?,
+            Some(restore) if restore.base == self.base.version() && self.causes.is_empty() => {}
+            Some(_) => {
+                let tenant = self.base.tenant().clone();
+                return Err(CatalogError::Changed { tenant });
+            }
+        }
         self.check_rollup_overlap(change).await?;
         for removed in present {
             self.window(window_end(removed.range_end)).await?.remove(removed.id);
         }
         for block in damaged {
             let window = self.window(window_end(block.range_end)).await?;
-            window.quarantine(block.id, &block.reason);
+            window.modify(block.id, |entry| entry.quarantine_reason = Some(block.reason.clone()));
+        }
+        if let Some((block, is_new)) = released {
+            let version = if is_new { self.base.version() + 1 } else { 0 };
+            self.window(window_end(block.range_end)).await?.modify(block.id, |entry| {
+                (entry.quarantine_reason, entry.data_version) =
+                    (None, entry.data_version.max(version));
+            });
         }
         self.erase(erasure).await?;
         // A replacement block contains no newer data than the blocks that it replaces, so it
         // inherits their highest `data_version`. The exception is a replacement from which deleted
         // samples were removed: the compactor has already given it a later `data_version`, which is
         // kept.
-        let data_version = newest.unwrap_or(self.base.version() + 1);
+        let data_version =
+            newest.unwrap_or(if change.restore.is_some() { 0 } else { self.base.version() + 1 });
         for entry in &change.add {
             let blocks = vec![BlockEntry {
                 data_version: data_version.max(entry.data_version),
@@ -201,6 +221,12 @@ impl Draft {
             self.insert(Leaf { cuts: vec![cut], ..Leaf::empty(cut.window_end) }).await?;
         }
         self.raw_horizon = self.raw_horizon.max(change.raw_horizon);
+        if let Some(restore) = &change.restore {
+            self.raw_horizon = restore.raw_horizon;
+            self.deletions.extend_from_slice(&restore.deletions);
+            self.deletions.sort_by_key(|listed| (listed.deletion.version, listed.id));
+            self.deletions.dedup_by_key(|listed| listed.id);
+        }
         self.causes.push(change.cause);
         Ok(ApplyOutcome::Applied)
     }

@@ -75,6 +75,9 @@ pub struct LeafRef {
     pub size: u64,
     /// Number of blocks.
     pub blocks: u64,
+    /// Whether any of the blocks is quarantined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub quarantined: bool,
     /// The earliest (exclusive) start of any block's range. Equal to `window_end` if the leaf has
     /// no blocks.
     pub start: i64,
@@ -150,6 +153,7 @@ impl Leaf {
             name: paths::leaf_name(id, xxh3_128(&bytes)),
             size: bytes.len() as u64,
             blocks: self.blocks.len() as u64,
+            quarantined: self.blocks.iter().any(|b| b.quarantine_reason.is_some()),
             start,
             changed_ms: now_ms,
         };

@@ -15,6 +15,7 @@ fn manifest(windows: &[i64]) -> Manifest {
         name: paths::leaf_name(Ulid::from_parts(1, 2), 3),
         size: 4,
         blocks: 1,
+        quarantined: false,
         start: window_end - 5,
         changed_ms: 6,
     };

@@ -36,7 +36,15 @@ impl Shared {
 
     /// Starts an S3 emulator. Returns `None` if moto is not installed.
     pub fn s3() -> Option<Self> {
-        let server = servers::moto("testbucket")?.unwrap();
+        Some(Self::on_s3_server(servers::moto("testbucket")?.unwrap()))
+    }
+
+    /// Starts a real S3 server. Returns `None` if SeaweedFS is not installed.
+    pub fn seaweedfs() -> Option<Self> {
+        Some(Self::on_s3_server(servers::seaweedfs("testbucket")?.unwrap()))
+    }
+
+    fn on_s3_server(server: servers::Server) -> Self {
         let options = [
             ("aws_endpoint", server.url()),
             ("aws_region", "us-east-1".to_owned()),
@@ -44,7 +52,7 @@ impl Shared {
             ("aws_secret_access_key", "test".to_owned()),
             ("allow_http", "true".to_owned()),
         ];
-        Some(Self::new("s3://testbucket/some/prefix", options, server))
+        Self::new("s3://testbucket/some/prefix", options, server)
     }
 
     /// Starts an Azure emulator. Returns `None` if azurite is not installed.

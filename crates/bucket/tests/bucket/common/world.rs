@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use object_store::memory::InMemory;
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
@@ -288,8 +287,8 @@ impl World {
                 self.pins.push((pin, self.live.keys().copied().collect()));
             }
             Step::Collect(by) => {
-                gc::collect(&self.processes[by], &tenant()).await.unwrap();
-                self.collected().await;
+                let report = gc::collect(&self.processes[by], &tenant()).await.unwrap();
+                self.collected(&report).await;
             }
             Step::CollectAndPause(by, gc_point) => self.collect_and_pause(by, gc_point).await,
             Step::ResumeCollector(which) => {
@@ -606,14 +605,11 @@ impl World {
         });
         let mut task = tokio::spawn(async move { gc::collect(&own, &tenant()).await });
         let finished = tokio::select! {
-            () = gate.arrived() => false,
-            result = &mut task => {
-                result.unwrap().unwrap();
-                true
-            }
+            () = gate.arrived() => None,
+            result = &mut task => Some(result.unwrap().unwrap()),
         };
-        if finished {
-            self.collected().await;
+        if let Some(report) = finished {
+            self.collected(&report).await;
         } else {
             self.disturb();
             self.collectors.push(Collector { gate, task });
@@ -621,13 +617,21 @@ impl World {
     }
 
     /// Asserts, after a complete garbage collection run, that every overdue block was deleted.
-    async fn collected(&mut self) {
+    async fn collected(&mut self, report: &gc::GcReport) {
         let now = self.clock.now_ms();
         let skew = SKEW_MS[2] - SKEW_MS[0];
-        if self.fresh().refresh(&tenant()).await.unwrap().version() == 0 {
+        let newest = self.fresh().refresh(&tenant()).await.unwrap();
+        if newest.version() == 0 {
             // Garbage collection never deletes the blocks of a tenant without a catalog (invariant
             // C-9).
             return;
+        }
+        for block in &report.stranded {
+            let (partition, window_end, cut) = (block.partition, block.range.end, block.cut);
+            let is_committed = newest.has_cut(CutKey { partition, window_end, cut }).await.unwrap();
+            assert!(!is_committed, "{} has a committed cut", block.id);
+            // The block is kept for as long as its cut is missing.
+            self.dead.get_mut(&block.id).into_iter().for_each(|dead| dead.runs = 0);
         }
         let there = self.block_dirs().await;
         for (id, dead) in &mut self.dead {
@@ -685,8 +689,9 @@ impl World {
         let readable = self.readable().await;
         let differ: Vec<_> = readable.symmetric_difference(&self.kept).filter(differs).collect();
         assert!(differ.is_empty(), "readability of {differ:?} differs from the model");
-        let files = self.bucket.list(&paths::blocks(&tenant())).map_ok(|o| o.path);
-        let files: BTreeSet<_> = files.try_collect().await.unwrap();
+        let files =
+            self.bucket.list(&paths::blocks(&tenant())).await.unwrap().into_iter().map(|o| o.path);
+        let files: BTreeSet<_> = files.collect();
         let is_whole = |id: Ulid| {
             let file = |name| files.contains(&paths::block_file(&tenant(), id, name));
             ["block.json", "series.parquet", "samples.parquet"].into_iter().all(file)
@@ -741,6 +746,10 @@ impl World {
             self.run(Step::AdvanceTime(26 * HOUR_MS)).await;
             self.run(Step::Collect(1)).await;
         }
+        // Discard the blocks whose cuts were never committed, as retention eventually does.
+        for block in gc::collect(&self.processes[1], &tenant()).await.unwrap().stranded {
+            self.processes[1].discard_stranded(&tenant(), &block).await.unwrap();
+        }
         // Even without further commits, the objects replaced by the last commit are deleted.
         for _ in 0..2 {
             self.run(Step::AdvanceTime(2 * HOUR_MS)).await;
@@ -751,7 +760,7 @@ impl World {
         assert_eq!(self.block_dirs().await, live);
         let receipts = self.fresh().receipts(&tenant(), usize::MAX).await.unwrap();
         assert!(receipts.iter().all(|receipt| receipt.files_removed_ms.is_some()), "{receipts:?}");
-        let all: Vec<_> = self.bucket.list(&paths::catalog(&tenant())).try_collect().await.unwrap();
+        let all: Vec<_> = self.bucket.list(&paths::catalog(&tenant())).await.unwrap();
         let count = |part: &str| all.iter().filter(|o| o.path.as_str().contains(part)).count();
         assert_eq!(count("catalog/0000"), 1, "manifests: {all:?}");
         let newest = self.fresh().refresh(&tenant()).await.unwrap();

@@ -134,6 +134,7 @@ impl World {
         let shutdown = Shutdown::new();
         let deps = Deps {
             was_deleted: false,
+            cluster: None,
             bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
             topology: watch::channel(topology(&PARTITIONS)).1,

@@ -1,0 +1,245 @@
+//! A cache of the decoded rows of `series.parquet`, filled page by page as queries need it.
+//!
+//! Without the cache, a query for a few series spends most of its time decoding label columns,
+//! because the Parquet library creates a decompressor for each column. A query caches only the pages
+//! that the file's statistics cannot rule out, which it would have to decode anyway. If the memory
+//! budget is exhausted, the query scans the file instead.
+
+use std::collections::HashSet;
+use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use arrow_array::types::Int32Type;
+use arrow_array::{Array, ArrayRef, DictionaryArray, Int32Array, LargeStringArray, RecordBatch};
+use futures::lock::Mutex;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
+use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
+use varve_model::{Labels, Matcher};
+
+use super::budget::Account;
+use super::column::DictionaryColumn;
+use super::pool::ReaderPool;
+use super::prune::select_rows;
+use super::rows::{LabelProjection, LabelRows, MatchedSeries, SampleLocations};
+use super::scan::{ColumnFilter, MAX_SINGLE_READ_ROWS, Plan};
+use super::scan_gate::ScanGate;
+use super::source::{Source, batches, from_parquet};
+use crate::schema::{LABEL_PREFIX, REST, SERIES};
+use crate::{BlockError, Result};
+
+/// The number of series per cached page.
+const PAGE_ROWS: usize = 1024;
+
+/// A label column of a page in which no series has that label. Series are sorted by metric name, so
+/// most label columns of a page are like this. All such columns share one array.
+static ABSENT: LazyLock<ArrayRef> = LazyLock::new(|| {
+    let (keys, values) = (Int32Array::from(vec![0; PAGE_ROWS]), LargeStringArray::from(vec![""]));
+    Arc::new(DictionaryArray::<Int32Type>::new(keys, Arc::new(values)))
+});
+
+/// The cached rows of one block.
+pub(super) struct SeriesTable {
+    source: Source,
+    /// The pages of each row group.
+    groups: Vec<Box<[OnceLock<Page>]>>,
+    /// Whether a query has needed more rows than a scan decodes at once.
+    has_had_wide_query: AtomicBool,
+    /// Held while pages are loaded, so that concurrent queries do not decode them twice.
+    loading: Mutex<()>,
+    account: Arc<Account>,
+    pool: Arc<ReaderPool>,
+}
+
+/// Consecutive decoded rows of a row group.
+struct Page {
+    batch: RecordBatch,
+    /// The range of dictionary keys in each label column.
+    key_ranges: Vec<RangeInclusive<i32>>,
+    /// The label set of each row. A label set is built when its row first matches a query.
+    labels: Box<[OnceLock<Labels>]>,
+}
+
+impl SeriesTable {
+    pub(super) fn new(source: Source, account: Arc<Account>, pool: Arc<ReaderPool>) -> Self {
+        let pages =
+            |rows: i64| (0..(rows as usize).div_ceil(PAGE_ROWS)).map(|_| OnceLock::new()).collect();
+        let groups = source.metadata.metadata().row_groups().iter();
+        let groups: Vec<Box<[_]>> = groups.map(|group| pages(group.num_rows())).collect();
+        account.charge(groups.iter().map(|pages| size_of_val(&**pages)).sum());
+        let (has_had_wide_query, loading) = Default::default();
+        Self { source, groups, has_had_wide_query, loading, account, pool }
+    }
+
+    /// Streams the series that satisfy all matchers, in block order.
+    pub(super) fn find(
+        self: Arc<Self>,
+        matchers: Vec<Matcher>,
+        gate: ScanGate,
+    ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
+        let plan =
+            Arc::new(Plan::new(self.source.metadata.metadata(), matchers, LabelProjection::All));
+        let groups = stream::iter(0..self.groups.len());
+        let find =
+            move |group| Arc::clone(&self).find_in_group(Arc::clone(&plan), gate.clone(), group);
+        groups.then(find).try_flatten().boxed()
+    }
+
+    async fn find_in_group(
+        self: Arc<Self>,
+        plan: Arc<Plan>,
+        gate: ScanGate,
+        group: usize,
+    ) -> Result<BoxStream<'static, Result<Vec<MatchedSeries>>>> {
+        let metadata = self.source.metadata.metadata();
+        let Some(selection) = select_rows(metadata, group, &plan.bounded()) else {
+            return Ok(stream::empty().boxed());
+        };
+        let pages = pages_of(&selection);
+        if !self.load(group, &pages).await? {
+            return plan.open(self.source.clone(), gate, group).await;
+        }
+        let mut filters = plan.filters(metadata);
+        let find = move |page: usize| match self.groups[group][page].get() {
+            Some(page) => self.find_in_page(page, &mut filters),
+            None => Err(BlockError::corrupt(
+                SERIES,
+                "a row group has fewer rows than its footer specifies",
+            )),
+        };
+        let matched = pages.into_iter().map(find);
+        Ok(stream::iter(matched.filter(|found| !found.as_ref().is_ok_and(Vec::is_empty))).boxed())
+    }
+
+    /// Caches `pages` of a row group. Returns `false` if the query should scan the file instead.
+    async fn load(&self, group: usize, pages: &[usize]) -> Result<bool> {
+        let is_missing = |page: &usize| self.groups[group][*page].get().is_none();
+        if !pages.iter().any(is_missing) {
+            return Ok(true);
+        }
+        let _loading = self.loading.lock().await;
+        let missing: Vec<usize> = pages.iter().copied().filter(is_missing).collect();
+        let rows = missing.len() * PAGE_ROWS;
+        if rows == 0 {
+            return Ok(true);
+        }
+        // A scan of many rows reads most columns only for the matching ones, so it is cheaper for a
+        // block that is queried only once.
+        if rows > MAX_SINGLE_READ_ROWS && !self.has_had_wide_query.swap(true, Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let metadata = self.source.metadata.metadata().row_group(group);
+        // The file's uncompressed size bounds the size of its dictionaries.
+        let dictionaries = usize::try_from(metadata.total_byte_size()).unwrap_or(usize::MAX);
+        let per_row = metadata.num_columns() * size_of::<i32>() + size_of::<OnceLock<Labels>>();
+        let Some(_reserved) = self.account.try_borrow(dictionaries.saturating_add(rows * per_row))
+        else {
+            return Ok(false);
+        };
+        let all = usize::try_from(metadata.num_rows()).unwrap_or(0);
+        let ranges = missing.iter().map(|page| page * PAGE_ROWS..all.min((page + 1) * PAGE_ROWS));
+        let selection = RowSelection::from_consecutive_ranges(ranges, all);
+        let stream = ParquetRecordBatchStreamBuilder::new_with_metadata(
+            self.source.clone(),
+            self.source.metadata.clone(),
+        )
+        .with_batch_size(PAGE_ROWS)
+        .with_row_group_selections(vec![RowGroupSelection::new(group, Some(selection))])
+        .build()
+        .map_err(|e| from_parquet(SERIES, e))?;
+        let (mut stream, mut dictionaries) = (batches(SERIES, stream), HashSet::new());
+        for number in missing {
+            let Some(batch) = stream.try_next().await? else { break };
+            let (page, bytes) = Page::new(&batch, &mut dictionaries)?;
+            self.account.charge(bytes);
+            let _ = self.groups[group][number].set(page);
+        }
+        Ok(true)
+    }
+
+    fn find_in_page(
+        &self,
+        page: &Page,
+        filters: &mut [ColumnFilter],
+    ) -> Result<Vec<MatchedSeries>> {
+        let (Page { batch, key_ranges, labels }, mut matched) = (page, Vec::new());
+        for filter in filters.iter_mut() {
+            if !filter.may_match(batch, key_ranges)? {
+                return Ok(matched);
+            }
+        }
+        let mut keep = vec![true; batch.num_rows()];
+        filters.iter_mut().try_for_each(|filter| filter.run(batch, &mut keep))?;
+        let (locations, mut rows) = (SampleLocations::new(batch)?, None);
+        for i in (0..keep.len()).filter(|i| keep[*i]) {
+            let built = match (labels[i].get(), &mut rows) {
+                (Some(cached), _) => cached.clone(),
+                (None, rows) => {
+                    let rows = match rows {
+                        Some(rows) => rows,
+                        None => rows.insert(LabelRows::new(batch, &LabelProjection::All)?),
+                    };
+                    let built = rows.build(i)?;
+                    self.pool
+                        .intern(&built)
+                        .map_or(built, |pooled| labels[i].get_or_init(|| pooled).clone())
+                }
+            };
+            matched.push(locations.to_series(i, built)?);
+        }
+        Ok(matched)
+    }
+}
+
+impl Page {
+    /// Returns the page for a batch, and its size in bytes. The size excludes the dictionaries whose
+    /// addresses are in `counted`, and the others are added to it.
+    fn new(batch: &RecordBatch, counted: &mut HashSet<usize>) -> Result<(Self, usize)> {
+        let labels: Box<[_]> = (0..batch.num_rows()).map(|_| OnceLock::new()).collect();
+        let (mut columns, mut key_ranges) =
+            (batch.columns().to_vec(), vec![0..=0; batch.num_columns()]);
+        let mut bytes = size_of_val(&*labels) + size_of_val(&*columns) + size_of_val(&*key_ranges);
+        let fields = batch.schema_ref().fields().iter().zip(batch.columns());
+        for ((field, array), (column, key_range)) in
+            fields.zip(columns.iter_mut().zip(&mut key_ranges))
+        {
+            if !field.name().starts_with(LABEL_PREFIX) && field.name() != REST {
+                bytes += array.get_array_memory_size();
+                continue;
+            }
+            let dictionary = DictionaryColumn::new(SERIES, array)?;
+            let (first, last) = dictionary.span().into_inner();
+            if field.name() != REST && first == last && dictionary.text(first).is_empty() {
+                *column = if array.len() == PAGE_ROWS {
+                    Arc::clone(&ABSENT)
+                } else {
+                    ABSENT.slice(0, array.len())
+                };
+                continue;
+            }
+            *key_range = first..=last;
+            bytes += size_of_val(dictionary.keys);
+            if counted.insert(Arc::as_ptr(dictionary.values).cast::<()>().addr()) {
+                bytes += dictionary.values.get_array_memory_size();
+            }
+        }
+        let batch = RecordBatch::try_new(batch.schema(), columns)
+            .map_err(|e| BlockError::corrupt(SERIES, e))?;
+        Ok((Self { batch, key_ranges, labels }, bytes))
+    }
+}
+
+/// Returns the numbers of the pages that hold selected rows, in ascending order.
+fn pages_of(selection: &RowSelection) -> Vec<usize> {
+    let (mut pages, mut at) = (Vec::new(), 0);
+    for selector in selection.iter() {
+        let rows: Range<usize> = at..at + selector.row_count;
+        if !selector.skip && !rows.is_empty() {
+            pages.extend(rows.start / PAGE_ROWS..rows.end.div_ceil(PAGE_ROWS));
+        }
+        at = rows.end;
+    }
+    pages.dedup();
+    pages
+}

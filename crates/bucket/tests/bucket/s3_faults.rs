@@ -1,0 +1,64 @@
+//! Tests of the S3 client against a real server, behind a proxy that injects faults.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use varve_bucket::{Bucket, ObjectPath};
+use varve_testkit::{BucketProxy, Fault};
+
+use crate::common::stores::{Shared, open};
+
+/// Returns a server, its proxy, and a bucket that uses the proxy.
+fn proxied() -> Option<(Shared, BucketProxy, Bucket)> {
+    let store = Shared::seaweedfs()?;
+    let proxy = BucketProxy::start(&store.options["aws_endpoint"]).unwrap();
+    let mut options = store.options.clone();
+    options.insert("aws_endpoint".to_owned(), proxy.url().to_owned());
+    let bucket = open(&store.url, options);
+    Some((store, proxy, bucket))
+}
+
+#[test]
+fn failed_and_canceled_multipart_uploads_are_aborted() {
+    let Some((_store, proxy, bucket)) = proxied() else { return };
+    let (runtime, file) = (Runtime::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    file.as_file().set_len(11 << 20).unwrap();
+    let path = ObjectPath::from_parts(["large"]);
+    for fault in [Fault::Status(403), Fault::Hang] {
+        let (abort, aborts) = mpsc::channel();
+        let (second_part, mut second_parts) = tokio::sync::mpsc::unbounded_channel();
+        let is_canceled = matches!(fault, Fault::Hang);
+        proxy.set_rule(move |request| {
+            if request.method == "DELETE" && request.path.contains("uploadId=") {
+                abort.send(()).unwrap();
+            }
+            if !request.path.contains("partNumber=2") {
+                return Fault::None;
+            }
+            second_part.send(()).unwrap();
+            fault.clone()
+        });
+        runtime.block_on(async {
+            tokio::select! {
+                result = bucket.put_file(&path, file.path()) => drop(result.unwrap_err()),
+                _ = second_parts.recv(), if is_canceled => {}
+            }
+        });
+        aborts.recv_timeout(Duration::from_secs(30)).expect("the upload is aborted");
+        assert!(runtime.block_on(bucket.head(&path)).unwrap_err().is_not_found());
+    }
+}
+
+#[test]
+fn delete_ignores_a_missing_key_but_no_other_error() {
+    let Some((_store, proxy, bucket)) = proxied() else { return };
+    let (runtime, path) = (Runtime::new().unwrap(), ObjectPath::from_parts(["missing"]));
+    for (code, is_ok) in [("NoSuchKey", true), ("AccessDenied", false)] {
+        let error =
+            format!("<Key>some/prefix/missing</Key><Code>{code}</Code><Message>-</Message>");
+        let body = format!("<DeleteResult><Error>{error}</Error></DeleteResult>");
+        proxy.set_rule(move |_| Fault::Respond(body.clone()));
+        assert_eq!(runtime.block_on(bucket.delete(&path)).is_ok(), is_ok, "{code}");
+    }
+}

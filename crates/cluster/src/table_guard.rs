@@ -1,0 +1,154 @@
+//! Protects the cluster table against deletion from the bucket, for example by a lifecycle rule.
+//!
+//! The newest version is not rewritten while nothing changes, so it can become arbitrarily old.
+//! Running nodes therefore check that their version exists, and upload it again if it does not.
+//! Without the table, a new process would found a second cluster. If the bucket has had a cluster
+//! before, the process first waits long enough for a live cluster to restore its table.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use varve_model::{Error, ErrorKind};
+use varve_wire::v1::ClusterProblem;
+
+use crate::Table;
+use crate::control::RoundError;
+use crate::member::Member;
+use crate::problems::problem;
+
+/// Interval between the checks of the controller, and of a node that has no controller.
+const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between the checks of all other nodes.
+const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a process waits for a table before it founds a cluster in a bucket that has had one.
+const FOUNDING_DELAY: Duration = Duration::from_secs(25);
+/// Interval at which the controller rewrites the marker that shows that the bucket has a cluster.
+const MARK_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a restored table is reported as a problem.
+const REPORT_FOR: Duration = Duration::from_secs(3600);
+
+/// The times of the guard's last actions.
+#[derive(Default)]
+pub(crate) struct TableGuard {
+    checked_at: Option<Instant>,
+    marked_at: Option<Instant>,
+    restored_at: Option<Instant>,
+    /// Whether the bucket has been seen with tenant data.
+    has_had_data: bool,
+    /// Whether the last check found neither the table nor any tenant data in such a bucket.
+    is_emptied: bool,
+    /// The time when this process first found a bucket that has lost its table.
+    missing_since: Option<Instant>,
+}
+
+impl Member {
+    /// Checks that the bucket has `table` or a later version, if a check is due, and restores
+    /// `table` otherwise. Returns whether a later version was adopted.
+    pub(crate) async fn guard_table(&self, table: &Table) -> Result<bool, RoundError> {
+        let (is_due, must_mark) = {
+            let state = self.state.lock();
+            let is_controller = state.reports.is_some();
+            let interval = match is_controller || state.alone {
+                true => CONTROLLER_CHECK_INTERVAL,
+                false => NODE_CHECK_INTERVAL,
+            };
+            let is_older = |at: Option<Instant>, age| at.is_none_or(|at| at.elapsed() >= age);
+            (
+                is_older(state.guard.checked_at, interval),
+                is_controller && is_older(state.guard.marked_at, MARK_INTERVAL),
+            )
+        };
+        if !is_due && !must_mark {
+            return Ok(false);
+        }
+        let has_had_data = self.state.lock().guard.has_had_data;
+        let stored = match self.store.version(table.version).await {
+            Ok(Some(same)) => Some(same),
+            Ok(None) => self.store.newest().await?,
+            Err(error) if error.kind == ErrorKind::Corrupt => {
+                self.store.repair(table).await?;
+                self.note_restored(table);
+                return Ok(false);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.state.lock().guard.checked_at = Some(Instant::now());
+        match stored {
+            // `adopt` refuses the table of another cluster.
+            Some(other) if other.cluster != table.cluster || other.version > table.version => {
+                self.adopt(other).await?;
+                return Ok(true);
+            }
+            Some(same) if same.version == table.version => {}
+            // A directory that was unmounted must stay empty, so that a restart refuses it.
+            None if has_had_data && self.store.is_blank().await? => {
+                self.state.lock().guard.is_emptied = true;
+                return Ok(false);
+            }
+            _ => self.restore_table(table).await?,
+        }
+        self.state.lock().guard.is_emptied = false;
+        if must_mark {
+            self.store.mark().await?;
+            let has_had_data = has_had_data || !self.store.is_blank().await?;
+            let guard = &mut self.state.lock().guard;
+            (guard.marked_at, guard.has_had_data) = (Some(Instant::now()), has_had_data);
+        }
+        Ok(false)
+    }
+
+    async fn restore_table(&self, table: &Table) -> Result<(), Error> {
+        if self.store.publish(table).await? {
+            self.note_restored(table);
+        }
+        Ok(())
+    }
+
+    fn note_restored(&self, table: &Table) {
+        tracing::error!(
+            version = table.version,
+            "restored the cluster table, which was missing from the bucket or damaged"
+        );
+        let mut state = self.state.lock();
+        (state.guard.restored_at, state.guard.marked_at) = (Some(Instant::now()), None);
+    }
+
+    /// Returns whether this process may found a cluster in a bucket that has no table.
+    pub(crate) async fn may_found_cluster(&self) -> Result<bool, Error> {
+        if !self.store.is_marked().await? {
+            return Ok(true);
+        }
+        let waited =
+            self.state.lock().guard.missing_since.get_or_insert_with(Instant::now).elapsed();
+        let left = FOUNDING_DELAY.saturating_sub(waited);
+        let reason = format!(
+            "the bucket has had a cluster, but its table is missing; this process founds a new \
+             cluster in {} s unless a running node restores the table",
+            left.as_secs()
+        );
+        self.wait_for(
+            reason,
+            "start the cluster's existing nodes first, if there are any".to_owned(),
+        );
+        Ok(left.is_zero())
+    }
+
+    /// Returns the problem to report if the table is missing, or was recently restored by this node.
+    pub(crate) fn missing_table_problem(&self) -> Option<ClusterProblem> {
+        let guard = &self.state.lock().guard;
+        if guard.is_emptied {
+            return Some(problem(
+                "the bucket is empty, although it has held this cluster's data",
+                "queries miss all shipped samples",
+                "mount the bucket's directory again, or stop all nodes and restore the bucket from a backup",
+            ));
+        }
+        guard.restored_at.filter(|at| at.elapsed() < REPORT_FOR).map(|_| {
+            problem(
+                "the cluster table was missing from the bucket or damaged in the last hour, and was restored",
+                "whatever deleted the table may also delete blocks and catalogs",
+                "remove every lifecycle rule that expires current objects in this bucket",
+            )
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! The compactor's problems, as shown by `varve cluster status` and exported as metrics.
+
+use std::collections::BTreeMap;
+
+use varve_model::{Error, ErrorKind, TenantId};
+
+use crate::Compactor;
+
+/// How far this node's clock may be ahead of the bucket's clock, in milliseconds. Retention and
+/// garbage collection would otherwise delete data early.
+const MAX_CLOCK_LEAD_MS: i64 = 600_000;
+
+/// A problem that needs an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The problem.
+    pub summary: String,
+    /// Its effect on users.
+    pub impact: &'static str,
+    /// The suggested fix.
+    pub remedy: String,
+}
+
+/// What the last runs have found.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// How far this node's clock is ahead of the bucket's, in seconds, if that is too far.
+    clock_lead_s: Option<i64>,
+    /// The error of each tenant whose catalog cannot be read.
+    pub(crate) damaged_catalogs: BTreeMap<TenantId, String>,
+    /// The number of quarantined blocks of each tenant that has any.
+    pub(crate) quarantined: BTreeMap<TenantId, usize>,
+    /// The number of stranded blocks of each tenant that has any.
+    pub(crate) stranded: BTreeMap<TenantId, usize>,
+}
+
+/// Sets a tenant's count of blocks, and returns the total of all tenants.
+pub(crate) fn set_count(
+    counts: &mut BTreeMap<TenantId, usize>,
+    tenant: &TenantId,
+    count: usize,
+) -> i64 {
+    counts.insert(tenant.clone(), count);
+    counts.retain(|_, count| *count > 0);
+    i64::try_from(counts.values().sum::<usize>()).unwrap_or(i64::MAX)
+}
+
+impl Compactor {
+    /// Returns the current time according to the bucket, in milliseconds since the epoch.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable, or if this node's clock is far ahead of the bucket's.
+    pub(crate) async fn check_clock(&self) -> Result<i64, Error> {
+        let own_ms = self.clock.now_ms();
+        let Some(bucket_ms) = self.catalog.bucket().now_ms().await? else {
+            return Ok(i64::MIN / 2);
+        };
+        let lead_s =
+            Some(own_ms - bucket_ms).filter(|lead| *lead > MAX_CLOCK_LEAD_MS).map(|ms| ms / 1000);
+        self.findings.lock().clock_lead_s = lead_s;
+        self.metrics.clock_offset.set((own_ms - bucket_ms) as f64 / 1000.0);
+        lead_s.map_or(Ok(bucket_ms), |seconds| {
+            let text = format!("this node's clock is {seconds} s ahead of the bucket's clock");
+            Err(Error::new(ErrorKind::Unavailable, text))
+        })
+    }
+
+    /// Returns the problems that the last runs have found.
+    pub fn problems(&self) -> Vec<Problem> {
+        let disagreement = self.disagreement().map(|(summary, path)| Problem {
+            summary,
+            impact: "the longest retention is applied, so the bucket may keep more data than intended",
+            remedy: format!(
+                "give all compactors the same settings. The settings of a stopped compactor apply \
+                 for a day, or until you delete {path}"
+            ),
+        });
+        let (findings, node) = (self.findings.lock(), &self.node);
+        let clock = findings.clock_lead_s.map(|seconds| Problem {
+            summary: format!(
+                "the clock of {node} is {} min ahead of the bucket's clock",
+                seconds / 60
+            ),
+            impact: "this node does not compact, expire or delete blocks",
+            remedy: "synchronize the clocks of the node and the object store".to_owned(),
+        });
+        let quarantined = findings.quarantined.iter().map(|(tenant, count)| Problem {
+            summary: format!("tenant {tenant} has {count} quarantined block(s)"),
+            impact: "queries of their time range return incomplete results with a warning",
+            remedy: format!(
+                "find them with `varve tools bucket ls --tenants {tenant}` and restore their files; \
+                 intact blocks are released automatically"
+            ),
+        });
+        let stranded = findings.stranded.iter().map(|(tenant, count)| Problem {
+            summary: format!(
+                "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
+            ),
+            impact: "queries do not return their samples",
+            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
+        });
+        let damaged = findings.damaged_catalogs.iter().map(|(tenant, error)| Problem {
+            summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
+            impact: "the tenant's queries of history fail, and its samples may not be shipped",
+            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
+        });
+        let of_tenants = damaged.chain(quarantined).chain(stranded);
+        [clock, disagreement].into_iter().flatten().chain(of_tenants).collect()
+    }
+}

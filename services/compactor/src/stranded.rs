@@ -1,0 +1,56 @@
+//! Applies retention and deletions to *stranded* blocks: shipped blocks that the catalog does not
+//! list, and that garbage collection keeps because they may be the only copy of their samples.
+
+use varve_block::BlockEntry;
+use varve_model::{Error, TenantId};
+
+use crate::Compactor;
+use crate::compaction::{OutputSpec, target_like};
+use crate::erase::is_affected;
+use crate::health::set_count;
+use crate::plan::{Job, day_end};
+
+impl Compactor {
+    /// Handles the stranded blocks of a tenant, and reports those that remain.
+    ///
+    /// A block past retention is discarded. A block with deleted or expired series is rewritten
+    /// without them. Its replacement is committed, so the other series become visible.
+    pub(crate) async fn process_stranded(
+        &self,
+        tenant: &TenantId,
+        blocks: Vec<BlockEntry>,
+    ) -> Result<(), Error> {
+        let mut remaining = 0;
+        for block in blocks {
+            remaining += usize::from(self.stays_stranded(tenant, &block).await?);
+        }
+        self.metrics.stranded.set(set_count(&mut self.findings.lock().stranded, tenant, remaining));
+        Ok(())
+    }
+
+    async fn stays_stranded(&self, tenant: &TenantId, block: &BlockEntry) -> Result<bool, Error> {
+        let (retention, now_ms) = (self.retention(tenant), self.clock.now_ms());
+        if retention.longest().is_some_and(|keep| block.max_time <= now_ms.saturating_sub(keep)) {
+            self.catalog.discard_stranded(tenant, block).await?;
+            return Ok(false);
+        }
+        let age = now_ms.saturating_sub(day_end(block.range.end));
+        let version = self.catalog.refresh(tenant).await?.version();
+        let deletions = self.catalog.unfinished_deletions(tenant).await?;
+        let mut needs_rewrite = retention.expires_some_series(age);
+        for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
+            needs_rewrite |= is_affected(&self.reader(tenant, block), &listed.deletion).await?;
+        }
+        if !needs_rewrite {
+            tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
+            return Ok(true);
+        }
+        let (job, filter) = (Job { blocks: vec![block.clone()], parts: 1 }, retention.filter(age));
+        let output = OutputSpec::new(vec![target_like(block)], &filter);
+        let (blocks, _dir) = self.write(tenant, &job, output, (version, &deletions)).await??;
+        self.upload(tenant, &blocks).await?;
+        let entries = blocks.into_iter().map(|block| block.entry).collect();
+        self.catalog.replace_stranded(tenant, block, entries).await?;
+        Ok(false)
+    }
+}

@@ -1,0 +1,94 @@
+//! Flags of `varve tools bucket`.
+
+use clap::{Args, Subcommand};
+use varve_compactor::{Restored, restore_expired};
+use varve_migrate::commands::{self, Context};
+use varve_model::TenantId;
+use varve_runtime::{Clock, Files, SystemClock};
+
+use super::{context, writing_context};
+use crate::cli::{Failure, RunFlags, print, print_warning};
+use crate::config::Config;
+use crate::run::retention;
+
+/// Subcommands of `varve tools bucket`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BucketCommand {
+    /// Test whether the object store has the features that Varve relies on.
+    Check(RunFlags),
+    /// List the blocks in the catalog.
+    Ls(TenantFlags),
+    /// Print the catalog entry of a block as JSON.
+    Inspect {
+        /// ID of the block, as shown by `varve tools bucket ls`.
+        block: String,
+        #[command(flatten)]
+        flags: TenantFlags,
+    },
+    /// Read all blocks and verify their checksums.
+    Verify(TenantFlags),
+    /// Rebuild the catalog from the blocks in the bucket.
+    RebuildCatalog(TenantFlags),
+    /// List blocks again that retention has removed within `catalog.deletion_delay`. Raise the
+    /// retention on the compactors first. Deleted series stay deleted.
+    RestoreExpired(TenantFlags),
+}
+
+/// The bucket, and the tenants that a command applies to.
+#[derive(Debug, Args)]
+pub(crate) struct TenantFlags {
+    /// Comma-separated tenants [default: all tenants].
+    #[arg(long, value_delimiter = ',')]
+    tenants: Vec<String>,
+    #[command(flatten)]
+    flags: RunFlags,
+}
+
+impl TenantFlags {
+    fn open(
+        self,
+        open: fn(&Config) -> Result<Context, Failure>,
+    ) -> Result<(Context, Vec<TenantId>), Failure> {
+        let tenants = self.tenants.iter().map(|name| TenantId::new(name));
+        Ok((open(&self.flags.config()?)?, tenants.collect::<Result<_, _>>()?))
+    }
+}
+
+pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
+    match command {
+        BucketCommand::Check(flags) => commands::check_bucket(context(&flags.config()?)?).await,
+        BucketCommand::Ls(flags) => {
+            let (context, tenants) = flags.open(context)?;
+            commands::list_blocks(context, tenants).await
+        }
+        BucketCommand::Inspect { block, flags } => {
+            let (context, tenants) = flags.open(context)?;
+            commands::inspect_block(context, tenants, &block).await
+        }
+        BucketCommand::Verify(flags) => {
+            let (context, tenants) = flags.open(context)?;
+            commands::verify_blocks(context, tenants).await
+        }
+        BucketCommand::RebuildCatalog(flags) => {
+            let (context, tenants) = flags.open(writing_context)?;
+            commands::rebuild_catalogs(context, tenants).await
+        }
+        BucketCommand::RestoreExpired(flags) => restore(flags).await,
+    }
+}
+
+async fn restore(flags: TenantFlags) -> Result<(), Failure> {
+    let overrides = flags.flags.config()?.overrides(&mut Files::default(), print_warning)?;
+    let (Context { catalog, .. }, tenants) = flags.open(writing_context)?;
+    let mut errors = Vec::new();
+    for tenant in commands::select_tenants(&catalog, tenants).await? {
+        let configured = retention(overrides.tenant(&tenant));
+        match restore_expired(&catalog, &tenant, configured, SystemClock.now_ms()).await {
+            Ok(Restored { blocks, skipped }) => print(&format!(
+                "tenant {tenant}: restored {blocks} blocks, skipped {skipped} that would expire again"
+            ))?,
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
+}

@@ -1,0 +1,48 @@
+//! The memory usage of queries over many blocks.
+
+use varve_tests::client::Client;
+use varve_tests::remote_write::{body, send, series};
+use varve_tests::varve::Varve;
+
+use super::{
+    RELEASE_SOON, TENANT, TIMEOUT, assert_count, days_ago, local_bucket, ship_and_release, temp_dir,
+};
+use crate::BINARY;
+
+const DAYS: i64 = 24;
+const SERIES: u64 = 10_000;
+
+#[test]
+fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
+    let dir = temp_dir();
+    let config = format!(
+        "{RELEASE_SOON}{}store_gateway: {{reader_cache_size: 8MiB}}\n",
+        local_bucket(dir.path()).0
+    );
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    for day in (1..=DAYS).rev() {
+        let one = |id: u64| {
+            let (name, pod) = (format!("m{}", id % 100), format!("{day}-{id:0200}"));
+            series(&[("__name__", &name), ("pod", &pod)], &[(days_ago(day), 1.0)])
+        };
+        let response = send(&varve.write_url(), TENANT, body((0..SERIES).map(one).collect()));
+        assert_eq!(response.status, 204, "{}", response.body);
+    }
+    ship_and_release(&varve);
+    varve.terminate();
+    varve.start();
+
+    let resident = || varve.metric("process_resident_memory_bytes");
+    assert_count(&varve, "m1_missing", 0);
+    let (before, client) = (resident(), Client::new(TENANT, TIMEOUT));
+    for _ in 0..3 {
+        assert_count(&varve, "m1_missing", 0);
+        assert_count(&varve, r#"{pod=~".*00077"}"#, DAYS as u64);
+        let matcher = [("match[]", r#"{pod=~".*00077"}"#)];
+        let found = client.get(&varve.url("/api/v1/series"), &matcher).json();
+        assert_eq!(found["data"].as_array().map(Vec::len), Some(DAYS as usize));
+    }
+    // The label values of all blocks take 48 MB, and twice that while they are decoded.
+    let growth_mb = (resident() - before) / 1e6;
+    assert!(growth_mb < 60.0, "resident memory grew by {growth_mb} MB");
+}

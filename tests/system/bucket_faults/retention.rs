@@ -1,0 +1,109 @@
+//! The guards that keep retention from deleting data by mistake.
+
+use varve_testkit::dependency;
+use varve_tests::client::Client;
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+
+use super::{
+    ADMIN_API, FaultyBucket, RELEASE_SOON, TENANT, TIMEOUT, assert_count, count_and_warnings,
+    days_ago, local_bucket, ship_and_release, temp_dir, tool, wait_for_problem, write,
+};
+use crate::BINARY;
+
+fn retention(period: &str) -> String {
+    format!("{RELEASE_SOON}limits: {{inline: {{defaults: {{retention: {period}}}}}}}\n")
+}
+
+pub(super) fn delete_series(varve: &Varve, metric: &str) {
+    let url = varve.url("/api/v1/admin/tsdb/delete_series");
+    let response = Client::new(TENANT, TIMEOUT).post_form(&url, &[("match[]", metric)]);
+    assert_eq!(response.status, 204, "{}", response.body);
+}
+
+fn wait_for_count(varve: &Varve, metric: &str, expected: u64) {
+    wait_for(&format!("{metric} has {expected} samples"), TIMEOUT, || {
+        (count_and_warnings(varve, metric).0 == expected).then_some(())
+    });
+}
+
+#[test]
+fn node_whose_clock_is_ahead_of_the_bucket_expires_nothing() {
+    if dependency::require("faketime").is_none() {
+        return;
+    }
+    let (dir, bucket) = (temp_dir(), FaultyBucket::start());
+    let config = format!("{}{}", retention("30d"), bucket.config(""));
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    write(&varve, "m", days_ago(1));
+    ship_and_release(&varve);
+    varve.terminate();
+    varve.set_env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
+    varve.set_env("FAKETIME", "+40d");
+    varve.set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    varve.start();
+    let response = varve.try_compact(&[]);
+    assert!(response.body.contains("ahead of the bucket's clock"), "{}", response.body);
+    wait_for_problem(&varve, "ahead of the bucket's clock");
+    assert!(varve.metric("varve_compactor_bucket_clock_offset_seconds") > 3e6);
+    assert!(tool(dir.path(), "varve", &["verify"]).expect("verify").contains("verified 1 blocks"));
+}
+
+#[test]
+fn longest_retention_of_any_compactor_applies() {
+    let dir = temp_dir();
+    let (bucket, _) = local_bucket(dir.path());
+    let start = |name, period| {
+        Varve::new(BINARY, name, dir.path()).config(&format!("{}{bucket}", retention(period)))
+    };
+    // Samples past the retention are refused, so write them before it is set.
+    let mut first = start("first", "0").started();
+    for day in [40, 20, 1] {
+        write(&first, "m", days_ago(day));
+    }
+    ship_and_release(&first);
+    first.terminate();
+    let first = start("first", "30d").started();
+    let second = start("second", "7d").roles("compactor").started();
+    second.compact(&[]);
+    wait_for_count(&first, "m", 20);
+    wait_for_problem(&first, "disagree on the default retention");
+    assert!(second.metric("varve_compactor_retention_disagreement") > 0.0);
+}
+
+#[test]
+fn expired_blocks_are_restored_without_deleted_series() {
+    let dir = temp_dir();
+    let (bucket, _) = local_bucket(dir.path());
+    let config = |period| format!("{}{bucket}{ADMIN_API}", retention(period));
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config("0")).started();
+    for (metric, day) in [("m", 60), ("m", 20), ("secret", 20), ("m", 1)] {
+        write(&varve, metric, days_ago(day));
+    }
+    ship_and_release(&varve);
+    varve.terminate();
+    varve = varve.config(&config("7d")).started();
+    varve.compact(&[]);
+    wait_for_count(&varve, "m", 10);
+    // No listed block has the series, so the next run finishes the deletion.
+    delete_series(&varve, "secret");
+    let url = varve.url("/api/v1/admin/tsdb/clean_tombstones");
+    assert_eq!(Client::new(TENANT, TIMEOUT).post_form(&url, &[]).status, 204);
+
+    // The settings of the running compactor count, and not those of the tool.
+    varve = varve.config(&config("30d"));
+    let error =
+        tool(dir.path(), "varve", &["restore-expired"]).expect_err("the restore is refused");
+    assert!(error.contains("would expire again"), "{error}");
+    varve.terminate();
+    varve.start();
+    let restored = wait_for("the restore succeeds", TIMEOUT, || {
+        tool(dir.path(), "varve", &["restore-expired"]).ok()
+    });
+    assert!(restored.contains("restored 1 blocks, skipped 1"), "{restored}");
+    wait_for_count(&varve, "m", 20);
+    assert_count(&varve, "secret", 0);
+    varve.compact(&[("force", "true")]);
+    assert_count(&varve, "m", 20);
+    assert_count(&varve, "secret", 0);
+}
