@@ -10,7 +10,6 @@ The parts are idle, throughput, latency, kill and stall. The builds alternate wi
 import contextlib
 import http.client
 import json
-import os
 import queue
 import socket
 import statistics
@@ -24,6 +23,7 @@ import time
 CONFIG = "limits: {inline: {tenants: {wide: {partitions: 255}}}}\n"
 # A placeholder that encodes to as many bytes as a current timestamp, and to no label.
 PLACEHOLDER_MS = 0x1FFFFFFFFFF
+PORTS = iter(range(10_000, 30_000))
 
 
 def varint(number):
@@ -58,8 +58,10 @@ def now_ms():
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """Returns a free port below Linux's ephemeral range, which no outgoing connection can take."""
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
 
 
 def spawn(function, *args):
@@ -150,8 +152,8 @@ class Node:
         return time.monotonic() - start
 
     def cpu_seconds(self):
-        with open(f"/proc/{self.process.pid}/stat") as file:
-            return sum(map(int, file.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
+        # The ID of the process's CPU clock, as clock_getcpuclockid(3) computes it on Linux.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
 
 @contextlib.contextmanager
