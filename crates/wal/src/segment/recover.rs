@@ -135,7 +135,8 @@ pub(crate) fn recover(
 
 fn scan_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Scan>, LogError> {
     let next = AtomicUsize::new(0);
-    let results = Mutex::new(Vec::with_capacity(paths.len()));
+    // Order the results by path, so that they do not depend on thread scheduling.
+    let results = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..MAX_SCAN_THREADS.min(paths.len()) {
             scope.spawn(|| {
@@ -144,15 +145,12 @@ fn scan_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Scan>, LogError> {
                         .open(path)
                         .map_err(|e| LogError::io("open", path, e))
                         .and_then(|file| scan(path, file));
-                    results.lock().push(result);
+                    results.lock().insert(path, result);
                 }
             });
         }
     });
-    let mut scans: Vec<Scan> = results.into_inner().into_iter().collect::<Result<_, _>>()?;
-    // Sort so that the result does not depend on thread scheduling.
-    scans.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-    Ok(scans)
+    results.into_inner().into_values().collect()
 }
 
 /// Fails if a file has an unreadable header but contains a batch from a generation newer than
