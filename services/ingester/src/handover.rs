@@ -50,7 +50,8 @@ impl Ingester {
     }
 
     /// Returns whether an unopened replica of a former group may still be opened. The group may
-    /// need the replica to form a majority and ship its samples.
+    /// need the replica to form a majority and ship its samples. A group that has shipped may need
+    /// the replica too, because a restarted replica learns of the shipment only from a leader.
     ///
     /// The unopened replica may already have reported that it is empty. A group is removed once a
     /// majority reports this, so such a group must never accept a batch.
@@ -65,8 +66,9 @@ impl Ingester {
         (sender, has_had_leader): (u64, bool),
         version: u64,
     ) -> bool {
-        let sender = group.members.iter().find(|member| member.replica == sender);
-        let Some(sender) = sender.filter(|_| !group.has_shipped) else { return false };
+        let Some(sender) = group.members.iter().find(|member| member.replica == sender) else {
+            return false;
+        };
         if has_had_leader {
             return true;
         }
