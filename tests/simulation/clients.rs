@@ -21,8 +21,9 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::v1::AppendRequest;
 use varve_wire::v1::store_server::StoreServer;
 
+use crate::clock::SimClock;
 use crate::ledger::{Ledger, Sample};
-use crate::process::{PARTITIONS, Process, SimClock};
+use crate::process::{PARTITIONS, Process};
 
 /// The interval between two requests of a client.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
@@ -42,8 +43,8 @@ pub(crate) enum Command {
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) ledger: RefCell<Ledger>,
-    /// The former replica groups in the distributor's topology.
-    pub(crate) former_groups: RefCell<Vec<Arc<Group>>>,
+    /// The distributor's topology.
+    pub(crate) topology: RefCell<Arc<Topology>>,
     /// Pending commands. Each is retried until it succeeds.
     pub(crate) commands: RefCell<VecDeque<Command>>,
 }
@@ -53,6 +54,12 @@ fn tenant() -> TenantId {
 }
 
 impl Clients {
+    /// Returns the former replica groups in the distributor's topology.
+    pub(crate) fn former_groups(&self) -> Vec<Arc<Group>> {
+        let topology = self.topology.borrow();
+        topology.groups().filter(|g| topology.group(g.partition) != Some(g)).cloned().collect()
+    }
+
     /// Runs the distributor role, with one writer per partition, and executes administrative
     /// commands.
     pub(crate) async fn distribute(&self, process: Process) -> turmoil::Result {
@@ -91,9 +98,7 @@ impl Clients {
     async fn administer(&self, cluster: &Cluster, topology: &watch::Receiver<Arc<Topology>>) {
         loop {
             sleep(REQUEST_INTERVAL).await;
-            let topology = Arc::clone(&topology.borrow());
-            let former = topology.groups().filter(|g| topology.group(g.partition) != Some(g));
-            self.former_groups.replace(former.cloned().collect());
+            self.topology.replace(Arc::clone(&topology.borrow()));
             let Some(command) = self.commands.borrow().front().copied() else { continue };
             let result = match command {
                 Command::Drain(node) => cluster.drain(node, false).await,

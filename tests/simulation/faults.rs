@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use turmoil::{Builder, Result, Sim};
+use varve_cluster::{Group, GroupMember};
 use varve_disk::{Crash, Disk, SimDisk};
 use varve_ingester::IngesterError;
 use varve_model::ErrorKind;
@@ -19,6 +20,7 @@ use varve_runtime::SimScheduler;
 use varve_testkit::FaultyStore;
 
 use crate::clients::{Clients, Command};
+use crate::clock;
 use crate::ledger::{Ledger, Stats};
 use crate::process::{self, Machine, PARTITIONS};
 
@@ -46,6 +48,7 @@ impl SimCluster {
     /// Starts all machines at once and returns when writes and reads succeed.
     pub(crate) fn start(seed: u64) -> Result<Self> {
         SimScheduler::new(seed).enter();
+        clock::set_system_time(Duration::ZERO);
         let mut random = StdRng::seed_from_u64(seed);
         let mut builder = Builder::new();
         builder.rng_seed(seed).tick_duration(TICK).max_message_latency(4 * TICK);
@@ -126,8 +129,54 @@ impl SimCluster {
         self.advance(3000)
     }
 
+    /// Lets a group of three ship its samples while one replica cannot be opened. Then loses the
+    /// disk of the second replica and restarts the third, which cannot elect a leader alone.
+    pub(crate) fn break_shipped_group_with_unopened_replica(&mut self) -> Result {
+        let first = self.advance_until_group(|_| true)?;
+        let founder = self.machine_of(&first.members[0]);
+        let full = self.machines.iter().find(|machine| machine.name != founder.name).unwrap();
+        let name = full.name.clone();
+        full.set_disk_full(true);
+        let is_full = |member: &GroupMember| member.address.to_string().starts_with(&name);
+        let group = self.advance_until_group(|group| {
+            group.members.len() == 3 && group.members.iter().any(is_full)
+        })?;
+        let others = group.members.iter().filter(|member| !is_full(member));
+        let others: Vec<_> = others.map(|member| self.machine_of(member)).collect();
+        self.advance(200)?;
+        others[0].drained.set(others[0].node.get());
+        self.command(others[0].node.get().map(Command::Drain));
+        self.advance_until_group(|other| other.number() == group.number() && other.has_shipped)?;
+        self.lose_disk(&others[0]);
+        self.kill(&others[1], Crash::Power);
+        Ok(())
+    }
+
     fn advance(&mut self, ticks: i32) -> Result {
-        (0..ticks).try_for_each(|_| self.sim.step().map(drop))
+        (0..ticks).try_for_each(|_| self.step())
+    }
+
+    /// Advances the simulation until the distributor's topology has a group that matches
+    /// `predicate`, and returns that group.
+    fn advance_until_group(&mut self, predicate: impl Fn(&Group) -> bool) -> Result<Arc<Group>> {
+        let deadline = self.sim.elapsed() + RECOVERY_TIMEOUT;
+        while self.sim.elapsed() < deadline {
+            if let Some(group) = self.clients.topology.borrow().groups().find(|g| predicate(g)) {
+                return Ok(Arc::clone(group));
+            }
+            self.step()?;
+        }
+        Err("the expected replica group never appeared".into())
+    }
+
+    fn step(&mut self) -> Result {
+        clock::set_system_time(self.sim.elapsed());
+        self.sim.step().map(drop)
+    }
+
+    fn machine_of(&self, member: &GroupMember) -> Rc<Machine> {
+        let host = member.address.to_string();
+        Rc::clone(self.machines.iter().find(|machine| host.starts_with(&machine.name)).unwrap())
     }
 
     /// Ends all faults and waits until a query returns a new sample from every partition.
@@ -137,7 +186,7 @@ impl SimCluster {
         while self.sim.elapsed() < start + RECOVERY_TIMEOUT {
             self.replace_damaged_disk();
             self.restart();
-            self.sim.step()?;
+            self.step()?;
             let ledger = self.ledger();
             let new = ledger.acknowledged.get(before..ledger.checked).unwrap_or_default();
             let partitions: BTreeSet<u32> = new.iter().map(|(partition, _)| *partition).collect();
@@ -155,17 +204,17 @@ impl SimCluster {
     /// Waits until all former replica groups have shipped their data and left the cluster table.
     pub(crate) fn wait_for_former_groups(&mut self) -> Result {
         let start = self.sim.elapsed();
-        while !self.clients.former_groups.borrow().is_empty() {
+        while !self.clients.former_groups().is_empty() {
             if self.sim.elapsed() >= start + RECOVERY_TIMEOUT {
                 return Err(format!(
                     "former replica groups were never removed: {:?}",
-                    self.clients.former_groups.borrow()
+                    self.clients.former_groups()
                 )
                 .into());
             }
             self.replace_damaged_disk();
             self.restart();
-            self.sim.step()?;
+            self.step()?;
         }
         Ok(())
     }

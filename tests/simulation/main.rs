@@ -21,6 +21,7 @@
 )]
 
 mod clients;
+mod clock;
 mod faults;
 mod ledger;
 mod process;
@@ -64,14 +65,19 @@ mod subprocess {
     }
 }
 
-/// Runs the schedule for `seed` in a child process and returns its statistics line.
+/// Runs the schedule for `seed` in a child process and returns its log.
 fn run_schedule(seed: u64) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--ignored", "--nocapture"]).env("VARVE_SEED", seed.to_string());
     let output = command.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !log.contains("panicked"), "{log}\nVARVE_SEED={seed}");
-    log.lines().find(|line| line.starts_with("Stats {")).unwrap().to_owned()
+    log.into_owned()
+}
+
+/// Returns the statistics line of a schedule's log.
+fn stats(log: &str) -> &str {
+    log.lines().find(|line| line.starts_with("Stats {")).unwrap()
 }
 
 #[test]
@@ -82,7 +88,7 @@ fn cluster_simulation_loses_no_acknowledged_sample() {
     thread::scope(|scope| {
         for thread_seeds in (0..threads).map(|index| seeds.clone().skip(index).step_by(threads)) {
             scope.spawn(|| {
-                thread_seeds.for_each(|seed| eprintln!("{seed}: {}", run_schedule(seed)));
+                thread_seeds.for_each(|seed| eprintln!("{seed}: {}", stats(&run_schedule(seed))));
             });
         }
     });
@@ -90,7 +96,22 @@ fn cluster_simulation_loses_no_acknowledged_sample() {
 
 #[test]
 fn simulation_is_deterministic_for_a_seed() {
-    assert_eq!(run_schedule(3), run_schedule(3));
+    let (first, second) = (run_schedule(3), run_schedule(3));
+    // The messages contain the names of temporary directories, so compare only their timestamps.
+    let times = |log: &str| -> Vec<String> {
+        log.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+    };
+    assert_eq!((stats(&first), times(&first)), (stats(&second), times(&second)));
+}
+
+#[test]
+fn shipped_group_is_removed_when_it_needs_an_unopened_replica() -> turmoil::Result {
+    (0..5).try_for_each(|seed| {
+        let mut cluster = SimCluster::start(seed)?;
+        cluster.break_shipped_group_with_unopened_replica()?;
+        cluster.recover()?;
+        cluster.wait_for_former_groups()
+    })
 }
 
 #[test]

@@ -19,31 +19,15 @@ use varve_cluster::{
     RpcConfig, Topology, serve_local,
 };
 use varve_disk::{Disk, SimDisk};
-use varve_model::WINDOW_MS;
+use varve_runtime::Shutdown;
 use varve_runtime::config::{ByteSize, HumanDuration};
-use varve_runtime::{Clock, Shutdown};
 use varve_testkit::FaultyStore;
 
+use crate::clock::SimClock;
 use crate::table_store::BucketTableStore;
 
 pub(crate) const PARTITIONS: u32 = 3;
 const PORT: u16 = 9095;
-/// The start time of every schedule, in milliseconds. It is chosen so that a two-hour window ends
-/// during the run.
-const START_MS: i64 = 238_889 * WINDOW_MS - 20_000;
-
-/// A clock that follows the simulated time.
-pub(crate) struct SimClock;
-
-impl Clock for SimClock {
-    fn now_ms(&self) -> i64 {
-        START_MS + turmoil::sim_elapsed().unwrap_or_default().as_millis() as i64
-    }
-
-    fn monotonic(&self) -> std::time::Instant {
-        tokio::time::Instant::now().into_std()
-    }
-}
 
 /// The state of a machine, which persists across process restarts.
 pub(crate) struct Machine {
