@@ -7,6 +7,7 @@
 //! * [`BlockReader`] queries a block with range reads.
 //! * [`merge`] combines the chunks of one series from several sources.
 //! * [`compact()`] merges blocks and builds rollups from raw blocks.
+//! * [`ha`] decides which samples of HA replicas are stored.
 
 pub mod chunk;
 mod compact;
@@ -16,6 +17,7 @@ mod entry;
 mod error;
 mod estimate;
 mod files;
+pub mod ha;
 mod json;
 pub mod merge;
 mod meta;

@@ -1,0 +1,319 @@
+//! Applies the gap-filling rule to the samples of one series in the order in which they arrive.
+//!
+//! [`HaDedup`] summarizes the stored samples, so that the common cases take constant time: the
+//! replica that wrote the newest sample sends the next one, or another replica sends a duplicate.
+//! All other cases read the stored samples. The summary can be dropped at any time, and
+//! [`HaDedup::resume`] rebuilds it.
+
+use super::gap::{DEFAULT_INTERVAL, Neighbors, is_gap, is_on_schedule, is_within_skew, reaches};
+use super::gapless::GaplessRange;
+use super::{Point, distance};
+
+/// The value of an interval or step that is not known. It is longer than any known one.
+const UNKNOWN: u32 = u32::MAX;
+/// The interval assumed if the source is unknown too. It is short, because the next sample may be
+/// from the same replica.
+const RESUMED_INTERVAL: u32 = 5_000;
+/// Shortest step with which another replica can take over, in percent of the interval.
+const SHORT_TAKEOVER_PERCENT: u32 = 45;
+/// Minimum time for which a replica counts as alive after its last sample.
+const MIN_LIVENESS_TIMEOUT: u32 = 10_000;
+/// Number of stored samples after which a third replica replaces a silent second one.
+const MAX_SILENT_SAMPLES: u8 = 4;
+
+/// The stored samples of one series, including accepted samples that are still being written.
+pub trait StoredSamples {
+    /// Returns the value at `time`, the newest timestamp, if it is available without decoding.
+    fn newest_value(&self, time: i64) -> Option<f64>;
+
+    /// Returns samples sorted by time, without repeated timestamps. They must include the closest
+    /// [`NEIGHBORS`](super::NEIGHBORS) samples on each side of `time`.
+    fn around(&self, time: i64) -> Vec<Point>;
+}
+
+/// The deduplication state of one series.
+///
+/// Replicas are numbered from 1. An *age* is the time from a timestamp to the newest sample.
+#[derive(Clone, Debug)]
+pub struct HaDedup {
+    /// Timestamp of the newest stored sample or stale marker, or `i64::MIN` if there is none.
+    newest: i64,
+    end: End,
+    /// The scrape interval, measured between consecutive samples of the same replica.
+    interval: u32,
+    /// Whether the next step replaces `interval` even if it is long enough to be a gap.
+    is_interval_doubtful: bool,
+    gapless: GaplessRange,
+    /// The replica that wrote the newest sample, or 0 if it is unknown.
+    source: u16,
+    /// Age of the sample with which `source` took over.
+    source_age: u32,
+    /// Whether `source` took over after a gap, so that the series is half a scrape behind.
+    is_behind: bool,
+    other: OtherReplica,
+}
+
+/// The state of the newest end of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    Value,
+    /// The source sent a stale marker, which was dropped because another replica was alive.
+    DroppedMarker,
+    Marker,
+}
+
+/// The last sample from a replica other than the source.
+#[derive(Clone, Copy, Debug, Default)]
+struct OtherReplica {
+    /// The replica, or 0 if there is none.
+    number: u16,
+    /// Age of the sample. It is negative if the sample is newer than all stored ones.
+    age: i32,
+    /// Number of samples appended since the sample arrived.
+    silent_samples: u8,
+    /// Whether the replica still scrapes the series, as far as the sample shows.
+    is_scraping: bool,
+}
+
+impl Default for HaDedup {
+    /// Returns the state of a series without samples.
+    fn default() -> Self {
+        Self {
+            newest: i64::MIN,
+            end: End::Value,
+            interval: UNKNOWN,
+            is_interval_doubtful: true,
+            gapless: GaplessRange::default(),
+            source: 0,
+            source_age: 0,
+            is_behind: false,
+            other: OtherReplica::default(),
+        }
+    }
+}
+
+impl HaDedup {
+    /// Creates the state of a series from its stored samples, whose replica is unknown.
+    pub fn resume(stored: &impl StoredSamples) -> Self {
+        let points = stored.around(i64::MAX);
+        let Some(last) = points.last() else { return Self::default() };
+        let around = Neighbors::of(&points, last.time);
+        Self {
+            newest: last.time,
+            end: if last.is_marker() { End::Marker } else { End::Value },
+            // One or two steps may all be gaps.
+            interval: around.median_step().filter(|_| points.len() > 3).unwrap_or(UNKNOWN),
+            is_interval_doubtful: around.steady_interval().is_none(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the timestamp of the newest stored sample, or `i64::MIN` if there is none.
+    pub fn newest(&self) -> i64 {
+        self.newest
+    }
+
+    /// Returns whether `replica` may have written the newest sample.
+    pub fn may_be_source(&self, replica: u16) -> bool {
+        self.source == replica || self.source == 0
+    }
+
+    /// Returns whether the decision on a sample at `time` depends on stored samples that the
+    /// state does not summarize.
+    pub fn needs_history(&self, replica: u16, time: i64) -> bool {
+        if time > self.newest {
+            let step = distance(self.newest, time);
+            let is_far_enough =
+                self.interval == UNKNOWN || self.is_takeover_step(step, self.interval);
+            return replica != self.source && is_far_enough && is_within_skew(step, self.interval);
+        }
+        let age = distance(time, self.newest);
+        age > 0 && !self.is_only_writer(replica, age) && !self.gapless.contains(age, self.interval)
+    }
+
+    /// Returns whether to store a sample from `replica`. If so, the caller must add the sample to
+    /// `stored` before the next call.
+    pub fn accept(&mut self, replica: u16, sample: Point, stored: &impl StoredSamples) -> bool {
+        if self.newest == i64::MIN {
+            self.end = if sample.is_marker() { End::Marker } else { End::Value };
+            (self.newest, self.source, self.source_age) = (sample.time, replica, u32::MAX);
+            return true;
+        }
+        let step = self.step_of(replica, sample);
+        let interval = Some(self.interval.min(step)).filter(|interval| *interval != UNKNOWN);
+        let assumed = if self.source == 0 { RESUMED_INTERVAL } else { DEFAULT_INTERVAL };
+        let interval = interval.unwrap_or(assumed);
+        self.measure_interval(step);
+        if replica != self.source {
+            self.record_other(replica, sample.time, !sample.is_marker());
+        }
+        if sample.time <= self.newest {
+            self.accept_late(replica, sample, (step, interval), stored)
+        } else if sample.is_marker() {
+            self.accept_marker(replica, sample.time, interval)
+        } else {
+            self.accept_newest(replica, sample, interval, stored)
+        }
+    }
+
+    /// Returns the time since the previous sample of the same replica.
+    fn step_of(&self, replica: u16, sample: Point) -> u32 {
+        let previous = if replica == self.source && self.end != End::Marker {
+            self.newest
+        } else if replica == self.other.number {
+            self.newest.saturating_sub(i64::from(self.other.age))
+        } else {
+            return UNKNOWN;
+        };
+        let is_step = previous < sample.time && !sample.is_marker();
+        if is_step { distance(previous, sample.time) } else { UNKNOWN }
+    }
+
+    /// Updates the interval. One long step is a gap, but a second one is a longer interval.
+    fn measure_interval(&mut self, step: u32) {
+        if step == UNKNOWN {
+            return;
+        }
+        self.is_interval_doubtful = !self.is_interval_doubtful && is_gap(step, self.interval);
+        if !self.is_interval_doubtful {
+            self.interval = step;
+        }
+    }
+
+    fn record_other(&mut self, number: u16, time: i64, is_scraping: bool) {
+        let other = &mut self.other;
+        if [0, number].contains(&other.number) || other.silent_samples >= MAX_SILENT_SAMPLES {
+            let age = self.newest.saturating_sub(time).clamp(i32::MIN.into(), i32::MAX.into());
+            *other = OtherReplica { number, age: age as i32, silent_samples: 0, is_scraping };
+        }
+    }
+
+    /// Decides on a value that is newer than all stored samples.
+    fn accept_newest(
+        &mut self,
+        replica: u16,
+        sample: Point,
+        interval: u32,
+        stored: &impl StoredSamples,
+    ) -> bool {
+        let (previous, step) = (self.newest, distance(self.newest, sample.time));
+        let takes_over = replica != self.source;
+        if takes_over && self.end != End::Marker && !self.may_take_over(sample, interval, stored) {
+            return false;
+        }
+        let is_next = self.end != End::Marker && !is_gap(step, interval);
+        self.advance(sample.time, is_next.then_some(interval));
+        self.end = End::Value;
+        if takes_over {
+            if self.other.number == replica {
+                self.other = OtherReplica::default();
+            }
+            self.record_other(self.source, previous, false);
+            (self.source, self.source_age) = (replica, 0);
+            self.is_behind = reaches(step, 100 + SHORT_TAKEOVER_PERCENT, interval);
+        }
+        true
+    }
+
+    fn may_take_over(&self, sample: Point, interval: u32, stored: &impl StoredSamples) -> bool {
+        let step = distance(self.newest, sample.time);
+        // If the source is unknown, a sample that continues its schedule is probably its own.
+        let may_be_source =
+            self.source == 0 && (self.interval == UNKNOWN || is_on_schedule(step, interval));
+        let would_reset_counter = || {
+            !may_be_source
+                && is_within_skew(step, interval)
+                && stored.newest_value(self.newest).is_none_or(|value| sample.value < value)
+                && Neighbors::of(&stored.around(sample.time), sample.time)
+                    .would_reset_counter(sample, interval)
+        };
+        self.is_takeover_step(step, interval) && !would_reset_counter()
+    }
+
+    /// Returns whether another replica's sample is far enough from the newest one to be stored.
+    fn is_takeover_step(&self, step: u32, interval: u32) -> bool {
+        // Replicas that scrape half an interval apart would take over in turns. Such a short step
+        // is therefore only allowed to make up for a long one.
+        let percent =
+            if self.is_behind { SHORT_TAKEOVER_PERCENT } else { 100 - SHORT_TAKEOVER_PERCENT };
+        reaches(step, percent, interval)
+    }
+
+    /// Decides on a stale marker that is newer than all stored samples. The marker is stored only
+    /// if no replica still scrapes the series.
+    fn accept_marker(&mut self, replica: u16, time: i64, interval: u32) -> bool {
+        let is_source = self.may_be_source(replica);
+        if self.end == End::Marker || (self.end == End::Value && !is_source) {
+            return false;
+        }
+        let silence = u32::from(self.other.silent_samples).saturating_mul(interval);
+        if self.other.is_scraping && silence <= interval.max(MIN_LIVENESS_TIMEOUT) {
+            self.end = End::DroppedMarker;
+            return false;
+        }
+        self.advance(time, None);
+        self.end = End::Marker;
+        true
+    }
+
+    /// Decides on a value or stale marker that is not newer than all stored samples.
+    fn accept_late(
+        &mut self,
+        replica: u16,
+        sample: Point,
+        (step, interval): (u32, u32),
+        stored: &impl StoredSamples,
+    ) -> bool {
+        let age = distance(sample.time, self.newest);
+        if self.is_only_writer(replica, age) {
+            return true;
+        }
+        if age == 0 || self.gapless.contains(age, interval) {
+            return false;
+        }
+        let points = stored.around(sample.time);
+        let around = Neighbors::of(&points, sample.time);
+        // The interval may have changed since the time of the sample.
+        let interval = match around.steady_interval() {
+            Some(steady) => steady.min(step),
+            None if step == UNKNOWN => around.median_step().unwrap_or(interval).min(interval),
+            None => interval,
+        };
+        let is_accepted =
+            around.admit(sample, interval) && !around.would_reset_counter(sample, interval);
+        if is_accepted {
+            self.is_behind = false;
+        } else {
+            self.record_gapless(&points, sample.time, interval.min(self.interval));
+        }
+        is_accepted
+    }
+
+    /// Returns whether no other replica has sent samples of this age, so that none is a duplicate.
+    fn is_only_writer(&self, replica: u16, age: u32) -> bool {
+        replica == self.source && self.other.number == 0 && age < self.source_age
+    }
+
+    /// Records the range without gaps that contains `time`, if there is one. The next samples of a
+    /// lagging replica probably fall into the same range.
+    fn record_gapless(&mut self, points: &[Point], time: i64, interval: u32) {
+        let is_next = |a: &Point, b: &Point| {
+            !a.is_marker() && !b.is_marker() && !is_gap(distance(a.time, b.time), interval)
+        };
+        let mut ranges = points.chunk_by(is_next).map(|run| (run[0].time, run[run.len() - 1].time));
+        if let Some((first, last)) = ranges.find(|(first, last)| (*first..*last).contains(&time)) {
+            let ages = (distance(first, self.newest), distance(last, self.newest));
+            self.gapless.include(ages, interval);
+        }
+    }
+
+    /// Records a new newest sample. `interval` is set if no gap precedes the sample.
+    fn advance(&mut self, time: i64, interval: Option<u32>) {
+        let step = distance(self.newest, time);
+        self.newest = time;
+        self.source_age = self.source_age.saturating_add(step);
+        self.other.age = self.other.age.saturating_add_unsigned(step);
+        self.other.silent_samples = self.other.silent_samples.saturating_add(1);
+        self.gapless.advance(step, interval, u32::try_from(self.other.age).unwrap_or(0));
+    }
+}
