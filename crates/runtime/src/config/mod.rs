@@ -1,6 +1,7 @@
 //! Strict YAML configuration with human-readable values, such as `10m`, `64MiB` and `:9009`.
 
 mod deprecation;
+mod document;
 mod environment;
 mod listen_address;
 mod suggestion;
@@ -13,4 +14,6 @@ pub use environment::environment;
 pub use listen_address::ListenAddress;
 pub use suggestion::nearest;
 pub use units::{ByteSize, HumanDuration};
-pub use yaml::{ConfigError, Settings, parse, parse_settings, to_yaml};
+pub use yaml::{
+    ConfigError, Settings, from_yaml, parse, parse_first_document, parse_settings, to_yaml,
+};

@@ -1,8 +1,4 @@
 //! A deserializer adapter that tracks the path of each key and translates deprecated keys.
-//!
-//! The adapter rewrites keys while the document is being deserialized. Rewriting an intermediate
-//! tree would lose line numbers, and would force a type on scalars such as `zone: 1` before the
-//! target type is known.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

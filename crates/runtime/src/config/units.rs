@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::Value;
 
+use super::document::integer;
+
 /// A duration in Prometheus syntax, such as `90s`, `1h30m` or `15d`. Zero is written as `0`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HumanDuration(pub Duration);
@@ -148,13 +150,12 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// Deserializes a scalar of any type by parsing its text. `10m` is a YAML string, but `0` and
-/// `1048576` are numbers.
+/// Deserializes a value by parsing its text. A whole number may use any YAML notation.
 fn parse<'de, D: Deserializer<'de>, T: std::str::FromStr<Err = String>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     let text = match Value::deserialize(deserializer)? {
-        Value::String(text) => text,
+        Value::String(text) => integer(&text).map_or(text, |number| number.to_string()),
         other => other.to_string(),
     };
     text.parse().map_err(de::Error::custom)

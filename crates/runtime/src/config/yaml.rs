@@ -2,10 +2,11 @@
 //! leaves a setting at its default.
 
 use serde::Serialize;
-use serde::de::{DeserializeOwned, Error};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::DeprecatedKey;
+use super::document::{Document, ParseFailure, deserialize};
 use super::suggestion::{all_keys, join, nearest, parse_unknown_field, suggest};
 use super::tracking::{KeyPath, Tracker};
 
@@ -28,32 +29,35 @@ pub struct Settings<T> {
 
 /// A callback that deserializes a document.
 ///
-/// The deserializer is type-erased so that the YAML library is compiled once instead of once per
-/// configuration type.
-type Consumer<'a> =
+/// The deserializer is type-erased so that it is compiled once instead of once per configuration
+/// type.
+pub(super) type Consumer<'a> =
     &'a mut dyn FnMut(&mut dyn erased_serde::Deserializer<'_>) -> erased_serde::Result<()>;
 
 /// Parses a YAML document. An empty document yields the default value.
+///
+/// Scalars such as `yes` and `1.10` keep their text unless the target is a boolean or a number.
 ///
 /// Structs must have `#[serde(deny_unknown_fields)]`. Use [`parse_settings`] for Varve's own
 /// settings files.
 ///
 /// # Errors
-/// Fails if the document is invalid. The message includes the line and, for an unknown key, the
-/// most similar key in the same section.
+/// Fails if the document is invalid or is followed by another document. The message includes the
+/// line and, for an unknown key, the most similar key in the same section.
 pub fn parse<T: DeserializeOwned + Default>(yaml: &str) -> Result<T, ConfigError> {
-    let mut config = None;
-    let result = read(yaml, &mut |deserializer| {
-        config = Some(erased_serde::deserialize(deserializer)?);
-        Ok(())
-    });
-    result.map_err(|ParseFailure { cause, location }| {
-        let unknown = parse_unknown_field(&cause);
-        let similar = unknown.and_then(|(key, expected)| nearest(key, expected.into_iter()));
-        let hint = similar.map(|key| format!(" (did you mean `{key}`?)")).unwrap_or_default();
-        ConfigError(format!("{cause}{location}{hint}"))
-    })?;
-    Ok(config.unwrap_or_default())
+    single_document(yaml).and_then(|document| to_value(&document)).map_err(describe)
+}
+
+/// Parses the first document like [`parse`]. Also returns whether further content was ignored.
+/// The input is UTF-8, or UTF-16 with a byte order mark.
+///
+/// # Errors
+/// Fails if the first document is invalid.
+pub fn parse_first_document<T: DeserializeOwned + Default>(
+    yaml: impl AsRef<[u8]>,
+) -> Result<(T, bool), ConfigError> {
+    let document = Document::parse(yaml.as_ref()).map_err(describe)?;
+    Ok((to_value(&document).map_err(describe)?, document.trailing_content.is_some()))
 }
 
 /// Parses a settings file like [`parse`], and also accepts the keys in `deprecated_keys`.
@@ -84,46 +88,52 @@ pub fn parse_settings<T: DeserializeOwned + Default>(
 /// Fails if a value cannot be represented in YAML, which indicates a bug in its type.
 pub fn to_yaml<T: Serialize>(config: &T) -> Result<String, ConfigError> {
     let config: &dyn erased_serde::Serialize = config;
-    serde_saphyr::to_string(&config).map_err(|e| ConfigError(e.to_string()))
-}
-
-/// An error message of the YAML library, split into its parts.
-struct ParseFailure {
-    cause: String,
-    /// Text such as ` at line 3, column 5`, or an empty string.
-    location: String,
-}
-
-/// Passes the document to `consume`, unless it contains only comments and blank lines.
-fn read(yaml: &str, consume: Consumer<'_>) -> Result<(), ParseFailure> {
-    if yaml.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
-        return Ok(());
-    }
-    serde_saphyr::with_deserializer_from_str(yaml, |value| {
-        consume(&mut <dyn erased_serde::Deserializer<'_>>::erase(value)).map_err(Error::custom)
-    })
-    .map_err(|error| {
-        // Each nesting level appends its own location. The first one is the most precise.
-        let message = error.to_string();
-        let mut parts = message.lines().next().unwrap_or_default().split(" at line ");
-        let cause = reword(parts.next().unwrap_or_default().trim_end()).to_owned();
-        let location = parts.next().map(|line| format!(" at line {line}")).unwrap_or_default();
-        ParseFailure { cause, location }
-    })
-}
-
-/// Replaces the YAML library's messages that name Rust types or parser events.
-fn reword(cause: &str) -> &str {
-    match cause {
-        "invalid u8" | "invalid u16" | "invalid u32" | "invalid u64" => {
-            "expected a non-negative whole number within the range of this setting"
+    let yaml = match serde_saphyr::to_string(&config) {
+        // Parsers that descend from libyaml reject a block scalar that starts with a tab.
+        Ok(yaml) if yaml.contains('\t') => {
+            let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+            serde_saphyr::to_string_with_options(&config, options)
         }
-        "invalid i32" | "invalid i64" => "expected a whole number",
-        "invalid f64" => "expected a number",
-        _ if cause.ends_with("expected sequence start") => "expected a list",
-        _ if cause.ends_with("expected mapping start") => "expected a mapping",
-        _ => cause,
-    }
+        result => result,
+    };
+    yaml.map_err(|e| ConfigError(e.to_string()))
+}
+
+/// Reads text that [`to_yaml`] of this or an earlier build has written. Unlike [`parse`], accepts
+/// the block scalars with a leading tab that earlier builds wrote.
+///
+/// # Errors
+/// Fails if the document is invalid.
+pub fn from_yaml<T: DeserializeOwned>(yaml: &str) -> Result<T, ConfigError> {
+    let read = serde_saphyr::with_deserializer_from_str(yaml, |value| {
+        let mut deserializer = <dyn erased_serde::Deserializer<'_>>::erase(value);
+        erased_serde::deserialize(&mut deserializer).map_err(serde::de::Error::custom)
+    });
+    read.map_err(|e| ConfigError(e.to_string()))
+}
+
+fn single_document(yaml: &str) -> Result<Document, ParseFailure> {
+    let document = Document::parse(yaml.as_bytes())?;
+    let cause = "expected a single YAML document, but found more content";
+    document.trailing_content.map_or(Ok(document), |at| Err(ParseFailure::new(cause, at)))
+}
+
+fn to_value<T: DeserializeOwned + Default>(document: &Document) -> Result<T, ParseFailure> {
+    let mut value = None;
+    deserialize(document, &mut |deserializer| {
+        value = Some(erased_serde::deserialize(deserializer)?);
+        Ok(())
+    })?;
+    Ok(value.unwrap_or_default())
+}
+
+/// Formats a failure. For an unknown key, suggests the most similar key in the same section.
+fn describe(failure: ParseFailure) -> ConfigError {
+    let (location, cause) = (failure.location(), failure.cause);
+    let unknown = parse_unknown_field(&cause);
+    let similar = unknown.and_then(|(key, expected)| nearest(key, expected.into_iter()));
+    let hint = similar.map(|key| format!(" (did you mean `{key}`?)")).unwrap_or_default();
+    ConfigError(format!("{cause}{location}{hint}"))
 }
 
 /// Implements [`parse_settings`] without being generic. Returns the deprecation warnings.
@@ -134,13 +144,15 @@ fn read_settings(
     consume: Consumer<'_>,
 ) -> Result<Vec<String>, ConfigError> {
     let tracker = Tracker::new(deprecated_keys);
-    let result = read(yaml, &mut |deserializer| {
+    let document = single_document(yaml).map_err(describe)?;
+    let result = deserialize(&document, &mut |deserializer| {
         let tracked = tracker.track(deserializer, KeyPath::default());
         consume(&mut <dyn erased_serde::Deserializer<'_>>::erase(tracked))
     });
-    let Err(ParseFailure { cause, location }) = result else {
+    let Err(failure) = result else {
         return Ok(tracker.warnings.take());
     };
+    let (location, cause) = (failure.location(), failure.cause);
     let path = tracker.failed_at.take().unwrap_or_default();
     let message = match parse_unknown_field(&cause) {
         Some((key, expected)) => {
