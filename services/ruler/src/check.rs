@@ -17,13 +17,14 @@ pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
         // valid.
         let each =
             files.for_each.clone().map(|label| ForEachValue { label, value: "any".to_owned() });
+        let tenant = files.tenant.as_deref().and_then(|tenant| TenantId::new(tenant).ok());
+        let tenant = tenant.unwrap_or_else(TenantId::anonymous);
         for path in paths(Path::new(&files.path)) {
             let mut file = CachedFile::default();
             file.refresh(&path);
             let file_name = path.display().to_string();
             let groups = file.groups.iter().filter_map(|group| {
-                let (tenant, file, name) =
-                    (TenantId::anonymous(), file_name.clone(), group.name.clone());
+                let (tenant, file, name) = (tenant.clone(), file_name.clone(), group.name.clone());
                 let key = GroupKey { tenant, file, name, each: each.clone() };
                 Group::new(key, group, config, parse_options).err()
             });

@@ -35,6 +35,11 @@ impl Schedule {
         Self { interval, phase }
     }
 
+    /// Creates a schedule whose slots are the multiples of the interval.
+    pub(crate) fn aligned(interval_ms: i64) -> Self {
+        Self { interval: interval_ms.max(1).saturating_mul(NS_PER_MS), phase: 0 }
+    }
+
     /// Returns the latest slot at or before `now_ms`, in milliseconds since the epoch.
     pub(crate) fn last(&self, now_ms: i64) -> i64 {
         // Slots are truncated to milliseconds, so a slot within the current millisecond is due.

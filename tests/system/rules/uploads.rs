@@ -90,3 +90,25 @@ fn uploaded_rules_are_returned_verbatim_and_evaluated() {
     assert_eq!(call(&varve, "DELETE", "/ns%2Fone", "").status, 404);
     assert_eq!(call(&varve, "GET", "", "").status, 404);
 }
+
+#[test]
+fn mimir_groups_keep_their_fields_and_label_text() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let group = "name: g\nevaluation_delay: 3m\nalign_evaluation_time_on_interval: true\n\
+                 source_tenants: [team-a]\nrules: [{record: r, expr: up, labels: {v: 1.10}}]";
+    assert_eq!(call(&varve, "POST", "/ns", group).status, 202);
+
+    let large = format!("- &a {{record: r, expr: up, labels: {{a: {}}}}}\n", "x".repeat(1 << 16));
+    for (body, expected_error) in [
+        (group.replace("team-a", "team-b"), "source_tenants contains"),
+        (format!("{group}\n---\nname: h"), "single YAML document"),
+        (format!("name: g\nrules:\n{large}{}", "- *a\n".repeat(64)), "split the group"),
+    ] {
+        let response = call(&varve, "POST", "/ns", &body);
+        assert_eq!(response.status, 400, "{}", response.body);
+        assert!(response.body.contains(expected_error), "{}", response.body);
+    }
+    let parse = |yaml: &str| varve_runtime::config::parse::<serde_json::Value>(yaml).expect("YAML");
+    assert_eq!(parse(&call(&varve, "GET", "/ns/g", "").body), parse(group));
+}

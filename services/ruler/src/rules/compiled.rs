@@ -8,7 +8,7 @@ use varve_promql::parse::{Options, parse_expr};
 use varve_runtime::config::HumanDuration;
 use varve_template::Template;
 
-use super::format::{GroupConfig, RuleConfig, Strategy, Text};
+use super::format::{GroupConfig, RuleConfig, Strategy};
 use crate::Config;
 use crate::schedule::Schedule;
 use crate::storage::Scope;
@@ -97,10 +97,11 @@ impl Group {
         settings: &Config,
         parse_options: &Options,
     ) -> Result<Self, String> {
-        let GroupConfig { name, interval, query_offset, limit, labels, .. } = config;
+        let GroupConfig { name, interval, limit, labels, .. } = config;
         if name.is_empty() {
             return Err("group name must not be empty".to_owned());
         }
+        config.check_source_tenants(&key.tenant)?;
         let ms_or = |value: Option<HumanDuration>, default| value.unwrap_or(default).as_ms();
         // An interval of 0 selects the default.
         let interval = interval.filter(|interval| interval.as_ms() > 0);
@@ -121,10 +122,13 @@ impl Group {
             return Err(errors.join("; "));
         }
         Ok(Self {
-            schedule: Schedule::new(interval, &key.file, &schedule_name),
+            schedule: match config.align_evaluation_time_on_interval {
+                true => Schedule::aligned(interval),
+                false => Schedule::new(interval, &key.file, &schedule_name),
+            },
             interval,
-            offset: ms_or(*query_offset, settings.query_offset),
-            limit: usize::try_from(*limit).unwrap_or(0),
+            offset: ms_or(config.offset()?, settings.query_offset),
+            limit: limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(0),
             strategy: config.partial_response_strategy,
             rules,
             config: config.clone(),
@@ -154,7 +158,7 @@ impl Kind {
 impl Rule {
     fn new(
         config: &RuleConfig,
-        group_labels: &BTreeMap<String, Text>,
+        group_labels: &BTreeMap<String, String>,
         each: Option<&ForEachValue>,
         parse_options: &Options,
         earlier: &[Self],
@@ -172,16 +176,17 @@ impl Rule {
         }
         let labels = group_labels.iter().chain(&config.labels);
         let labels: BTreeMap<String, String> =
-            labels.map(|(name, Text(value))| (name.clone(), value.clone())).collect();
+            labels.map(|(name, value)| (name.clone(), value.clone())).collect();
         if labels.contains_key(METRIC_NAME) {
             return Err(rule_error(format!("invalid label name: {METRIC_NAME}")));
         }
         Labels::from_pairs(&labels).map_err(|e| rule_error(e.to_string()))?;
+        let ms = |duration: Option<HumanDuration>| duration.map_or(0, HumanDuration::as_ms);
         let kind = if config.alert.is_empty() {
             let extra = [
                 (!config.annotations.is_empty(), "annotations"),
-                (config.for_duration.is_some(), "for"),
-                (config.keep_firing_for.is_some(), "keep_firing_for"),
+                (ms(config.for_duration) > 0, "for"),
+                (ms(config.keep_firing_for) > 0, "keep_firing_for"),
             ];
             if let Some((_, field)) = extra.iter().find(|(set, _)| *set) {
                 return Err(rule_error(format!("invalid field '{field}' in recording rule")));
@@ -195,10 +200,7 @@ impl Rule {
                 let parsed = Template::parse(text);
                 Ok((name.clone(), parsed.map_err(|e| rule_error(format!("{name}: {e}")))?))
             };
-            let ms = |duration: Option<HumanDuration>| duration.map_or(0, HumanDuration::as_ms);
-            let annotations = config.annotations.iter();
-            let raw_annotations: BTreeMap<String, String> =
-                annotations.map(|(name, Text(text))| (name.clone(), text.clone())).collect();
+            let raw_annotations = config.annotations.clone();
             Kind::Alert {
                 durations: Durations {
                     for_ms: ms(config.for_duration),
@@ -264,7 +266,8 @@ mod tests {
             .iter()
             .map(|(rule, expr, _)| format!("  - {{{rule}, expr: '{expr}'}}\n"))
             .collect();
-        let file = RuleFile::parse(&format!("groups:\n- name: n\n  rules:\n{text}")).unwrap();
+        let file = RuleFile::parse(format!("groups:\n- name: n\n  rules:\n{text}").as_bytes(), "f")
+            .unwrap();
         let tenant = TenantId::anonymous();
         let key = GroupKey { tenant, file: "f".into(), name: "n".into(), each: None };
         let group = Group::new(key, &file.groups[0], &Config::default(), &Options::all()).unwrap();

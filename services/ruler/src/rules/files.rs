@@ -20,13 +20,13 @@ pub(crate) struct CachedFile {
 impl CachedFile {
     /// Reads the file again, and parses it if its contents have changed.
     pub(crate) fn refresh(&mut self, path: &Path) {
-        let read = std::fs::read_to_string(path).map_err(|e| e.to_string());
-        let hash = read.as_ref().ok().map(|text| xxh64(text.as_bytes(), 0));
+        let read = std::fs::read(path).map_err(|e| e.to_string());
+        let hash = read.as_ref().ok().map(|bytes| xxh64(bytes, 0));
         if hash.is_some() && hash == self.hash {
             return;
         }
         self.hash = hash;
-        match read.and_then(|text| RuleFile::parse(&text)) {
+        match read.and_then(|bytes| RuleFile::parse(&bytes, &path.to_string_lossy())) {
             Ok(file) => (self.groups, self.error) = (file.groups, None),
             Err(error) => self.error = Some(error),
         }

@@ -1,16 +1,18 @@
-//! The Prometheus rule file format, extended with Thanos' `partial_response_strategy`.
+//! The Prometheus rule file format, with the extensions of Thanos and Mimir.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use serde::de::{Error, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
-use varve_runtime::config::HumanDuration;
+use serde::{Deserialize, Serialize};
+use varve_model::TenantId;
+use varve_runtime::config::{HumanDuration, parse_first_document};
 
 /// The contents of a rule file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RuleFile {
+    /// The namespace in a file that `mimirtool` has exported. The path of the file replaces it.
+    #[serde(rename = "namespace", skip_serializing)]
+    _namespace: String,
     pub(crate) groups: Vec<GroupConfig>,
 }
 
@@ -18,20 +20,59 @@ pub(crate) struct RuleFile {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct GroupConfig {
-    #[serde(deserialize_with = "text")]
     pub(crate) name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) interval: Option<HumanDuration>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) query_offset: Option<HumanDuration>,
+    /// Mimir's earlier name for `query_offset`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) evaluation_delay: Option<HumanDuration>,
+    /// Whether the group is evaluated at multiples of its interval, as in Mimir.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) align_evaluation_time_on_interval: bool,
+    /// The tenants that a Mimir group reads. Only the group's own tenant is supported.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) source_tenants: Vec<String>,
     /// Maximum number of series or alerts that each rule may produce. 0 or less means no limit.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) limit: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<i64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) labels: BTreeMap<String, Text>,
+    pub(crate) labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Strategy::is_default")]
     pub(crate) partial_response_strategy: Strategy,
     pub(crate) rules: Vec<RuleConfig>,
+}
+
+impl GroupConfig {
+    /// Returns the group's own query offset, from `query_offset` or `evaluation_delay`.
+    ///
+    /// # Errors
+    /// Fails if the two fields have different values other than 0.
+    pub(crate) fn offset(&self) -> Result<Option<HumanDuration>, String> {
+        match (self.query_offset, self.evaluation_delay) {
+            (Some(offset), Some(delay)) if offset != delay && offset.min(delay).as_ms() > 0 => {
+                Err(format!(
+                    "group {:?}: query_offset ({offset}) and evaluation_delay ({delay}) differ; \
+                     remove evaluation_delay",
+                    self.name
+                ))
+            }
+            (offset, delay) => Ok(offset.max(delay)),
+        }
+    }
+
+    /// Checks that `source_tenants` names no tenant other than `own`.
+    pub(crate) fn check_source_tenants(&self, own: &TenantId) -> Result<(), String> {
+        match self.source_tenants.iter().find(|tenant| *tenant != own.as_str()) {
+            None => Ok(()),
+            Some(other) => Err(format!(
+                "group {:?}: source_tenants contains {other:?}, but rules can read only their own \
+                 tenant {own}; move the group to that tenant or remove source_tenants",
+                self.name
+            )),
+        }
+    }
 }
 
 /// The behavior when a query result is incomplete, such as when a federated cluster is unavailable.
@@ -40,10 +81,10 @@ pub(crate) struct GroupConfig {
 pub(crate) enum Strategy {
     /// The evaluation fails.
     #[default]
-    #[serde(alias = "ABORT")]
+    #[serde(alias = "ABORT", alias = "Abort")]
     Abort,
     /// The evaluation continues with the partial result.
-    #[serde(alias = "WARN")]
+    #[serde(alias = "WARN", alias = "Warn")]
     Warn,
 }
 
@@ -57,80 +98,38 @@ impl Strategy {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RuleConfig {
-    #[serde(deserialize_with = "text", skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) record: String,
-    #[serde(deserialize_with = "text", skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) alert: String,
-    #[serde(deserialize_with = "text")]
     pub(crate) expr: String,
     #[serde(rename = "for", skip_serializing_if = "Option::is_none")]
     pub(crate) for_duration: Option<HumanDuration>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) keep_firing_for: Option<HumanDuration>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) labels: BTreeMap<String, Text>,
+    pub(crate) labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) annotations: BTreeMap<String, Text>,
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_zero(number: &i64) -> bool {
-    *number == 0
-}
-
-/// A string that also accepts YAML numbers and booleans, as in `severity: 1`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Text(pub(crate) String);
-
-impl<'de> Deserialize<'de> for Text {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        text(from).map(Self)
+impl From<GroupConfig> for RuleFile {
+    fn from(group: GroupConfig) -> Self {
+        Self { groups: vec![group], ..Self::default() }
     }
-}
-
-fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    struct ScalarVisitor;
-    impl Visitor<'_> for ScalarVisitor {
-        type Value = String;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a string")
-        }
-
-        fn visit_str<E: Error>(self, text: &str) -> Result<String, E> {
-            Ok(text.to_owned())
-        }
-
-        fn visit_bool<E: Error>(self, on: bool) -> Result<String, E> {
-            Ok(on.to_string())
-        }
-
-        fn visit_i64<E: Error>(self, number: i64) -> Result<String, E> {
-            Ok(number.to_string())
-        }
-
-        fn visit_u64<E: Error>(self, number: u64) -> Result<String, E> {
-            Ok(number.to_string())
-        }
-
-        fn visit_f64<E: Error>(self, number: f64) -> Result<String, E> {
-            Ok(number.to_string())
-        }
-
-        fn visit_unit<E: Error>(self) -> Result<String, E> {
-            Ok(String::new())
-        }
-    }
-    from.deserialize_any(ScalarVisitor)
 }
 
 impl RuleFile {
-    /// Parses a rule file, without validating its expressions and templates.
+    /// Parses a rule file, without validating its expressions and templates. Like Prometheus, reads
+    /// only the first YAML document. `path` names the file in the warning about other documents.
     ///
     /// # Errors
     /// Fails if the YAML is invalid or a group name is repeated.
-    pub(crate) fn parse(yaml: &str) -> Result<Self, String> {
-        let file: Self = varve_runtime::config::parse(yaml).map_err(|e| e.to_string())?;
+    pub(crate) fn parse(yaml: &[u8], path: &str) -> Result<Self, String> {
+        let (file, has_more) = parse_first_document::<Self>(yaml).map_err(|e| e.to_string())?;
+        if has_more {
+            tracing::warn!(path, "rule file has several YAML documents, loading only the first");
+        }
         let mut seen = BTreeSet::new();
         match file.groups.iter().find(|group| !seen.insert(&group.name)) {
             Some(duplicate) => {

@@ -5,6 +5,8 @@ mod compiled;
 mod files;
 mod format;
 mod stored;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
 pub(crate) use files::{CachedFile, paths};

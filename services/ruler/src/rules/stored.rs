@@ -68,16 +68,27 @@ impl RuleStore {
     }
 
     /// Writes a group, replacing any group of the same name in the namespace.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if the object would be too large to be read again.
     pub(crate) async fn write(
         bucket: &Bucket,
         tenant: &TenantId,
         namespace: &str,
         group: &GroupConfig,
     ) -> Result<(), Error> {
-        let file = RuleFile { groups: vec![group.clone()] };
+        let file = RuleFile::from(group.clone());
         let yaml =
             varve_runtime::config::to_yaml(&file).map_err(|e| Error::invalid(e.to_string()))?;
         let text = format!("# {}\n{yaml}", serde_json::Value::from(namespace));
+        if text.len() as u64 > MAX_BYTES {
+            return Err(Error::invalid(format!(
+                "group {:?} has {} bytes with its aliases expanded, more than the limit of \
+                 {MAX_BYTES}; split the group",
+                group.name,
+                text.len()
+            )));
+        }
         Ok(bucket.put(&path(tenant, namespace, &group.name), Bytes::from(text)).await?)
     }
 
@@ -103,6 +114,20 @@ fn parse(bytes: &[u8]) -> Result<(String, GroupConfig), String> {
     let first = text.lines().next().and_then(|line| line.strip_prefix("# "));
     let namespace = first.and_then(|json| serde_json::from_str(json).ok());
     let namespace = namespace.ok_or("the first line does not contain a namespace")?;
-    let mut groups = RuleFile::parse(text)?.groups;
+    let mut groups =
+        varve_runtime::config::from_yaml::<RuleFile>(text).map_err(|e| e.to_string())?.groups;
     Ok((namespace, groups.pop().ok_or("the stored object contains no rule group")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_of_earlier_builds_are_readable() {
+        let object =
+            "# \"ns\"\ngroups:\n- name: g\n  rules:\n  - record: r\n    expr: |\n      \tup\n";
+        let (namespace, group) = parse(object.as_bytes()).unwrap();
+        assert_eq!([&namespace, &group.rules[0].expr], ["ns", "\tup\n"]);
+    }
 }
