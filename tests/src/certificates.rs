@@ -56,3 +56,13 @@ impl Authority {
         CertificateFiles { cert, key: file }
     }
 }
+
+/// Writes a self-signed certificate for `host` and its key to one PEM file. Like the certificates
+/// of `openssl req -x509`, it is marked as a CA.
+pub fn write_self_signed(path: &Path, host: &str) {
+    let key = KeyPair::generate().expect("generate a key");
+    let mut params = CertificateParams::new([host.to_owned()]).expect("valid host name");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let certificate = params.self_signed(&key).expect("sign");
+    std::fs::write(path, certificate.pem() + &key.serialize_pem()).expect("write a certificate");
+}

@@ -59,7 +59,8 @@ pub(crate) async fn exchange(request: reqwest::RequestBuilder) -> Response {
 /// Returns a client builder that accepts any server certificate. Tests of certificate verification
 /// must configure their own trust settings.
 pub fn builder() -> reqwest::ClientBuilder {
-    varve_tls::http_client().tls_danger_accept_invalid_certs(true)
+    varve_tls::install_crypto_provider();
+    reqwest::Client::builder().tls_danger_accept_invalid_certs(true)
 }
 
 /// Returns a client without connection pooling, so that requests reach a restarted server.

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::{Certificate, Client};
+use reqwest::Client;
 use serde_json::{Value, json};
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::certificates::Authority;
@@ -96,10 +96,9 @@ fn prometheus_writes_over_tls_with_basic_auth() {
 
     // A certificate from another CA replaces the first certificate without a restart.
     let client_trusting = |authority: &Authority| {
-        let pem = std::fs::read(&authority.file).expect("read a certificate");
-        let certificate = Certificate::from_pem(&pem).expect("parse the certificate");
-        let builder =
-            varve_tls::http_client().pool_max_idle_per_host(0).tls_certs_only([certificate]);
+        let pem = std::fs::read_to_string(&authority.file).expect("read a certificate");
+        let tls = varve_tls::ClientTls::trusting(&pem, "the CA").expect("parse the certificate");
+        let builder = tls.http_client().pool_max_idle_per_host(0);
         builder.build().expect("build a client")
     };
     let ready = |client: &Client| http::send(client.get(varve.url("/-/ready"))).status;

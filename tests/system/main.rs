@@ -19,6 +19,7 @@ mod compaction;
 mod compare_tool;
 mod configuration;
 mod crash;
+mod credentials;
 mod deletions;
 mod differential;
 mod end_to_end;

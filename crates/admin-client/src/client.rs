@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
+use reqwest::{Client, RequestBuilder, Response};
 use serde::Deserialize;
 use varve_model::with_causes;
+use varve_runtime::Files;
+use varve_tls::ClientTls;
 use varve_wire::v1::ClusterStatus;
 
 use crate::ClientError;
@@ -42,16 +44,9 @@ impl AdminClient {
     /// # Errors
     /// Fails if a certificate file cannot be read or parsed.
     pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
-        let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|e| format!("failed to read {}: {e}", path.display()))
-        };
-        let mut builder = varve_tls::http_client().timeout(REQUEST_TIMEOUT);
-        if let Some(path) = &options.ca_file {
-            builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&read(path)?)?);
-        }
-        if let Some(path) = &options.identity_file {
-            builder = builder.identity(Identity::from_pem(&read(path)?)?);
-        }
+        let identity = options.identity_file.as_deref().map(|path| (path, path));
+        let tls = ClientTls::read(&mut Files::default(), options.ca_file.as_deref(), identity)?;
+        let builder = tls.http_client().timeout(REQUEST_TIMEOUT);
         Ok(Self { url: options.url, token: options.token, http: builder.build()? })
     }
 

@@ -86,6 +86,9 @@ impl AlertmanagerConfig {
         if self.basic_auth.is_some() && self.authorization.is_some() {
             return error("at most one of basic_auth and authorization can be set");
         }
+        if self.tls_config.cert_file.is_some() != self.tls_config.key_file.is_some() {
+            return error("tls_config.cert_file and tls_config.key_file must be set together");
+        }
         let mut targets = self.static_configs.iter().flat_map(|set| &set.targets);
         // Check the format only if there are no relabeling rules, which could make any target
         // valid.
@@ -116,7 +119,8 @@ pub struct BasicAuth {
     pub username: String,
     /// Password for basic authentication.
     pub password: String,
-    /// File that contains the password. Takes precedence over `password`.
+    /// File that contains the password. Takes precedence over `password`, and is reloaded when it
+    /// changes.
     pub password_file: Option<PathBuf>,
 }
 
@@ -129,7 +133,8 @@ pub struct Authorization {
     pub kind: String,
     /// Credentials, such as a bearer token.
     pub credentials: String,
-    /// File that contains the credentials. Takes precedence over `credentials`.
+    /// File that contains the credentials. Takes precedence over `credentials`, and is reloaded
+    /// when it changes.
     pub credentials_file: Option<PathBuf>,
 }
 
@@ -140,7 +145,8 @@ impl Default for Authorization {
     }
 }
 
-/// TLS settings for connections to Alertmanagers. All files are in PEM format.
+/// TLS settings for connections to Alertmanagers. All files are in PEM format, and are reloaded
+/// when they change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TlsConfig {

@@ -8,7 +8,7 @@ use reqwest::Client;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, with_causes};
 
 /// Age after which the keys are fetched again, because a key may have been revoked.
 const JWKS_MAX_AGE: Duration = Duration::from_secs(3600);
@@ -89,7 +89,7 @@ async fn fetch_keys(issuer: &str) -> Result<JwkSet, String> {
 
 async fn get<T: DeserializeOwned>(client: &Client, url: &str) -> Result<T, String> {
     let response = client.get(url).send().await.and_then(reqwest::Response::error_for_status);
-    let body = response.map_err(|e| e.to_string())?.bytes().await.map_err(|e| e.to_string())?;
+    let body = response.map_err(|e| with_causes(&e))?.bytes().await.map_err(|e| e.to_string())?;
     serde_json::from_slice(&body)
         .map_err(|e| format!("failed to parse the response from {url}: {e}"))
 }

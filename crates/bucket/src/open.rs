@@ -20,8 +20,9 @@ use parking_lot::Mutex;
 use varve_disk::RealDisk;
 use varve_runtime::config::environment;
 
+use crate::http::Connector;
 use crate::local::LocalStore;
-use crate::{BucketConfig, BucketError, Result};
+use crate::{BucketConfig, BucketError, Result, google_credentials};
 
 /// The two clients of an opened store.
 pub(crate) struct StorePair {
@@ -128,7 +129,6 @@ fn build_clients(
     config: &BucketConfig,
     build: impl Fn(RetryConfig) -> Result<Store, String>,
 ) -> Result<(Store, Store), String> {
-    varve_tls::install_crypto_provider();
     let none = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     let retrying = RetryConfig {
         max_retries: config.max_retries as usize,
@@ -197,7 +197,9 @@ fn default_client_options() -> ClientOptions {
 }
 
 fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = AmazonS3Builder::new().with_client_options(default_client_options());
+    let builder = AmazonS3Builder::new()
+        .with_client_options(default_client_options())
+        .with_http_connector(Connector);
     let set = |b: AmazonS3Builder, key: AmazonS3ConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["AWS_"], config, set)?;
     let built = builder.with_bucket_name(bucket).with_retry(retry).build();
@@ -205,7 +207,9 @@ fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, 
 }
 
 fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = MicrosoftAzureBuilder::new().with_client_options(default_client_options());
+    let builder = MicrosoftAzureBuilder::new()
+        .with_client_options(default_client_options())
+        .with_http_connector(Connector);
     let set =
         |b: MicrosoftAzureBuilder, key: AzureConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["AZURE_", "MSI_ENDPOINT"], config, set)?;
@@ -214,11 +218,14 @@ fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<S
 }
 
 fn gcs(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
-    let builder = GoogleCloudStorageBuilder::new().with_client_options(default_client_options());
+    let builder = GoogleCloudStorageBuilder::new()
+        .with_client_options(default_client_options())
+        .with_http_connector(Connector);
     let set =
         |b: GoogleCloudStorageBuilder, key: GoogleConfigKey, value: &str| b.with_config(key, value);
     let builder = configure(builder, &["SERVICE_ACCOUNT", "GOOGLE_"], config, set)?;
-    let built = builder.with_bucket_name(bucket).with_retry(retry).build();
+    let builder = builder.with_bucket_name(bucket).with_retry(retry);
+    let built = google_credentials::reload_on_change(builder)?.build();
     Ok(Arc::new(built.map_err(|e| e.to_string())?))
 }
 

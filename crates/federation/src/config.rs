@@ -9,8 +9,9 @@ use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use varve_model::TenantId;
+use varve_runtime::Files;
 use varve_runtime::config::{HumanDuration, ListenAddress};
-use varve_tls::ListenerTls;
+use varve_tls::{ClientTls, ListenerTls};
 
 /// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -229,11 +230,9 @@ impl ClusterConfig {
         Ok(headers)
     }
 
-    /// Reads the file at `path`, if one is configured.
-    pub(crate) fn read(&self, path: &Option<PathBuf>) -> Result<Option<Vec<u8>>, ConfigError> {
-        let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|e| self.error(&format!("file {}", path.display()), &e))
-        };
-        path.as_ref().map(read).transpose()
+    /// Reads `ca_file` and `identity_file`.
+    pub(crate) fn read_tls(&self, files: &mut Files) -> Result<ClientTls, String> {
+        let identity = self.identity_file.as_deref().map(|path| (path, path));
+        ClientTls::read(files, self.ca_file.as_deref(), identity)
     }
 }

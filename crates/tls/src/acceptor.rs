@@ -1,15 +1,17 @@
 //! The server side of TLS connections.
 
+use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustls::ServerConfig;
+use rustls::{Error, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use varve_runtime::{Files, watch_files};
+use varve_runtime::{Files, RateLimitedLog, watch_files};
 
 use crate::{ListenerTls, Stream};
 
@@ -38,9 +40,23 @@ impl Acceptor {
     /// Wraps an accepted TCP connection. The handshake runs on the first read or write.
     pub fn accept(&self, stream: TcpStream) -> Stream {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.0.borrow()));
+        let client = stream.peer_addr().ok();
         Stream::handshaking(async move {
             let accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
-            accepted.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?
+            let accepted = accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
+            accepted.inspect_err(|error| log_rejected_certificate(error, client))
         })
+    }
+}
+
+/// Logs the reason for rejecting a certificate, because the client receives only an alert code.
+fn log_rejected_certificate(error: &io::Error, client: Option<SocketAddr>) {
+    static LOG: RateLimitedLog = RateLimitedLog::new(Duration::from_secs(10));
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
+    if matches!(cause, Some(Error::InvalidCertificate(_) | Error::Other(_)))
+        && let Some(suppressed) = LOG.pass(Instant::now())
+    {
+        let client = client.map(tracing::field::display);
+        tracing::warn!(client, suppressed, %error, "rejected a client certificate");
     }
 }

@@ -1,13 +1,16 @@
 //! TLS settings for a listener.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use rustls::server::WebPkiClientVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 use serde::{Deserialize, Serialize};
 use varve_runtime::Files;
 
-use crate::pem::{Identity, provider, roots};
+use crate::pem::{provider, read_identity};
+use crate::trust::TrustStore;
+use crate::verifier::ClientVerifier;
 
 /// TLS settings for a listener, compatible with `tls_server_config` in the Prometheus web
 /// configuration. TLS is disabled if no key is set.
@@ -75,7 +78,6 @@ impl ListenerTls {
                 .filter(|(version, _)| (self.min_version..=max_version).contains(version))
                 .map(|(_, version)| version)
                 .collect();
-        let text = |e: &dyn std::fmt::Display| e.to_string();
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)
             .map_err(|e| format!("invalid min_version or max_version: {e}"))?;
@@ -89,20 +91,15 @@ impl ListenerTls {
                 if !has_ca {
                     return Err("client_auth_type requires client_ca_file to be set".to_owned());
                 }
-                let roots = roots(files, &base_dir.join(&self.client_ca_file))?;
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-                let verifier = match policy {
-                    ClientAuth::VerifyClientCertIfGiven => verifier.allow_unauthenticated(),
-                    _ => verifier,
-                };
-                builder.with_client_cert_verifier(verifier.build().map_err(|e| text(&e))?)
+                let trusted = TrustStore::read(files, &base_dir.join(&self.client_ca_file))?;
+                let is_required = policy == ClientAuth::RequireAndVerifyClientCert;
+                let verifier = ClientVerifier::new(trusted, is_required)?;
+                builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
         let [cert, key] = [&self.cert_file, &self.key_file].map(|file| base_dir.join(file));
-        let Identity { chain, key } = Identity::read(files, &cert, &key)?;
-        let mut server = builder
-            .with_single_cert(chain, key)
-            .map_err(|e| format!("failed to load certificate {}: {e}", cert.display()))?;
+        let identity = SingleCertAndKey::from(read_identity(files, &cert, &key)?);
+        let mut server = builder.with_cert_resolver(Arc::new(identity));
         server.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(server)
     }

@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use reqwest::{Certificate, Identity};
+use tokio::sync::watch;
+use varve_model::with_causes;
+use varve_runtime::{Files, watch_files};
+use varve_tls::ClientTls;
 
 use super::PostableAlert;
 use crate::AlertmanagerConfig;
@@ -20,57 +23,64 @@ const FAILURE_RETENTION: Duration = Duration::from_secs(300);
 /// An HTTP client with the credentials and TLS settings of one Alertmanager set.
 #[derive(Clone)]
 pub(super) struct Client {
-    client: reqwest::Client,
-    user: Option<(String, String)>,
+    transport: watch::Receiver<Arc<Transport>>,
     metrics: Metrics,
     /// The time and error of the last request, for each URL whose last request failed.
     failed: Arc<Mutex<BTreeMap<String, (Instant, String)>>>,
 }
 
-fn read(path: &PathBuf) -> Result<Vec<u8>, String> {
-    std::fs::read(path)
-        .map_err(|e| format!("ruler.alerting: failed to read {}: {e}", path.display()))
+/// The parts of a client that are replaced when a credential or certificate file changes.
+pub(super) struct Transport {
+    client: reqwest::Client,
+    user: Option<(String, String)>,
 }
 
 /// Returns the trimmed contents of `file` if it is set, and `text` otherwise.
-fn secret(text: &str, file: Option<&PathBuf>) -> Result<String, String> {
+fn secret(files: &mut Files, text: &str, file: Option<&PathBuf>) -> Result<String, String> {
     match file {
         None => Ok(text.to_owned()),
-        Some(path) => Ok(String::from_utf8_lossy(&read(path)?).trim().to_owned()),
+        Some(path) => Ok(files.read_text(path)?.trim().to_owned()),
+    }
+}
+
+impl Transport {
+    pub(super) fn read(files: &mut Files, config: &AlertmanagerConfig) -> Result<Self, String> {
+        let tls = &config.tls_config;
+        let identity = tls.cert_file.as_deref().zip(tls.key_file.as_deref());
+        let mut builder = ClientTls::read(files, tls.ca_file.as_deref(), identity)?
+            .insecure_skip_verify(tls.insecure_skip_verify)
+            .http_client()
+            .timeout(config.timeout.0);
+        if let Some(auth) = &config.authorization {
+            let credentials = secret(files, &auth.credentials, auth.credentials_file.as_ref())?;
+            let value = HeaderValue::from_str(&format!("{} {credentials}", auth.kind));
+            let mut value = value.map_err(|e| format!("invalid authorization: {e}"))?;
+            value.set_sensitive(true);
+            builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
+        }
+        let user = config.basic_auth.as_ref().map(|auth| {
+            let password = secret(files, &auth.password, auth.password_file.as_ref());
+            password.map(|password| (auth.username.clone(), password))
+        });
+        Ok(Self { client: builder.build().map_err(|e| with_causes(&e))?, user: user.transpose()? })
+    }
+
+    fn request(&self, address: &str) -> reqwest::RequestBuilder {
+        let request = self.client.post(address);
+        match &self.user {
+            Some((user, password)) => request.basic_auth(user, Some(password)),
+            None => request,
+        }
     }
 }
 
 impl Client {
     pub(super) fn new(config: &AlertmanagerConfig, metrics: Metrics) -> Result<Self, String> {
-        let error = |e: &dyn std::fmt::Display| format!("ruler.alerting: {e}");
-        let mut builder = varve_tls::http_client().timeout(config.timeout.0);
-        let tls = &config.tls_config;
-        if let Some(path) = &tls.ca_file {
-            let certificates = Certificate::from_pem_bundle(&read(path)?).map_err(|e| error(&e))?;
-            builder = builder.tls_certs_merge(certificates);
-        }
-        if let (Some(certificate), Some(key)) = (&tls.cert_file, &tls.key_file) {
-            let pem = [read(certificate)?, read(key)?].concat();
-            builder = builder.identity(Identity::from_pem(&pem).map_err(|e| error(&e))?);
-        }
-        if tls.insecure_skip_verify {
-            builder = builder.tls_danger_accept_invalid_certs(true);
-        }
-        if let Some(auth) = &config.authorization {
-            let credentials = secret(&auth.credentials, auth.credentials_file.as_ref())?;
-            let value = HeaderValue::from_str(&format!("{} {credentials}", auth.kind));
-            let mut value = value.map_err(|e| error(&e))?;
-            value.set_sensitive(true);
-            builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
-        }
-        let user = config.basic_auth.as_ref().map(|auth| {
-            Ok::<_, String>((
-                auth.username.clone(),
-                secret(&auth.password, auth.password_file.as_ref())?,
-            ))
-        });
-        let client = builder.build().map_err(|e| error(&e))?;
-        Ok(Self { client, user: user.transpose()?, metrics, failed: Arc::default() })
+        let config = config.clone();
+        let read = move |files: &mut Files| Transport::read(files, &config);
+        let transport = watch_files("Alertmanager credentials", read);
+        let transport = transport.map_err(|e| format!("ruler.alerting: {e}"))?;
+        Ok(Self { transport, metrics, failed: Arc::default() })
     }
 
     /// Returns the URL and error of each Alertmanager whose last request failed recently.
@@ -87,10 +97,7 @@ impl Client {
 
     /// Sends alerts to one Alertmanager, without retries.
     pub(super) async fn post(&self, address: &str, alerts: &[PostableAlert]) {
-        let mut request = self.client.post(address).json(alerts);
-        if let Some((user, password)) = &self.user {
-            request = request.basic_auth(user, Some(password));
-        }
+        let request = self.transport.borrow().request(address).json(alerts);
         let result = match request.send().await {
             Ok(response) if response.status().is_success() => Ok(()),
             Ok(response) => {
@@ -98,7 +105,7 @@ impl Client {
                 let text = response.text().await.unwrap_or_default();
                 Err(format!("{status}: {}", text.chars().take(500).collect::<String>()))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(with_causes(&error)),
         };
         let counter = match &result {
             Ok(()) => {

@@ -12,11 +12,12 @@ use serde::Serialize;
 use varve_model::Labels;
 use varve_model::date::CivilTime;
 use varve_relabel::{Rule as Relabel, relabel};
+use varve_runtime::Files;
 
 use crate::alerts::Alert;
 use crate::metrics::Metrics;
 use crate::{AlertingConfig, AlertmanagerConfig};
-use client::Client;
+use client::{Client, Transport};
 use targets::Targets;
 
 /// An alert that is due to be sent, before relabeling.
@@ -45,12 +46,9 @@ struct PostableAlert {
 
 /// Reads the certificates and secrets that `config` refers to, and returns the errors.
 pub fn check_files(config: &AlertingConfig) -> Vec<String> {
-    let metrics = match Metrics::new(&Registry::new()) {
-        Ok(metrics) => metrics,
-        Err(error) => return vec![error.to_string()],
-    };
-    let clients = config.alertmanagers.iter().map(|set| Client::new(set, metrics.clone()));
-    clients.filter_map(Result::err).collect()
+    let sets = config.alertmanagers.iter();
+    let errors = sets.filter_map(|set| Transport::read(&mut Files::default(), set).err());
+    errors.map(|error| format!("ruler.alerting: {error}")).collect()
 }
 
 /// Sends alerts to all configured and discovered Alertmanagers.

@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use prost::Message;
-use reqwest::{Certificate, Client, Identity, RequestBuilder, Response};
+use reqwest::{Client, RequestBuilder, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Subexpr};
+use varve_runtime::watch_files;
 use varve_wire::OWN_DATA_HEADER;
 use varve_wire::v1::ExecuteResponse;
 
@@ -30,7 +32,8 @@ const ENTRY_OVERHEAD: usize = 64;
 /// An HTTP client for one cluster.
 #[derive(Debug)]
 pub(crate) struct HttpClient {
-    client: Client,
+    /// Replaced when a certificate file changes.
+    client: watch::Receiver<Arc<Client>>,
     base: String,
     tenant: Option<TenantId>,
 }
@@ -63,21 +66,18 @@ struct Data<T> {
 impl HttpClient {
     /// Creates a client without connecting.
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
-        let headers = config.header_map()?;
-        let mut client =
-            varve_tls::http_client().default_headers(headers).connect_timeout(CONNECT_TIMEOUT);
-        if let Some(pem) = config.read(&config.ca_file)? {
-            let certificates = Certificate::from_pem_bundle(&pem);
-            let certificates = certificates.map_err(|e| config.error("ca_file", &e))?;
-            client = client.tls_certs_merge(certificates);
-        }
-        if let Some(pem) = config.read(&config.identity_file)? {
-            let identity = Identity::from_pem(&pem);
-            client = client.identity(identity.map_err(|e| config.error("identity_file", &e))?);
-        }
-        let client = client.build().map_err(|e| config.error("HTTP client settings", &e))?;
+        let (headers, cluster) = (config.header_map()?, config.clone());
+        let client = watch_files("certificates", move |files| {
+            let builder = cluster.read_tls(files)?.http_client().default_headers(headers.clone());
+            builder.connect_timeout(CONNECT_TIMEOUT).build().map_err(|e| e.to_string())
+        });
+        let client = client.map_err(|e| config.error("TLS settings", &e))?;
         let base = config.url.trim_end_matches('/').to_owned();
         Ok(Self { client, base, tenant: config.tenant()? })
+    }
+
+    fn client(&self) -> Arc<Client> {
+        Arc::clone(&self.client.borrow())
     }
 
     /// Sends a request. Any status other than 2xx is returned as an error.
@@ -124,7 +124,7 @@ impl HttpClient {
         if range.end < i64::MAX {
             params.push(("end", seconds(range.end)));
         }
-        let request = self.client.get(format!("{}/api/v1/{path}", self.base)).query(&params);
+        let request = self.client().get(format!("{}/api/v1/{path}", self.base)).query(&params);
         let mut response = self.send(request, tenant).await?;
         let (mut body, mut reserved) = (Vec::new(), Reservation::new(budget, 0)?);
         while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
@@ -148,7 +148,7 @@ pub(crate) fn seconds(ms: i64) -> String {
 impl ClusterClient for HttpClient {
     async fn is_reachable(&self) -> bool {
         let url = format!("{}/api/v1/status/buildinfo", self.base);
-        let response = self.client.get(url).timeout(CONNECT_TIMEOUT).send().await;
+        let response = self.client().get(url).timeout(CONNECT_TIMEOUT).send().await;
         response.is_ok_and(|response| !response.status().is_server_error())
     }
 
@@ -214,7 +214,7 @@ impl ClusterClient for HttpClient {
             ("timeout", format!("{}ms", deadline.as_millis())),
         ]);
         form.extend(part.aggregation.map(|op| ("aggregation", op.as_str().to_owned())));
-        let request = self.client.post(format!("{}/api/v1/execute", self.base)).form(&form);
+        let request = self.client().post(format!("{}/api/v1/execute", self.base)).form(&form);
         let starts = execution.start_timestamps.to_string();
         let request = request.header("X-Prometheus-Use-Start-Timestamps", starts);
         let response = self.send(request, tenant).await?;

@@ -34,7 +34,7 @@ impl HttpClient {
             queries: vec![query],
             accepted_response_types: vec![v1::read_request::ResponseType::StreamedXorChunks as i32],
         });
-        let request = self.client.post(format!("{}/api/v1/read", self.base)).body(body);
+        let request = self.client().post(format!("{}/api/v1/read", self.base)).body(body);
         let request = request
             .header("Content-Type", "application/x-protobuf")
             .header("Content-Encoding", "snappy")

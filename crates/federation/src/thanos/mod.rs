@@ -9,12 +9,15 @@ use std::error::Error as _;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Extensions, Request, Status};
+use tower::service_fn;
 use varve_model::{Error, Exemplar, Labels, MatchOp, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats};
+use varve_tls::Connector;
 use varve_wire::thanos::info::InfoRequest;
 use varve_wire::thanos::info::info_client::InfoClient;
 use varve_wire::thanos::store_client;
@@ -22,7 +25,7 @@ use varve_wire::thanos::{CLUSTER_LABEL, LabelMatcher, TENANT_HEADER, TIME_BOUNDS
 
 use crate::client::{CONNECT_TIMEOUT, ClusterClient, Failure, ReadResult, unavailable};
 use crate::lists::{ListQuery, ListResult};
-use crate::{Config, ConfigError, Kind};
+use crate::{ClusterConfig, Config, ConfigError, Kind};
 
 /// Maximum accepted message size in bytes, large enough for a long series.
 const MAX_MESSAGE: usize = 256 << 20;
@@ -40,23 +43,6 @@ impl StoreClient {
     /// Creates the client for the cluster at index `at` in the configuration. Does not connect yet.
     pub(crate) fn new(config: &Config, at: usize) -> Result<Self, ConfigError> {
         let cluster = &config.clusters[at];
-        let address = cluster.address()?;
-        let endpoint = Endpoint::from_shared(address.to_string());
-        let mut endpoint = endpoint
-            .map_err(|e| cluster.error("URL", &e))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20);
-        if address.scheme() == "https" {
-            let mut tls = ClientTlsConfig::new().with_native_roots();
-            if let Some(pem) = cluster.read(&cluster.ca_file)? {
-                tls = tls.ca_certificate(Certificate::from_pem(pem));
-            }
-            if let Some(pem) = cluster.read(&cluster.identity_file)? {
-                tls = tls.identity(Identity::from_pem(&pem, &pem));
-            }
-            endpoint = endpoint.tls_config(tls).map_err(|e| cluster.error("TLS settings", &e))?;
-        }
         let mut metadata = MetadataMap::from_headers(cluster.header_map()?);
         if let Some(tenant) = cluster.tenant()? {
             let tenant = tenant.as_str().parse().map_err(|e| cluster.error("tenant", &e))?;
@@ -67,7 +53,7 @@ impl StoreClient {
         let exclusions = values.map(|value| Matcher::new(MatchOp::NotEqual, CLUSTER_LABEL, value));
         let exclusions =
             exclusions.collect::<Result<_, _>>().map_err(|e| cluster.error("label_value", &e))?;
-        Ok(Self { channel: endpoint.connect_lazy(), metadata, exclusions })
+        Ok(Self { channel: channel(cluster)?, metadata, exclusions })
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -83,6 +69,28 @@ impl StoreClient {
     fn matchers(&self, matchers: &[Matcher]) -> Vec<LabelMatcher> {
         matchers.iter().chain(&self.exclusions).map(LabelMatcher::from).collect()
     }
+}
+
+/// Returns a channel that connects on first use.
+fn channel(cluster: &ClusterConfig) -> Result<Channel, ConfigError> {
+    let address = cluster.address()?;
+    let endpoint = Endpoint::from_shared(address.to_string())
+        .map_err(|e| cluster.error("URL", &e))?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(16 << 20);
+    if address.scheme() != "https" {
+        return Ok(endpoint.connect_lazy());
+    }
+    let settings = cluster.clone();
+    let connector = Connector::new(None, move |files| settings.read_tls(files));
+    let connector = connector.map_err(|e| cluster.error("TLS settings", &e))?;
+    Ok(endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
+        let address =
+            format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+        let connector = connector.clone();
+        async move { connector.connect(&address, CONNECT_TIMEOUT).await.map(TokioIo::new) }
+    })))
 }
 
 /// Converts a range to the inclusive bounds that the StoreAPI uses.

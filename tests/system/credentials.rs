@@ -1,0 +1,134 @@
+//! Tests that outgoing connections follow changes of their credential and certificate files. The
+//! servers have self-signed certificates.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use varve_tests::certificates::write_self_signed;
+use varve_tests::http;
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+use varve_tls::{Acceptor, ClientAuth, ListenerTls};
+
+use crate::BINARY;
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A TLS server that records the start of each request and responds with status 503.
+struct Recorder {
+    address: String,
+    /// The PEM file with the server's certificate and key.
+    identity: PathBuf,
+    /// One entry per connection. The entry is empty if the handshake failed.
+    requests: Arc<Mutex<Vec<String>>>,
+    _runtime: Runtime,
+}
+
+impl Recorder {
+    /// Starts the server. If `is_mutual`, clients must present the server's own certificate.
+    fn start(dir: &Path, is_mutual: bool) -> Self {
+        let identity = dir.join("recorder.pem");
+        write_self_signed(&identity, "127.0.0.1");
+        let (cert_file, key_file) = (identity.clone(), identity.clone());
+        let mut tls = ListenerTls { cert_file, key_file, ..ListenerTls::default() };
+        if is_mutual {
+            tls.client_auth_type = ClientAuth::RequireAndVerifyClientCert;
+            tls.client_ca_file.clone_from(&identity);
+        }
+        let runtime = Runtime::new().expect("start a runtime");
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("listen");
+        let address = listener.local_addr().expect("get the address").to_string();
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&requests);
+        runtime.spawn(async move {
+            let acceptor = Acceptor::new(Path::new(""), &[], move |_| Ok(tls.clone()));
+            let acceptor = acceptor.expect("load the certificate");
+            while let Ok((stream, _)) = listener.accept().await {
+                let (mut stream, recorded) = (acceptor.accept(stream), Arc::clone(&recorded));
+                tokio::spawn(async move {
+                    let mut start = Vec::with_capacity(4096);
+                    let _ = stream.read_buf(&mut start).await;
+                    recorded.lock().expect("lock").push(String::from_utf8_lossy(&start).into());
+                    let _ = stream.write_all(b"HTTP/1.1 503 \r\ncontent-length: 0\r\n\r\n").await;
+                });
+            }
+        });
+        Self { address, identity, requests, _runtime: runtime }
+    }
+
+    fn has_received(&self, text: &str) -> bool {
+        self.requests.lock().expect("lock").iter().any(|request| request.contains(text))
+    }
+
+    fn assert_handshakes_fail(&self) {
+        wait_for("a client connects", WAIT_TIMEOUT, || self.has_received("").then_some(()));
+        assert!(!self.has_received("HTTP"));
+    }
+}
+
+#[test]
+fn alertmanager_and_federation_clients_reload_their_files() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let recorder = Recorder::start(dir.path(), true);
+    let [pem, password, rules] = ["tls.pem", "password", "rules"].map(|name| dir.path().join(name));
+    write_self_signed(&pem, "127.0.0.1");
+    std::fs::write(&password, "old\n").expect("write the password");
+    let group = "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]";
+    std::fs::write(&rules, group).expect("write the rules");
+    let alertmanager = json!({
+        "scheme": "https",
+        "static_configs": [{"targets": [recorder.address]}],
+        "basic_auth": {"username": "u", "password_file": password},
+        "tls_config": {"ca_file": pem, "cert_file": pem, "key_file": pem},
+    });
+    let clusters = [("prometheus", "/p"), ("thanos", "")].map(|(kind, path)| {
+        let url = format!("https://{}{path}", recorder.address);
+        json!({"kind": kind, "label_value": kind, "url": url, "ca_file": pem, "identity_file": pem})
+    });
+    let alerting = json!({"alertmanagers": [alertmanager]});
+    let ruler = json!({"rule_files": [rules], "resend_delay": "1s", "alerting": alerting});
+    let federation = json!({
+        "label": "at",
+        "label_value": "own",
+        "strategy": "best-effort",
+        "clusters": clusters,
+    });
+    let config = format!("ruler: {ruler}\nfederation: {federation}\n");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    recorder.assert_handshakes_fail();
+
+    std::fs::copy(&recorder.identity, &pem).expect("replace the certificate");
+    std::fs::write(&password, "new\n").expect("replace the password");
+    // The first text is `u:new` in base64, and the last one starts an HTTP/2 connection.
+    for expected in ["Basic dTpuZXc=", " /p/api/v1/", "PRI * HTTP/2.0"] {
+        wait_for(expected, WAIT_TIMEOUT, || {
+            http::get(&varve.url("/api/v1/query"), &[("query", "up")]);
+            recorder.has_received(expected).then_some(())
+        });
+    }
+}
+
+#[test]
+fn bucket_client_reloads_the_system_certificates() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let recorder = Recorder::start(dir.path(), false);
+    let trusted = dir.path().join("trusted.pem");
+    write_self_signed(&trusted, "127.0.0.1");
+    let mut varve = Varve::new(BINARY, "varve", dir.path())
+        .bucket("s3://metrics")
+        .env("AWS_ENDPOINT_URL", &format!("https://{}", recorder.address))
+        .env("AWS_SKIP_SIGNATURE", "true")
+        .env("SSL_CERT_FILE", &trusted.display().to_string());
+    varve.launch();
+    recorder.assert_handshakes_fail();
+
+    std::fs::copy(&recorder.identity, &trusted).expect("replace the certificate");
+    wait_for("a request arrives", WAIT_TIMEOUT, || {
+        recorder.has_received(" /metrics").then_some(())
+    });
+}
