@@ -4,9 +4,10 @@ openapi: 3.1.0
 info:
   title: Varve
   description: >-
-    The HTTP API of Prometheus 3.16, extended for ingestion and administration. The X-Scope-OrgID
-    header or the /tenant/{tenant} path prefix selects the tenant. If server.tenant_from_basic_auth
-    is enabled, the basic auth user name is used when neither is present.
+    The HTTP API of Prometheus 3.16, extended for ingestion and administration. A tenant header
+    (X-Scope-OrgID, THANOS-TENANT or server.tenant_header) or the /tenant/{tenant} path prefix
+    selects the tenant. All that are present must agree. If server.tenant_from_basic_auth is
+    enabled, the basic auth user name is used when none is present.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
@@ -1233,17 +1234,17 @@ components:
     max_series:
       name: "max_series"
       in: query
-      description: "Maximum number of series that the query may read, up to the tenant's `query_max_series`. Requires the `query-cost` feature."
+      description: "Maximum number of series that the query may read, up to the tenant's `query_max_series`."
       schema: {type: integer}
     max_samples_read:
       name: "max_samples_read"
       in: query
-      description: "Maximum number of samples that the query may read, up to the tenant's `query_max_samples_read`. Requires the `query-cost` feature."
+      description: "Maximum number of samples that the query may read, up to the tenant's `query_max_samples_read`."
       schema: {type: integer}
     max_query_duration:
       name: "max_query_duration"
       in: query
-      description: "Maximum duration of the query, up to the tenant's `query_max_duration`. Requires the `query-cost` feature."
+      description: "Maximum duration of the query, up to the tenant's `query_max_duration`."
       schema: {type: string}
     match:
       name: "match[]"

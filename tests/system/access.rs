@@ -207,6 +207,69 @@ fn restricted_user_reads_only_matching_series() {
     assert!(varve.cluster(&["status"]).is_err_and(|error| error.contains("Authorization")));
 }
 
+/// Rules, alerts and senders are derived from all series of a tenant. Every hidden label value in
+/// this test contains the word "secret".
+#[test]
+fn rules_alerts_and_senders_contain_no_hidden_label_values() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let users = auth_config(
+        dir.path(),
+        &[
+            ("root", "tenants: [a], allow: [read, write]"),
+            ("oak", "tenants: [a], allow: [read], matchers: '{cluster=\"oak\",team=~\"web|\"}'"),
+            ("staff", "tenants: [a], allow: [read], matchers: '{team!=\"secret-team\"}'"),
+        ],
+    );
+    let rules = dir.path().join("rules.yml");
+    let text = r#"groups: [{name: g, interval: 1s, query_offset: 0s, rules: [
+        {alert: Up, expr: up, annotations: {
+          own: 'team {{ $labels.team }}', all: '{{ range query "up" }}{{ .Labels.team }}{{ end }}'}},
+        {alert: Others, expr: 'up{team!~"secret-team|x"} > 1'},
+        {alert: Selected, expr: 'up{team="secret-team"}'},
+        {record: labeled, expr: up > 1, labels: {team: secret-team}}]}]"#;
+    std::fs::write(&rules, text).expect("write the rules");
+    let config = format!(
+        "{users}ruler: {{sender_down_after: 5s, \
+         rule_files: [{{path: {0}, tenant: a}}, {{path: {0}, tenant: a, for_each: cluster}}]}}\n",
+        rules.display()
+    );
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let now = SystemClock.now_ms();
+    let write = |cluster: &str, team: &str, time: i64| {
+        let up =
+            series(&[("__name__", "up"), ("cluster", cluster), ("team", team)], &[(time, 1.0)]);
+        let request = http::client().post(varve.write_url()).bearer_auth(token("root"));
+        http::send(request.body(body(vec![up]))).status
+    };
+    assert_eq!(write("oak", "web", now), 204);
+    assert_eq!(write("secret-cluster", "secret-team", now), 204);
+    assert_eq!(write("oak", "secret-team", now + 86_400_000), 400);
+
+    let paths = ["/api/v1/rules", "/api/v1/alerts", "/api/v1/senders"];
+    let all = |user| paths.map(|path| get(&varve, user, path, &[]).body);
+    wait_for("an unrestricted user sees the hidden values", WAIT_TIMEOUT, || {
+        let [rules, alerts, senders] = all("root");
+        let is_complete = rules.contains("(cluster=\\\"secret-cluster\\\")")
+            && rules.contains("(cluster=\\\"oak\\\")")
+            && alerts.contains("team web")
+            && alerts.contains("cluster \\\"secret-cluster\\\" since")
+            && senders.contains("secret-team");
+        is_complete.then_some(())
+    });
+    for user in ["oak", "staff"] {
+        let [rules, alerts, senders] = all(user);
+        for body in [&rules, &alerts, &senders] {
+            assert!(!body.contains("secret"), "{user}: {body}");
+        }
+        assert!(
+            rules.contains("(cluster=\\\"oak\\\")") && rules.contains("Others"),
+            "{user}: {rules}"
+        );
+        assert!(alerts.contains("team web"), "{user}: {alerts}");
+        assert!(senders.contains("\"cluster\":\"oak\""), "{user}: {senders}");
+    }
+}
+
 /// Processes with certificates from one CA form a cluster. A process with a certificate from
 /// another CA cannot join.
 #[test]

@@ -54,6 +54,7 @@ mod rules;
 mod seam;
 mod self_monitoring;
 mod senders;
+mod slow_clients;
 mod small_disks;
 mod storage_failures;
 mod storage_maintenance;

@@ -8,12 +8,14 @@
 //! 2. `middleware` normalizes the path, records metrics and checks permissions.
 //! 3. `routes` is the table that maps the method and path to a permission and a handler.
 //! 4. `handlers` parse the request (`request`), call a service and encode the result (`response`).
+//! 5. `middleware::deliver` encodes large responses on blocking threads while the client reads them.
 
 mod active_queries;
 mod handlers;
 mod metrics;
 mod middleware;
 mod permission;
+mod readable_values;
 mod request;
 mod response;
 mod restricted;
@@ -26,6 +28,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use request::tenant::TenantHeader;
 pub use request::time::parse_time;
 pub use router::router;
 pub use server::serve;

@@ -99,7 +99,7 @@ impl Querier for RestrictedQuerier {
         self.querier.explain(tenant, self.range_query(query)?).await
     }
 
-    fn query_limits(&self, tenant: &TenantId) -> Result<Option<QueryLimits>, Error> {
+    fn query_limits(&self, tenant: &TenantId) -> QueryLimits {
         self.querier.query_limits(tenant)
     }
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::middleware::{from_fn, from_fn_with_state, map_request_with_state};
+use axum::middleware::{from_fn_with_state, map_request_with_state, map_response};
 use axum::{Extension, Router};
 use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::compression::CompressionLayer;
@@ -18,11 +18,12 @@ use varve_runtime::RateLimitedLog;
 use crate::metrics::Metrics;
 use crate::middleware::authorize::{Authorizer, authorize};
 use crate::middleware::cors::cors;
+use crate::middleware::deliver::{Delivery, deliver, mark_large};
 use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
 use crate::permission::Permission;
-use crate::request::tenant::{SingleTenant, TenantFromBasicAuth};
+use crate::request::tenant::{SingleTenant, TenantSources};
 use crate::response::envelope::ApiError;
 use crate::routes::{Endpoint, routes};
 use crate::services::Services;
@@ -38,6 +39,7 @@ const WRITE_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     let clock = services.clock;
     let metrics = Metrics::new(&services.registry)?;
+    let delivery = Delivery { stall_timeout: services.stall_timeout, metrics: metrics.clone() };
     let instrumentation = Arc::new(Instrumentation { metrics, clock: Arc::clone(&clock) });
     let query_state = services.querier.clone().map(|querier| QueryRole {
         querier,
@@ -95,11 +97,15 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         let authorizer = Arc::new(Authorizer { authenticator, permissions });
         app = app.layer(from_fn_with_state(authorizer, authorize));
     }
+    let tenant_sources =
+        TenantSources::new(services.tenant_header, services.tenant_from_basic_auth);
     let app = app
-        .layer(Extension(TenantFromBasicAuth(services.tenant_from_basic_auth)))
+        .layer(Extension(tenant_sources.clone()))
         .layer(CatchPanicLayer::custom(panic_response))
+        .layer(map_response(mark_large))
         .layer(CompressionLayer::new().compress_when(should_compress()))
-        .layer(from_fn(cors))
+        .layer(from_fn_with_state(Arc::new(delivery), deliver))
+        .layer(from_fn_with_state(tenant_sources, cors))
         .layer(from_fn_with_state(instrumentation, instrument));
     // A router's layers run after routing, so rewriting the path requires an outer router.
     let normalize = map_request_with_state(Prefix::new(&services.path_prefix), normalize_path);

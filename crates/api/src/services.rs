@@ -1,11 +1,14 @@
 //! The services and process information from which the router is built.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus::Registry;
 use varve_auth::Authenticator;
 use varve_runtime::Clock;
 use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Writer};
+
+use crate::TenantHeader;
 
 /// The services and settings behind the HTTP API.
 ///
@@ -35,6 +38,10 @@ pub struct Services {
     pub process: ProcessInfo,
     /// Maximum size of a write request body before decompression, in bytes.
     pub max_write_body: usize,
+    /// Time after which a response is aborted if the client reads none of it.
+    pub stall_timeout: Duration,
+    /// Header that specifies the tenant, in addition to `X-Scope-OrgID` and `THANOS-TENANT`.
+    pub tenant_header: TenantHeader,
     /// Whether the basic auth user name is used as the tenant of requests that specify no tenant.
     pub tenant_from_basic_auth: bool,
     /// Authenticator for incoming requests. `None` disables authentication and authorization.

@@ -95,7 +95,7 @@ impl FromRequestParts<QueryRole> for QueryState {
         let querier = role.querier.get().ok_or_else(|| not_started("querier"))?;
         let local = parts.headers.get(OWN_DATA_HEADER).and_then(|_| querier.local_querier());
         let mut querier = local.unwrap_or_else(|| Arc::clone(querier));
-        if let Some(tenants) = take_tenant_list(parts)? {
+        if let Some(tenants) = take_tenant_list(parts).await? {
             querier = querier.for_tenants(tenants).unwrap_or(querier);
         }
         let matchers = identity(parts).map(|user| Arc::clone(&user.matchers));

@@ -43,8 +43,8 @@ pub struct EngineOptions {
     pub type_and_unit_labels: bool,
     /// Whether query statistics are also reported per step (`promql-per-step-stats`).
     pub per_step_stats: bool,
-    /// Whether per-query [`ReadLimits`] are enforced (`query-cost`). If enabled, the statistics
-    /// also count samples that were read outside the evaluated ranges.
+    /// Whether query costs are reported (`query-cost`). If enabled, the statistics also count
+    /// samples that were read outside the evaluated ranges.
     pub query_cost: bool,
     /// Parser options, which enable optional language features.
     pub parse: parse::Options,
@@ -98,7 +98,7 @@ pub struct Query {
     /// data is also available. `None` allows any resolution that gives the same result as raw
     /// samples.
     pub max_source_resolution: Option<Resolution>,
-    /// Limits on the data read. Only enforced if [`EngineOptions::query_cost`] is enabled.
+    /// Limits on the data read.
     pub limits: ReadLimits,
     /// Whether to profile each plan node and return the costs in [`QueryOutput::plan`].
     pub analyze: bool,
@@ -114,6 +114,28 @@ pub struct ReadLimits {
     pub series: u64,
     /// Maximum number of samples. A histogram counts as several samples, depending on its size.
     pub samples: u64,
+}
+
+impl ReadLimits {
+    /// Returns the error for a query that exceeds the limit on series.
+    pub fn series_error(&self) -> Error {
+        let message = format!(
+            "query would load too many series into memory in query execution: the limit is {} \
+             (query_max_series)",
+            self.series
+        );
+        Error::new(varve_model::ErrorKind::CostLimit, message)
+    }
+
+    /// Returns the error for a query that exceeds the limit on samples.
+    pub fn samples_error(&self) -> Error {
+        let message = format!(
+            "query would read too many samples in query execution: the limit is {} \
+             (query_max_samples_read)",
+            self.samples
+        );
+        Error::new(varve_model::ErrorKind::CostLimit, message)
+    }
 }
 
 impl Query {

@@ -126,6 +126,12 @@ impl MemoryBudget for QueryBudget {
         self.tenant.release(bytes);
         self.query.release(bytes);
     }
+
+    fn is_scarce(&self) -> bool {
+        let is_scarce =
+            |account: &Account| account.used.load(Ordering::Relaxed) > account.limit / 2;
+        is_scarce(&self.tenant) || is_scarce(&self.process)
+    }
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ struct Account {
 
 impl Session {
     /// Streams the series that match any of the selectors, sorted by labels, one series per batch.
+    /// Also returns the number of series.
     ///
     /// Returns raw samples, or the samples retained by rollups where raw samples have expired. If
     /// `renamed` is set, it rewrites each label set before sorting.
@@ -38,7 +39,7 @@ impl Session {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         renamed: Option<LabelRewriter>,
-    ) -> Result<BoxStream<'static, SeriesBatch>, Error> {
+    ) -> Result<(usize, BoxStream<'static, SeriesBatch>), Error> {
         let account = Account { budget: self.budget(), reads: Arc::default() };
         let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
         let mut all = SelectResponses::default();
@@ -51,7 +52,8 @@ impl Session {
         }
         let order = renamed.map_or(Order::Labels, Order::Renamed);
         let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
-        Ok(stream::iter(Arc::new(result).batches(range, 1, account.budget)).boxed())
+        let count = result.series_count();
+        Ok((count, stream::iter(Arc::new(result).batches(range, 1, account.budget)).boxed()))
     }
 
     /// Fetches the matching series without decoding their chunks.

@@ -17,7 +17,7 @@ pub type OutputSample = (Labels, Option<Value>);
 /// `partial_response` allows a result that lacks unreachable federated clusters.
 ///
 /// # Errors
-/// Fails if `text` is not valid PromQL or the tenant's limits are unavailable.
+/// Fails if `text` is not valid PromQL.
 pub fn internal_query(
     querier: &dyn Querier,
     tenant: &TenantId,
@@ -35,7 +35,7 @@ pub fn internal_query(
         start_timestamps: None,
         max_source_resolution: None,
         clusters: ClusterOptions { partial_response: Some(partial_response), replica_labels: None },
-        limits: querier.query_limits(tenant)?,
+        limits: querier.query_limits(tenant),
         stats: Stats::None,
         analyze: false,
         caller: Caller::default(),

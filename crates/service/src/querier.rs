@@ -39,8 +39,8 @@ pub struct Query {
     pub max_source_resolution: Option<Resolution>,
     /// Overrides of the federation settings.
     pub clusters: ClusterOptions,
-    /// Cost limits of the query, or `None` if cost limiting is disabled.
-    pub limits: Option<QueryLimits>,
+    /// Cost limits of the query.
+    pub limits: QueryLimits,
     /// Level of statistics to return.
     pub stats: Stats,
     /// Whether to measure the cost of each plan node; see [`QueryResponse::analysis`].
@@ -278,8 +278,6 @@ pub struct ReadLimits {
     pub max_samples: u64,
     /// Target frame size of a streamed response, in bytes.
     pub frame_bytes: usize,
-    /// Time after which a response is aborted if the client has stopped reading.
-    pub stall_timeout: Duration,
 }
 
 /// A query result with its annotations, coverage and statistics.
@@ -405,9 +403,8 @@ pub trait Querier: Send + Sync {
         query: RangeQuery,
     ) -> Result<QueryResponse<PlanNode>, Error>;
 
-    /// Returns the tenant's query cost limits, or `None` if cost limiting and reporting are
-    /// disabled.
-    fn query_limits(&self, tenant: &TenantId) -> Result<Option<QueryLimits>, Error>;
+    /// Returns the tenant's query cost limits. The duration is never zero.
+    fn query_limits(&self, tenant: &TenantId) -> QueryLimits;
 
     /// Estimates the series and samples that a query reads, without evaluating it. An instant query
     /// is passed as a range with a single step.

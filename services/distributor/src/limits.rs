@@ -138,14 +138,13 @@ limits! {
     /// Retention periods for specific series, which override `retention`. The first matching rule
     /// applies.
     retention_rules: Vec<RetentionRule> = Vec::new();
-    /// Maximum number of series that one query may read, summed over all of its selectors. Requires
-    /// the `query-cost` feature.
+    /// Maximum number of series that one query may read, summed over all of its selectors. A query
+    /// that exceeds it fails with 422. It also applies to rules, remote read and `/federate`.
     query_max_series: u64 = 0;
     /// Maximum number of samples that one query may read. A native histogram counts as several
-    /// samples. Requires the `query-cost` feature.
+    /// samples. It applies to the same requests as `query_max_series`.
     query_max_samples_read: u64 = 0;
-    /// Timeout for the tenant's queries, which overrides `querier.timeout`. Requires the
-    /// `query-cost` feature.
+    /// Timeout for the tenant's read requests, which overrides `querier.timeout`.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
     /// Number of partitions that the tenant's series are sharded across. 0 scales automatically,
     /// with one partition per 200,000 active series.

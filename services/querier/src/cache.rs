@@ -4,6 +4,10 @@
 //! previous result are reused if they would read the same blocks and no head has samples in their
 //! range ([`ShippedDataKey`]). The remaining steps are evaluated. Entries never need to be
 //! invalidated.
+//!
+//! Cached steps count toward the query's read limits. An entry records the reads that its steps
+//! needed. If the cached and the remaining steps together may exceed a limit, the whole query is
+//! evaluated, and the engine decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +16,10 @@ use foyer::{Cache, CacheBuilder};
 use varve_model::rollup::Resolutions;
 use varve_model::{Column, Error, Series, TenantId, WINDOW_MS};
 use varve_promql::engine::{Engine, Query};
-use varve_promql::value::{QueryOutput, QueryValue};
+use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::{Session, ShippedDataKey};
 
+use crate::limits::exceeds;
 use crate::result_memory::matrix_memory;
 
 /// The divisor that limits the size of one entry to a fraction of the cache's capacity.
@@ -33,6 +38,40 @@ struct Entry {
     data_key: ShippedDataKey,
     resolutions: Resolutions,
     series: Vec<Series>,
+    reads: Reads,
+}
+
+/// The leading steps of a query that were found in the cache.
+struct Hit {
+    series: Vec<Series>,
+    reads: Reads,
+    resolutions: Resolutions,
+    /// The timestamp of the first uncached step.
+    next_ms: i64,
+}
+
+/// The data that was read to compute a contiguous range of steps.
+#[derive(Default)]
+struct Reads {
+    /// An upper bound on the number of series, summed over all selectors.
+    series: u64,
+    /// The number of samples for each step.
+    samples: Vec<u64>,
+}
+
+impl Reads {
+    /// Appends the reads of the following steps.
+    fn then(mut self, stats: &QueryStats) -> Self {
+        self.series = self.series.saturating_add(stats.series);
+        self.samples.extend(&stats.samples_read_per_step);
+        self
+    }
+
+    /// Returns the reads of `count` steps, starting at the step with index `first`.
+    fn slice(&self, first: usize, count: usize) -> Self {
+        let samples = self.samples.iter().skip(first).take(count).copied().collect();
+        Self { series: self.series, samples }
+    }
 }
 
 impl ResultsCache {
@@ -43,6 +82,7 @@ impl ResultsCache {
                 + 2 * key.len()
                 + entry.data_key.memory()
                 + matrix_memory(&entry.series)
+                + size_of_val(&*entry.reads.samples)
         };
         Self { engine, entries: CacheBuilder::new(bytes).with_weighter(weight).build() }
     }
@@ -53,46 +93,82 @@ impl ResultsCache {
         &self,
         (tenant, session): (&TenantId, &Arc<Session>),
         query: &Query,
-        evaluate: impl FnOnce(Query) -> F,
+        evaluate: impl Fn(Query) -> F,
     ) -> Result<QueryOutput, Error> {
         let key = key(tenant, query);
-        let (first, next_ms) = match self.lookup(session, &key, query).await? {
-            Some(hit) => hit,
-            None => (Vec::new(), query.start_ms),
-        };
-        if next_ms > query.end_ms {
-            let (warnings, infos, stats, plan) = Default::default();
-            return Ok(QueryOutput {
-                value: QueryValue::Matrix(first),
-                warnings,
-                infos,
-                stats,
-                plan,
-            });
+        let mut resumed = None;
+        if let Some(Hit { series, reads, resolutions, next_ms }) =
+            self.lookup(session, &key, query).await?
+        {
+            let steps = reads.samples.len() as u64;
+            if next_ms > query.end_ms {
+                // The entry has the same limits as the query, and contains all of its steps.
+                session.reuse(steps, resolutions);
+                let (warnings, infos, stats, plan) = Default::default();
+                let value = QueryValue::Matrix(series);
+                return Ok(QueryOutput { value, warnings, infos, stats, plan });
+            }
+            let mut output = evaluate(Query { start_ms: next_ms, ..query.clone() }).await?;
+            if let Some(reads) =
+                self.within_limits(session, query, reads.then(&output.stats)).await?
+                && let QueryValue::Matrix(rest) = &mut output.value
+            {
+                session.reuse(steps, resolutions);
+                *rest = join(series, std::mem::take(rest));
+                resumed = Some((output, reads, next_ms));
+            }
         }
-        let mut output = evaluate(Query { start_ms: next_ms, ..query.clone() }).await?;
-        let QueryValue::Matrix(series) = &mut output.value else { return Ok(output) };
-        *series = join(first, std::mem::take(series));
+        let (output, reads, next_ms) = match resumed {
+            Some(resumed) => resumed,
+            None => {
+                let output = evaluate(query.clone()).await?;
+                let reads = Reads::default().then(&output.stats);
+                (output, reads, query.start_ms)
+            }
+        };
+        let QueryValue::Matrix(series) = &output.value else { return Ok(output) };
         // Errors while caching are ignored, because the result is valid regardless.
         if output.warnings.is_empty()
             && output.infos.is_empty()
-            && let Ok(Some(entry)) = self.extended_entry(session, (query, series), next_ms).await
+            && let Ok(Some(entry)) =
+                self.extended_entry(session, (query, series, &reads), next_ms).await
         {
             self.entries.insert(key, entry);
         }
         Ok(output)
     }
 
-    /// Returns the cached leading steps of a query, if any, and the timestamp of the first uncached
-    /// step.
+    /// Returns the combined reads of cached and evaluated steps, or `None` if they may exceed the
+    /// limits of `query`.
+    async fn within_limits(
+        &self,
+        session: &Arc<Session>,
+        query: &Query,
+        mut reads: Reads,
+    ) -> Result<Option<Reads>, Error> {
+        if exceeds(reads.samples.iter().sum(), query.limits.samples) {
+            return Ok(None);
+        }
+        if exceeds(reads.series, query.limits.series) {
+            // Most series were counted for both ranges, so count the distinct series in the indexes.
+            let estimate = self.engine.estimate(query, session.source()).await?;
+            if estimate.incomplete || exceeds(estimate.series, query.limits.series) {
+                return Ok(None);
+            }
+            reads.series = estimate.series;
+        }
+        Ok(Some(reads))
+    }
+
+    /// Returns the cached leading steps of a query, if any.
     async fn lookup(
         &self,
         session: &Arc<Session>,
         key: &str,
         query: &Query,
-    ) -> Result<Option<(Vec<Series>, i64)>, Error> {
+    ) -> Result<Option<Hit>, Error> {
         let Some(entry) = self.entries.get(key) else { return Ok(None) };
-        let Entry { query: cached_query, data_key, resolutions, series } = entry.value();
+        let Entry { query: cached_query, data_key, resolutions, series, reads } = entry.value();
         if !(cached_query.start_ms..=cached_query.end_ms).contains(&query.start_ms)
             || session.shipped_data_key(&self.engine.selections(cached_query)).await?.as_ref()
                 != Some(data_key)
@@ -100,9 +176,13 @@ impl ResultsCache {
             return Ok(None);
         }
         let hit = until(query, cached_query.end_ms);
-        let steps = hit.end_ms.abs_diff(hit.start_ms) / query.step_ms.unsigned_abs() + 1;
-        session.reuse(steps, *resolutions);
-        Ok(Some((steps_of(series, &hit), hit.end_ms.saturating_add(query.step_ms))))
+        let first = steps_until(cached_query, hit.start_ms) - 1;
+        Ok(Some(Hit {
+            series: steps_of(series, &hit),
+            reads: reads.slice(first, steps_until(&hit, hit.end_ms)),
+            resolutions: *resolutions,
+            next_ms: hit.end_ms.saturating_add(query.step_ms),
+        }))
     }
 
     /// Builds a cache entry from the steps of a result that were computed from blocks only. Returns
@@ -110,7 +190,7 @@ impl ResultsCache {
     async fn extended_entry(
         &self,
         session: &Arc<Session>,
-        (query, series): (&Query, &[Series]),
+        (query, series, reads): (&Query, &[Series], &Reads),
         next_ms: i64,
     ) -> Result<Option<Entry>, Error> {
         let coverage = session.coverage();
@@ -132,15 +212,16 @@ impl ResultsCache {
                 session.shipped_data_key(&self.engine.selections(&query)).await?
             {
                 let (series, resolutions) = (steps_of(series, &query), coverage.resolutions);
-                return Ok(Some(Entry { query, data_key, resolutions, series }));
+                let reads = reads.slice(0, steps_until(&query, query.end_ms));
+                return Ok(Some(Entry { query, data_key, resolutions, series, reads }));
             }
         }
         Ok(None)
     }
 }
 
-/// Returns the cache key, which consists of the tenant and all query parameters. Instead of the
-/// time range, the key contains only the alignment of the steps.
+/// Returns the cache key, which consists of the tenant and all query parameters and limits.
+/// Instead of the time range, the key contains only the alignment of the steps.
 fn key(tenant: &TenantId, query: &Query) -> String {
     let phase = query.start_ms.rem_euclid(query.step_ms);
     format!("{tenant} {:?}", Query { start_ms: phase, end_ms: phase, ..query.clone() })
@@ -152,6 +233,11 @@ fn until(query: &Query, end_ms: i64) -> Query {
     let end_ms = end_ms.min(query.end_ms);
     let beyond = end_ms.abs_diff(query.start_ms) % query.step_ms.unsigned_abs();
     Query { end_ms: end_ms.saturating_sub_unsigned(beyond), ..query.clone() }
+}
+
+/// Returns the number of steps of a query at or before `end_ms`, which must not precede its start.
+fn steps_until(query: &Query, end_ms: i64) -> usize {
+    (end_ms.abs_diff(query.start_ms) / query.step_ms.unsigned_abs()) as usize + 1
 }
 
 /// Returns the part of a result that is in the range of `query`.

@@ -29,11 +29,11 @@ impl Service {
     where
         F: Future<Output = Result<(), varve_model::Error>> + Send + 'static,
     {
-        let session = self.reader.session(tenant);
+        let session = self.reader.session(tenant.clone());
         let (send, receiver) = mpsc::channel(BATCHES_AHEAD);
         let client = send.clone();
         let read = read(Arc::clone(&session), send);
-        let reading = tokio::spawn(self.instrumented(call, async move {
+        let reading = tokio::spawn(self.instrumented(call, &tenant, async move {
             tokio::select! {
                 result = read => result,
                 () = client.closed() => {

@@ -18,6 +18,7 @@ use varve_service::{
 };
 
 use crate::Service;
+use crate::limits::{exceeds, read_limits, timeout_of};
 use crate::run::{RequestOptions, with_timeout};
 use crate::sources::with_coverage;
 
@@ -32,25 +33,25 @@ fn ms(d: Duration) -> i64 {
 /// Converts an API request to an engine query.
 fn query(request: RangeQuery) -> Query {
     let RangeQuery { query: q, start, end, step } = request;
-    let limits = q.limits.unwrap_or_default();
     Query {
         lookback_ms: q.lookback.map(ms),
         start_timestamps: q.start_timestamps,
         max_source_resolution: q.max_source_resolution,
-        limits: engine::ReadLimits { series: limits.series, samples: limits.samples },
+        limits: read_limits(q.limits),
         analyze: q.analyze,
         ..Query::range(q.text, start, end, step)
     }
 }
 
 impl Service {
-    /// Applies the default timeout to a call and records its metrics.
+    /// Applies the tenant's timeout to a call and records its metrics.
     pub(crate) fn instrumented<T, W: Future<Output = Result<T, Error>>>(
         &self,
         call: &'static str,
+        tenant: &TenantId,
         work: W,
     ) -> impl Future<Output = Result<T, Error>> + use<T, W> {
-        self.instrumented_with_timeout(call, self.config.timeout.0, work)
+        self.instrumented_with_timeout(call, self.limits_of(tenant).duration, work)
     }
 
     /// Returns the tenants that a request reads.
@@ -110,7 +111,7 @@ impl Querier for Service {
         request: InstantQuery,
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let InstantQuery { query: q, time } = request;
-        let (limit, options) = (self.timeout_of(&q), RequestOptions::of(&q));
+        let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
         self.last_queried.record(self.tenants_of(&tenant), &q.expr);
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
         self.instrumented_with_timeout("query", limit, self.run(tenant, query, limit, options))
@@ -123,7 +124,7 @@ impl Querier for Service {
         queries: Vec<InstantQuery>,
     ) -> BoxStream<'a, Result<QueryResponse<QueryValue>, Error>> {
         let prepare = |InstantQuery { query: q, time }| {
-            let (limit, options) = (self.timeout_of(&q), RequestOptions::of(&q));
+            let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
             self.last_queried.record(self.tenants_of(tenant), &q.expr);
             (query(RangeQuery { query: q, start: time, end: time, step: 0 }), limit, options)
         };
@@ -158,7 +159,7 @@ impl Querier for Service {
         request: RangeQuery,
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let q = &request.query;
-        let (limit, options) = (self.timeout_of(q), RequestOptions::of(q));
+        let (limit, options) = (timeout_of(q), RequestOptions::of(q));
         self.last_queried.record(self.tenants_of(&tenant), &q.expr);
         let run = self.run(tenant, query(request), limit, options);
         self.instrumented_with_timeout("query_range", limit, run).await
@@ -172,7 +173,7 @@ impl Querier for Service {
         let SubexprQuery { query: whole, part, label: (name, value) } = request;
         let label = Some(SourceLabel::new(&name, &value));
         let labeled = Self { label, ..self.clone() };
-        let limit = self.timeout_of(&whole.query);
+        let limit = timeout_of(&whole.query);
         let caller = whole.query.caller.clone();
         let options = RequestOptions {
             stats: Stats::None,
@@ -191,7 +192,7 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<PlanNode>, Error> {
-        let limit = self.timeout_of(&request.query);
+        let limit = timeout_of(&request.query);
         let explain = async {
             let _permit = self.acquire_permit(&tenant).await?;
             let sources = self.sources(&tenant, &request.query.clusters);
@@ -203,8 +204,8 @@ impl Querier for Service {
         self.instrumented_with_timeout("explain", limit, explain).await
     }
 
-    fn query_limits(&self, tenant: &TenantId) -> Result<Option<QueryLimits>, Error> {
-        Ok(self.limits_of(tenant))
+    fn query_limits(&self, tenant: &TenantId) -> QueryLimits {
+        self.limits_of(tenant)
     }
 
     async fn cost(
@@ -212,7 +213,7 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<ReadEstimate>, Error> {
-        let limit = self.timeout_of(&request.query);
+        let limit = timeout_of(&request.query);
         let estimate = async {
             let _permit = self.acquire_permit(&tenant).await?;
             let sources = self.sources(&tenant, &request.query.clusters);
@@ -234,24 +235,32 @@ impl Querier for Service {
             max_samples: self.config.remote_read_max_samples,
             frame_bytes: usize::try_from(self.config.remote_read_frame_size.0)
                 .unwrap_or(usize::MAX),
-            stall_timeout: self.config.timeout.0,
         }
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
         let SamplesQuery { selectors, range, label_rewriter } = query;
-        self.instrumented("read", async {
+        self.instrumented("read", &tenant, async {
             self.require_single_tenant("remote read")?;
-            // A remote read holds its concurrency permit until the last batch is consumed.
-            let permit = self.acquire_permit(&tenant).await?;
+            // The permit is released once the chunks are fetched, so that a slow client cannot
+            // block other queries.
+            let _permit = self.acquire_permit(&tenant).await?;
             selectors
                 .iter()
                 .for_each(|matchers| self.last_queried.record_selector(&tenant, matchers));
-            let session = self.reader.session(tenant);
-            let batches = session.sorted(&selectors, range, label_rewriter).await?;
+            let session = self.reader.session(tenant.clone());
+            let (series, batches) = session.sorted(&selectors, range, label_rewriter).await?;
+            let (limits, mut samples) = (read_limits(self.limits_of(&tenant)), 0);
+            if exceeds(series as u64, limits.series) {
+                return Err(limits.series_error());
+            }
             let batches = batches.map(move |batch| {
-                let _held = &permit;
-                batch.decode()
+                let batch = batch.decode()?;
+                samples += batch.series.iter().map(|one| one.len() as u64).sum::<u64>();
+                match exceeds(samples, limits.samples) {
+                    true => Err(limits.samples_error()),
+                    false => Ok(batch),
+                }
             });
             let coverage = session.coverage().to_json();
             Ok(SeriesStream { batches: batches.boxed(), budget: session.budget(), coverage })
@@ -270,7 +279,7 @@ impl Querier for Service {
         range: TimeRange,
         clusters: ClusterOptions,
     ) -> Result<QueryResponse<Vec<SeriesExemplars>>, Error> {
-        self.instrumented("query_exemplars", async {
+        self.instrumented("query_exemplars", &tenant, async {
             let sources = self.sources(&tenant, &clusters);
             let find = || sources.lists(self).exemplars(selectors.clone(), range);
             let items = sources.with_restarts(find).await?;
@@ -290,7 +299,7 @@ impl Querier for Service {
     ) -> Result<QueryResponse<Batches<Labels>>, Error> {
         if self.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
-            return self.instrumented("series", self.list_all(&tenant, query, list)).await;
+            return self.instrumented("series", &tenant, self.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -307,7 +316,7 @@ impl Querier for Service {
     ) -> Result<QueryResponse<Batches<String>>, Error> {
         if self.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.strings(None, query, budget);
-            return self.instrumented("labels", self.list_all(&tenant, query, list)).await;
+            return self.instrumented("labels", &tenant, self.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -327,7 +336,9 @@ impl Querier for Service {
             let name = Some(name);
             let list =
                 |all: Arc<dyn ListSource>, query, budget| all.strings(name.clone(), query, budget);
-            return self.instrumented("label_values", self.list_all(&tenant, query, list)).await;
+            return self
+                .instrumented("label_values", &tenant, self.list_all(&tenant, query, list))
+                .await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
@@ -338,9 +349,9 @@ impl Querier for Service {
     }
 
     async fn blocks(&self, tenant: TenantId) -> Result<QueryResponse<Vec<BlockSummary>>, Error> {
-        self.instrumented("blocks", async {
+        self.instrumented("blocks", &tenant, async {
             self.require_single_tenant("listing blocks")?;
-            let session = self.reader.session(tenant);
+            let session = self.reader.session(tenant.clone());
             let (entries, reserved) = session.blocks().await?;
             let summary = |b: varve_query::BlockEntry| BlockSummary {
                 id: b.id.to_string(),
@@ -366,9 +377,9 @@ impl Querier for Service {
         tenant: TenantId,
         limit: usize,
     ) -> Result<QueryResponse<Cardinality>, Error> {
-        self.instrumented("cardinality", async {
+        self.instrumented("cardinality", &tenant, async {
             self.require_single_tenant("cardinality")?;
-            let session = self.reader.session(tenant);
+            let session = self.reader.session(tenant.clone());
             let items = session.cardinality(limit).await;
             Ok(with_coverage(&session, items?))
         })
@@ -380,10 +391,10 @@ impl Querier for Service {
         tenant: TenantId,
         query: UsageQuery,
     ) -> Result<QueryResponse<StorageUsage>, Error> {
-        self.instrumented("usage", async {
+        self.instrumented("usage", &tenant, async {
             self.require_single_tenant("storage usage")?;
             let _permit = self.acquire_permit(&tenant).await?;
-            self.storage_usage(tenant, query).await
+            self.storage_usage(tenant.clone(), query).await
         })
         .await
     }
@@ -394,7 +405,7 @@ impl Querier for Service {
         query: MetadataQuery,
     ) -> Result<QueryResponse<BTreeMap<String, Vec<Metadata>>>, Error> {
         let at_most = |n: usize| if n == 0 { usize::MAX } else { n };
-        self.instrumented("metadata", async {
+        self.instrumented("metadata", &tenant, async {
             let sources = self.sources(&tenant, &query.clusters);
             let find = || sources.lists(self).metadata(query.metric.clone());
             let items = sources.with_restarts(find).await?;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{Error, ErrorKind, Series};
+use varve_model::{Error, Series};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, Value};
 use varve_query::Session;
@@ -16,8 +16,7 @@ use varve_query::Session;
 /// Fails if the result exceeds the budget.
 pub(crate) fn reserve(session: &Session, value: &QueryValue) -> Result<Arc<Reservation>, Error> {
     let budget: Arc<dyn MemoryBudget> = session.budget();
-    let reserved = Reservation::new(&budget, memory(value));
-    reserved.map(Arc::new).map_err(|e| Error::new(ErrorKind::Execution, e.to_string()))
+    Ok(Arc::new(Reservation::new(&budget, memory(value))?))
 }
 
 /// Returns the memory usage of a result, in bytes.

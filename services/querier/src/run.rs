@@ -38,7 +38,7 @@ pub(crate) struct RequestOptions {
 impl RequestOptions {
     pub(crate) fn of(query: &varve_service::Query) -> Self {
         let varve_service::Query { stats, clusters, caller, .. } = query;
-        let is_measured = *stats != Stats::None || query.analyze || query.limits.is_some();
+        let is_measured = *stats != Stats::None || query.analyze;
         let is_cacheable = !is_measured && !caller.no_store && query.expr.is_stepwise();
         Self { stats: *stats, clusters: clusters.clone(), caller: caller.clone(), is_cacheable }
     }
@@ -55,7 +55,8 @@ pub(crate) async fn with_timeout<T>(
     match tokio::time::timeout(limit, work).await {
         Ok(outcome) if started.elapsed() <= limit => outcome,
         _ => {
-            let text = format!("{call} timed out after {limit:?} (querier.timeout)");
+            let text =
+                format!("{call} timed out after {limit:?} (querier.timeout or query_max_duration)");
             Err(Error::new(ErrorKind::Timeout, text))
         }
     }

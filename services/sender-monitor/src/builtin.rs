@@ -80,7 +80,9 @@ pub(crate) async fn query(
     expr: &str,
     now: i64,
 ) -> Result<Vec<InstantSample>, Error> {
-    let query = internal_query(querier, tenant, expr, now, true)?;
+    let mut query = internal_query(querier, tenant, expr, now, true)?;
+    // The tenant's read limits must not disable the alerts that monitor the tenant.
+    (query.query.limits.series, query.query.limits.samples) = (0, 0);
     match querier.instant(tenant.clone(), query).await?.value {
         QueryValue::Vector(samples) => Ok(samples),
         _ => Err(Error::execution("query result is not a vector")),
@@ -102,7 +104,14 @@ pub(crate) fn rule_group(alerts: &Alerts, options: &Options) -> v1::RuleGroup {
     }
     let rules = rules.into_values().collect();
     let (name, file) = ("senders".to_owned(), "varve".to_owned());
-    v1::RuleGroup { name, file, rules, interval: 30.0, ..v1::RuleGroup::default() }
+    v1::RuleGroup {
+        name,
+        file,
+        rules,
+        interval: 30.0,
+        is_builtin: true,
+        ..v1::RuleGroup::default()
+    }
 }
 
 /// Returns one cluster problem for each of a tenant's active alerts.

@@ -6,9 +6,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use serde::Serialize;
+use varve_model::{Error, TenantId};
 use varve_wire::v1;
 
 use super::rules::api_types::time;
+use super::rules::visibility::HIDDEN;
+use crate::readable_values::ReadableSenders;
 use crate::request::form::Form;
 use crate::request::identity::AccessMatchers;
 use crate::request::tenant::Tenant;
@@ -43,15 +46,9 @@ pub(crate) async fn list(
     access: AccessMatchers,
 ) -> Reply {
     let now = state.clock.now_ms();
-    let senders = state.senders()?.senders(tenant).await?;
-    let is_visible = |sender: &v1::Sender| {
-        access.allows(|name| match name {
-            "cluster" => Some(&sender.cluster),
-            "prometheus" => Some(&sender.prometheus),
-            _ => None,
-        })
-    };
-    let statuses = senders.into_iter().filter(is_visible).map(|sender| Sender {
+    let senders = state.senders()?.senders(tenant.clone()).await?;
+    let senders = visible_senders(&state, &tenant, &access, senders).await?;
+    let statuses = senders.into_iter().map(|sender| Sender {
         cluster: sender.cluster,
         prometheus: sender.prometheus,
         replica: sender.replica,
@@ -65,6 +62,32 @@ pub(crate) async fn list(
         last_refusal: sender.last_refusal,
     });
     Ok(success_json(&statuses.collect::<Vec<_>>()))
+}
+
+/// Returns the senders that the user may see, without label values of hidden series.
+async fn visible_senders(
+    state: &ProcessState,
+    tenant: &TenantId,
+    access: &AccessMatchers,
+    mut senders: Vec<v1::Sender>,
+) -> Result<Vec<v1::Sender>, Error> {
+    if access.is_unrestricted() {
+        return Ok(senders);
+    }
+    let readable = ReadableSenders::load(state, tenant, access).await?;
+    senders.retain(|sender| {
+        let label = |name: &str| match name {
+            "cluster" => Some(&sender.cluster),
+            "prometheus" => Some(&sender.prometheus),
+            _ => None,
+        };
+        access.allows(label) && readable.contains(label)
+    });
+    // The message quotes a series, which can even belong to another sender in the same request.
+    for sender in senders.iter_mut().filter(|sender| !sender.last_refusal.is_empty()) {
+        HIDDEN.clone_into(&mut sender.last_refusal);
+    }
+    Ok(senders)
 }
 
 pub(crate) async fn forget(

@@ -2,6 +2,7 @@
 
 pub(crate) mod authorize;
 pub(crate) mod cors;
+pub(crate) mod deliver;
 pub(crate) mod instrument;
 pub(crate) mod normalize_path;
 pub(crate) mod panic;

@@ -15,12 +15,22 @@ pub(crate) fn identity(parts: &Parts) -> Option<&Arc<Identity>> {
 }
 
 /// The label matchers that restrict which series the authenticated user may read.
-pub(crate) struct AccessMatchers(Arc<[Matcher]>);
+pub(crate) struct AccessMatchers(pub(crate) Arc<[Matcher]>);
 
 impl AccessMatchers {
     /// Returns whether the user may read all series of the tenant.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns whether the labels in `names` alone determine which series the user may read.
+    pub(crate) fn depends_only_on(&self, names: &[&str]) -> bool {
+        self.0.iter().all(|m| names.contains(&m.name()))
+    }
+
+    /// Returns whether the user's matchers for label `name` reject `value`.
+    pub(crate) fn rejects(&self, name: &str, value: &str) -> bool {
+        self.0.iter().any(|m| m.name() == name && !m.matches(value))
     }
 
     /// Returns whether the user may read a label set. `label` looks up a value by label name.

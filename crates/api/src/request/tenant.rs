@@ -1,8 +1,10 @@
 //! Determines the tenant of a request.
 //!
-//! The `X-Scope-OrgID` header or the path prefix `/tenant/{tenant}` specifies the tenant. If both
-//! are present, they must agree. If neither is present and `server.tenant_from_basic_auth` is
-//! enabled, the basic auth user name is the tenant. The default is `anonymous`.
+//! A tenant header or the path prefix `/tenant/{tenant}` specifies the tenant. The tenant headers
+//! are `server.tenant_header`, `X-Scope-OrgID` and `THANOS-TENANT`. All of these that are present
+//! must agree, so a client cannot override the tenant that a proxy has set. If none is present and
+//! `server.tenant_from_basic_auth` is enabled, the basic auth user name is the tenant. The default
+//! is `anonymous`.
 //!
 //! As in Mimir, queries can list several tenants in the header: `a|b`.
 //!
@@ -10,6 +12,7 @@
 //! assumes that a proxy has checked the credentials, and ignores the password.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, RawPathParams};
 use base64::Engine;
@@ -17,13 +20,17 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, StatusCode};
+use serde::{Deserialize, Serialize};
 use varve_model::TenantId;
 
 use crate::request::identity::identity;
 use crate::response::envelope::ApiError;
 
-const HEADER: &str = "x-scope-orgid";
+/// The tenant header of Mimir and Cortex, which the web UI and federated clusters also send.
+const MIMIR_HEADER: &str = "X-Scope-OrgID";
+/// The tenant header of Thanos.
+const THANOS_HEADER: &str = "THANOS-TENANT";
 
 /// Base64 decoder that accepts missing padding, which some senders omit.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -31,9 +38,49 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Request extension with the value of `server.tenant_from_basic_auth`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TenantFromBasicAuth(pub(crate) bool);
+/// The name of an HTTP header that specifies the tenant. The default is `X-Scope-OrgID`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct TenantHeader(String);
+
+impl Default for TenantHeader {
+    fn default() -> Self {
+        Self(MIMIR_HEADER.to_owned())
+    }
+}
+
+impl TryFrom<String> for TenantHeader {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        match HeaderName::try_from(&name) {
+            Ok(_) => Ok(Self(name)),
+            Err(_) => Err(format!("{name:?} is not a valid HTTP header name")),
+        }
+    }
+}
+
+/// Request extension with the parts of a request that can specify the tenant, in addition to the
+/// path.
+#[derive(Clone, Debug)]
+pub(crate) struct TenantSources {
+    pub(crate) headers: Arc<[String]>,
+    basic_auth: bool,
+}
+
+impl TenantSources {
+    pub(crate) fn new(TenantHeader(configured): TenantHeader, basic_auth: bool) -> Self {
+        let mut headers = vec![MIMIR_HEADER.to_owned(), THANOS_HEADER.to_owned()];
+        if !headers.iter().any(|name| name.eq_ignore_ascii_case(&configured)) {
+            headers.insert(0, configured);
+        }
+        Self { headers: headers.into(), basic_auth }
+    }
+}
+
+/// Request extension with the first tenant of an authorized tenant list.
+#[derive(Clone, Debug)]
+struct FirstListedTenant(TenantId);
 
 /// Request extension that marks a request as never applying to all tenants, even if it specifies no
 /// tenant.
@@ -60,15 +107,11 @@ pub(crate) struct OptionalTenant(pub(crate) Option<TenantId>);
 impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let path = match RawPathParams::from_request_parts(parts, state).await {
-            Ok(params) => {
-                params.iter().find(|(name, _)| *name == "tenant").map(|(_, v)| v.to_owned())
-            }
-            Err(e) => return Err(ApiError::bad_data(format!("invalid path: {e}"))),
-        };
-        let by_user = parts.extensions.get().is_some_and(|TenantFromBasicAuth(on)| *on);
-        let named = resolve(&parts.headers, path, by_user)?;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        if let Some(FirstListedTenant(tenant)) = parts.extensions.get() {
+            return Ok(Self(Some(tenant.clone())));
+        }
+        let named = requested(parts).await?.map(|named| named.parse(&named.text)).transpose()?;
         let tenant = match identity(parts) {
             Some(caller) => caller.tenant(named)?,
             None => named,
@@ -78,53 +121,77 @@ impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
     }
 }
 
-fn resolve(
-    headers: &HeaderMap,
-    path: Option<String>,
-    by_user: bool,
-) -> Result<Option<TenantId>, ApiError> {
-    let mut named: Vec<(&str, String)> = Vec::new();
-    for value in headers.get_all(HEADER) {
-        let text = value
-            .to_str()
-            .map_err(|_| ApiError::bad_data("the X-Scope-OrgID header must be printable ASCII"))?;
-        if !text.is_empty() {
-            named.push(("the X-Scope-OrgID header", text.to_owned()));
+/// The unparsed tenant in one part of a request.
+struct RequestedTenant {
+    /// The part of the request, for error messages.
+    source: String,
+    text: String,
+    /// Whether the text may list several tenants.
+    allows_list: bool,
+}
+
+impl RequestedTenant {
+    fn parse(&self, id: &str) -> Result<TenantId, ApiError> {
+        TenantId::new(id)
+            .map_err(|e| ApiError::bad_data(format!("invalid tenant in {}: {e}", self.source)))
+    }
+}
+
+/// Returns the tenant that a request specifies, if any.
+///
+/// # Errors
+/// Fails if two parts of the request specify different tenants.
+async fn requested(parts: &mut Parts) -> Result<Option<RequestedTenant>, ApiError> {
+    let params = RawPathParams::from_request_parts(parts, &()).await;
+    let params = params.map_err(|e| ApiError::bad_data(format!("invalid path: {e}")))?;
+    let sources: &TenantSources = parts.extensions.get().expect("the router adds this extension");
+    let mut all = Vec::new();
+    for name in sources.headers.iter() {
+        for value in parts.headers.get_all(name).iter().filter(|value| !value.is_empty()) {
+            let source = format!("the {name} header");
+            let Ok(text) = value.to_str() else {
+                return Err(ApiError::bad_data(format!("{source} must be printable ASCII")));
+            };
+            all.push(RequestedTenant { source, text: text.to_owned(), allows_list: true });
         }
     }
-    named.extend(path.map(|path| ("the path", path)));
-    if named.is_empty() && by_user {
-        named.extend(user(headers)?.map(|user| ("the basic authentication user", user)));
-    }
-    let Some(((source, id), others)) = named.split_first() else {
-        return Ok(None);
+    let single = |source: &str, text| RequestedTenant {
+        source: source.to_owned(),
+        text,
+        allows_list: false,
     };
-    if let Some((other_source, other)) = others.iter().find(|(_, other)| other != id) {
+    let path = params.iter().find(|(name, _)| *name == "tenant");
+    all.extend(path.map(|(_, id)| single("the path", id.to_owned())));
+    if all.is_empty() && sources.basic_auth {
+        all.extend(user(&parts.headers)?.map(|id| single("the basic authentication user", id)));
+    }
+    if let Some([a, b]) = all.windows(2).find(|pair| pair[0].text != pair[1].text) {
         return Err(ApiError::bad_data(format!(
-            "conflicting tenants: {id:?} in {source}, but {other:?} in {other_source}"
+            "conflicting tenants: {:?} in {}, but {:?} in {}",
+            a.text, a.source, b.text, b.source
         )));
     }
-    TenantId::new(id)
-        .map(Some)
-        .map_err(|e| ApiError::bad_data(format!("invalid tenant in {source}: {e}")))
+    // The path comes last, so a list is not allowed if the path also specifies the tenant.
+    Ok(all.pop())
 }
 
 /// Handles a tenant header that lists several tenants, such as `a|b`. Checks that the user may
-/// access them, replaces the header's value with the first tenant, and returns the list. Returns
-/// `None` if the request does not list several tenants.
-pub(crate) fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<TenantId>>, ApiError> {
-    let named = parts.headers.get(HEADER).and_then(|value| value.to_str().ok());
-    let Some(named) = named.filter(|named| named.contains('|')) else { return Ok(None) };
-    let tenants = named.split('|').map(TenantId::new).collect::<Result<BTreeSet<_>, _>>();
-    let tenants = tenants.map_err(|e| {
-        ApiError::bad_data(format!("invalid tenant in the X-Scope-OrgID header: {e}"))
-    })?;
+/// access them, makes the first one the request's [`Tenant`], and returns the list. Returns `None`
+/// if the request does not list several tenants.
+pub(crate) async fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<TenantId>>, ApiError> {
+    let named = requested(parts).await?;
+    let Some(named) = named.filter(|named| named.allows_list && named.text.contains('|')) else {
+        return Ok(None);
+    };
+    let tenants: BTreeSet<_> =
+        named.text.split('|').map(|id| named.parse(id)).collect::<Result<_, _>>()?;
     if let Some(caller) = identity(parts) {
         tenants.iter().try_for_each(|id| caller.tenant(Some(id.clone())).map(drop))?;
     }
-    let first = tenants.first().and_then(|first| HeaderValue::from_str(first.as_str()).ok());
-    first.into_iter().for_each(|first| drop(parts.headers.insert(HEADER, first)));
-    Ok(Some(tenants.into_iter().collect()).filter(|tenants: &Vec<_>| tenants.len() > 1))
+    if let Some(first) = tenants.first() {
+        parts.extensions.insert(FirstListedTenant(first.clone()));
+    }
+    Ok((tenants.len() > 1).then(|| tenants.into_iter().collect()))
 }
 
 /// Returns the basic auth user name, or `None` for other authorization schemes.

@@ -4,7 +4,6 @@
 //! producing items. The status is sent with the first chunk. A later error aborts the connection,
 //! so a client cannot mistake a partial list for a complete one.
 
-use std::io;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -15,7 +14,9 @@ use varve_model::Error;
 use varve_promql::source::Reservation;
 use varve_service::{Batches, QueryResponse};
 
+use crate::middleware::deliver::MAX_SMALL_BODY;
 use crate::response::envelope::{ApiError, SUCCESS_PREFIX, json, push_end, with_coverage};
+use crate::response::streaming::holding_memory;
 
 /// Warning for a result that was cut off at `limit`.
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";
@@ -59,7 +60,8 @@ struct List<T> {
     remaining: usize,
     /// The closing text and annotations. `None` once they have been rendered.
     end: Option<QueryResponse<String>>,
-    _reservations: (Option<Arc<Reservation>>, Option<Reservation>),
+    /// The reservation for the items in `items`.
+    reserved: Option<Arc<Reservation>>,
 }
 
 impl<T: Send + 'static> List<T> {
@@ -77,29 +79,32 @@ impl<T: Send + 'static> List<T> {
             push: Box::new(push),
             first: true,
             remaining: usize::MAX,
-            _reservations: (rest.reservation.clone(), None),
+            reserved: rest.reservation.clone(),
             end: Some(rest.with_value(format!("]{}", wrapper.1))),
         }
     }
 
     async fn into_response(mut self) -> Result<Response, ApiError> {
         let coverage = self.end.as_mut().and_then(|end| end.coverage.take());
-        let first = self.next_chunk().await?;
+        // A single item of a large result can take long to render, so it is left to the body.
+        let first = match self.reserved.as_ref().is_some_and(|r| r.bytes() > MAX_SMALL_BODY) {
+            true => std::mem::take(&mut self.text),
+            false => self.next_chunk().await?,
+        };
+        let budget = self.reserved.as_ref().map(|reserved| Arc::clone(reserved.budget()));
         let body = match self.end {
             None => Body::from(first),
             Some(_) => {
                 let rest = stream::try_unfold(self, |mut list| async move {
-                    let chunk = list.next_chunk().await.map_err(|error| {
-                        tracing::warn!(%error, "failed to finish streamed list, aborting the response");
-                        io::Error::other(error)
-                    })?;
-                    Ok::<_, io::Error>((!chunk.is_empty()).then_some((chunk, list)))
+                    let chunk = list.next_chunk().await?;
+                    Ok::<_, Error>((!chunk.is_empty()).then_some((chunk, list)))
                 });
                 // The compression layer polls once more after the end, so the stream must be fused.
                 Body::from_stream(stream::once(async move { Ok(first) }).chain(rest).fuse())
             }
         };
-        Ok(with_coverage(json(StatusCode::OK, body), coverage))
+        let response = with_coverage(json(StatusCode::OK, body), coverage);
+        Ok(budget.into_iter().fold(response, holding_memory))
     }
 
     /// Renders the next chunk. Returns an empty string after the last chunk.
@@ -126,7 +131,7 @@ impl<T: Send + 'static> List<T> {
             match next.transpose()? {
                 Some((items, reserved)) => {
                     self.items = items.into_iter();
-                    self._reservations.1 = Some(reserved);
+                    self.reserved = Some(Arc::new(reserved));
                 }
                 None => self.end(None),
             }

@@ -3,4 +3,5 @@
 pub(crate) mod envelope;
 pub(crate) mod json;
 pub(crate) mod list;
+pub(crate) mod offload;
 pub(crate) mod streaming;

@@ -1,95 +1,49 @@
-//! Response bodies that a background task produces a few chunks ahead of the client.
+//! Responses whose body an async function produces chunk by chunk.
 //!
-//! The status has already been sent when the task runs. If the task fails or panics, the connection
-//! is aborted, so a client cannot mistake a partial response for a complete one.
+//! The function runs while the body is polled, and is dropped with the body. The status has already
+//! been sent at that time, so an error aborts the response.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use futures::stream::{self, StreamExt};
+use axum::response::Response;
+use futures::{FutureExt, StreamExt, future, stream};
 use tokio::sync::mpsc;
-use varve_model::{Error, ErrorKind};
-use varve_promql::source::Reservation;
+use varve_model::Error;
+use varve_promql::source::{MemoryBudget, Reservation};
 
-/// Maximum number of chunks queued for the client.
-const MAX_QUEUED_CHUNKS: usize = 2;
-
-/// A chunk with its memory reservation. `None` marks the end of the body.
-type Message = Result<Option<(Bytes, Reservation)>, Error>;
+use crate::middleware::deliver::ResponseBudget;
 
 /// The sending half of a streamed body.
-#[derive(Clone)]
-pub(crate) struct BodySender {
-    send: mpsc::Sender<Message>,
-    stall_timeout: Duration,
-}
-
-/// The reason why a producer stops early.
-pub(crate) enum StopReason {
-    /// The client disconnected.
-    Disconnected,
-    /// Producing the body failed, or the client stopped reading.
-    Failed(Error),
-}
-
-impl From<Error> for StopReason {
-    fn from(e: Error) -> Self {
-        Self::Failed(e)
-    }
-}
+pub(crate) struct BodySender(mpsc::Sender<(Bytes, Reservation)>);
 
 impl BodySender {
-    /// Queues a chunk, waiting while the queue is full.
-    pub(crate) async fn put(&self, bytes: Bytes, reserved: Reservation) -> Result<(), StopReason> {
-        self.send(Ok(Some((bytes, reserved)))).await
-    }
-
-    async fn send(&self, message: Message) -> Result<(), StopReason> {
-        let stall_timeout = self.stall_timeout;
-        match tokio::time::timeout(stall_timeout, self.send.send(message)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(StopReason::Disconnected),
-            Err(_) => {
-                let text = format!(
-                    "the client did not read the response for {stall_timeout:?} (querier.timeout)"
-                );
-                Err(StopReason::Failed(Error::new(ErrorKind::Timeout, text)))
-            }
-        }
+    /// Queues a chunk, after waiting until the previous chunk has been consumed.
+    pub(crate) async fn put(&self, bytes: Bytes, reserved: Reservation) {
+        // Sending cannot fail, because the receiver is only dropped together with the producer.
+        let _ = self.0.send((bytes, reserved)).await;
     }
 }
 
-/// Returns a body that the task `fill` produces. The response is aborted if the client reads
-/// nothing for `stall_timeout`.
-pub(crate) fn body<F>(stall_timeout: Duration, fill: impl FnOnce(BodySender) -> F) -> Body
+/// Returns a response whose body `fill` produces with memory from `budget`.
+pub(crate) fn response<F>(
+    budget: Arc<dyn MemoryBudget>,
+    fill: impl FnOnce(BodySender) -> F,
+) -> Response
 where
-    F: Future<Output = Result<(), StopReason>> + Send + 'static,
+    F: Future<Output = Result<(), Error>> + Send + 'static,
 {
-    let (send, receive) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    let sender = BodySender { send, stall_timeout };
-    let filling = fill(sender.clone());
-    tokio::spawn(async move {
-        let last = match filling.await {
-            Ok(()) => Ok(None),
-            Err(StopReason::Disconnected) => return,
-            Err(StopReason::Failed(e)) => {
-                tracing::warn!(error = %e, "failed to finish streamed response, aborting it");
-                Err(e)
-            }
-        };
-        // The client may have disconnected.
-        let _ = sender.send(last).await;
-    });
-    let chunks = stream::unfold(Some(receive), |receive| async move {
-        let mut receive = receive?;
-        match receive.recv().await {
-            // Release the reservation here; the connection owns the bytes from now on.
-            Some(Ok(Some((bytes, _reservation)))) => Some((Ok(bytes), Some(receive))),
-            Some(Ok(None)) => None,
-            Some(Err(e)) => Some((Err(std::io::Error::other(e)), None)),
-            None => Some((Err(std::io::Error::other("the response ended prematurely")), None)),
-        }
-    });
+    let (sender, mut receiver) = mpsc::channel(1);
+    let filling = fill(BodySender(sender)).into_stream();
+    let failure = filling.filter_map(|result| future::ready(result.err().map(Err)));
+    let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(|(bytes, _)| Ok(bytes));
     // The compression layer polls once more after the end, so the stream must be fused.
-    Body::from_stream(chunks.fuse())
+    let body = Body::from_stream(stream::select(chunks, failure).fuse());
+    holding_memory(Response::new(body), budget)
+}
+
+/// Records that the body of a response holds memory from `budget` until it has been sent.
+pub(crate) fn holding_memory(mut response: Response, budget: Arc<dyn MemoryBudget>) -> Response {
+    response.extensions_mut().insert(ResponseBudget(budget));
+    response
 }

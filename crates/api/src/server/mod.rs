@@ -32,6 +32,7 @@ use varve_runtime::{Connections, random_fraction};
 use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
+use crate::middleware::deliver::CloseConnection;
 use crate::request::caller::set_peer_address;
 
 /// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
@@ -75,9 +76,14 @@ async fn serve_connection(
     expires_at: Option<Instant>,
     closing: CancellationToken,
 ) {
-    let go_away = closing.clone();
+    let (go_away, aborted) = (closing.clone(), CancellationToken::new());
+    let close = CloseConnection(aborted.clone());
     let service = service_fn(move |mut request: Request<_>| {
         set_peer_address(request.headers_mut(), peer);
+        // An HTTP/2 connection stays open after an aborted response, because other requests use it.
+        if request.version() < Version::HTTP_2 {
+            request.extensions_mut().insert(close.clone());
+        }
         let is_last = expires_at.is_some_and(|at| at <= Instant::now());
         // HTTP/1 signals the close in a response header, HTTP/2 with a GOAWAY frame.
         let send_close_header = is_last && request.version() < Version::HTTP_2;
@@ -95,8 +101,11 @@ async fn serve_connection(
         (Builder::new(TokioExecutor::new()), TowerToHyperService::new(service));
     let mut served = pin!(builder.serve_connection(TokioIo::new(connection), service));
     // Connection errors affect only the client, so they are ignored.
-    if closing.run_until_cancelled(served.as_mut()).await.is_none() {
-        served.as_mut().graceful_shutdown();
-        let _ = served.await;
-    }
+    let until_closed = async {
+        if closing.run_until_cancelled(served.as_mut()).await.is_none() {
+            served.as_mut().graceful_shutdown();
+            let _ = served.await;
+        }
+    };
+    aborted.run_until_cancelled(until_closed).await;
 }

@@ -222,3 +222,16 @@ async fn user_matchers_are_added_to_every_selector() {
     let metadata = server.call("some", &Method::GET, "/api/v1/metadata", "").await;
     assert_eq!(metadata.body, super::ok("{}"));
 }
+
+#[tokio::test]
+async fn thanos_tenant_header_requires_access_to_the_tenant() {
+    let server = auth_fixture(&[("writer", user_with(&[Right::Write], "a"))]);
+    for (tenant, status) in [("a", 204), ("b", 403)] {
+        let request = Request::post("/api/v1/receive")
+            .header("Authorization", format!("Bearer {}", token("writer")))
+            .header("THANOS-TENANT", tenant);
+        let got = send(&server.router, request.body(Body::from(vec![0])).unwrap()).await;
+        assert_eq!(got.status, status, "{tenant}: {}", got.body);
+        assert_eq!(server.calls.last(), "a write V1");
+    }
+}

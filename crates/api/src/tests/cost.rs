@@ -1,24 +1,18 @@
 //! Tests for query cost limits, cost reporting and the start timestamps header.
 
-use axum::Router;
 use axum::body::Body;
 use http::Request;
 
+use super::fakes::cost_fixture;
 use super::{TestResponse, error, fixture, get, ok, send};
-
-/// Sends a request as a tenant for which the `query-cost` feature is disabled.
-async fn unlimited(router: &Router, uri: &str) -> TestResponse {
-    let request = Request::get(uri).header("X-Scope-OrgID", "unlimited");
-    send(router, request.body(Body::empty()).expect("valid")).await
-}
 
 #[tokio::test]
 async fn request_can_lower_but_not_raise_limits() {
-    let (router, calls) = fixture();
+    let (router, calls) = cost_fixture();
     let uri = "/api/v1/query_cost?query=up&max_series=5&max_samples_read=7&max_query_duration=30";
     let got = get(&router, uri).await;
     assert_eq!(got.body, ok("{\"estimate\":{\"samplesRead\":8,\"seriesTouched\":2}}"));
-    let want = "anonymous cost up Some(QueryLimits { series: 5, samples: 7, duration: 30s })";
+    let want = "anonymous cost up QueryLimits { series: 5, samples: 7, duration: 30s }";
     assert_eq!(calls.last(), want);
     let calls_before = calls.count();
     for (params, why) in [
@@ -52,7 +46,7 @@ async fn request_can_lower_but_not_raise_limits() {
 
 #[tokio::test]
 async fn cost_parameter_adds_estimated_and_actual_cost() {
-    let (router, _) = fixture();
+    let (router, _) = cost_fixture();
     let cost = |got: &TestResponse| -> serde_json::Value {
         let mut body: serde_json::Value = serde_json::from_str(&got.body).expect("JSON");
         assert!(body["data"]["stats"].is_null(), "{body}");
@@ -64,10 +58,11 @@ async fn cost_parameter_adds_estimated_and_actual_cost() {
         "actual": {"seriesTouched": 1, "samplesRead": 4, "peakSamples": 9},
     });
     assert_eq!(cost(&got), want);
-    // With the feature disabled, its parameters are ignored and its routes return 404.
-    let got = unlimited(&router, "/api/v1/query?query=up&cost=x&max_series=x").await;
+    // With the feature disabled, `cost` is ignored and the routes for estimates return 404.
+    let (router, _) = fixture();
+    let got = get(&router, "/api/v1/query?query=up&cost=x").await;
     assert_eq!((got.status.as_u16(), cost(&got)), (200, serde_json::Value::Null));
-    let got = unlimited(&router, "/api/v1/query_cost").await;
+    let got = get(&router, "/api/v1/query_cost").await;
     assert_eq!(got.status.as_u16(), 404, "{}", got.body);
 }
 

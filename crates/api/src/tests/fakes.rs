@@ -14,6 +14,7 @@ use varve_model::{
     Metadata, MetricType, ResetHint, Series, Span, TenantId, TimeRange,
 };
 use varve_promql::ast;
+use varve_promql::engine::EngineOptions;
 use varve_promql::explain::{Cost, PlanNode};
 use varve_promql::source::{DecodedBatch, MemoryBudget, OverBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
@@ -28,7 +29,7 @@ use varve_service::{
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterStatus, NamedCount, NodeStatus, RuleGroup, Sender};
 
-use crate::{BuildInfo, ProcessInfo, Services, router};
+use crate::{BuildInfo, ProcessInfo, Services, TenantHeader, router};
 
 /// A log of the calls to the fake services, oldest first.
 #[derive(Clone, Default)]
@@ -54,8 +55,20 @@ pub(crate) fn fixture() -> (Router, CallLog) {
 
 /// Like [`fixture`], but applies `change` to the services first.
 pub(crate) fn fixture_with(change: impl FnOnce(&mut Services)) -> (Router, CallLog) {
+    fixture_with_engine(EngineOptions::default(), change)
+}
+
+/// Like [`fixture`], with the `query-cost` feature.
+pub(crate) fn cost_fixture() -> (Router, CallLog) {
+    fixture_with_engine(EngineOptions { query_cost: true, ..EngineOptions::default() }, |_| {})
+}
+
+fn fixture_with_engine(
+    options: EngineOptions,
+    change: impl FnOnce(&mut Services),
+) -> (Router, CallLog) {
     let calls = CallLog::default();
-    let fake = Arc::new(Fake(calls.clone()));
+    let fake = Arc::new(Fake(calls.clone(), options));
     let mut services = Services {
         writer: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Writer>))),
         querier: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Querier>))),
@@ -68,6 +81,8 @@ pub(crate) fn fixture_with(change: impl FnOnce(&mut Services)) -> (Router, CallL
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         max_write_body: 1000,
+        stall_timeout: Duration::from_secs(60),
+        tenant_header: TenantHeader::default(),
         tenant_from_basic_auth: false,
         authenticator: None,
         path_prefix: String::new(),
@@ -76,7 +91,7 @@ pub(crate) fn fixture_with(change: impl FnOnce(&mut Services)) -> (Router, CallL
     (router(services).unwrap(), calls)
 }
 
-struct Fake(CallLog);
+struct Fake(CallLog, EngineOptions);
 
 #[async_trait]
 impl PushStore for Fake {
@@ -214,6 +229,10 @@ fn decorate(query: &Query, value: QueryValue) -> QueryResponse<QueryValue> {
 
 #[async_trait]
 impl Querier for Fake {
+    fn engine_options(&self) -> EngineOptions {
+        self.1.clone()
+    }
+
     async fn instant(
         &self,
         tenant: TenantId,
@@ -268,9 +287,8 @@ impl Querier for Fake {
         Ok(decorate(&q.query, QueryValue::Matrix(vec![series("a"), series("b")])))
     }
 
-    fn query_limits(&self, tenant: &TenantId) -> Result<Option<QueryLimits>, Error> {
-        let limits = QueryLimits { series: 10, samples: 0, duration: Duration::from_secs(120) };
-        Ok((tenant.as_str() != "unlimited").then_some(limits))
+    fn query_limits(&self, _: &TenantId) -> QueryLimits {
+        QueryLimits { series: 10, samples: 0, duration: Duration::from_secs(120) }
     }
 
     async fn cost(
@@ -293,7 +311,7 @@ impl Querier for Fake {
     }
 
     fn read_limits(&self) -> ReadLimits {
-        ReadLimits { max_samples: 500, frame_bytes: 300, stall_timeout: Duration::from_secs(1) }
+        ReadLimits { max_samples: 500, frame_bytes: 300 }
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {

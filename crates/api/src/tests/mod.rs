@@ -4,6 +4,7 @@ mod access;
 mod active_queries;
 mod cost;
 mod deletions;
+mod delivery;
 pub(crate) mod fakes;
 mod federate;
 mod openapi;

@@ -6,7 +6,8 @@ use axum::body::Body;
 use http::{Method, Request};
 use serde_json::Value;
 
-use super::{example_path, fixture, send};
+use super::fakes::cost_fixture;
+use super::{example_path, send};
 use crate::handlers::openapi::DOCUMENT;
 use crate::routes::{Endpoint, routes};
 
@@ -77,7 +78,7 @@ async fn router_serves_exactly_the_documented_methods() {
     let paths: BTreeSet<&String> = operations.keys().map(|(path, _)| path).collect();
     for path in paths {
         for method in METHODS {
-            let (router, _) = fixture();
+            let (router, _) = cost_fixture();
             let request = Request::builder().method(&method).uri(example_path(path));
             let got = send(&router, request.body(Body::empty()).unwrap()).await;
             let served = !matches!(got.status.as_u16(), 404 | 405);

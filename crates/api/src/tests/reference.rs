@@ -18,7 +18,7 @@ Varve implements the [Prometheus HTTP API](https://prometheus.io/docs/prometheus
 ## Conventions
 
 - **Prefixes.** Routes are also served under `/prometheus`, `/tenant/{tenant}` and `/tenant/{tenant}/prometheus`, except for the routes whose permission is "all tenants". Every route is served under `server.path_prefix` if it is set.
-- **Tenant.** The `X-Scope-OrgID` header or the `/tenant/{tenant}` prefix selects the tenant. The default is `anonymous`.
+- **Tenant.** A tenant header (`X-Scope-OrgID`, `THANOS-TENANT` or `server.tenant_header`) or the `/tenant/{tenant}` prefix selects the tenant. All that are present must agree. The default is `anonymous`.
 - **Parameters.** Parameters go in the query string or, with POST, in a form-encoded body.
 - **Responses.** Unless noted otherwise, responses use the JSON envelope of Prometheus, with `status` and either `data` or `errorType` and `error`.
 - **Roles.** A process returns 404 for the routes of roles that it does not run, and 503 while a role is starting. Rules, Pushgateway and sender routes require the querier or ruler role.

@@ -115,7 +115,7 @@ async fn self_metrics_returns_matching_families_as_json() {
             "counter": {"value": 1.0},
         }],
     }]);
-    assert_eq!(fetch("varve_api_re.*total").await, want);
+    assert_eq!(fetch("varve_api_req.*total").await, want);
     let seconds = &fetch("varve_api_request_duration_seconds").await[0];
     let histogram = &seconds["metric"][0]["histogram"];
     assert_eq!((&seconds["type"], &histogram["sampleCount"]), (&json!("HISTOGRAM"), &json!("1")));

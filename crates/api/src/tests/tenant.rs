@@ -5,19 +5,23 @@ use http::Request;
 
 use super::fakes::fixture_with;
 use super::{error, send};
+use crate::TenantHeader;
 
 /// Basic auth headers for `team-a:x` and `team-b:x`. The second one omits the base64 padding.
 const A: (&str, &str) = ("Authorization", "Basic dGVhbS1hOng=");
 const B: (&str, &str) = ("Authorization", "basic dGVhbS1iOng");
 
 /// Sends a query and returns the tenant that reached the querier, or the error response. `by_user`
-/// sets `server.tenant_from_basic_auth`.
+/// sets `server.tenant_from_basic_auth`. `server.tenant_header` is `X-Team`.
 async fn tenant(
     by_user: bool,
     prefix: &str,
     headers: &[(&str, &str)],
 ) -> Result<String, (u16, String)> {
-    let (router, calls) = fixture_with(|s| s.tenant_from_basic_auth = by_user);
+    let (router, calls) = fixture_with(|s| {
+        s.tenant_from_basic_auth = by_user;
+        s.tenant_header = TenantHeader::try_from("X-Team".to_owned()).unwrap();
+    });
     let mut request = Request::get(format!("{prefix}/api/v1/query?query=up"));
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -86,4 +90,37 @@ async fn conflicting_or_invalid_tenants_are_rejected() {
     assert_eq!(invalid, Err((400, error("bad_data", want))));
     let reserved = tenant(false, "/tenant/__x", &[]).await;
     assert_eq!(reserved.map_err(|e| e.0), Err(400));
+}
+
+const HEADERS: [&str; 3] = ["X-Team", "X-Scope-OrgID", "THANOS-TENANT"];
+
+#[tokio::test]
+async fn every_tenant_header_selects_the_tenant() {
+    for name in HEADERS {
+        assert_eq!(tenant(true, "", &[(name, "c"), A]).await.as_deref(), Ok("c"), "{name}");
+        assert_eq!(tenant(false, "", &[(name, "d|c")]).await.as_deref(), Ok("c"), "{name}");
+    }
+    let all = HEADERS.map(|name| (name, "c"));
+    assert_eq!(tenant(false, "/tenant/c", &all).await.as_deref(), Ok("c"));
+    assert!(TenantHeader::try_from("X Team".to_owned()).is_err());
+}
+
+#[tokio::test]
+async fn client_cannot_change_or_extend_the_tenant_of_a_proxy() {
+    let is_conflict = |got: Result<_, (u16, String)>| {
+        got.is_err_and(|(status, body)| status == 400 && body.contains("conflicting tenants"))
+    };
+    for name in HEADERS {
+        for value in ["b", "a|b"] {
+            let client = (name, value);
+            assert!(is_conflict(tenant(false, "/tenant/a", &[client]).await), "{client:?}");
+            for proxy in HEADERS.map(|name| (name, "a")) {
+                for headers in [[proxy, client], [client, proxy]] {
+                    assert!(is_conflict(tenant(false, "", &headers).await), "{headers:?}");
+                }
+            }
+        }
+        let list_in_path = tenant(false, "/tenant/a%7Cb", &[(name, "a|b")]).await;
+        assert_eq!(list_in_path.map_err(|e| e.0), Err(400));
+    }
 }

@@ -145,7 +145,7 @@ impl<'a> Context<'a> {
             speculative_annotations: None,
             counters: Arc::default(),
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
-            limits: if options.query_cost { query.limits } else { ReadLimits::default() },
+            limits: query.limits,
             shared_reads: Arc::new(shared_reads(plan)),
             unordered_selectors: Arc::new(plan.unordered_selectors(&common_subexprs)),
             buffer_ranges,
@@ -325,6 +325,11 @@ impl<'a> Context<'a> {
         self.check_read(counts)
     }
 
+    /// Returns whether samples that are read outside the evaluated ranges are counted too.
+    pub(crate) fn counts_all_reads(&self) -> bool {
+        self.options.query_cost || self.limits.samples > 0
+    }
+
     /// Adds `counts` to the numbers of series and samples read, and returns an error if either
     /// exceeds the query's read limits.
     fn check_read(&self, counts: &Counts) -> Result<(), Error> {
@@ -334,13 +339,11 @@ impl<'a> Context<'a> {
         let over = |sum: &AtomicU64, more: u64, limit: u64| {
             sum.fetch_add(more, Ordering::Relaxed) + more > limit && limit > 0
         };
-        let limit_error =
-            |message: &str| Err(Error { kind: ErrorKind::CostLimit, message: message.to_owned() });
         if over(&self.counters.series, counts.series, self.limits.series) {
-            return limit_error("query would load too many series into memory in query execution");
+            return Err(self.limits.series_error());
         }
         if over(&self.counters.read, counts.read.iter().sum(), self.limits.samples) {
-            return limit_error("query would read too many samples in query execution");
+            return Err(self.limits.samples_error());
         }
         Ok(())
     }
@@ -348,7 +351,7 @@ impl<'a> Context<'a> {
     /// Returns the query statistics. Call this only once, after the evaluation has finished.
     pub(crate) fn stats(&self, plan: &Plan) -> QueryStats {
         let Counts { touched, read, series } =
-            self.sample_stats.total(&plan.scopes, self.options.query_cost);
+            self.sample_stats.total(&plan.scopes, self.counts_all_reads());
         QueryStats {
             samples: touched.iter().sum(),
             samples_per_step: touched,

@@ -78,7 +78,7 @@ pub(crate) fn rows<'a>(
             let series = &series;
             if select.smoothed {
                 rows.push(super::smooth::row(ctx, node, select, series));
-                if ctx.options.query_cost {
+                if ctx.counts_all_reads() {
                     super::smooth::count(&mut counts, grid, select, series);
                 }
             } else {

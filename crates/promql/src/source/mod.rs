@@ -205,6 +205,10 @@ pub trait MemoryBudget: Send + Sync {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget>;
     /// Releases `bytes` that were previously reserved.
     fn release(&self, bytes: usize);
+    /// Returns whether more than half of a budget that is shared with other queries is in use.
+    fn is_scarce(&self) -> bool {
+        false
+    }
 }
 
 /// The error returned when a query needs more memory than a limit allows.
@@ -283,6 +287,11 @@ impl Reservation {
         self.budget.reserve(bytes)?;
         self.bytes += bytes;
         Ok(())
+    }
+
+    /// Returns the budget from which the memory is reserved.
+    pub fn budget(&self) -> &Arc<dyn MemoryBudget> {
+        &self.budget
     }
 
     /// Returns the number of reserved bytes.

@@ -142,6 +142,11 @@ impl SelectResult {
         })
     }
 
+    /// Returns the number of series.
+    pub(crate) fn series_count(&self) -> usize {
+        self.labels.len()
+    }
+
     fn chunks(&self, series: usize) -> impl Iterator<Item = &EncodedChunk> + Clone {
         self.raw.of(series).flat_map(|one| &one.chunks)
     }

@@ -113,9 +113,13 @@ pub(crate) struct ServerConfig {
     /// Maximum size of a write request body before decompression. The per-tenant limit
     /// `max_request_bytes` may be lower.
     pub max_write_body: ByteSize,
-    /// Whether to use the basic auth user name as the tenant ID if neither the `X-Scope-OrgID`
-    /// header nor the path specifies a tenant. Use this for senders that cannot set headers. Unless
-    /// authentication is configured, a client can act as any tenant.
+    /// Name of the HTTP header that specifies the tenant. `X-Scope-OrgID` and `THANOS-TENANT` are
+    /// always accepted too. A request fails with 400 if these headers or its path specify different
+    /// tenants.
+    pub tenant_header: varve_api::TenantHeader,
+    /// Whether to use the basic auth user name as the tenant ID if neither a header nor the path
+    /// specifies a tenant. Use this for senders that cannot set headers. Unless authentication is
+    /// configured, a client can act as any tenant.
     pub tenant_from_basic_auth: bool,
     /// URL path prefix, such as `/varve`, under which all routes are served in addition to `/`. Use
     /// this behind a proxy that does not strip the prefix.
@@ -198,6 +202,7 @@ impl Default for ServerConfig {
             advertise_address: String::new(),
             web_config_file: None,
             max_write_body: ByteSize(64 << 20),
+            tenant_header: varve_api::TenantHeader::default(),
             tenant_from_basic_auth: false,
             path_prefix: String::new(),
             admin_api: false,

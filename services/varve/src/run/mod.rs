@@ -131,6 +131,8 @@ async fn serve(config: Config) -> Result<(), Failure> {
         },
         process: process_info()?,
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
+        stall_timeout: config.querier.timeout.0,
+        tenant_header: config.server.tenant_header.clone(),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
         authenticator,
         path_prefix: config.server.path_prefix.clone(),

@@ -30,7 +30,7 @@ use varve_service::{SamplesQuery, SeriesStream};
 use crate::request::form::Form;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, with_coverage};
-use crate::response::streaming::{self, BodySender, StopReason};
+use crate::response::streaming::{self, BodySender};
 use crate::state::QueryState;
 use by_name::ByName;
 use families::Families;
@@ -71,10 +71,9 @@ async fn respond(
     let mut series =
         state.querier.read(tenant, SamplesQuery { selectors, range, label_rewriter: None }).await?;
     let coverage = std::mem::take(&mut series.coverage);
-    let stall_timeout = state.querier.read_limits().stall_timeout;
-    let body =
-        streaming::body(stall_timeout, |sender| expose(series, Families::new(format), sender));
-    let mut response = Response::new(body);
+    let mut response = streaming::response(Arc::clone(&series.budget), |sender| {
+        expose(series, Families::new(format), sender)
+    });
     if let Ok(kind) = HeaderValue::from_str(&format.content_type()) {
         response.headers_mut().insert(CONTENT_TYPE, kind);
     }
@@ -85,12 +84,8 @@ async fn expose(
     mut series: SeriesStream,
     families: Families,
     sender: BodySender,
-) -> Result<(), StopReason> {
-    let mut out = Output {
-        reserved: Reservation::new(&series.budget, 0).map_err(Error::from)?,
-        families,
-        sender,
-    };
+) -> Result<(), Error> {
+    let mut out = Output { reserved: Reservation::new(&series.budget, 0)?, families, sender };
     let mut ordered = ByName::new(&series.budget)?;
     while let Some(batch) = series.batches.next().await {
         for sample in batch?.series.into_iter().filter_map(newest) {
@@ -102,7 +97,8 @@ async fn expose(
     for sample in ordered.rest() {
         out.add(&sample, &series.budget).await?;
     }
-    out.finish().await
+    out.finish().await;
+    Ok(())
 }
 
 /// Returns the latest sample of a series, or `None` if the series is stale or has no name.
@@ -135,25 +131,26 @@ impl Output {
         &mut self,
         sample: &InstantSample,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<(), StopReason> {
+    ) -> Result<(), Error> {
         self.families.add(sample);
         let more = self.families.memory().saturating_sub(self.reserved.bytes());
         if more > 0 {
-            self.reserved.grow(more.max(CHUNK_SIZE)).map_err(Error::from)?;
+            self.reserved.grow(more.max(CHUNK_SIZE))?;
         }
         if self.families.written() >= CHUNK_SIZE {
             let bytes = self.families.take();
-            let remaining =
-                Reservation::new(budget, self.families.memory()).map_err(Error::from)?;
+            let remaining = Reservation::new(budget, self.families.memory())?;
             let reserved = std::mem::replace(&mut self.reserved, remaining);
-            self.sender.put(bytes, reserved).await?;
+            self.sender.put(bytes, reserved).await;
         }
         Ok(())
     }
 
-    async fn finish(mut self) -> Result<(), StopReason> {
+    async fn finish(mut self) {
         self.families.finish();
         let last = self.families.take();
-        if last.is_empty() { Ok(()) } else { self.sender.put(last, self.reserved).await }
+        if !last.is_empty() {
+            self.sender.put(last, self.reserved).await;
+        }
     }
 }

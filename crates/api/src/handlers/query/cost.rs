@@ -43,7 +43,7 @@ pub(crate) async fn range(
 /// Validates the `limit` and `cost` parameters, which Prometheus checks before the others. Fails
 /// with 404 if the `query-cost` feature is disabled.
 fn check(params: &QueryParams<'_>) -> Result<(), ApiError> {
-    if params.state.querier.query_limits(params.tenant)?.is_none() {
+    if !params.state.querier.engine_options().query_cost {
         return Err(ApiError::unknown_route());
     }
     params.form.limit()?;

@@ -6,15 +6,19 @@
 //! to this cluster's series. If the two engines differ in PromQL version or features, the request
 //! is rejected and the requesting cluster reads raw samples instead.
 
+use std::sync::Arc;
+
+use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use prost::Message;
 use varve_model::{Error, ErrorKind, FloatSamples, HistogramSamples, Labels};
 use varve_promql::ast::{AggregateOp, Span};
 use varve_promql::source::Subexpr;
-use varve_promql::value::{QueryValue, Value};
-use varve_service::SubexprQuery;
+use varve_promql::value::{InstantSample, QueryValue, Value};
+use varve_service::{QueryResponse, SubexprQuery};
 use varve_tsdb::StartTimestamps;
 use varve_wire::v1::{ExecuteResponse, ExecutedChunk, ExecutedSeries};
 
@@ -22,6 +26,7 @@ use super::params::QueryParams;
 use crate::request::form::Form;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, with_coverage};
+use crate::response::streaming::holding_memory;
 use crate::state::QueryState;
 
 pub(crate) async fn execute(
@@ -54,34 +59,38 @@ pub(crate) async fn execute(
     };
     let part = Subexpr { span, aggregation };
     let label = (form.get("label").to_owned(), form.get("value").to_owned());
-    let mut result = state.querier.execute(tenant, SubexprQuery { query, part, label }).await?;
-    let (warnings, infos) =
-        (std::mem::take(&mut result.warnings), std::mem::take(&mut result.infos));
-    let coverage = result.coverage.take();
-    let series: Vec<Result<ExecutedSeries, Error>> = match result.value {
+    let result = state.querier.execute(tenant, SubexprQuery { query, part, label }).await?;
+    let QueryResponse { value, warnings, infos, coverage, reservation, .. } = result;
+    let series = match value {
         QueryValue::Matrix(all) => {
-            all.iter().map(|one| series(&one.labels, &one.floats, &one.histograms)).collect()
+            stream::iter(all).map(|one| series(&one.labels, &one.floats, &one.histograms)).boxed()
         }
-        QueryValue::Vector(all) => {
-            let sample = |one: &varve_promql::value::InstantSample| {
-                let mut floats = FloatSamples::default();
-                let mut histograms = HistogramSamples::default();
-                match &one.value {
-                    Value::Float(value) => floats.push(one.time_ms, *value, 0),
-                    Value::Histogram(value) => histograms.push(one.time_ms, value.clone(), 0),
-                }
-                series(&one.labels, &floats, &histograms)
-            };
-            all.iter().map(sample).collect()
-        }
+        QueryValue::Vector(all) => stream::iter(all).map(sample).boxed(),
         QueryValue::Scalar { .. } | QueryValue::String { .. } => {
             return Err(ApiError::parameter("part", "must be a vector"));
         }
     };
-    let series = series.into_iter().collect::<Result<Vec<_>, Error>>()?;
-    let body = ExecuteResponse { warnings, infos, series }.encode_to_vec();
+    let budget = reservation.as_ref().map(|reserved| Arc::clone(reserved.budget()));
+    // Concatenated protobuf messages decode as one message, so each series is encoded separately.
+    let annotations = ExecuteResponse { warnings, infos, series: Vec::new() };
+    let messages = stream::iter([Ok(annotations)])
+        .chain(series.map_ok(|one| ExecuteResponse { series: vec![one], ..Default::default() }));
+    let body = messages.map_ok(move |message| {
+        let _held = &reservation;
+        message.encode_to_vec()
+    });
+    let body = Body::from_stream(body.fuse());
     let response = ([(CONTENT_TYPE, "application/x-protobuf")], body).into_response();
-    Ok(with_coverage(response, coverage))
+    Ok(with_coverage(budget.into_iter().fold(response, holding_memory), coverage))
+}
+
+fn sample(sample: InstantSample) -> Result<ExecutedSeries, Error> {
+    let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
+    match sample.value {
+        Value::Float(value) => floats.push(sample.time_ms, value, 0),
+        Value::Histogram(value) => histograms.push(sample.time_ms, value, 0),
+    }
+    series(&sample.labels, &floats, &histograms)
 }
 
 fn series(

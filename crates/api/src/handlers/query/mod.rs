@@ -12,7 +12,7 @@ use varve_promql::ast::Expr;
 use varve_promql::parse::parse_expr;
 use varve_promql::print::{json, pretty};
 use varve_promql::value::QueryValue;
-use varve_service::{InstantQuery, QueryResponse, RangeQuery, Stats};
+use varve_service::{InstantQuery, QueryResponse, RangeQuery, SeriesExemplars, Stats};
 
 use self::cost::Comparison;
 use self::params::{QueryParams, deprecated_stats_warning, query_error};
@@ -25,6 +25,7 @@ use crate::response::json::{
     push_text, push_time,
 };
 use crate::response::list::{TRUNCATED, stream_list};
+use crate::response::offload::offload;
 use crate::state::QueryState;
 
 type Reply = Result<Response, ApiError>;
@@ -154,23 +155,25 @@ pub(crate) async fn exemplars(state: QueryState, Tenant(tenant): Tenant, form: F
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let result = state.querier.exemplars(tenant, selectors, range, form.clusters()?).await?;
-    Ok(query_success(result, |out, series| {
-        push_list(out, &series, |out, s| {
-            out.push_str("{\"seriesLabels\":");
-            push_labels(out, &s.labels);
-            out.push_str(",\"exemplars\":");
-            push_list(out, &s.exemplars, |out, e| {
-                out.push_str("{\"labels\":");
-                push_labels(out, &e.labels);
-                out.push_str(",\"value\":");
-                push_float(out, e.value);
-                out.push_str(",\"timestamp\":");
-                push_time(out, e.timestamp);
-                out.push('}');
-            });
-            out.push('}');
-        });
-    }))
+    let render =
+        async move { query_success(result, |out, all| push_list(out, &all, push_exemplars)) };
+    Ok(offload(render).await)
+}
+
+fn push_exemplars(out: &mut String, series: &SeriesExemplars) {
+    out.push_str("{\"seriesLabels\":");
+    push_labels(out, &series.labels);
+    out.push_str(",\"exemplars\":");
+    push_list(out, &series.exemplars, |out, e| {
+        out.push_str("{\"labels\":");
+        push_labels(out, &e.labels);
+        out.push_str(",\"value\":");
+        push_float(out, e.value);
+        out.push_str(",\"timestamp\":");
+        push_time(out, e.timestamp);
+        out.push('}');
+    });
+    out.push('}');
 }
 
 pub(crate) async fn format(state: QueryState, form: Form) -> Reply {

@@ -71,12 +71,12 @@ impl QueryParams<'_> {
         Ok(RangeQuery { query: self.query()?, start, end, step })
     }
 
-    /// Returns whether the request enables a cost comparison. Always false if cost limits are
-    /// disabled.
+    /// Returns whether the request enables a cost comparison. Always false if the `query-cost`
+    /// feature is disabled.
     pub(crate) fn cost(&self) -> Result<bool, ApiError> {
         match self.form.get("cost") {
             "" => Ok(false),
-            _ if self.state.querier.query_limits(self.tenant)?.is_none() => Ok(false),
+            _ if !self.state.querier.engine_options().query_cost => Ok(false),
             text => parse_bool(text).map_err(|_| ApiError::parameter("cost", "must be a boolean")),
         }
     }
@@ -97,8 +97,7 @@ impl QueryParams<'_> {
         };
         let start_timestamps = self.start_timestamps()?;
         let max_source_resolution = self.max_source_resolution()?;
-        let limits = self.state.querier.query_limits(self.tenant)?;
-        let limits = limits.map(|server| request_limits(server, form)).transpose()?;
+        let limits = request_limits(self.state.querier.query_limits(self.tenant), form)?;
         self.cost()?;
         let text = form.get("query").to_owned();
         let expr = parse_expr(&text, &self.state.querier.parse_options())

@@ -19,7 +19,7 @@ use varve_wire::prompb::v1;
 use varve_wire::remote_read::{ReadQuery, put_frame};
 
 use crate::response::envelope::{ApiError, with_coverage};
-use crate::response::streaming::{self, BodySender, StopReason};
+use crate::response::streaming::{self, BodySender};
 use crate::state::QueryState;
 
 pub(super) const STREAMED_CONTENT_TYPE: &str =
@@ -33,8 +33,8 @@ pub(super) async fn respond(
     let querier = Arc::clone(&state.querier);
     let limits = querier.read_limits();
     let mut queries = (0_i64..).zip(queries);
-    let (body, coverage) = match queries.next() {
-        None => (Body::empty(), None),
+    let (mut response, coverage) = match queries.next() {
+        None => (Response::new(Body::empty()), None),
         Some((index, query)) => {
             let mut first = querier
                 .read(tenant.clone(), SamplesQuery::new(query.matchers, query.range))
@@ -42,7 +42,7 @@ pub(super) async fn respond(
             // Later queries run after the headers are sent, so only the first query's coverage is
             // reported.
             let coverage = Some(std::mem::take(&mut first.coverage));
-            let body = streaming::body(limits.stall_timeout, |sender| async move {
+            let response = streaming::response(Arc::clone(&first.budget), |sender| async move {
                 let frames = Frames { sender, target_size: limits.frame_bytes };
                 frames.send_all(index, first).await?;
                 for (index, query) in queries {
@@ -52,10 +52,9 @@ pub(super) async fn respond(
                 }
                 Ok(())
             });
-            (body, coverage)
+            (response, coverage)
         }
     };
-    let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(STREAMED_CONTENT_TYPE));
     Ok(with_coverage(response, coverage))
 }
@@ -68,7 +67,7 @@ struct Frames {
 }
 
 impl Frames {
-    async fn send_all(&self, query: i64, mut series: SeriesStream) -> Result<(), StopReason> {
+    async fn send_all(&self, query: i64, mut series: SeriesStream) -> Result<(), Error> {
         while let Some(batch) = series.batches.next().await {
             for one in &batch?.series {
                 self.send_series(query, one, &series.budget).await?;
@@ -83,7 +82,7 @@ impl Frames {
         query_index: i64,
         series: &Series,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<(), StopReason> {
+    ) -> Result<(), Error> {
         let target_size = self.target_size.saturating_sub(series.labels.memory());
         let mut chunks =
             varve_tsdb::chunks(&series.floats, &series.histograms, StartTimestamps::Dropped)
@@ -108,10 +107,10 @@ impl Frames {
             }
             // Reserve memory for the message, its encoded copy and the frame overhead.
             let size = 2 * bytes + series.labels.memory() + FRAME_OVERHEAD;
-            let reserved = Reservation::new(budget, size).map_err(Error::from)?;
+            let reserved = Reservation::new(budget, size)?;
             let frame = frame(query_index, &series.labels, std::mem::take(&mut pending));
             bytes = 0;
-            self.sender.put(frame, reserved).await?;
+            self.sender.put(frame, reserved).await;
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::response::Response;
 use futures::{StreamExt, stream};
+use http::HeaderValue;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderValue, StatusCode};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_service::{SamplesQuery, SeriesStream};
@@ -17,10 +17,14 @@ use varve_wire::remote_read::{self, ReadQuery, Samples};
 
 use super::buffer::Buffer;
 use crate::response::envelope::{ApiError, with_coverage};
+use crate::response::offload::offload;
+use crate::response::streaming::holding_memory;
 use crate::state::QueryState;
 
 /// Size of a chunk of the response body, in bytes.
 const CHUNK_SIZE: usize = 64 << 10;
+/// Number of samples after which the encoding of a result yields to other responses.
+const SAMPLES_PER_YIELD: u64 = 1 << 16;
 
 pub(super) async fn respond(
     state: &QueryState,
@@ -35,7 +39,7 @@ pub(super) async fn respond(
         let mut series = state.querier.read(tenant.clone(), query).await?;
         coverage.push(std::mem::take(&mut series.coverage));
         let budget = Arc::clone(&series.budget);
-        let result = result(series, limit).await?;
+        let result = offload(result(series, limit)).await?;
         let (response, _) = match &mut all {
             Some(all) => all,
             None => all.insert((Buffer::new(&budget)?, budget)),
@@ -43,13 +47,13 @@ pub(super) async fn respond(
         response.reserve(result.bytes.len() + remote_read::MAX_HEADER)?;
         remote_read::put_result(&result.bytes, &mut response.bytes);
     }
-    let body = match all {
-        Some((plain, budget)) => compressed_body(plain, &budget).await?,
+    let mut response = match all {
+        Some((plain, budget)) => {
+            holding_memory(Response::new(compressed_body(plain, &budget).await?), budget)
+        }
         // An empty snappy block.
-        None => Body::from(vec![0_u8]),
+        None => Response::new(Body::from(vec![0_u8])),
     };
-    let mut response = Response::new(body);
-    *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
@@ -60,8 +64,12 @@ pub(super) async fn respond(
 /// Encodes one `QueryResult` message.
 async fn result(mut series: SeriesStream, limit: u64) -> Result<Buffer, ApiError> {
     let mut out = Buffer::new(&series.budget)?;
-    let mut samples = 0;
+    let (mut samples, mut next_yield) = (0, SAMPLES_PER_YIELD);
     while let Some(batch) = series.batches.next().await {
+        if samples >= next_yield {
+            next_yield = samples + SAMPLES_PER_YIELD;
+            tokio::task::yield_now().await;
+        }
         for one in &batch?.series {
             samples += one.len() as u64;
             if samples > limit {

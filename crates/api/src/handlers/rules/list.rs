@@ -12,6 +12,7 @@ use varve_promql::parse::quote;
 use varve_wire::v1;
 
 use super::api_types::{Alert, Group};
+use super::visibility::visible_groups;
 use crate::request::form::Form;
 use crate::request::identity::AccessMatchers;
 use crate::request::params::{parse_bool, parse_int};
@@ -47,22 +48,15 @@ impl RuleFilter<'_> {
     }
 }
 
-/// Returns the tenant's rule groups with only the alerts that the user may read.
+/// Returns the parts of the tenant's rule groups that the user may read.
 async fn groups(
     state: &ProcessState,
     tenant: TenantId,
     access: &AccessMatchers,
 ) -> Result<Vec<v1::RuleGroup>, ApiError> {
     let Some(rules) = state.optional_rules()? else { return Ok(Vec::new()) };
-    let mut groups = rules.groups(tenant).await?;
-    for rule in groups.iter_mut().flat_map(|group| &mut group.rules) {
-        rule.alerts.retain(|alert| access.allows(|name| alert.labels.get(name)));
-        if !access.is_unrestricted() && !rule.last_error.is_empty() {
-            "error hidden because it may contain series that the user may not read"
-                .clone_into(&mut rule.last_error);
-        }
-    }
-    Ok(groups)
+    let groups = rules.groups(tenant.clone()).await?;
+    Ok(visible_groups(state, &tenant, access, groups).await?)
 }
 
 pub(crate) async fn rules(

@@ -4,3 +4,4 @@ pub(crate) mod api_types;
 pub(crate) mod backfill;
 pub(crate) mod list;
 pub(crate) mod upload;
+pub(crate) mod visibility;

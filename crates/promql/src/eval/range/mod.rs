@@ -327,8 +327,7 @@ pub(crate) async fn matrix<'a>(
                 if source.subquery().is_none() {
                     let touched = size(range_series.floats.len(), &range_series.histograms.values);
                     counts.touched[0] += touched;
-                    // With `query-cost`, samples that were read outside the range are counted too.
-                    counts.read[0] += match ctx.options.query_cost {
+                    counts.read[0] += match ctx.counts_all_reads() {
                         true => size(window.floats.len(), window.histograms.values),
                         false => touched,
                     };
