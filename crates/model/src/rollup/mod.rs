@@ -11,7 +11,11 @@
 //! * The samples before and after each counter reset.
 //! * The samples before and after each change of sample kind, bucket layout, gauge flag or start
 //!   timestamp, and each change between NaN and a number.
-//! * A stale marker, if it is the last sample of the window.
+//! * Each stale marker, and the samples before and after it.
+//! * All samples, if two consecutive samples are more than five minutes apart.
+//!
+//! The kept samples therefore show when the series existed: samples are omitted only while the
+//! series continues without interruption.
 //!
 //! The omitted samples between two kept samples normally never decrease. The exception is a window
 //! with more decreases than a counter would have. Its decreases are recorded in the `decreases` and
@@ -148,11 +152,6 @@ impl Windows {
     pub fn containing(&self, time: i64) -> Option<TimeRange> {
         let next = self.ranges.partition_point(|range| range.end < time);
         self.ranges.get(next).copied().filter(|range| range.contains(time))
-    }
-
-    /// Returns the window that would be split by a range starting or ending at `time`, if any.
-    pub fn split_by(&self, time: i64) -> Option<TimeRange> {
-        self.containing(time).filter(|range| range.end != time)
     }
 
     /// Returns the coarsest resolution among the windows.

@@ -16,6 +16,13 @@ use crate::{
 /// which takes less space.
 const MAX_KEPT_DECREASES: u32 = 2;
 
+/// The longest interval between two samples that does not interrupt a series, in milliseconds. It
+/// equals the default lookback of PromQL.
+///
+/// Readers assume that omitted samples are evenly spaced. A window with a longer interval and no
+/// stale marker in that interval therefore keeps all of its samples.
+const MAX_SAMPLE_INTERVAL_MS: i64 = 5 * 60 * 1000;
+
 #[derive(Clone, Copy)]
 enum Value<'a> {
     Float(f64),
@@ -51,7 +58,10 @@ impl Rollup {
             let f = float..after(&floats.times, float);
             let h = histogram..after(&histograms.times, histogram);
             (float, histogram) = (f.end, h.end);
-            if h.is_empty() && !floats.values[f.clone()].iter().any(|v| v.is_nan()) {
+            if h.is_empty()
+                && !floats.values[f.clone()].iter().any(|v| v.is_nan())
+                && !floats.times[f.clone()].windows(2).any(|t| is_gap(t[0], t[1]))
+            {
                 self.add_float_window(resolution, range, floats, f);
             } else {
                 self.add_mixed_window(
@@ -63,7 +73,7 @@ impl Rollup {
         }
     }
 
-    /// Adds a window that has only non-NaN floats. This is the fast path for the common case.
+    /// Adds a window that has only non-NaN floats and no gap. This is the fast path.
     fn add_float_window(
         &mut self,
         resolution: Resolution,
@@ -88,60 +98,66 @@ impl Rollup {
         self.windows.push(resolution, range, (times, values), (0, changes as u32), decreases);
     }
 
-    /// Adds a window with any mix of floats, NaNs, histograms and stale markers.
+    /// Adds a window with any mix of floats, NaNs, histograms, stale markers and gaps.
     fn add_mixed_window<'a>(
         &mut self,
         resolution: Resolution,
         range: TimeRange,
         samples: impl Iterator<Item = Sample<'a>>,
     ) {
-        let (mut window, mut marker) = (Vec::new(), None);
-        for sample in samples {
-            marker = Some(sample).filter(Sample::is_stale);
-            if marker.is_none() {
-                window.push(sample);
+        let (markers, window): (Vec<_>, Vec<_>) = samples.partition(Sample::is_stale);
+        if window.is_empty() {
+            return markers.iter().for_each(|marker| self.keep(marker));
+        }
+        let (mut times, mut values) = (Vec::new(), Vec::new());
+        for sample in &window {
+            if let Value::Float(v) = sample.value {
+                times.push(sample.time);
+                values.push(v);
             }
         }
-        if !window.is_empty() {
-            let (mut times, mut values) = (Vec::new(), Vec::new());
-            for sample in &window {
-                if let Value::Float(v) = sample.value {
-                    times.push(sample.time);
-                    values.push(v);
-                }
-            }
-            let (decreases, first) = (Decreases::from_values(&values), self.floats.len());
-            let changes = self.select_samples(&window, decreases.are_kept_as_samples());
-            let decreases = decreases.excluding(&self.floats.values[first..]);
-            let histograms = (window.len() - values.len()) as u32;
-            self.windows.push(
-                resolution,
-                range,
-                (&times, &values),
-                (histograms, changes),
-                decreases,
-            );
-        }
-        if let Some(marker) = marker {
-            self.keep(&marker);
-        }
+        let (decreases, first) = (Decreases::from_values(&values), self.floats.len());
+        let changes = self.select_samples(&window, &markers, decreases.are_kept_as_samples());
+        let kept = self.floats.values[first..].iter().copied().filter(|v| !is_stale(*v));
+        let decreases = decreases.excluding(&kept.collect::<Vec<_>>());
+        let histograms = (window.len() - values.len()) as u32;
+        self.windows.push(resolution, range, (&times, &values), (histograms, changes), decreases);
     }
 
-    /// Stores the kept samples of a window, sums the omitted histograms and returns the number of
-    /// value changes. If `few_decreases` is set, the samples before and after each float decrease
-    /// are kept.
-    fn select_samples(&mut self, window: &[Sample<'_>], few_decreases: bool) -> u32 {
+    /// Stores the kept samples and the stale `markers` of a window, sums the omitted histograms and
+    /// returns the number of value changes. If `few_decreases` is set, the samples before and after
+    /// each float decrease are kept.
+    fn select_samples(
+        &mut self,
+        window: &[Sample<'_>],
+        markers: &[Sample<'_>],
+        few_decreases: bool,
+    ) -> u32 {
+        let markers_before =
+            |sample: &Sample<'_>| markers.partition_point(|m| m.time < sample.time);
+        let has_unmarked_gap = window.windows(2).any(|pair| {
+            is_gap(pair[0].time, pair[1].time)
+                && markers_before(&pair[0]) == markers_before(&pair[1])
+        });
+        let mut kept_markers = markers_before(&window[0]);
+        markers[..kept_markers].iter().for_each(|marker| self.keep(marker));
         let (mut changes, mut had_event) = (0, true);
         let mut omitted: Option<(i64, HistogramSum)> = None;
         for (i, sample) in window.iter().enumerate() {
             let next = window.get(i + 1);
-            let has_event = next.is_none_or(|next| sample.has_event_before(next, few_decreases));
+            let following_markers =
+                &markers[kept_markers..next.map_or(markers.len(), markers_before)];
+            kept_markers += following_markers.len();
+            let has_event = has_unmarked_gap
+                || !following_markers.is_empty()
+                || next.is_none_or(|next| sample.has_event_before(next, few_decreases));
             changes += u32::from(next.is_some_and(|next| sample.differs_from(next)));
             if had_event || has_event || i + 2 == window.len() {
                 if let Some((time, total)) = omitted.take() {
                     self.windows.histogram_sums.push(time, Arc::new(total.into()), 0);
                 }
                 self.keep(sample);
+                following_markers.iter().for_each(|marker| self.keep(marker));
             } else if let Value::Histogram(h) = sample.value {
                 let (time, total) = omitted.get_or_insert_with(|| (0, HistogramSum::empty_like(h)));
                 *time = sample.time;
@@ -158,6 +174,11 @@ impl Rollup {
             Value::Histogram(h) => self.histograms.push(sample.time, Arc::clone(h), sample.start),
         }
     }
+}
+
+/// Returns whether the interval between two consecutive samples interrupts the series.
+fn is_gap(before: i64, after: i64) -> bool {
+    after - before > MAX_SAMPLE_INTERVAL_MS
 }
 
 impl Sample<'_> {

@@ -33,9 +33,25 @@ fn rollup_keeps_samples_around_resets_and_nans() {
     check(&[1.0, 2.0, 2.0, 3.0, 4.0, 5.0], &[1, 5, 6]);
     check(&[1.0, 2.0, 3.0, 0.5, 1.0, 2.0, 3.0, 4.0], &[1, 3, 4, 7, 8]);
     check(&[1.0, 2.0, nan, nan, nan, 3.0, 4.0, 5.0, 6.0], &[1, 2, 3, 5, 6, 8, 9]);
-    check(&[1.0, 2.0, stale, 3.0, 4.0, 5.0], &[1, 5, 6]);
+    check(&[1.0, 2.0, 3.0, stale, 4.0, 5.0, 6.0, 7.0], &[1, 3, 4, 5, 7, 8]);
+    check(&[stale, 1.0, 2.0, 3.0, 4.0, stale, stale], &[1, 2, 4, 5, 6, 7]);
     check(&[1.0, 2.0, 3.0, 4.0, stale], &[1, 3, 4, 5]);
     check(&[stale], &[1]);
+}
+
+#[test]
+fn gap_without_stale_marker_keeps_all_samples() {
+    let kept = |gap: i64, has_marker: bool| {
+        let mut samples = floats(&[1.0; 10]);
+        if has_marker {
+            samples.push(11_000, stale_nan(), 0);
+        }
+        (0..10).for_each(|i| samples.push(10_000 + gap + i * 1000, 1.0, 0));
+        rollup(&samples, &HistogramSamples::default()).floats.len()
+    };
+    assert_eq!(kept(WINDOW, false), 3);
+    assert_eq!(kept(WINDOW + 1, false), 20);
+    assert_eq!(kept(WINDOW + 1, true), 6);
 }
 
 #[test]
@@ -54,6 +70,8 @@ fn frequent_decreases_are_recorded_in_columns() {
     check(&[1.0, 5.0, 4.0, 3.0, 2.0, 3.0, 2.0, 3.0, 4.0], &[1, 8, 9], (4, 15.0));
     // The decrease from 7 is visible in the kept samples, so the columns exclude it.
     check(&[7.0, 5.0, 4.0, 3.0, 2.0, 3.0, 2.0, 3.0, 4.0], &[1, 8, 9], (4, 15.0));
+    // The decrease across the stale marker is visible too.
+    check(&[1.0, 5.0, 4.0, 6.0, stale_nan(), 3.0, 2.0, 3.0, 4.0], &[1, 4, 5, 6, 8, 9], (2, 8.0));
     let (nan, inf) = (f64::NAN, f64::INFINITY);
     check(&[7.0, 5.0, 4.0, 3.0, 2.0, nan, 1.0, 0.0, 4.0, 5.0], &[1, 5, 6, 7, 9, 10], (4, 13.0));
     check(&[7.0, inf, 4.0, 3.0, 2.0, 1.0, 1.0], &[1, 2, 3, 4, 5, 6, 7], (0, 0.0));
