@@ -23,6 +23,7 @@ pub(crate) mod inverse_trig;
 mod kahan;
 mod memory;
 pub(crate) mod number;
+mod omitted;
 pub(crate) mod power;
 mod prefetch;
 mod profile;

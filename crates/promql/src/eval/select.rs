@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
-use varve_model::rollup::{Resolution, Windows};
-use varve_model::{Histogram, HistogramSamples, Series, TimeRange, is_stale};
+use varve_model::{Histogram, Series, is_stale};
 
 use super::context::Context;
 use super::cursor::Cursor;
 use super::histogram::{normalize_stored, stats};
+use super::omitted::{Estimator, Interpolation};
 use super::row::Row;
 use super::sample_stats;
 use super::stream::BatchStream;
@@ -45,13 +45,18 @@ pub(crate) fn rows<'a>(
         return futures::stream::empty().boxed();
     }
     let selection = select.selection(&grid);
-    let [on_hours, on_five_minutes] =
-        [Resolution::Hour, Resolution::FiveMinutes].map(|resolution| {
-            selection.rollups.ranges.iter().all(|ranges| ranges.is_aligned(resolution))
-        });
+    let estimator = Estimator {
+        ranges: select.ranges(&grid),
+        interpolation: if select.smoothed {
+            Interpolation::Linear
+        } else {
+            Interpolation::Previous
+        },
+        sums_histograms: false,
+    };
     let request = ctx.request(node.id, selection);
     map_parallel(ctx, ctx.source.select(request), move |batch| {
-        let DecodedBatch { series: all, windows, reserved: _charge } = batch.decode()?;
+        let DecodedBatch { series: all, mut windows, reserved: _charge } = batch.decode()?;
         let _cells_guard = ctx.reserve_cells(all.len(), grid.steps)?;
         let mut rows = Vec::with_capacity(all.len());
         let mut counts = sample_stats::Counts {
@@ -61,16 +66,12 @@ pub(crate) fn rows<'a>(
         ctx.count_read(node.id, &all, &windows);
         for (i, mut series) in all.into_iter().enumerate() {
             ctx.check()?;
-            let cuts = |w: &&Windows| {
-                let cut = |step| w.split_by(select.lookup.of(grid.time(step))).is_some();
-                let on_grid = on_hours || on_five_minutes && w.resolution() != Resolution::Hour;
-                !on_grid && (0..grid.steps).any(cut)
-            };
-            let cut = windows.get(i).filter(cuts);
-            if let Some(windows) = cut {
+            let samples = (&mut series.floats, &mut series.histograms);
+            let splits = windows.get_mut(i).map(|windows| estimator.insert(ctx, samples, windows));
+            let splits = splits.transpose()?.unwrap_or_default();
+            if !splits.is_empty() {
                 let name = series.labels.metric_name();
-                ctx.annotate(Annotation::approximate(windows.resolution(), name, node.span));
-                remove_markers(&mut series, windows);
+                ctx.annotate(Annotation::approximate(windows[i].resolution(), name, node.span));
             }
             if select.stats_only {
                 series.histograms = stats(series.histograms, select.fetch(&grid));
@@ -82,15 +83,10 @@ pub(crate) fn rows<'a>(
                     super::smooth::count(&mut counts, grid, select, series);
                 }
             } else {
-                let row = match cut {
-                    None if take == SampleProperty::Value
-                        && series.histograms.is_empty()
-                        && select.lookback > 0 =>
-                    {
-                        float_row(grid, select, series)
-                    }
-                    None => row(grid, select, series, take, |_| None),
-                    Some(windows) => row(grid, select, series, take, |at| windows.split_by(at)),
+                let has_only_floats = take == SampleProperty::Value && series.histograms.is_empty();
+                let row = match has_only_floats && select.lookback > 0 {
+                    true => float_row(grid, select, series),
+                    false => row(grid, select, series, take),
                 };
                 counts.row(&row, take == SampleProperty::Value);
                 rows.push(row);
@@ -105,27 +101,6 @@ pub(crate) fn rows<'a>(
 fn newest(cursor: &mut Cursor, times: &[i64], at: i64) -> Option<(i64, usize)> {
     let newest = cursor.up_to(times, at).checked_sub(1)?;
     Some((times[newest], newest))
-}
-
-/// Removes the stale markers that are inside rollup windows.
-///
-/// A step inside a rollup window uses the window's newest sample. If that sample were a stale
-/// marker, the series would have no value for the whole window.
-fn remove_markers(series: &mut Series, windows: &Windows) {
-    let within = |t: i64| windows.containing(t).is_some();
-    let (floats, histograms) = (std::mem::take(&mut series.floats), &series.histograms);
-    for i in 0..floats.len() {
-        if !is_stale(floats.values[i]) || !within(floats.times[i]) {
-            series.floats.push(floats.times[i], floats.values[i], floats.start(i));
-        }
-    }
-    let mut kept = HistogramSamples::default();
-    for (i, h) in histograms.values.iter().enumerate() {
-        if !h.is_stale() || !within(histograms.times[i]) {
-            kept.push(histograms.times[i], Arc::clone(h), histograms.start(i));
-        }
-    }
-    series.histograms = kept;
 }
 
 /// Builds the row for a series that contains only floats. Stale markers are copied unchanged,
@@ -143,17 +118,8 @@ fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     row
 }
 
-/// Builds the row for a series that may contain floats, histograms and rollup windows.
-///
-/// `split_window` returns the rollup window that a time falls inside, if any. A step inside such a
-/// window uses the window's newest sample.
-fn row(
-    grid: Grid,
-    select: &Select,
-    series: &Series,
-    take: SampleProperty,
-    split_window: impl Fn(i64) -> Option<TimeRange>,
-) -> Row {
+/// Builds the row for a series that may contain floats and histograms.
+fn row(grid: Grid, select: &Select, series: &Series, take: SampleProperty) -> Row {
     let mut row = Row::empty(series.labels.clone(), grid.steps);
     let (floats, histograms) = (&series.floats, &series.histograms);
     let (mut next_float, mut next_histogram) = (Cursor::default(), Cursor::default());
@@ -161,10 +127,7 @@ fn row(
     let mut seen: Option<(usize, Arc<Histogram>)> = None;
     for step in 0..grid.steps {
         let at = select.lookup.of(grid.time(step));
-        let (at, oldest) = match split_window(at) {
-            None => (at, at.saturating_sub(select.lookback)),
-            Some(window) => (window.end, window.start),
-        };
+        let oldest = at.saturating_sub(select.lookback);
         let float = newest(&mut next_float, &floats.times, at);
         let histogram = newest(&mut next_histogram, &histograms.times, at);
         // Use the newer of the float and the histogram. If that sample is too old or stale, the

@@ -406,9 +406,14 @@ impl Select {
         TimeRange::new(first.saturating_sub(self.fetch_lookback), end)
     }
 
+    /// Returns the times that the steps of `grid` read, as ranges of length 0.
+    pub(crate) fn ranges(&self, grid: &Grid) -> Ranges {
+        self.lookup.ranges(grid, 0)
+    }
+
     /// Returns the selection to request from storage.
     pub(crate) fn selection(&self, grid: &Grid) -> Selection {
-        let ranges = vec![self.lookup.ranges(grid, 0)];
+        let ranges = vec![self.ranges(grid)];
         let rollups = Rollups { ranges, ..RollupAccess::SAMPLES.up_to(self.coarsest) };
         let newest_only = grid.steps == 1 && !self.smoothed;
         Selection { matchers: self.matchers.clone(), range: self.fetch(grid), rollups, newest_only }

@@ -41,7 +41,8 @@ impl Rollups {
     /// read raw samples or a finer resolution for them.
     ///
     /// If the raw samples have expired, the source may return any rollup, preferably a rollup with
-    /// the columns in `needs`. The engine then annotates the result as approximate.
+    /// the columns in `needs`. That rollup must include its kept samples, even if `needs` does not
+    /// request them. The engine then annotates the result as approximate.
     pub fn unusable_ranges(&self, resolution: Resolution, time: TimeRange) -> Vec<TimeRange> {
         if time.is_empty() || resolution == Resolution::Raw {
             return Vec::new();
@@ -74,6 +75,23 @@ impl Ranges {
     pub(crate) fn is_aligned(&self, resolution: Resolution) -> bool {
         let length = resolution.ms().max(1);
         [self.end, self.step, self.length].iter().all(|ms| ms % length == 0)
+    }
+
+    /// Returns the starts and ends of ranges that split `window`, sorted and without duplicates.
+    pub(crate) fn boundaries_inside(&self, window: TimeRange) -> Vec<i64> {
+        let step = self.step.max(1);
+        let inside = |first: i64| {
+            let count_up_to = |time: i64| {
+                let steps = time.saturating_sub(first).div_euclid(step);
+                steps.saturating_add(1).clamp(0, self.count as i64)
+            };
+            (count_up_to(window.start)..count_up_to(window.end - 1)).map(move |n| first + n * step)
+        };
+        let starts = inside(self.end.saturating_sub(self.length));
+        let mut all: Vec<i64> = starts.chain(inside(self.end)).collect();
+        all.sort_unstable();
+        all.dedup();
+        all
     }
 
     /// Returns the rollup windows within `time` that a range boundary falls inside. The boundaries

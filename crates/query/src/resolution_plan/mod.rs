@@ -95,11 +95,13 @@ impl ResolutionPlan {
             choices.extend([(false, lacks, resolution), (true, lacks, resolution)]);
         }
         choices.sort_unstable();
-        for (in_part, lacks, resolution) in choices {
+        for (in_part, _, resolution) in choices {
             let coverage = coverage(resolution);
             let all = if in_part { &coverage.partial } else { &coverage.complete };
             let available = left.intersection(&expired).intersection(all);
-            plan.needs.samples |= lacks && !available.is_empty();
+            // The kept samples show when a series existed within a window, and substitute for
+            // missing columns.
+            plan.needs.samples |= !available.is_empty();
             plan.assign(resolution, &available, &mut left);
         }
         for resolution in ROLLUPS {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use varve_model::rollup::Resolution;
-use varve_model::{ErrorKind, FloatSamples, Labels, Series, TimeRange};
+use varve_model::{ErrorKind, FloatSamples, Labels, Series, TimeRange, stale_nan};
 use varve_promql::engine::{Cancel, Engine, EngineOptions, Query};
 use varve_promql::value::{QueryOutput, QueryValue, Value};
 
@@ -141,6 +141,52 @@ async fn rollups_return_the_same_results_as_raw_samples() {
         let (kept, raw) = times.split_at(times.partition_point(|t| *t <= end));
         assert!((2..=11).contains(&kept.len()) && kept[0] > range.start, "{times:?}");
         assert_eq!(raw, [end + MINUTE, end + 2 * MINUTE]);
+    }
+}
+
+#[tokio::test]
+async fn series_exist_at_the_same_steps_after_raw_samples_expire() {
+    // Two pods take turns, with several changes in some hours. The second writes no stale markers.
+    let pod = |i: i64| {
+        let mut floats = FloatSamples::default();
+        for start in (T0 + (3 + 19 * i) * MINUTE..T0 + 6 * HOUR).step_by(38 * MINUTE as usize) {
+            (0..38).for_each(|n| floats.push(start + n * 30_000, n as f64, 0));
+            if i == 0 {
+                floats.push(start + 19 * MINUTE, stale_nan(), 0);
+            }
+        }
+        let labels = Labels::from_pairs([("__name__", "m_total"), ("i", &i.to_string())]);
+        Series { labels: labels.expect("valid labels"), floats, ..Series::default() }
+    };
+    let all = [pod(0), pod(1)];
+    for resolution in [Resolution::FiveMinutes, Resolution::Hour] {
+        let world = World::new(&format!("lifetimes-{resolution}"));
+        let raw = world.add(Resolution::Raw, day(0), &all).await;
+        world.add(resolution, day(0), &all).await;
+        let results = async || {
+            let mut results = Vec::new();
+            for text in [
+                "timestamp(m_total)",
+                "count_over_time(m_total[3m])",
+                "absent_over_time(m_total{i=\"1\"}[7m])",
+                "0 * max_over_time(m_total[3m])",
+                "0 * sum_over_time(m_total[3m])",
+                "0 * rate(m_total[3m])",
+            ] {
+                let query = Query::range(text, T0 + 1234, T0 + 7 * HOUR, 70_000);
+                let QueryValue::Matrix(series) = world.run(&query).await.0.value else {
+                    panic!("expected a matrix");
+                };
+                assert!(!series.is_empty(), "{text}");
+                results.push((text, series));
+            }
+            results
+        };
+        let before = results().await;
+        world.expire(day(0).end, &[raw]).await;
+        for (after, before) in results().await.into_iter().zip(before) {
+            assert_eq!(after, before, "{resolution}");
+        }
     }
 }
 

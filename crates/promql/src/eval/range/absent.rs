@@ -6,6 +6,7 @@ use varve_model::{Error, Labels};
 use super::rollup::RollupCursor;
 use super::{WindowCursor, count, counts, series};
 use crate::eval::context::Context;
+use crate::eval::omitted::Interpolation;
 use crate::eval::row::{Batch, Row};
 use crate::plan::{Node, RangeSource};
 
@@ -21,22 +22,22 @@ pub(crate) async fn absent<'a>(
     let mut present = vec![false; grid.steps];
     let mut batches = series(ctx, grid, source);
     while let Some(batch) = batches.next().await {
-        let batch = batch?;
+        let mut batch = batch?;
         let mut counts = counts(source, grid, &batch);
-        for s in batch.series {
-            ctx.check()?;
+        for s in batch.take_series(ctx, (grid, source), Some(Interpolation::Previous)) {
+            let s = s?;
             let mut cursor = WindowCursor::new(&s);
-            let rollup = |windows| RollupCursor::new((&s, windows), (source, &grid));
+            let rollup = |windows| RollupCursor::new(&s, windows);
             let (mut rollup, mut seen) = (s.windows.as_deref().map(rollup), 0);
+            if let Some(rollup) = rollup.as_ref().filter(|_| !s.splits.is_empty()) {
+                ctx.annotate(rollup.approximate(s.labels.metric_name(), node.span));
+            }
             for (step, present) in present.iter_mut().enumerate() {
                 let window = match &mut rollup {
                     None => cursor.window(source, grid.time(step)),
                     Some(rollup) => {
-                        let (window, is_exact) = rollup.window(source, grid.time(step));
+                        let window = rollup.window(source, grid.time(step));
                         seen = rollup.count(&mut counts, step, seen);
-                        if !is_exact {
-                            ctx.annotate(rollup.approximate(s.labels.metric_name(), node.span));
-                        }
                         window
                     }
                 };

@@ -11,6 +11,7 @@ use varve_model::{Error, Sum};
 use super::window::Bounds;
 use super::{Output, RangeSeries, Scope, Window, over_time};
 use crate::annotations::Annotation;
+use crate::eval::omitted::Split;
 use crate::number::NAN;
 use crate::plan::RangeFn;
 
@@ -68,24 +69,27 @@ pub(super) struct Columns<'a> {
     /// The summaries of all windows and raw samples. Only set if the series has raw samples between
     /// its windows.
     mixed: Option<(Vec<Summary>, Bounds)>,
+    /// The summaries of the parts of windows at the start and end of the current range.
+    parts: Vec<Summary>,
 }
 
 impl<'a> Columns<'a> {
     /// Creates the evaluator. `mixed` must be true if there are raw samples between the windows.
     pub(super) fn new(func: ColumnFn, s: &RangeSeries, windows: &'a Windows, mixed: bool) -> Self {
         let mixed = mixed.then(|| (mix(s, windows), Bounds::default()));
-        Self { func, windows, mixed }
+        Self { func, windows, mixed, parts: Vec::new() }
     }
 
-    /// Evaluates the function over a range that covers the rollup windows with indexes
-    /// `first..end`.
+    /// Evaluates the function over a range in which the rollup windows with indexes `first..end`
+    /// end. `head` and `tail` are the splits at the start and the end of the range, if any.
     ///
-    /// The range must not split a rollup window and must only move forward between calls.
+    /// The range must only move forward between calls.
     pub(super) fn apply(
         &mut self,
         scope: &Scope<'_>,
         window: &Window<'_>,
         (first, end): (usize, usize),
+        [head, tail]: [Option<&Split>; 2],
         duration: f64,
     ) -> Result<Output, Error> {
         let adds_up = matches!(self.func, ColumnFn::Sum | ColumnFn::Avg);
@@ -108,25 +112,63 @@ impl<'a> Columns<'a> {
         if floats < 2 && matches!(self.func, ColumnFn::Deriv | ColumnFn::PredictLinear) {
             return Ok(Output::Empty);
         }
-        let (func, windows) = (self.func, self.windows);
-        let extreme_of = |column: &'a [f64], better| {
-            let values = column.get(first..end).unwrap_or_default();
-            Some(extreme(values.iter().copied(), better))
-        };
+        self.summarize_parts(window, [head, tail]);
+        let (func, windows, parts) = (self.func, self.windows, self.parts.iter().copied());
+        let first = head.map_or(first, |head| head.window + 1);
+        let whole = |column: &'a [f64]| column.get(first..end).unwrap_or_default().iter().copied();
         let value = match &mut self.mixed {
             // A window without floats has NaN as its minimum and maximum, which `extreme` skips.
-            None if func == ColumnFn::Min => extreme_of(&windows.min, |v, best| v < best),
-            None if func == ColumnFn::Max => extreme_of(&windows.max, |v, best| v > best),
+            None if func == ColumnFn::Min => {
+                Some(extreme(whole(&windows.min).chain(parts.map(|p| p.min)), |v, best| v < best))
+            }
+            None if func == ColumnFn::Max => {
+                Some(extreme(whole(&windows.max).chain(parts.map(|p| p.max)), |v, best| v > best))
+            }
             None => {
                 let cells = (first..end).map(|i| Summary::of_window(windows, i));
-                value(func, cells.filter(|cell| cell.count > 0.0), window, duration)
+                value(func, cells.filter(|cell| cell.count > 0.0).chain(parts), window, duration)
             }
             Some((cells, bounds)) => {
-                let (lo, hi) = bounds.advance_by(cells, |cell| cell.end, window.start, window.end);
-                value(func, cells[lo..hi].iter().copied(), window, duration)
+                let from = head.map_or(window.start, |head| windows.ranges[head.window].end);
+                let (lo, hi) = bounds.advance_by(cells, |cell| cell.end, from, window.end);
+                value(func, cells[lo..hi.max(lo)].iter().copied().chain(parts), window, duration)
             }
         };
         Ok(value.map_or(Output::Empty, Output::Float))
+    }
+
+    /// Summarizes the parts of the split rollup windows that are inside the range of `window`.
+    fn summarize_parts(&mut self, window: &Window<'_>, [head, tail]: [Option<&Split>; 2]) {
+        self.parts.clear();
+        let start_of = |split: &Split| Split {
+            time: self.windows.ranges[split.window].start,
+            window: split.window,
+            ..Split::default()
+        };
+        let end_of = |split: &Split| Split {
+            time: self.windows.ranges[split.window].end,
+            floats: self.windows.floats[split.window],
+            omitted: split.window_omitted,
+            ..*split
+        };
+        let parts = match (head, tail) {
+            (Some(head), Some(tail)) if head.window == tail.window => [Some((*head, *tail)), None],
+            _ => [head.map(|head| (*head, end_of(head))), tail.map(|tail| (start_of(tail), *tail))],
+        };
+        let is_regression = matches!(self.func, ColumnFn::Deriv | ColumnFn::PredictLinear);
+        for (from, to) in parts.into_iter().flatten() {
+            // The samples are exact if none is omitted. A regression uses them in any case, because
+            // the columns do not describe when the samples of a part were taken.
+            if from.omitted == to.omitted || is_regression {
+                let f = &window.floats;
+                let up_to = |time: i64| f.times.partition_point(|t| *t <= time);
+                let samples = up_to(from.time)..up_to(to.time);
+                self.parts.extend(samples.map(|i| Summary::of_sample(f.times[i], f.values[i])));
+            } else if to.floats > from.floats {
+                let whole = Summary::of_window(self.windows, from.window);
+                self.parts.push(whole.part(f64::from(to.floats - from.floats)));
+            }
+        }
     }
 }
 
@@ -172,6 +214,13 @@ impl Summary {
             age_squares: of(&windows.age_squares),
             products: of(&windows.products),
         }
+    }
+
+    /// Returns the summary of `count` of the window's floats. They are assumed to have the mean,
+    /// variance and extremes of the whole window.
+    fn part(self, count: f64) -> Self {
+        let (sum, squares) = (self.sum * count / self.count, self.squares * count / self.count);
+        Self { count, sum, squares, ..self }
     }
 
     /// Returns the difference between the window's mean and `value`.

@@ -238,11 +238,5 @@ pub(crate) fn to_series(
         floats.push(window.end, edges.right().value, 0);
     }
     let histograms = HistogramSamples::default();
-    Ok(RangeSeries {
-        labels: series.labels.clone(),
-        drop_name: series.drop_name,
-        floats,
-        histograms,
-        windows: None,
-    })
+    Ok(RangeSeries::new(series.labels.clone(), series.drop_name, (floats, histograms)))
 }

@@ -102,13 +102,14 @@ pub(crate) fn rows<'a>(
             None => params.await?,
         };
         let batches = map_parallel(ctx, inputs(ctx, grid, &call.source), move |input| {
-            let batch = input.series(ctx, grid, &call.source)?;
-            let _cells_guard = ctx.reserve_cells(batch.series.len(), grid.steps)?;
-            let mut rows = Vec::with_capacity(batch.series.len());
+            let mut batch = input.series(ctx, &call.source)?;
+            let _cells_guard = ctx.reserve_cells(batch.series_count(), grid.steps)?;
+            let mut rows = Vec::with_capacity(batch.series_count());
             let (mut counters, mut scratch) = (CounterNameCheck::default(), Vec::new());
             let mut counts = counts(&call.source, grid, &batch);
-            for s in &batch.series {
-                ctx.check()?;
+            let interpolation = Some(rollup::interpolation(call.func));
+            for s in batch.take_series(ctx, (grid, &call.source), interpolation) {
+                let s = &s?;
                 rows.push(row(ctx, node, call, &params, s, &mut scratch, &mut counts)?);
                 if matches!(call.func, RangeFn::Rate | RangeFn::Increase) {
                     counters.check(
@@ -307,11 +308,12 @@ pub(crate) async fn matrix<'a>(
     let mut guard = ctx.reserve(0, 0)?;
     let mut batches = series(ctx, node.grid, source);
     while let Some(batch) = batches.next().await {
-        let batch = batch?;
+        let mut batch = batch?;
         ctx.check()?;
         let mut counts = counts(source, node.grid, &batch);
-        for s in batch.series {
-            ctx.check()?;
+        // The result lists stored samples, so it must not contain estimates.
+        for s in batch.take_series(ctx, (node.grid, source), None) {
+            let s = s?;
             let mut slide = WindowCursor::new(&s);
             let window = slide.window(source, node.grid.start);
             let range_series = match source.extended {
@@ -345,7 +347,7 @@ pub(crate) async fn matrix<'a>(
 /// The series of a subquery are not counted, because they were counted when the subquery was
 /// evaluated.
 fn counts(source: &RangeSource, grid: Grid, batch: &RangeBatch) -> Counts {
-    let series = if source.subquery().is_none() { batch.series.len() as u64 } else { 0 };
+    let series = if source.subquery().is_none() { batch.series_count() as u64 } else { 0 };
     Counts { series, ..Counts::new(grid.steps) }
 }
 

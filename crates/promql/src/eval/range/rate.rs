@@ -79,22 +79,33 @@ impl Resets {
             }
         }
         if let Some(windows) = &s.windows {
-            resets.add_hidden_resets(windows, &f.times);
+            resets.add_hidden_resets(windows, &f.times, !s.splits.is_empty());
         }
         resets
     }
 
     /// Adds the counter resets among the samples that rollups omitted. These resets cannot be
     /// detected from the remaining samples, so each rollup window stores their total correction.
-    fn add_hidden_resets(&mut self, windows: &Windows, times: &[i64]) {
-        let (seen, mut first) = (self.all.len(), Cursor::default());
+    ///
+    /// If `is_split` is set, a range can cover part of a window. The correction is then spread
+    /// evenly over the time between the window's samples.
+    fn add_hidden_resets(&mut self, windows: &Windows, times: &[i64], is_split: bool) {
+        let (seen, mut cursor) = (self.all.len(), Cursor::default());
         for (range, correction) in
             windows.ranges.iter().zip(&windows.reset_corrections).filter(|w| *w.1 != 0.0)
         {
-            // Attribute the reset to the window's second sample. Any range that contains the window
-            // also contains its first two samples.
-            let at = first.up_to(times, range.start) + 1;
-            self.all.push(Reset { at, correction: *correction });
+            let second = cursor.up_to(times, range.start) + 1;
+            if !is_split {
+                // Any range that contains the window also contains its first two samples.
+                self.all.push(Reset { at: second, correction: *correction });
+                continue;
+            }
+            let end = cursor.up_to(times, range.end);
+            self.all.extend((second..end).map(|at| {
+                let share = (times[at] - times[at - 1]) as f64
+                    / (times[end - 1] - times[second - 1]) as f64;
+                Reset { at, correction: correction * share }
+            }));
         }
         if self.all.len() > seen {
             self.all.sort_by_key(|reset| reset.at);

@@ -10,20 +10,20 @@
 //! module).
 //!
 //! A range may start or end inside a rollup window, or a function may need data that rollups do not
-//! store. The result is then approximated from the nearest whole windows, and an annotation is
-//! added.
+//! store. The result is then approximate, and an annotation is added. The `omitted` module
+//! estimates the samples around a boundary that splits a window.
 
 use std::ops::Range;
 
-use varve_model::rollup::{Resolution, Windows};
+use varve_model::rollup::Windows;
 use varve_model::{Error, TimeRange};
 
 use super::columns::{ColumnFn, Columns};
 use super::window::Bounds;
 use super::{Output, RangeSeries, Scope, Window, WindowCursor, changes, fast_rate, rate};
 use crate::annotations::Annotation;
-use crate::ast::{BinaryOp, Span};
-use crate::eval::histogram::scaled;
+use crate::ast::Span;
+use crate::eval::omitted::{Interpolation, Split, Splits};
 use crate::eval::row::Row;
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall, RangeFn, RangeSource, RollupAccess};
@@ -50,15 +50,14 @@ pub(super) struct RollupCursor<'a> {
     hidden_events: Vec<usize>,
     bounds: Bounds,
     slide: WindowCursor<'a>,
-    /// Whether all ranges start and end on rollup window boundaries.
-    is_aligned: bool,
+    splits: &'a Splits,
 }
 
 /// A running count of the samples that rollups omitted from the current range. One instance counts
 /// either floats or histograms.
 #[derive(Default)]
 struct OmittedCounter {
-    /// Total number of samples summarized by the rollup windows of the current range.
+    /// Total number of samples in the rollup windows that end in the current range.
     in_windows: usize,
     /// The sample indexes of each run of raw samples outside the rollup windows.
     raw: Vec<Range<usize>>,
@@ -82,11 +81,14 @@ impl OmittedCounter {
     ///
     /// `counts` holds the total number of samples of each rollup window. `before` and `now`
     /// identify the rollup windows in the previous and the current range, each as a start index and
-    /// an exclusive end index. `indexes` identifies the raw and kept samples in the current range.
+    /// an exclusive end index. `head` and `tail` are the numbers of samples that precede the start
+    /// and the end of the range in the windows that they split. `indexes` identifies the samples of
+    /// the series in the current range.
     fn omitted(
         &mut self,
         counts: &[u32],
         (before, now): ((usize, usize), (usize, usize)),
+        [head, tail]: [u32; 2],
         indexes: Range<usize>,
     ) -> usize {
         let sum = |from: usize, to: usize| {
@@ -97,18 +99,13 @@ impl OmittedCounter {
         let within =
             |r: &Range<usize>| r.end.min(indexes.end).saturating_sub(r.start.max(indexes.start));
         let raw: usize = self.raw.iter().map(within).sum();
-        self.in_windows.saturating_sub(indexes.len() - raw)
+        (self.in_windows + tail as usize).saturating_sub(head as usize + indexes.len() - raw)
     }
 }
 
 impl<'a> RollupCursor<'a> {
-    /// Creates a cursor over the series `s`, for the ranges that `source` selects at the steps of
-    /// `grid`.
-    pub(super) fn new(
-        (s, windows): (&'a RangeSeries, &'a Windows),
-        (source, grid): (&RangeSource, &Grid),
-    ) -> Self {
-        let ranges = source.ranges(grid);
+    /// Creates a cursor over the series `s`, which has the given rollup windows.
+    pub(super) fn new(s: &'a RangeSeries, windows: &'a Windows) -> Self {
         Self {
             windows,
             floats: OmittedCounter::new(&s.floats.times, &windows.ranges),
@@ -116,8 +113,7 @@ impl<'a> RollupCursor<'a> {
             hidden_events: Vec::new(),
             bounds: Bounds::default(),
             slide: WindowCursor::new(s),
-            is_aligned: ranges.is_aligned(Resolution::Hour)
-                || ranges.is_aligned(windows.resolution()),
+            splits: &s.splits,
         }
     }
 
@@ -137,26 +133,35 @@ impl<'a> RollupCursor<'a> {
     }
 
     /// Advances to the step at `time` and returns the samples in its range.
-    ///
-    /// If the requested range starts or ends inside a rollup window, the nearest range of whole
-    /// windows is used instead. The returned flag is true if the requested range was used
-    /// unchanged.
-    pub(super) fn window(&mut self, source: &RangeSource, time: i64) -> (Window<'a>, bool) {
-        let end = source.lookup.of(time);
-        let requested = (end.saturating_sub(source.range), end);
-        let range = if self.is_aligned { requested } else { self.nearest_aligned(requested) };
-        let mut window = self.slide.within(time, range, source.margins());
-        let moved = self.advance(range);
+    pub(super) fn window(&mut self, source: &RangeSource, time: i64) -> Window<'a> {
+        let mut window = self.slide.window(source, time);
+        let range = (window.start, window.end);
+        let (moved, splits) = (self.advance(range), self.splits(range));
         let hidden_events = self.hidden_events.get(moved.1.0..moved.1.1).unwrap_or_default();
-        window.omitted.events = hidden_events.iter().sum();
+        let [head, tail] = splits.map(|split| split.map_or(0, |s| self.hidden_events_up_to(s)));
+        window.omitted.events = hidden_events.iter().sum::<usize>() + tail - head;
         // Functions over anchored and smoothed ranges do not use the sample counts.
         if source.extended.is_none() {
             let (f, h) = (&window.floats, &window.histograms);
             let (f, h) = (f.first..f.first + f.len(), h.first..h.first + h.len());
-            window.omitted.floats = self.floats.omitted(&self.windows.floats, moved, f);
-            window.omitted.histograms = self.histograms.omitted(&self.windows.histograms, moved, h);
+            let floats = splits.map(|split| split.map_or(0, |s| s.floats));
+            let histograms = splits.map(|split| split.map_or(0, |s| s.histograms));
+            window.omitted.floats = self.floats.omitted(&self.windows.floats, moved, floats, f);
+            window.omitted.histograms =
+                self.histograms.omitted(&self.windows.histograms, moved, histograms, h);
         }
-        (window, range == requested)
+        window
+    }
+
+    /// Returns the splits at the start and the end of a range.
+    fn splits(&self, (start, end): (i64, i64)) -> [Option<&'a Split>; 2] {
+        [self.splits.at(start), self.splits.at(end)]
+    }
+
+    /// Returns the estimated number of hidden events between the start of a window and its `split`.
+    fn hidden_events_up_to(&self, split: &Split) -> usize {
+        let events = self.hidden_events.get(split.window).copied().unwrap_or(0);
+        events * split.omitted as usize / split.window_omitted.max(1) as usize
     }
 
     /// Moves the cursor forward to the time range `(start, end]`.
@@ -185,21 +190,6 @@ impl<'a> RollupCursor<'a> {
     pub(super) fn approximate(&self, metric: &str, span: Span) -> Annotation {
         Annotation::approximate(self.windows.resolution(), metric, span)
     }
-
-    /// Moves the start and end of a range to the nearest rollup window boundaries. If the range
-    /// would become empty, returns the rollup window that it splits.
-    fn nearest_aligned(&self, (start, end): (i64, i64)) -> (i64, i64) {
-        let (first, last) = (self.windows.split_by(start), self.windows.split_by(end));
-        let nearest = |t: i64, cut: Option<TimeRange>| match cut {
-            Some(window) if t - window.start < window.end - t => window.start,
-            Some(window) => window.end,
-            None => t,
-        };
-        match (nearest(start, first), nearest(end, last), last.or(first)) {
-            (from, to, Some(window)) if from >= to => (window.start, window.end),
-            (from, to, _) => (from, to),
-        }
-    }
 }
 
 /// Evaluates a range function at every step for one series that contains rollup windows, and writes
@@ -213,11 +203,16 @@ pub(super) fn cells(
     row: &mut Row,
 ) -> Result<(), Error> {
     let (source, func) = (&call.source, call.func);
-    let mut rollup = RollupCursor::new((s, windows), (source, &grid));
-    if rollup.is_aligned && fast_rate::supports(call, s, resets) {
+    let mut rollup = RollupCursor::new(s, windows);
+    let mut annotated = !s.splits.is_empty();
+    if annotated {
+        scope.annotate(rollup.approximate(scope.metric(), scope.span));
+    }
+    if fast_rate::supports(call, s, resets) {
         let omitted = |range, indexes| {
+            let floats = rollup.splits(range).map(|split| split.map_or(0, |s| s.floats));
             let moved = rollup.advance(range);
-            rollup.floats.omitted(&windows.floats, moved, indexes)
+            rollup.floats.omitted(&windows.floats, moved, floats, indexes)
         };
         fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
         return Ok(());
@@ -229,10 +224,10 @@ pub(super) fn cells(
         column_fn.map(|func| Columns::new(func, s, windows, !rollup.floats.raw.is_empty()));
     rollup.count_hidden_events(func, s);
     let reads_samples = columns.is_none() && !matches!(func, RangeFn::Count | RangeFn::Present);
-    let (mut annotated, mut seen) = (false, 0);
+    let mut seen = 0;
     for step in 0..grid.steps {
         scope.ctx.check()?;
-        let (window, is_exact) = rollup.window(source, grid.time(step));
+        let window = rollup.window(source, grid.time(step));
         if window.is_empty() || reads_samples && !window.has_samples() {
             continue;
         }
@@ -240,42 +235,36 @@ pub(super) fn cells(
         if !reads_samples {
             seen = rollup.count(counts, step, seen);
         }
-        let length = window.end - window.start;
-        let scope = Scope { range_seconds: length as f64 / 1000.0, ..*scope };
         let rolled_up = window.omitted != OmittedCounts::default();
-        if (!is_exact || rolled_up && !complete) && !std::mem::replace(&mut annotated, true) {
+        if rolled_up && !complete && !std::mem::replace(&mut annotated, true) {
             scope.annotate(rollup.approximate(scope.metric(), scope.span));
         }
         let output = match &mut columns {
             Some(columns) => {
-                columns.apply(&scope, &window, rollup.bounds.last(), param(0, step))?
+                let splits = rollup.splits((window.start, window.end));
+                columns.apply(scope, &window, rollup.bounds.last(), splits, param(0, step))?
             }
-            None => super::apply(&scope, call, &window, resets, |i| param(i, step), scratch)?,
+            None => super::apply(scope, call, &window, resets, |i| param(i, step), scratch)?,
         };
-        let share = source.range as f64 / length as f64;
         match output {
             Output::Empty => {}
-            Output::Float(v) if is_exact || !scales_with_range(func) => row.floats[step] = v,
-            Output::Float(v) => row.floats[step] = v * share,
-            Output::Histogram(h) if is_exact || !scales_with_range(func) => {
-                row.set_histogram(step, h);
-            }
-            Output::Histogram(h) => row.set_histogram(step, scaled(&h, BinaryOp::Mul, share)),
+            Output::Float(v) => row.floats[step] = v,
+            Output::Histogram(h) => row.set_histogram(step, h),
         }
     }
     Ok(())
 }
 
-/// Returns whether the function's result is proportional to the length of the range.
-fn scales_with_range(func: RangeFn) -> bool {
-    matches!(
-        func,
-        RangeFn::Increase
-            | RangeFn::Delta
-            | RangeFn::Resets
-            | RangeFn::Changes
-            | RangeFn::Sum
-            | RangeFn::Count
-            | RangeFn::Integral
-    )
+/// Returns the method for estimating the values of omitted samples that suits `func`.
+pub(super) fn interpolation(func: RangeFn) -> Interpolation {
+    match func {
+        RangeFn::Rate | RangeFn::Increase | RangeFn::Irate => Interpolation::Counter,
+        RangeFn::Delta
+        | RangeFn::Idelta
+        | RangeFn::Deriv
+        | RangeFn::PredictLinear
+        | RangeFn::DoubleExponentialSmoothing
+        | RangeFn::Integral => Interpolation::Linear,
+        _ => Interpolation::Previous,
+    }
 }

@@ -12,6 +12,7 @@ use varve_model::{
 
 use super::super::context::{Context, MemoryGuard};
 use super::super::histogram::{normalize_stored, stats, stripped};
+use super::super::omitted::{Estimator, Interpolation, Splits};
 use super::super::row::{Batch, Row, is_absent};
 use crate::plan::{Grid, RangeFrom, RangeSource};
 use crate::source::{DecodedBatch, Reservation, SeriesBatch};
@@ -26,11 +27,22 @@ pub(crate) struct RangeSeries {
     pub(crate) floats: FloatSamples,
     pub(crate) histograms: HistogramSamples,
     /// The rollup windows of the series, if any. During these windows, `floats` and `histograms`
-    /// contain only the few raw samples that the rollup kept.
+    /// contain only the few raw samples that the rollup kept, and estimated samples around `splits`.
     pub(crate) windows: Option<Box<Windows>>,
+    /// The range boundaries that fall inside `windows`.
+    pub(crate) splits: Splits,
 }
 
 impl RangeSeries {
+    /// Creates a series without rollup windows.
+    pub(super) fn new(
+        labels: Labels,
+        drop_name: bool,
+        (floats, histograms): (FloatSamples, HistogramSamples),
+    ) -> Self {
+        Self { labels, drop_name, floats, histograms, windows: None, splits: Splits::default() }
+    }
+
     /// Returns the memory used by the series, in bytes.
     pub(crate) fn memory(&self) -> usize {
         let windows = self.windows.as_ref().map_or(0, |windows| windows.memory());
@@ -40,9 +52,48 @@ impl RangeSeries {
 
 /// A batch of series and the guards that account for its memory.
 pub(crate) struct RangeBatch {
-    pub(crate) series: Vec<RangeSeries>,
+    /// The series. Stored series are not prepared until they are taken.
+    series: Vec<RangeSeries>,
     _charge: Option<Reservation>,
     _guard: MemoryGuard,
+}
+
+impl RangeBatch {
+    /// Returns the number of series that have not been taken.
+    pub(super) fn series_count(&self) -> usize {
+        self.series.len()
+    }
+
+    /// Removes the series and prepares them one at a time, so that only one series holds estimated
+    /// samples. If `interpolation` is `None`, the samples that rollups omitted are not estimated.
+    pub(super) fn take_series<'a>(
+        &'a mut self,
+        ctx: &'a Context<'_>,
+        (grid, source): (Grid, &'a RangeSource),
+        interpolation: Option<Interpolation>,
+    ) -> impl Iterator<Item = Result<RangeSeries, Error>> + 'a {
+        self.series.drain(..).map(move |mut s| {
+            ctx.check()?;
+            let RangeFrom::Series { stats_only, rollups, .. } = &source.from else { return Ok(s) };
+            let sums_histograms = rollups.needs.sum;
+            if let Some((windows, interpolation)) = s.windows.as_mut().zip(interpolation) {
+                let ranges = source.ranges(&grid);
+                let estimator = Estimator { ranges, interpolation, sums_histograms };
+                s.splits = estimator.insert(ctx, (&mut s.floats, &mut s.histograms), windows)?;
+            }
+            s.floats = without_stale(s.floats);
+            s.histograms = match stats_only {
+                true => {
+                    without_stale_histograms(stats(s.histograms, source.fetch(&grid)), Arc::clone)
+                }
+                false => without_stale_histograms(s.histograms, normalize_stored),
+            };
+            if let Some(windows) = s.windows.as_ref().filter(|_| sums_histograms) {
+                s.histograms = with_sums(&s.histograms, &windows.histogram_sums, *stats_only);
+            }
+            Ok(s)
+        })
+    }
 }
 
 /// A batch of range function input, before conversion to [`RangeSeries`].
@@ -82,7 +133,7 @@ pub(crate) fn series<'a>(
     grid: Grid,
     source: &'a RangeSource,
 ) -> BoxStream<'a, Result<RangeBatch, Error>> {
-    inputs(ctx, grid, source).map(move |input| input?.series(ctx, grid, source)).boxed()
+    inputs(ctx, grid, source).map(move |input| input?.series(ctx, source)).boxed()
 }
 
 impl RangeInput {
@@ -90,7 +141,6 @@ impl RangeInput {
     pub(crate) fn series(
         self,
         ctx: &Context<'_>,
-        grid: Grid,
         source: &RangeSource,
     ) -> Result<RangeBatch, Error> {
         match (self, &source.from) {
@@ -104,28 +154,16 @@ impl RangeInput {
                 let series = batch.rows.into_iter().map(of).collect::<Result<_, _>>()?;
                 Ok(RangeBatch { series, _charge: None, _guard: guard })
             }
-            (Self::Stored(batch), RangeFrom::Series { stats_only, rollups, .. }) => {
+            (Self::Stored(batch), RangeFrom::Series { .. }) => {
                 let DecodedBatch { series, windows, reserved } = batch.decode()?;
                 let samples = ctx.count_read(source.id, &series, &windows);
                 let guard = ctx.reserve(0, samples)?;
-                let range = source.fetch(&grid);
                 let mut windows = windows.into_iter();
-                let of = |s: Series| {
-                    ctx.check()?;
-                    let (labels, drop_name) = (s.labels, false);
-                    let floats = without_stale(s.floats);
-                    let mut histograms = match stats_only {
-                        true => without_stale_histograms(stats(s.histograms, range), Arc::clone),
-                        false => without_stale_histograms(s.histograms, normalize_stored),
-                    };
-                    let windows = windows.next().filter(|windows| !windows.is_empty());
-                    if let Some(windows) = windows.as_ref().filter(|_| rollups.needs.sum) {
-                        histograms = with_sums(&histograms, &windows.histogram_sums, *stats_only);
-                    }
-                    let windows = windows.map(Box::new);
-                    Ok(RangeSeries { labels, drop_name, floats, histograms, windows })
+                let of = |s: Series| RangeSeries {
+                    windows: windows.next().filter(|windows| !windows.is_empty()).map(Box::new),
+                    ..RangeSeries::new(s.labels, false, (s.floats, s.histograms))
                 };
-                let series = series.into_iter().map(of).collect::<Result<_, Error>>()?;
+                let series = series.into_iter().map(of).collect();
                 Ok(RangeBatch { series, _charge: Some(reserved), _guard: guard })
             }
             (Self::Rows(_), RangeFrom::Series { .. })
@@ -221,8 +259,7 @@ fn of_row(grid: Grid, row: Row) -> RangeSeries {
             histograms.push(grid.time(step), without_reset_hint(h), 0);
         }
     }
-    let (labels, drop_name) = (row.labels, row.drop_name);
-    RangeSeries { labels, drop_name, floats, histograms, windows: None }
+    RangeSeries::new(row.labels, row.drop_name, (floats, histograms))
 }
 
 /// Clears the counter reset hint of a histogram produced by a subquery. The hint refers to the

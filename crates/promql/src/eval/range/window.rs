@@ -106,8 +106,7 @@ impl Window<'_> {
         for i in 0..self.histograms.len() {
             histograms.push(self.histograms.times[i], Arc::clone(&self.histograms.values[i]), 0);
         }
-        let (labels, drop_name) = (source.labels.clone(), source.drop_name);
-        RangeSeries { labels, drop_name, floats, histograms, windows: None }
+        RangeSeries::new(source.labels.clone(), source.drop_name, (floats, histograms))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Tests for queries after the raw samples have expired. Ranges aligned to rollup windows are
-//! exact, and other ranges are approximated from the nearest windows and annotated.
+//! exact, and other ranges are approximated and annotated.
 
 use varve_model::rollup::Resolution;
 use varve_model::{FloatSamples, Labels, Series};
@@ -35,7 +35,7 @@ fn at(text: &str, minute: i64, resolution: Resolution) -> (f64, Vec<String>) {
 }
 
 #[test]
-fn unaligned_ranges_are_approximated_from_nearest_windows() {
+fn unaligned_ranges_are_approximated_and_annotated() {
     use Resolution::{FiveMinutes, Hour};
     // Each case has a query, its evaluation time in minutes, the resolution to read, the expected
     // value, and whether the result is annotated as approximate.
@@ -46,10 +46,15 @@ fn unaligned_ranges_are_approximated_from_nearest_windows() {
         ("sum_over_time(m_total[30m])", 180, FiveMinutes, 4965.0, false),
         ("increase(m_total[5m])", 195, Hour, 5.0, true),
         ("rate(m_total[5m]) * 60", 195, Hour, 1.0, true),
-        ("max_over_time(m_total[2h])", 185, Hour, 180.0, true),
+        ("max_over_time(m_total[2h])", 185, Hour, 240.0, true),
+        ("min_over_time(m_total[1m])", 181, Hour, 181.0, true),
+        ("sum_over_time(m_total[10m])", 200, Hour, 2105.0, true),
+        ("avg_over_time(m_total[90m])", 210, Hour, 170.5, true),
+        ("deriv(m_total[10m]) * 60", 200, Hour, 1.0, true),
+        ("changes(m_total[20m])", 200, Hour, 19.0, true),
         ("m_total", 180, Hour, 180.0, false),
-        ("m_total", 150, Hour, 180.0, true),
-        ("m_total", 152, FiveMinutes, 155.0, true),
+        ("m_total", 150, Hour, 121.0, true),
+        ("m_total", 152, FiveMinutes, 151.0, true),
         ("stddev_over_time(m_total[3m])", 200, FiveMinutes, 1.699_673_171, true),
     ] {
         let (got, infos) = at(text, minute, resolution);

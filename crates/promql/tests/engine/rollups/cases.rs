@@ -17,7 +17,7 @@ const MINUTE: i64 = 60_000;
 
 /// Templates for range functions. `R` is replaced with a range selector, `A` with an anchored one
 /// and `B` with a smoothed one.
-const RANGES: &[&str] = &[
+pub(crate) const RANGES: &[&str] = &[
     "rate(R)",
     "increase(R)",
     "delta(R)",
@@ -59,7 +59,7 @@ const RANGES: &[&str] = &[
 ];
 
 /// Templates for instant selectors. `S` is replaced with a selector and `T` with a smoothed one.
-const INSTANTS: &[&str] = &[
+pub(crate) const INSTANTS: &[&str] = &[
     "S",
     "T",
     "timestamp(S)",
@@ -133,6 +133,17 @@ fn alignment() -> impl Strategy<Value = Alignment> {
     ]
 }
 
+/// Fills in a template with selectors that have the given range and `offset` or `@` modifier.
+pub(crate) fn expand(template: &str, range_ms: i64, shift: &str) -> String {
+    let range = format!("m_total[{range_ms}ms]");
+    template
+        .replace('R', &format!("{range}{shift}"))
+        .replace('A', &format!("{range} anchored{shift}"))
+        .replace('B', &format!("{range} smoothed{shift}"))
+        .replace('S', &format!("m_total{shift}"))
+        .replace('T', &format!("m_total smoothed{shift}"))
+}
+
 pub(crate) fn case() -> impl Strategy<Value = Case> {
     let text = prop_oneof![
         5 => proptest::sample::select(RANGES),
@@ -152,13 +163,7 @@ pub(crate) fn case() -> impl Strategy<Value = Case> {
                 Some(("@", n)) => format!(" @ {}", (n * unit * MINUTE + offset_ms) as f64 / 1000.0),
                 Some((word, n)) => format!(" {word} {}m", n * unit),
             };
-            let range = format!("m_total[{}m]", length * unit);
-            let text = text
-                .replace('R', &format!("{range}{shift}"))
-                .replace('A', &format!("{range} anchored{shift}"))
-                .replace('B', &format!("{range} smoothed{shift}"))
-                .replace('S', &format!("m_total{shift}"))
-                .replace('T', &format!("m_total smoothed{shift}"));
+            let text = expand(text, length * unit * MINUTE, &shift);
             let (start, step, steps) = grid;
             let start = start * unit * MINUTE + offset_ms;
             match steps {

@@ -39,7 +39,7 @@ const RELATIVE_TOLERANCE: f64 = 1e-12;
 const PERTURBATIONS: u64 = 8;
 
 /// All numbers in a result, keyed by series, time and histogram field.
-type Numbers = BTreeMap<(String, i64, String), f64>;
+pub(crate) type Numbers = BTreeMap<(String, i64, String), f64>;
 
 /// Compares two query outputs, and describes the first difference as an error.
 pub(crate) fn outputs(
@@ -139,7 +139,8 @@ fn perturb(mut s: Series, pattern: u64) -> Series {
     s
 }
 
-fn numbers(value: &QueryValue) -> Numbers {
+/// Returns all numbers in a result.
+pub(crate) fn numbers(value: &QueryValue) -> Numbers {
     let mut all = Numbers::new();
     match value {
         QueryValue::Vector(samples) => {

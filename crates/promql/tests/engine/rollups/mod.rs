@@ -4,6 +4,7 @@
 mod approximate;
 mod cases;
 mod compare;
+mod lifetimes;
 mod series;
 mod source;
 
