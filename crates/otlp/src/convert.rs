@@ -25,6 +25,9 @@ const MAX_EXEMPLAR_LABEL_CHARS: usize = 128;
 const DELTA_UNSUPPORTED: &str = "delta temporality is not supported; add the deltatocumulative processor to the \
      OpenTelemetry Collector, or configure the SDK to use cumulative temporality";
 
+const NULL_NUMBER: &str = "data point has null in place of a number; to send NaN or an infinity, \
+     use the protobuf encoding, or the JSON strings \"NaN\", \"Infinity\" and \"-Infinity\"";
+
 /// The result of converting an OTLP request.
 #[derive(Debug, Default)]
 pub struct ConvertedRequest {
@@ -95,6 +98,8 @@ struct Point<'a> {
     time: u64,
     start: u64,
     flags: u32,
+    /// Whether the JSON encoding had `null` in place of a number.
+    has_null: bool,
     exemplars: &'a [m::Exemplar],
 }
 
@@ -170,6 +175,7 @@ impl Writer<'_> {
             time: p.time_unix_nano,
             start: p.start_time_unix_nano,
             flags: p.flags,
+            has_null: p.has_null,
             exemplars,
         };
         if let Some(mut samples) = self.point(family, &point) {
@@ -184,6 +190,7 @@ impl Writer<'_> {
             time: p.time_unix_nano,
             start: p.start_time_unix_nano,
             flags: p.flags,
+            has_null: p.has_null,
             exemplars: &p.exemplars,
         };
         let Some(mut samples) = self.point(family, &point) else { return };
@@ -223,6 +230,7 @@ impl Writer<'_> {
             time: p.time_unix_nano,
             start: p.start_time_unix_nano,
             flags: p.flags,
+            has_null: p.has_null,
             exemplars: &p.exemplars,
         };
         let Some(samples) = self.point(family, &point) else { return };
@@ -238,6 +246,7 @@ impl Writer<'_> {
             time: p.time_unix_nano,
             start: p.start_time_unix_nano,
             flags: p.flags,
+            has_null: p.has_null,
             exemplars: &[],
         };
         let Some(samples) = self.point(family, &point) else { return };
@@ -255,6 +264,10 @@ impl Writer<'_> {
         let mut reject = |reason: &str| self.rejected.add(1, &family.metric.name, reason);
         if point.time == 0 {
             reject("data point has no timestamp");
+            return None;
+        }
+        if point.has_null && !is_stale(point.flags) {
+            reject(NULL_NUMBER);
             return None;
         }
         let mut pairs = match labels(point.attributes, self.options) {

@@ -7,6 +7,7 @@
 mod attributes;
 mod convert;
 mod histogram;
+mod json_nulls;
 mod message;
 mod names;
 mod options;

@@ -13,6 +13,8 @@ pub mod messages {
 
 use messages as m;
 
+use crate::json_nulls::{mark_points, may_contain_null};
+
 /// Maximum message nesting depth that the size estimate descends into.
 const MAX_DEPTH: usize = 32;
 /// Approximate memory size of a decoded JSON object, in bytes.
@@ -41,7 +43,10 @@ pub fn decode(body: &[u8], encoding: Encoding) -> Result<m::ExportRequest, Decod
         Encoding::Protobuf => {
             m::ExportRequest::decode(body).map_err(|e| DecodeError(e.to_string()))
         }
-        Encoding::Json => serde_json::from_slice(body).map_err(|e| DecodeError(e.to_string())),
+        Encoding::Json => {
+            let body = mark_points(body).map_err(DecodeError)?;
+            serde_json::from_slice(&body).map_err(|e| DecodeError(e.to_string()))
+        }
     }
 }
 
@@ -58,7 +63,8 @@ pub fn decoded_size(body: &[u8], encoding: Encoding) -> Result<usize, DecodeErro
         }
         Encoding::Json => {
             let objects = body.iter().filter(|byte| **byte == b'{').count();
-            Ok(body.len() + objects * JSON_OBJECT_BYTES)
+            let marked_copy = if may_contain_null(body) { body.len() } else { 0 };
+            Ok(body.len() + marked_copy + objects * JSON_OBJECT_BYTES)
         }
     }
 }

@@ -2,6 +2,7 @@
 //! requests.
 
 mod names;
+mod nulls;
 
 use prost::Message;
 use serde_json::{Value, json};
