@@ -50,7 +50,7 @@ impl Ledger {
         if let Some(unexpected) = returned.difference(&self.sent).next() {
             return Err(format!("query returned {unexpected:?}, which was never sent"));
         }
-        if !coverage.complete && !self.disk_lost {
+        if !coverage.is_complete() && !self.disk_lost {
             return Err(format!(
                 "query result is incomplete although no disk was lost: {coverage:?}"
             ));

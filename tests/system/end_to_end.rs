@@ -158,5 +158,14 @@ fn results_match_prometheus_before_and_after_ship_kill_and_restart() {
     let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
     let coverage: serde_json::Value = serde_json::from_str(&coverage).unwrap_or_default();
     assert!(coverage["blocks"].as_u64() > Some(0), "blocks were not read: {coverage}");
+    for (path, params) in [
+        ("/api/v1/query", &[("query", "vector(1)")][..]),
+        ("/api/v1/metadata", &[]),
+        ("/api/v1/query_exemplars", &[("query", "up")]),
+    ] {
+        let response = varve_tests::http::get(&single.url(path), params);
+        let coverage = &response.headers["x-varve-coverage"];
+        assert!(coverage.contains("\"complete\":true"), "{path}: {coverage}");
+    }
     single.terminate();
 }

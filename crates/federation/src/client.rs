@@ -55,6 +55,13 @@ pub(crate) struct ReadResult {
     pub(crate) notes: Vec<String>,
 }
 
+/// The result of the part of a query that a cluster evaluated.
+pub(crate) struct ExecuteResult {
+    pub(crate) response: ExecuteResponse,
+    /// Whether the cluster had all data. If not, the warnings in `response` name the missing data.
+    pub(crate) is_complete: bool,
+}
+
 /// A client for one cluster. Calls have no timeout of their own.
 #[async_trait]
 pub(crate) trait ClusterClient: Send + Sync {
@@ -110,7 +117,7 @@ pub(crate) trait ClusterClient: Send + Sync {
         _part: Subexpr,
         _label: (&str, &str),
         _deadline: Duration,
-    ) -> Result<ExecuteResponse, Failure> {
+    ) -> Result<ExecuteResult, Failure> {
         Err(Failure::Unsupported("the cluster does not support remote evaluation".to_owned()))
     }
 }

@@ -68,7 +68,13 @@ impl Delegate for RemoteDelegate {
                     cluster.client.execute(&request.tenant, &execution, part, label, deadline);
                 match response.await {
                     Err(Failure::Unsupported(_)) => Ok(None),
-                    response => response.and_then(evaluated).map(Some),
+                    Err(failure) => Err(failure),
+                    Ok(result) => {
+                        if !result.is_complete {
+                            request.mark_incomplete();
+                        }
+                        evaluated(result.response).map(Some)
+                    }
                 }
             });
             // A cluster that is unavailable and was skipped contributes no series.

@@ -33,6 +33,8 @@ struct State {
     used: BTreeSet<usize>,
     /// Warnings from clusters whose own responses were incomplete.
     notes: BTreeSet<String>,
+    /// Whether any cluster reported that its response is incomplete.
+    has_incomplete_response: bool,
 }
 
 impl Request {
@@ -98,11 +100,22 @@ impl Request {
         clusters.map(|cluster| cluster.config.label_value.clone()).collect()
     }
 
+    /// Returns whether any cluster reported that its response is incomplete.
+    pub fn has_incomplete_response(&self) -> bool {
+        self.state.lock().has_incomplete_response
+    }
+
+    /// Records that a cluster's response is incomplete, without adding a warning.
+    pub(crate) fn mark_incomplete(&self) {
+        self.state.lock().has_incomplete_response = true;
+    }
+
     /// Records a cluster's warning that its response is incomplete.
     pub(crate) fn note(&self, at: usize, detail: &str) {
         let name = self.name(&self.federation.clusters[at]);
         let text = format!("{name} returned incomplete data: {detail}");
         self.state.lock().notes.insert(text);
+        self.mark_incomplete();
     }
 
     fn name(&self, cluster: &Cluster) -> String {

@@ -77,7 +77,6 @@ impl Session {
     /// were computed from blocks of the given resolutions.
     pub fn reuse(&self, steps: u64, resolutions: Resolutions) {
         self.update_coverage(|coverage| {
-            coverage.update_complete();
             coverage.cached_steps = Some(steps);
             coverage.resolutions = coverage.resolutions.union(resolutions);
         });

@@ -12,9 +12,9 @@ use varve_model::{Error, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_wire::v1::{Cardinality, CardinalityRequest, NamedCount};
 
+use crate::Session;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
-use crate::{Coverage, Session};
 
 /// Minimum number of entries requested from each partition. Requesting more than the caller's limit
 /// helps to find entries that rank high in total but not in any single partition.
@@ -39,7 +39,6 @@ impl Session {
             })
         });
         let parts = self.query_heads(0, TimeRange::ALL, &call).await?;
-        self.update_coverage(Coverage::update_complete);
         let parts: Vec<Cardinality> = parts.into_iter().flat_map(|p| p.value).collect();
         let entries = parts.iter().map(entries).sum::<usize>();
         let _charge = Reservation::new(&budget, entries * ENTRY_BYTES)?;

@@ -9,67 +9,60 @@
 //! the sources at the start of the read, and the stream is aborted if a source fails.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use varve_block::BlockEntry;
 use varve_cluster::Loss;
 use varve_model::TimeRange;
 use varve_model::date::CivilTime;
 use varve_model::rollup::Resolutions;
 
+/// Maximum size of each list in the `X-Varve-Coverage` header, in bytes. Proxies limit the size of
+/// response headers: nginx accepts 4 KiB by default.
+const MAX_HEADER_LIST_BYTES: usize = 512;
+/// Size of a `\uXXXX` escape sequence, which replaces a non-ASCII UTF-16 unit in a header.
+const ESCAPE_BYTES: usize = 6;
+
 /// The sources and the completeness of one query result.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
-    /// Whether all required sources responded and no data is missing.
-    pub complete: bool,
     /// The catalog version that was read, or 0 if the tenant has no blocks.
     pub catalog_version: u64,
     /// Whether the bucket was unavailable. If so, `catalog_version` is only the last known version.
     /// The result then includes all written samples, but ignores later imports and deletions.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_bucket: bool,
-    /// The ingest partitions that the result covers, including partitions outside the tenant's reach.
-    pub partitions: BTreeSet<u32>,
     /// Number of blocks that were read.
     pub blocks: u64,
     /// The resolutions of the blocks that were read.
-    #[serde(serialize_with = "names")]
     pub resolutions: Resolutions,
     /// Number of steps served from the results cache, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cached_steps: Option<u64>,
     /// Number of times that the read was repeated with a newer catalog version, because a head had
     /// already dropped samples that the pinned version did not contain.
     pub repins: u64,
-    /// The warning for each quarantined block that was skipped, by block ID. Serialized as the
-    /// number of blocks.
-    #[serde(rename = "quarantined_blocks", serialize_with = "count")]
+    /// The warning for each quarantined block that was skipped, by block ID.
     pub quarantined: BTreeMap<String, String>,
     /// The possible data losses that overlap the queried range.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<Loss>,
     /// Whether the catalog is older than the blocks that the ingesters have already released.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
     /// The federated clusters that are missing from the result, by the value of their cluster
     /// label.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_clusters: Vec<String>,
-}
-
-fn count<S: Serializer>(of: &BTreeMap<String, String>, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_u64(of.len() as u64)
-}
-
-fn names<S: Serializer>(of: &Resolutions, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(of.iter().map(|resolution| resolution.to_string()))
+    /// Whether a federated cluster reported that its own response is incomplete.
+    pub incomplete_clusters: bool,
 }
 
 impl Coverage {
-    /// Sets `complete` unless data is known to be missing. Failed sources need no check, because
-    /// they fail the whole read.
-    pub(crate) fn update_complete(&mut self) {
-        self.complete = self.quarantined.is_empty() && self.lost.is_empty() && !self.rolled_back;
+    /// Returns whether no data is known to be missing. Failed sources need no check, because they
+    /// fail the whole read.
+    pub fn is_complete(&self) -> bool {
+        self.quarantined.is_empty()
+            && self.lost.is_empty()
+            && !self.rolled_back
+            && self.missing_clusters.is_empty()
+            && !self.incomplete_clusters
     }
 
     /// Records that a block was skipped because it is quarantined for `reason`.
@@ -78,35 +71,25 @@ impl Coverage {
         let warning =
             format!("samples from {from} to {to} are missing: block {id} is quarantined: {reason}");
         self.quarantined.insert(id.to_string(), warning);
-        self.complete = false;
     }
 
     /// Records a possible data loss if it overlaps `range`.
     pub(crate) fn add_loss(&mut self, loss: &Loss, range: TimeRange) {
         if loss.from_ms <= range.end && loss.to_ms > range.start {
             self.lost.insert(loss.clone());
-            self.complete = false;
         }
     }
 
     /// Merges `other` into this coverage. Used for queries that span several tenants.
     pub fn add(&mut self, other: Self) {
-        self.complete &= other.complete;
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
         self.rolled_back |= other.rolled_back;
-        self.partitions.extend(other.partitions);
         self.blocks += other.blocks;
         self.resolutions = self.resolutions.union(other.resolutions);
         self.repins += other.repins;
         self.quarantined.extend(other.quarantined);
         self.lost.extend(other.lost);
-    }
-
-    /// Records the federated clusters that are missing from the result.
-    pub fn set_missing_clusters(&mut self, clusters: Vec<String>) {
-        self.complete &= clusters.is_empty();
-        self.missing_clusters = clusters;
     }
 
     /// Returns the warnings to include in the response.
@@ -130,13 +113,114 @@ impl Coverage {
             .chain(rolled_back)
     }
 
-    /// Returns the coverage as one line of JSON.
+    /// Returns the coverage as one line of JSON for the `X-Varve-Coverage` header. The result is
+    /// shorter than 1.5 KiB, even after non-ASCII characters are escaped.
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+        let (lost, more_lost) = truncated(&self.lost);
+        let (missing_clusters, more_missing_clusters) = truncated(&self.missing_clusters);
+        let header = Header {
+            complete: self.is_complete(),
+            catalog_version: self.catalog_version,
+            without_bucket: self.without_bucket,
+            blocks: self.blocks,
+            resolutions: self.resolutions.iter().map(|r| r.to_string()).collect(),
+            cached_steps: self.cached_steps,
+            repins: self.repins,
+            quarantined_blocks: self.quarantined.len(),
+            lost,
+            more_lost,
+            rolled_back: self.rolled_back,
+            missing_clusters,
+            more_missing_clusters,
+            incomplete_clusters: self.incomplete_clusters,
+        };
+        serde_json::to_string(&header).unwrap_or_default()
     }
+}
+
+/// The JSON form of a [`Coverage`]. Each `more_` field counts the entries that its list omits.
+#[derive(Serialize)]
+struct Header<'a> {
+    complete: bool,
+    catalog_version: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    without_bucket: bool,
+    blocks: u64,
+    resolutions: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cached_steps: Option<u64>,
+    repins: u64,
+    quarantined_blocks: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost: Vec<&'a Loss>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_lost: Option<NonZeroUsize>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rolled_back: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_clusters: Vec<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_missing_clusters: Option<NonZeroUsize>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete_clusters: bool,
+}
+
+/// Returns the leading entries that fit into the header, and the number of other entries.
+fn truncated<T: Serialize>(all: impl IntoIterator<Item = T>) -> (Vec<T>, Option<NonZeroUsize>) {
+    let (mut listed, mut more, mut bytes) = (Vec::new(), 0, 0);
+    let escaped = |c: char| if c.is_ascii() { 1 } else { ESCAPE_BYTES * c.len_utf16() };
+    for entry in all {
+        let json = serde_json::to_string(&entry).unwrap_or_default();
+        bytes += json.chars().map(escaped).sum::<usize>() + ",".len();
+        match bytes <= MAX_HEADER_LIST_BYTES {
+            true => listed.push(entry),
+            false => more += 1,
+        }
+    }
+    (listed, NonZeroUsize::new(more))
 }
 
 /// Formats a time in milliseconds since the epoch as a UTC timestamp.
 fn utc(ms: i64) -> String {
     format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn result_that_reads_nothing_is_complete() {
+        assert!(Coverage::default().to_json().starts_with("{\"complete\":true,"));
+    }
+
+    #[test]
+    fn header_is_bounded_and_counts_omitted_entries() {
+        for name in ["a".to_owned(), "ü".repeat(40), "x".repeat(5000)] {
+            let loss = |node| Loss { node, name: name.clone(), from_ms: i64::MIN, to_ms: i64::MAX };
+            let coverage = Coverage {
+                catalog_version: u64::MAX,
+                without_bucket: true,
+                blocks: u64::MAX,
+                cached_steps: Some(u64::MAX),
+                repins: u64::MAX,
+                quarantined: (0..1000).map(|i| (i.to_string(), name.clone())).collect(),
+                lost: (0..1000).map(loss).collect(),
+                rolled_back: true,
+                missing_clusters: (0..1000).map(|i| format!("{name}{i}")).collect(),
+                incomplete_clusters: true,
+                ..Coverage::default()
+            };
+            let json = coverage.to_json().replace('ü', "\\u00fc");
+            assert!(json.len() < 1536, "{json}");
+            let header: Value = serde_json::from_str(&json).expect("valid JSON");
+            assert_eq!(header["complete"], false);
+            for list in ["lost", "missing_clusters"] {
+                let listed = header[list].as_array().map_or(0, Vec::len);
+                assert_eq!(header[format!("more_{list}")], 1000 - listed, "{json}");
+            }
+        }
+    }
 }

@@ -14,7 +14,7 @@ use varve_wire::{convert, v1};
 use crate::peer::{CallTimeout, Peer};
 use crate::seam::{self, SeamAction};
 use crate::stores::BlockPlan;
-use crate::{Coverage, Session, error};
+use crate::{Session, error};
 
 /// The response of one source.
 pub(crate) struct SourceResponse<T> {
@@ -78,7 +78,6 @@ impl Session {
         let planned = self.plan_blocks(&snapshot, range, matchers, allowed).await;
         // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
-        self.update_coverage(Coverage::update_complete);
         let heads = self.query_heads(snapshot.version(), range, &call);
         let blocks = async { self.query_planned(planned?, &call).await };
         // Poll the block reads first, so that their requests are sent before an in-process head

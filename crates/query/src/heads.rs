@@ -27,7 +27,6 @@ impl Session {
         range: TimeRange,
         call: &SourceCall<T>,
     ) -> Result<Vec<SourceResponse<T>>, Error> {
-        self.update_coverage(|c| c.partitions.extend(0..self.topology.partitions()));
         let mut attempt = 1;
         loop {
             let leaders = self.leaders().await?;

@@ -12,7 +12,7 @@ use varve_wire::{convert, v1};
 
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
-use crate::{Coverage, Session, error};
+use crate::{Session, error};
 
 /// Approximate memory size of a block entry.
 const ENTRY_BYTES: usize = 2048;
@@ -30,7 +30,6 @@ impl Session {
         let reserved = Reservation::new(&budget, entries.saturating_mul(ENTRY_BYTES))?;
         let blocks = snapshot.all_blocks().await.map_err(error::catalog)?;
         self.note_quarantined(&blocks);
-        self.update_coverage(Coverage::update_complete);
         Ok((blocks, reserved))
     }
 

@@ -120,6 +120,11 @@ impl Session {
         Arc::clone(&self.budget)
     }
 
+    /// Returns the tenant whose data the session reads.
+    pub fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
     /// Returns the coverage of the reads so far.
     pub fn coverage(&self) -> Coverage {
         self.coverage.lock().clone()
@@ -202,7 +207,7 @@ impl Session {
         let reload = Box::pin(self.reader.catalog.reload(&self.tenant));
         let Ok(newest) = reload.await else { return Err(error) };
         if newest.version() < version {
-            self.update_coverage(|c| (c.rolled_back, c.complete) = (true, false));
+            self.update_coverage(|c| c.rolled_back = true);
         }
         Ok(self.remember(&mut *self.pinned.lock().await, newest))
     }

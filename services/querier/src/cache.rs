@@ -194,7 +194,7 @@ impl ResultsCache {
         next_ms: i64,
     ) -> Result<Option<Entry>, Error> {
         let coverage = session.coverage();
-        let has_single_version = coverage.complete && coverage.repins == 0;
+        let has_single_version = coverage.is_complete() && coverage.repins == 0;
         if !has_single_version
             || coverage.blocks == 0
             || matrix_memory(series) > self.entries.capacity() / MAX_ENTRY_DIVISOR

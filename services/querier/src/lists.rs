@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
-use varve_model::{Error, ErrorKind, TenantId};
+use varve_model::{Error, ErrorKind};
 use varve_query::{ResultSender, Session};
 use varve_service::{Batches, QueryResponse};
 
@@ -23,13 +23,13 @@ impl Service {
     pub(crate) async fn list<T: Send + 'static, F>(
         &self,
         call: &'static str,
-        tenant: TenantId,
+        session: Arc<Session>,
         read: impl FnOnce(Arc<Session>, ResultSender<T>) -> F + Send,
     ) -> Result<QueryResponse<Batches<T>>, Error>
     where
         F: Future<Output = Result<(), varve_model::Error>> + Send + 'static,
     {
-        let session = self.reader.session(tenant.clone());
+        let tenant = session.tenant().clone();
         let (send, receiver) = mpsc::channel(BATCHES_AHEAD);
         let client = send.clone();
         let read = read(Arc::clone(&session), send);

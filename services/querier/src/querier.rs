@@ -303,7 +303,7 @@ impl Querier for Service {
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("series", tenant, |session, to| async move {
+        self.list("series", self.reader.session(tenant), |session, to| async move {
             session.series(&selectors, range, limit, &to).await
         })
         .await
@@ -320,7 +320,7 @@ impl Querier for Service {
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("labels", tenant, |session, to| async move {
+        self.list("labels", self.reader.session(tenant), |session, to| async move {
             session.label_names(&selectors, range, limit, &to).await
         })
         .await
@@ -342,7 +342,7 @@ impl Querier for Service {
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("label_values", tenant, |session, to| async move {
+        self.list("label_values", self.reader.session(tenant), |session, to| async move {
             session.label_values(&name, &selectors, range, limit, &to).await
         })
         .await

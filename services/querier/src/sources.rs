@@ -12,7 +12,7 @@ use varve_model::{Error, Labels, Matcher, TenantId, TimeRange};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SeriesSource};
 use varve_query::Session;
-use varve_service::{Batches, ClusterOptions, Querier, QueryResponse, SeriesQuery};
+use varve_service::{Batches, ClusterOptions, QueryResponse, SeriesQuery};
 
 use crate::Service;
 
@@ -132,8 +132,8 @@ impl Sources {
     /// Returns the union of all list sources.
     pub(crate) fn lists(&self, service: &Service) -> Arc<dyn ListSource> {
         let of = |one: &Source| {
-            let service = Service { others: None, tenants: Arc::default(), ..service.clone() };
-            let own = Arc::new(LocalLists { service, tenant: one.tenant.clone() });
+            let (service, session) = (service.clone(), Arc::clone(&one.session));
+            let own = Arc::new(LocalLists { service, session });
             match &one.others {
                 Some(others) => Arc::new(others.lists(own)) as Arc<dyn ListSource>,
                 None => own,
@@ -175,7 +175,11 @@ impl Sources {
             coverage.add(one.session.coverage());
         }
         let others = || self.0.iter().flat_map(|one| &one.others);
-        coverage.set_missing_clusters(others().flat_map(|others| others.missing()).collect());
+        coverage.missing_clusters = others().flat_map(|others| others.missing()).collect();
+        // Each tenant of a multi-tenant request reports the same clusters.
+        coverage.missing_clusters.sort_unstable();
+        coverage.missing_clusters.dedup();
+        coverage.incomplete_clusters = others().any(|others| others.has_incomplete_response());
         let warnings = others().flat_map(|others| others.warnings()).chain(coverage.warnings());
         let warnings = warnings.collect();
         QueryResponse { warnings, coverage: Some(coverage.to_json()), ..QueryResponse::from(value) }
@@ -185,13 +189,21 @@ impl Sources {
 /// A source for the series, label, exemplar and metadata lists of one tenant in the local cluster.
 struct LocalLists {
     service: Service,
-    tenant: TenantId,
+    /// The request's session, which records the coverage of the lists.
+    session: Arc<Session>,
 }
 
 impl ListSource for LocalLists {
     fn series(&self, query: ListQuery, _: Arc<dyn MemoryBudget>) -> ListFuture<Labels> {
-        let (service, tenant) = (self.service.clone(), self.tenant.clone());
-        async move { collect_list(service.series(tenant, own(query)).await?).await }.boxed()
+        let (service, session) = (self.service.clone(), Arc::clone(&self.session));
+        let ListQuery { selectors, range, limit } = query;
+        async move {
+            let list = service.list("series", session, |session, to| async move {
+                session.series(&selectors, range.unwrap_or(TimeRange::ALL), limit, &to).await
+            });
+            collect_list(list.await?).await
+        }
+        .boxed()
     }
 
     fn strings(
@@ -200,31 +212,31 @@ impl ListSource for LocalLists {
         query: ListQuery,
         _: Arc<dyn MemoryBudget>,
     ) -> ListFuture<String> {
-        let (service, tenant, query) = (self.service.clone(), self.tenant.clone(), own(query));
+        let (service, session) = (self.service.clone(), Arc::clone(&self.session));
+        let ListQuery { selectors, range, limit } = query;
+        let range = range.unwrap_or(TimeRange::ALL);
+        let call = if of.is_some() { "label_values" } else { "labels" };
         async move {
-            let list = match of {
-                Some(name) => service.label_values(tenant, name, query).await?,
-                None => service.labels(tenant, query).await?,
-            };
-            collect_list(list).await
+            let list = service.list(call, session, |session, to| async move {
+                match of {
+                    Some(name) => session.label_values(&name, &selectors, range, limit, &to).await,
+                    None => session.label_names(&selectors, range, limit, &to).await,
+                }
+            });
+            collect_list(list.await?).await
         }
         .boxed()
     }
 
     fn exemplars(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Exemplars {
-        let session = self.service.reader.session(self.tenant.clone());
+        let session = Arc::clone(&self.session);
         async move { session.exemplars(&selectors, range).await }.boxed()
     }
 
     fn metadata(&self, metric: Option<String>) -> FamilyMetadata {
-        let session = self.service.reader.session(self.tenant.clone());
+        let session = Arc::clone(&self.session);
         async move { session.metadata(metric.as_deref()).await }.boxed()
     }
-}
-
-fn own(query: ListQuery) -> SeriesQuery {
-    let ListQuery { selectors, range, limit } = query;
-    SeriesQuery { selectors, range, limit, ..SeriesQuery::default() }
 }
 
 /// Collects all batches of a list.

@@ -47,6 +47,9 @@ async fn samples_response_is_one_snappy_message() {
     let [series] = &decoded.results[0].timeseries[..] else { panic!("expected one series") };
     assert_eq!((series.samples.len(), series.histograms.len()), (400, 1));
     assert_eq!((series.samples[7].timestamp, series.samples[7].value), (7000, 7_f64.sin()));
+    let queries = vec![v1::Query::default(); 3];
+    let (got, ..) = read(compress(&v1::ReadRequest { queries, ..Default::default() })).await;
+    assert_eq!(got.headers.get_all("x-varve-coverage").iter().count(), 1);
     let (got, bytes, _) = read(compress(&v1::ReadRequest::default())).await;
     assert_eq!((got.status, bytes), (StatusCode::OK, vec![0]));
 }

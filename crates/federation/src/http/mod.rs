@@ -20,7 +20,9 @@ use varve_runtime::watch_files;
 use varve_wire::OWN_DATA_HEADER;
 use varve_wire::v1::ExecuteResponse;
 
-use crate::client::{CONNECT_TIMEOUT, ClusterClient, Failure, ReadResult, unavailable};
+use crate::client::{
+    CONNECT_TIMEOUT, ClusterClient, ExecuteResult, Failure, ReadResult, unavailable,
+};
 use crate::lists::{ListQuery, ListResult};
 use crate::{ClusterConfig, ConfigError, Execution};
 
@@ -137,6 +139,12 @@ impl HttpClient {
     }
 }
 
+/// Returns the `X-Varve-Coverage` header of a remote Varve cluster, if it reports missing data.
+fn incomplete_coverage(response: &Response) -> Option<&str> {
+    let coverage = response.headers().get("x-varve-coverage")?.to_str().ok()?;
+    coverage.contains("\"complete\":false").then_some(coverage)
+}
+
 /// Formats milliseconds as the decimal seconds that the API expects.
 pub(crate) fn seconds(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
@@ -205,7 +213,7 @@ impl ClusterClient for HttpClient {
         part: Subexpr,
         (label, value): (&str, &str),
         deadline: Duration,
-    ) -> Result<ExecuteResponse, Failure> {
+    ) -> Result<ExecuteResult, Failure> {
         let mut form = execution.form.clone();
         form.extend([
             ("part", format!("{}-{}", part.span.start, part.span.end)),
@@ -218,6 +226,11 @@ impl ClusterClient for HttpClient {
         let starts = execution.start_timestamps.to_string();
         let request = request.header("X-Prometheus-Use-Start-Timestamps", starts);
         let response = self.send(request, tenant).await?;
-        ExecuteResponse::decode(response.bytes().await.map_err(unavailable)?).map_err(unavailable)
+        let is_complete = incomplete_coverage(&response).is_none();
+        let body = response.bytes().await.map_err(unavailable)?;
+        Ok(ExecuteResult {
+            response: ExecuteResponse::decode(body).map_err(unavailable)?,
+            is_complete,
+        })
     }
 }

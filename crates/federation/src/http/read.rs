@@ -50,10 +50,7 @@ impl HttpClient {
                 "the server did not return a streamed remote read response".to_owned(),
             ));
         }
-        // A remote Varve cluster uses this header to report whether its response is complete.
-        let coverage = response.headers().get("x-varve-coverage").and_then(|c| c.to_str().ok());
-        let incomplete = coverage.filter(|coverage| coverage.contains("\"complete\":false"));
-        let notes = incomplete.map(str::to_owned).into_iter().collect();
+        let notes = super::incomplete_coverage(&response).map(str::to_owned).into_iter().collect();
         let (mut frames, mut series) = (Frames::default(), Vec::new());
         let mut reserved = Reservation::new(budget, 0)?;
         while let Some(fragment) = response.chunk().await.map_err(unavailable)? {

@@ -33,11 +33,14 @@ pub(super) async fn respond(
 ) -> Result<Response, ApiError> {
     let limit = state.querier.read_limits().max_samples;
     let mut all: Option<(Buffer, Arc<dyn MemoryBudget>)> = None;
-    let mut coverage = Vec::new();
+    let mut coverage: Option<String> = None;
     for query in queries {
         let query = SamplesQuery::new(query.matchers, query.range);
         let mut series = state.querier.read(tenant.clone(), query).await?;
-        coverage.push(std::mem::take(&mut series.coverage));
+        // The response has one coverage header: the first that reports missing data, or else the last.
+        if !coverage.as_deref().is_some_and(reports_missing_data) {
+            coverage = Some(std::mem::take(&mut series.coverage));
+        }
         let budget = Arc::clone(&series.budget);
         let result = offload(result(series, limit)).await?;
         let (response, _) = match &mut all {
@@ -57,8 +60,11 @@ pub(super) async fn respond(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
-    // Add one coverage header per query.
-    Ok(coverage.into_iter().fold(response, |response, json| with_coverage(response, Some(json))))
+    Ok(with_coverage(response, coverage))
+}
+
+fn reports_missing_data(coverage: &str) -> bool {
+    coverage.contains("\"complete\":false")
 }
 
 /// Encodes one `QueryResult` message.
