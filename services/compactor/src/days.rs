@@ -9,10 +9,11 @@
 //! A block that is corrupt or has missing files is quarantined, and its day is compacted without
 //! it. After a temporary read error, the day is retried in the next run.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures::StreamExt;
+use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
@@ -83,6 +84,9 @@ impl Compactor {
     }
 
     /// Compacts the blocks of one day until no job is due.
+    ///
+    /// Blocks that are shipped meanwhile wait for the next run. Otherwise, a sender that backfills
+    /// the day would delay all other work, including retention and garbage collection.
     async fn compact_day(
         &self,
         tenant: &TenantId,
@@ -90,8 +94,9 @@ impl Compactor {
         (filter, force): (&SeriesFilter, bool),
         summary: &mut CompactionSummary,
     ) -> Result<(), Error> {
+        let mut blocks = self.blocks_of(tenant, day).await?;
+        let initial: HashSet<Ulid> = blocks.iter().map(|block| block.id).collect();
         loop {
-            let blocks = self.blocks_of(tenant, day).await?;
             let raw = blocks.iter().filter(|block| block.resolution == 0);
             let mut jobs = plan::jobs(raw.cloned().collect(), force);
             if jobs.is_empty() {
@@ -107,6 +112,8 @@ impl Compactor {
             if !self.compact_blocks(tenant, day, &job, output, summary).await? {
                 return Ok(());
             }
+            blocks = self.blocks_of(tenant, day).await?;
+            blocks.retain(|block| block.level > 0 || initial.contains(&block.id));
         }
     }
 

@@ -362,6 +362,35 @@ async fn deletions_do_not_rewrite_unaffected_blocks() {
     assert_eq!(receipts[0].unreadable, [blocks[0].id]);
 }
 
+/// A sender that keeps writing to a past day must not keep a run from ending.
+#[tokio::test]
+async fn block_shipped_during_a_run_waits_for_the_next_run() {
+    let raw_expired = Retention { raw: DAY_MS, ..Retention::default() };
+    for (retention, raw_blocks) in [(Retention::default(), 2), (raw_expired, 1)] {
+        let fixture = Fixture::new();
+        fixture.clock.advance(Duration::from_secs(10 * 86_400));
+        let compactor = Arc::new(fixture.compactor_with("one", retention, Config::default()));
+        fixture.ship(WINDOW_MS).await;
+        compactor.compact(None, false).await.unwrap();
+
+        fixture.ship(2 * WINDOW_MS).await;
+        let mut gate = fixture.store.hold_call("put anonymous/blocks/");
+        let run = tokio::spawn({
+            let compactor = Arc::clone(&compactor);
+            async move { compactor.compact(None, false).await }
+        });
+        gate.arrived().await;
+        fixture.ship(3 * WINDOW_MS).await;
+        gate.open();
+        run.await.unwrap().unwrap();
+        let count_raw =
+            async || fixture.blocks().await.iter().filter(|b| b.resolution == 0).count();
+        assert_eq!(count_raw().await, raw_blocks);
+        compactor.compact(None, false).await.unwrap();
+        assert_eq!(count_raw().await, raw_blocks - 1);
+    }
+}
+
 /// A deletion during a compaction also applies to the new block.
 #[tokio::test]
 async fn deletion_during_compaction_applies_to_the_new_block() {

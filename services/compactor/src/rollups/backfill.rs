@@ -17,14 +17,22 @@ use crate::compaction::OutputSpec;
 use crate::plan::{Job, day_end};
 
 impl RollupPass<'_> {
-    /// Runs all due backfills.
+    /// Runs all due backfills. Blocks that are shipped meanwhile do not start another backfill, so
+    /// that the pass ends while a sender keeps writing.
     pub(super) async fn backfill(&mut self) -> Result<(), Error> {
+        let (_, mut days) = self.days(Resolution::Raw).await?;
+        let initial = days.raw_block_ids();
         let mut skipped_until = i64::MIN;
-        while let Some(backfill) = self.days(Resolution::Raw).await?.1.backfill(skipped_until) {
+        while let Some(backfill) = days.backfill(skipped_until) {
+            if !backfill.raw.iter().any(|block| initial.contains(&block.id)) {
+                skipped_until = backfill.day;
+                continue;
+            }
             let filled = self.fill(&backfill).await;
             if self.ok_or_log(filled) != Some(true) {
                 skipped_until = backfill.day;
             }
+            (_, days) = self.days(Resolution::Raw).await?;
         }
         Ok(())
     }

@@ -18,9 +18,10 @@
 //!   samples are expiring, so this happens once per period.
 //! - The block is about to be joined with others. This happens once per join.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use ulid::Ulid;
 use varve_block::{BlockEntry, MAX_SOURCES};
 use varve_model::rollup::Resolution;
 use varve_model::{TimeRange, TimeRanges};
@@ -144,6 +145,11 @@ impl Days {
         days.skip_while(move |(end, _)| *end <= range.start)
             .take_while(move |(end, _)| *end <= range.end)
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
+    }
+
+    /// Returns the IDs of all readable raw blocks.
+    pub(super) fn raw_block_ids(&self) -> HashSet<Ulid> {
+        self.days.values().flat_map(Day::readable).map(|block| block.id).collect()
     }
 
     /// Finds the first day after the time `after` that has raw blocks although its raw samples have
