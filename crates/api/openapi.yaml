@@ -847,8 +847,9 @@ paths:
         share of the block files, or of the ingesters' data that has not been shipped. They cover
         raw samples, or rollups where raw samples have expired. `seriesBefore` is the series count
         in the comparison range. When grouping by metric name, `lastQueriedMs` is the last time a
-        query on this process selected the metric with `=`; tracking began at
-        `queriesTrackedSinceMs`. Federated clusters are not included.
+        query on any querier selected the metric, and can be up to an hour too early. Queries
+        before `queriesTrackedSinceMs` may be missing. That field is null if query times are not
+        available. Federated clusters are not included.
       parameters:
         - $ref: '#/components/parameters/start'
         - $ref: '#/components/parameters/end'

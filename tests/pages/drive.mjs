@@ -111,7 +111,7 @@ async function visit(base) {
   await step("series", async () => {
     await go("Series");
     // The metric was queried above, and a rule queries it every second.
-    await see("tbody tr[data-key=requests_total]", /requests_total.*\d (B|KiB).*\d s ago/s);
+    await see("tbody tr[data-key=requests_total]", /requests_total.*\d (B|KiB).*within 1h/s);
     await page.getByLabel("Drop requests_total").check();
     await see("pre", "regex: 'requests_total'");
     await page.getByRole("button", { name: "Clusters" }).click();

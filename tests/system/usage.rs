@@ -12,6 +12,7 @@ use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
+use crate::cluster::Cluster;
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -176,4 +177,33 @@ fn reported_usage_matches_written_data() {
             assert!(reported.iter().map(series).eq(remaining.iter().map(series)), "{reported:?}");
         })
     });
+}
+
+#[test]
+fn last_queried_covers_other_nodes_all_selector_kinds_and_restarts() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut cluster = Cluster::of_three(dir.path(), "").started();
+    write(&cluster.all[0]);
+    let queried = |varve: &Varve| {
+        let all = usage(varve, (4, 8), &[]);
+        let rows = all["values"].as_array().expect("values is an array").iter();
+        let rows = rows.filter(|row| row["lastQueriedMs"].is_i64());
+        rows.map(|row| row["value"].as_str().expect("a string").to_owned()).collect::<Vec<_>>()
+    };
+    let query = |varve: &Varve, text: &str| {
+        let response = http::get(&varve.url("/api/v1/query"), &[("query", text)]);
+        assert_eq!(response.status, 200, "{}", response.body);
+    };
+    assert!(queried(&cluster.all[2]).is_empty());
+    query(&cluster.all[0], "count({__name__=~\"n.w|other\"})");
+    query(&cluster.all[1], "count({cluster=\"eu\"})");
+    wait_for("the third node reports both queries", Duration::from_secs(60), || {
+        (queried(&cluster.all[2]) == ["steady", "new"]).then_some(())
+    });
+
+    query(&cluster.all[0], "lone");
+    cluster.all[0].terminate();
+    cluster.all[0].start();
+    cluster.settle();
+    assert_eq!(queried(&cluster.all[0]), ["steady", "new", "lone"]);
 }

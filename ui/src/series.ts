@@ -17,7 +17,7 @@ interface Sums {
 
 interface Value extends Sums {
   value: string;
-  /** Last time a query selected this metric by name. */
+  /** Last time a query selected this metric. It can be up to an hour too early. */
   lastQueriedMs?: number;
 }
 
@@ -25,7 +25,7 @@ interface Usage {
   total: Sums;
   count: number;
   values: Value[];
-  queriesTrackedSinceMs: number;
+  queriesTrackedSinceMs: number | null;
 }
 
 type By = "metric" | "cluster" | "label";
@@ -156,11 +156,11 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       ],
       ["Bytes", "n", "Estimated storage size in this time range"],
     ];
-    const since = dateTime(queriesTrackedSinceMs);
-    if (by === "metric") {
-      const tooltip = `Last query on this process that selected the metric by name, tracked since ${since}`;
-      columns.push(["Last queried", "n", tooltip]);
-    }
+    const tracking =
+      queriesTrackedSinceMs === null
+        ? "Query times are not available."
+        : `“Last queried” covers the queries and rules of all nodes since ${dateTime(queriesTrackedSinceMs)}.`;
+    if (by === "metric") columns.push(["Last queried", "n", tracking]);
     show(
       list,
       table(
@@ -173,9 +173,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
         visible.length > MAX_ROWS && `${long(visible.length - MAX_ROWS)} more. `,
         count > values.length && `Showing the top ${long(values.length)} of ${long(count)} by series count. `,
         visible.length === 0 && (count === 0 ? "No data in this time range. " : "No matches. "),
-        by === "metric" &&
-          count > 0 &&
-          `“Last queried” covers queries on this process that selected the metric by name since ${since}.`,
+        by === "metric" && count > 0 && tracking,
       ),
     );
     drawDrop();
@@ -194,7 +192,9 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
     const cells: Child[] = [title, [long(item.series), h("span", { class: "bar" }, bar)]];
     cells.push(formatGrowth(item), bytes(item.bytes));
     if (by === "metric") {
-      cells.push(item.lastQueriedMs ? `${age((Date.now() - item.lastQueriedMs) / 1000)} ago` : "unknown");
+      const seconds = (Date.now() - (item.lastQueriedMs ?? 0)) / 1000;
+      const lastQueried = seconds < 3600 ? "within 1h" : `${age(seconds)} ago`;
+      cells.push(item.lastQueriedMs ? lastQueried : "unknown");
     }
     return { key: item.value, cells };
   }

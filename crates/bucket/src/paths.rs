@@ -20,6 +20,7 @@
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
+//! __varve/queried/<tenant>/<id>.json            selectors that queries have used
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
 //! __varve/pushed/<hash>.json                    metrics last pushed by a batch job
@@ -104,6 +105,11 @@ pub(crate) fn checks() -> ObjectPath {
 pub(crate) fn intents(path: &ObjectPath) -> ObjectPath {
     let hash = xxhash_rust::xxh3::xxh3_128(path.as_str().as_bytes());
     probe().join("intents").join(&format!("{hash:032x}"))
+}
+
+/// Returns the directory that records the selectors of a tenant's queries.
+pub fn queried(tenant: &TenantId) -> ObjectPath {
+    probe().join("queried").join(tenant.as_str())
 }
 
 /// Returns the directory of the cluster table.

@@ -210,9 +210,9 @@ pub struct StorageUsage {
     pub count: usize,
     /// The label values with the most series, in descending order.
     pub values: Vec<ValueUsage>,
-    /// Time at which tracking of [`ValueUsage::last_queried`] began, in milliseconds since the
-    /// epoch.
-    pub queries_tracked_since: i64,
+    /// Time since which [`ValueUsage::last_queried`] covers the queries of all queriers, in
+    /// milliseconds since the epoch. `None` if query times are not available.
+    pub queries_tracked_since: Option<i64>,
 }
 
 /// Storage usage of the series that share one label value.
@@ -228,8 +228,8 @@ pub struct ValueUsage {
     pub samples: u64,
     /// Estimated size of the samples, in bytes.
     pub bytes: u64,
-    /// Last time a query selected this metric by name, in milliseconds since the epoch. Set only
-    /// when grouping by metric name.
+    /// Last time a query selected this metric, in milliseconds since the epoch. The time can be up
+    /// to an hour too early. Set only when grouping by metric name.
     pub last_queried: Option<i64>,
 }
 

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use prometheus::Registry;
+use varve_bucket::Bucket;
 use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
 use varve_query::Reader;
-use varve_runtime::{Clock, FairPermit, FairSemaphore, TooManyOutstanding};
+use varve_runtime::{Clock, FairPermit, FairSemaphore, ShutdownToken, TooManyOutstanding};
 
 use crate::cache::ResultsCache;
 use crate::last_queried::LastQueried;
@@ -61,6 +62,7 @@ pub fn start(
     config: Config,
     limits: Arc<dyn CostLimits>,
     (reader, federation): (Reader, Option<Arc<Federation>>),
+    bucket: Bucket,
     clock: Arc<dyn Clock>,
     registry: &Registry,
 ) -> Result<Arc<Service>, StartError> {
@@ -77,7 +79,7 @@ pub fn start(
     let cache = (bytes > 0).then(|| Arc::new(ResultsCache::new(engine.clone(), bytes)));
     let concurrency = FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let metrics = Metrics::new(registry)?;
-    let last_queried = Arc::new(LastQueried::new(Arc::clone(&clock)));
+    let last_queried = Arc::new(LastQueried::new(bucket, Arc::clone(&clock)));
     let open = |path: &PathBuf| {
         QueryLog::open(path, clock, metrics.log_dropped.clone())
             .map(Arc::new)
@@ -103,6 +105,11 @@ pub fn start(
 }
 
 impl Service {
+    /// Stores the selectors of this querier's queries in the bucket until shutdown.
+    pub async fn record_queries(&self, token: ShutdownToken) {
+        self.last_queried.run(token).await;
+    }
+
     /// Waits for a permit to run a query for `tenant`.
     ///
     /// # Errors

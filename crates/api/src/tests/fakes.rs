@@ -434,8 +434,13 @@ impl Querier for Fake {
             last_queried,
         };
         let values = vec![value("a\"", 6, Some(9)), value("", 1, None)];
-        Ok(StorageUsage { total: value("", 7, None), count: 2, values, queries_tracked_since: 5 }
-            .into())
+        Ok(StorageUsage {
+            total: value("", 7, None),
+            count: 2,
+            values,
+            queries_tracked_since: Some(5),
+        }
+        .into())
     }
 
     async fn metadata(

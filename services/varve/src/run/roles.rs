@@ -190,7 +190,11 @@ fn start_querier(shared: &SharedDeps, stores: Stores) -> Result<Arc<dyn Querier>
     let limits = Arc::new(TenantLimits(shared.overrides.clone()));
     let federation = Federation::new(shared.config.federation.clone(), &shared.registry)?;
     let reads = (reader, federation);
-    Ok(varve_querier::start(config, limits, reads, clock, &shared.registry)?)
+    let bucket = shared.catalog.bucket().clone();
+    let querier = varve_querier::start(config, limits, reads, bucket, clock, &shared.registry)?;
+    let (token, running) = (shared.shutdown.register(STAGE_ROLES, "querier"), Arc::clone(&querier));
+    tokio::spawn(async move { running.record_queries(token).await });
+    Ok(querier)
 }
 
 fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {

@@ -1,0 +1,117 @@
+//! A set of selectors with the time of their last use. Logs can be merged in any order.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use varve_model::{MatchOp, Matcher};
+
+/// Memory and JSON overhead of a selector or matcher in addition to its text, in bytes.
+const OVERHEAD_BYTES: usize = 96;
+
+/// The label name, operator and value of each matcher. The default selector matches all metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Selector(Vec<(String, String, String)>);
+
+impl Selector {
+    pub(super) fn new<'a>(matchers: impl Iterator<Item = &'a Matcher>) -> Self {
+        Self(
+            matchers.map(|m| (m.name().into(), m.op().as_str().into(), m.value().into())).collect(),
+        )
+    }
+
+    /// Returns the approximate size in bytes.
+    pub(super) fn size(&self) -> usize {
+        let matchers = self.0.iter().map(|(name, _, value)| name.len() + value.len());
+        OVERHEAD_BYTES * (1 + self.0.len()) + matchers.sum::<usize>()
+    }
+
+    /// Returns the matchers. A matcher that this build cannot parse is omitted, which can only widen
+    /// the selector.
+    fn matchers(&self) -> Vec<Matcher> {
+        let parse = |(name, op, value): &(String, String, String)| {
+            let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
+            Matcher::new(all.into_iter().find(|known| known.as_str() == op)?, name, value).ok()
+        };
+        self.0.iter().filter_map(parse).collect()
+    }
+}
+
+/// The selectors that a tenant has used. All times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelectorLog {
+    /// The time at which the first querier started to record.
+    started_ms: i64,
+    /// The time up to which selectors may have been dropped from the log.
+    dropped_until_ms: i64,
+    #[serde(with = "as_pairs")]
+    pub(super) last_used: BTreeMap<Selector, i64>,
+}
+
+impl SelectorLog {
+    /// Creates an empty log that is complete since `started_ms`.
+    pub(super) fn new(started_ms: i64) -> Self {
+        Self { started_ms, dropped_until_ms: 0, last_used: BTreeMap::new() }
+    }
+
+    /// Returns the time since which the log has every selector.
+    pub(crate) fn complete_since(&self) -> i64 {
+        self.started_ms.max(self.dropped_until_ms)
+    }
+
+    /// Returns the matchers of each selector and the time of its last use, most recent first.
+    pub(crate) fn selectors(&self) -> impl Iterator<Item = (Vec<Matcher>, i64)> + Send {
+        self.most_recent_first().into_iter().map(|(selector, time)| (selector.matchers(), time))
+    }
+
+    /// Records that the selectors used up to `time_ms` may be missing.
+    pub(super) fn mark_dropped(&mut self, time_ms: i64) {
+        self.dropped_until_ms = self.dropped_until_ms.max(time_ms);
+    }
+
+    /// Adds the selectors of `other`.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.started_ms = self.started_ms.min(other.started_ms);
+        self.mark_dropped(other.dropped_until_ms);
+        for (selector, time) in other.last_used {
+            let known = self.last_used.entry(selector).or_insert(time);
+            *known = time.max(*known);
+        }
+    }
+
+    /// Drops the least recently used selectors until the others fit in `max_bytes`.
+    pub(super) fn truncate(&mut self, max_bytes: usize) {
+        let mut bytes = 0;
+        let first_excess = self.most_recent_first().into_iter().find(|(selector, _)| {
+            bytes += selector.size();
+            bytes > max_bytes
+        });
+        if let Some((_, until)) = first_excess {
+            self.last_used.retain(|_, time| *time > until);
+            self.mark_dropped(until);
+        }
+    }
+
+    fn most_recent_first(&self) -> Vec<(&Selector, i64)> {
+        let mut all: Vec<_> = self.last_used.iter().map(|(key, time)| (key, *time)).collect();
+        all.sort_by_key(|(_, time)| Reverse(*time));
+        all
+    }
+}
+
+/// Encodes the map as an array of pairs, because JSON keys must be strings.
+mod as_pairs {
+    use serde::{Deserializer, Serializer};
+
+    use super::{BTreeMap, Deserialize, Selector};
+
+    type Map = BTreeMap<Selector, i64>;
+
+    pub(super) fn serialize<S: Serializer>(map: &Map, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Map, D::Error> {
+        Ok(Vec::<(Selector, i64)>::deserialize(from)?.into_iter().collect())
+    }
+}
