@@ -24,6 +24,7 @@ mod deletions;
 mod differential;
 mod end_to_end;
 mod federation;
+mod federation_labels;
 mod grafana;
 mod ha_pairs;
 mod import_export;

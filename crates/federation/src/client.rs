@@ -12,6 +12,7 @@ use varve_wire::v1::ExecuteResponse;
 use crate::batches::EncodedSeries;
 use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
+use crate::prometheus_client::PrometheusClient;
 use crate::thanos::StoreClient;
 use crate::{Config, ConfigError, Execution, Kind};
 
@@ -125,7 +126,8 @@ pub(crate) trait ClusterClient: Send + Sync {
 /// Creates the client for the cluster at index `at` in the configuration. Does not connect yet.
 pub(crate) fn client(config: &Config, at: usize) -> Result<Arc<dyn ClusterClient>, ConfigError> {
     Ok(match config.clusters[at].kind {
-        Kind::Varve | Kind::Prometheus => Arc::new(HttpClient::new(&config.clusters[at])?),
+        Kind::Varve => Arc::new(HttpClient::new(&config.clusters[at])?),
+        Kind::Prometheus => Arc::new(PrometheusClient::new(&config.clusters[at])?),
         Kind::Thanos => Arc::new(StoreClient::new(config, at)?),
     })
 }

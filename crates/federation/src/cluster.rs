@@ -12,12 +12,14 @@ use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
 use crate::overlapping::OverlappingSources;
 use crate::remote_source::RemoteSource;
+use crate::rule_results::LocalSelectors;
 use crate::{ClusterConfig, Config, ConfigError, Execution, Request, SourceLabel, Strategy, Union};
 
 /// The local cluster and the remote clusters that it queries.
 pub struct Federation {
     pub(crate) config: Config,
     pub(crate) clusters: Vec<Cluster>,
+    pub(crate) local_selectors: LocalSelectors,
     calls: IntCounterVec,
 }
 
@@ -56,7 +58,9 @@ impl Federation {
             Ok(calls)
         });
         let calls = calls.map_err(|e| ConfigError(e.to_string()))?;
-        Ok(Some(Arc::new(Self { config, clusters, calls })))
+        let local_selectors =
+            LocalSelectors::new(&config).map_err(|e| ConfigError(e.to_string()))?;
+        Ok(Some(Arc::new(Self { config, clusters, local_selectors, calls })))
     }
 
     /// Starts a request for a tenant.
@@ -79,12 +83,12 @@ impl Federation {
         SourceLabel::new(&self.config.label, value)
     }
 
-    /// Returns a source for the series of all clusters. `own` provides the local cluster's series.
-    pub(crate) fn source(
+    /// Returns the union of all clusters. `own` provides the local cluster's series.
+    pub(crate) fn union(
         request: &Arc<Request>,
         own: Arc<dyn SeriesSource>,
         query: Option<&Execution>,
-    ) -> Arc<dyn SeriesSource> {
+    ) -> Union {
         let federation = &request.federation;
         let execution = query.cloned().map(Arc::new);
         let mut by_value: BTreeMap<&str, Vec<Arc<dyn SeriesSource>>> = BTreeMap::new();
@@ -101,7 +105,7 @@ impl Federation {
             };
             (federation.label(value), one)
         });
-        Arc::new(Union::new(sources.collect()))
+        Union::new(sources.collect())
     }
 
     /// Counts a call to a cluster by outcome.

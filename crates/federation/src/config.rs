@@ -19,7 +19,7 @@ use varve_tls::{ClientTls, ListenerTls};
 pub struct Config {
     /// Name of the label that identifies each series' cluster, such as `region`. Choose a label
     /// that no series has. If a series already has this label, the existing label is renamed, for
-    /// example to `original_region`.
+    /// example to `original_region`. Rule results keep their value.
     pub label: String,
     /// Value of `federation.label` for the series of this cluster.
     pub label_value: String,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use varve_model::{Error, Labels, Series, TimeRange};
-use varve_promql::engine::{EngineOptions, Query};
-use varve_promql::source::{Delegate, DelegateResult, Subexpr};
+use varve_promql::engine::{Engine, Query};
+use varve_promql::source::{Delegate, DelegateResult, Selection, Subexpr};
 use varve_tsdb::{Chunk, Encoding};
 use varve_wire::v1::{ExecuteResponse, ExecutedSeries};
 
@@ -20,12 +20,15 @@ pub struct Execution {
     /// The form fields of the request.
     pub(crate) form: Vec<(&'static str, String)>,
     pub(crate) start_timestamps: bool,
+    /// The series that the query reads.
+    pub(crate) selections: Vec<Selection>,
     range: TimeRange,
 }
 
 impl Execution {
-    /// Captures the parameters of `query`, using `options` for defaults.
-    pub fn new(query: &Query, options: &EngineOptions) -> Self {
+    /// Captures the parameters of `query`, using the options of `engine` for defaults.
+    pub fn new(query: &Query, engine: &Engine) -> Self {
+        let options = engine.options();
         let lookback = query.lookback_ms.unwrap_or(options.lookback_ms);
         let mut form = vec![
             ("query", query.text.clone()),
@@ -43,7 +46,8 @@ impl Execution {
         let coarsest = query.max_source_resolution;
         form.extend(coarsest.map(|r| ("max_source_resolution", seconds(r.ms()))));
         let start_timestamps = query.start_timestamps.unwrap_or(options.start_timestamps);
-        Self { form, start_timestamps, range: TimeRange::new(query.start_ms, query.end_ms) }
+        let range = TimeRange::new(query.start_ms, query.end_ms);
+        Self { form, start_timestamps, selections: engine.selections(query), range }
     }
 }
 

@@ -10,7 +10,7 @@ use varve_tsdb::Chunk;
 use crate::ClusterConfig;
 use crate::batches::{EncodedSeries, decoded};
 use crate::client::{ClusterClient, Failure};
-use crate::http::HttpClient;
+use crate::prometheus_client::PrometheusClient;
 use crate::unlimited::UnlimitedBudget;
 
 /// Reads the matching series and their samples in `range` from a Prometheus server.
@@ -27,7 +27,7 @@ pub async fn fetch(
     range: TimeRange,
     dropped: &[String],
 ) -> Result<impl Iterator<Item = Result<Series, Error>>, Error> {
-    let client = HttpClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
+    let client = PrometheusClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
     let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
     let reads = ReadStats::default();
     let read = client.read(&TenantId::anonymous(), matchers, range, (&budget, &reads)).await;

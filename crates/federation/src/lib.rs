@@ -10,7 +10,8 @@
 //! Each cluster has its own value of one label ([`SourceLabel`]). The label is added to all of the
 //! cluster's series before matchers, functions or aggregations see them. Matchers on that label
 //! select which clusters are queried. A [`Request`] is one query or list request across all
-//! clusters, and tracks which clusters are missing from its result.
+//! clusters, and tracks which clusters are missing from its result. Local rule results keep
+//! their stored value of the label (`rule_results`).
 
 mod batches;
 mod circuit_breaker;
@@ -18,6 +19,7 @@ mod client;
 mod cluster;
 mod config;
 mod execution;
+mod external_labels;
 mod fetch;
 mod ha_dedup;
 mod http;
@@ -25,10 +27,13 @@ mod label;
 mod lists;
 mod merge;
 mod overlapping;
+mod prometheus_client;
 mod remote_lists;
 mod remote_source;
 mod request;
+mod rule_results;
 mod selector;
+mod subset;
 #[cfg(test)]
 mod tests;
 mod thanos;

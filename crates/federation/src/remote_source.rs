@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher};
+use varve_model::{Error, Labels, Matcher};
 use varve_promql::source::{
     Delegate, Estimate, Reservation, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
@@ -14,6 +14,7 @@ use crate::client::ReadResult;
 use crate::execution::{Execution, RemoteDelegate};
 use crate::ha_dedup::range_to_read;
 use crate::lists::{ListQuery, ListSource};
+use crate::selector::non_empty;
 use crate::unlimited::UnlimitedBudget;
 use crate::{Kind, Request};
 
@@ -42,15 +43,10 @@ impl RemoteSource {
     /// nothing can match.
     pub(crate) fn without_replicas(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
         let is_replica = |matcher: &&Matcher| self.is_replica(matcher.name());
-        let (of_replicas, mut others): (Vec<&Matcher>, Vec<&Matcher>) =
+        let (of_replicas, others): (Vec<&Matcher>, Vec<&Matcher>) =
             matchers.iter().partition(is_replica);
-        let all = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "").ok();
-        if others.iter().all(|matcher| matcher.matches_empty()) {
-            // Prometheus requires at least one matcher that does not match the empty string.
-            others.extend(&all);
-        }
         let can_match = of_replicas.iter().all(|matcher| matcher.matches_empty());
-        can_match.then(|| others.into_iter().cloned().collect())
+        can_match.then(|| non_empty(others.into_iter().cloned().collect()))
     }
 
     /// Returns whether the cluster may return duplicate series from the servers of an HA pair.

@@ -11,6 +11,7 @@ use varve_promql::source::SeriesSource;
 use crate::client::Failure;
 use crate::cluster::Cluster;
 use crate::remote_source::RemoteSource;
+use crate::rule_results::{FederatedLists, FederatedSource};
 use crate::{Execution, Federation, ListSource, ListUnion};
 
 /// One query or list request across all clusters.
@@ -54,12 +55,19 @@ impl Request {
         own: Arc<dyn SeriesSource>,
         query: Option<&Execution>,
     ) -> Arc<dyn SeriesSource> {
-        Federation::source(self, own, query)
+        let selections = query.map(|query| query.selections.clone()).unwrap_or_default();
+        let union = |own| Federation::union(self, own, query);
+        Arc::new(FederatedSource::new(&self.federation.local_selectors, &own, union, selections))
     }
 
     /// Returns a source for the series and label lists of all clusters. `own` provides the local
     /// cluster's lists.
-    pub fn lists(self: &Arc<Self>, own: Arc<dyn ListSource>) -> ListUnion {
+    pub fn lists(self: &Arc<Self>, own: Arc<dyn ListSource>) -> Arc<dyn ListSource> {
+        let union = |own| self.list_union(own);
+        Arc::new(FederatedLists::new(&self.federation.local_selectors, &own, union))
+    }
+
+    fn list_union(self: &Arc<Self>, own: Arc<dyn ListSource>) -> ListUnion {
         let federation = &self.federation;
         let mut all = vec![(federation.label(&federation.config.label_value), own)];
         for (at, cluster) in federation.clusters.iter().enumerate() {

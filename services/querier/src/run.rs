@@ -89,9 +89,9 @@ impl Service {
         let work = async {
             let _permit = self.acquire_permit(&tenant).await?;
             waited = started.elapsed();
-            let execution = Execution::new(&query, self.engine.options());
+            let execution = self.others.as_ref().map(|_| Execution::new(&query, &self.engine));
             let evaluate = |query| {
-                let mut source = sources.source(Some(&execution));
+                let mut source = sources.source(execution.as_ref());
                 if let Some(label) = &self.label {
                     source = Arc::new(Union::new(vec![(label.clone(), source)]));
                 }

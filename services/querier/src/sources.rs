@@ -135,7 +135,7 @@ impl Sources {
             let (service, session) = (service.clone(), Arc::clone(&one.session));
             let own = Arc::new(LocalLists { service, session });
             match &one.others {
-                Some(others) => Arc::new(others.lists(own)) as Arc<dyn ListSource>,
+                Some(others) => others.lists(own),
                 None => own,
             }
         };
