@@ -196,3 +196,10 @@ groups:
         annotations:
           summary: "Compactors have different retention settings."
           description: "The compactors of {{ $labels.job }} apply the longest of their retention periods."
+      - alert: VarvePushedMetricsUnreadable
+        expr: max by (job) (varve_pushgateway_unreadable_objects) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Stored metrics of batch jobs cannot be read."
+          description: "{{ $labels.job }} cannot read {{ $value }} objects with pushed metrics, so these metrics are missing."

@@ -8,6 +8,7 @@ use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
+use crate::cluster::Cluster;
 
 const PUSH_SCRIPT: &str = r#"
 import sys
@@ -82,4 +83,57 @@ fn pushed_metrics_persist_until_deleted() {
     assert_eq!(call(&varve, "DELETE", path, "").status, 202);
     assert_eq!(call(&varve, "DELETE", "/metrics/job/nobody", "").status, 202);
     assert_eq!(names(&varve, "dir/x"), Vec::<String>::new());
+}
+
+#[test]
+fn concurrent_pushes_on_three_nodes_all_take_effect() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let cluster = Cluster::of_three(dir.path(), "").started();
+    let (nodes, path) = (&cluster.all, "/metrics/job/nightly");
+    let metrics: Vec<String> = (10..34).map(|step| format!("step_{step}")).collect();
+    std::thread::scope(|scope| {
+        for (metric, node) in metrics.iter().zip(nodes.iter().cycle()) {
+            let request = http::client().post(node.url(path)).body(format!("{metric} 1\n"));
+            scope.spawn(|| {
+                let response = http::send(request);
+                assert_eq!(response.status, 200, "{}", response.body);
+            });
+        }
+    });
+    assert_eq!(names(&nodes[0], "nightly")[2..], metrics);
+    // A deletion marks only the stored metrics as stale, so a lost metric would remain visible.
+    assert_eq!(call(&nodes[1], "DELETE", path, "").status, 202);
+    assert_eq!(names(&nodes[2], "nightly"), Vec::<String>::new());
+}
+
+#[test]
+fn size_limit_and_unreadable_objects_are_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let stored = dir.path().join("bucket");
+    let damaged = stored.join("__varve/pushed/0123456789abcdef.json");
+    let mut varve = Varve::new(BINARY, "varve", dir.path())
+        .bucket(&stored.display().to_string())
+        .config("ruler: {max_push_group_size: 1KiB}\n")
+        .started();
+    let large = format!("large{{text=\"{}\"}} 1\n", "x".repeat(1024));
+    let response = call(&varve, "POST", "/metrics/job/a", &large);
+    assert_eq!(response.status, 413, "{}", response.body);
+    assert!(response.body.contains("ruler.max_push_group_size"), "{}", response.body);
+
+    // The snappy framing format, with one uncompressed chunk.
+    let snappy = b"\xff\x06\0\0sNaPpY\x01\x08\0\0\xaf\x4c\x19\x8aa 1\n".to_vec();
+    let request = http::client().put(varve.url("/metrics/job/a")).body(snappy);
+    let response = http::send(request.header("Content-Encoding", "Snappy"));
+    assert_eq!(response.status, 200, "{}", response.body);
+    assert_eq!(names(&varve, "a"), ["a", "push_failure_time_seconds", "push_time_seconds"]);
+
+    varve.kill();
+    std::fs::create_dir_all(stored.join("__varve/pushed")).expect("create the directory");
+    std::fs::write(&damaged, "{").expect("write the damaged object");
+    varve.start();
+    wait_for("the object is reported", Duration::from_secs(30), || {
+        let status = varve.cluster(&["status"]).unwrap_or_else(|error| error);
+        status.contains("0123456789abcdef.json").then_some(())
+    });
+    assert_eq!(varve.metric("varve_pushgateway_unreadable_objects"), 1.0);
 }

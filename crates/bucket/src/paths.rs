@@ -23,7 +23,8 @@
 //! __varve/queried/<tenant>/<id>.json            selectors that queries have used
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
-//! __varve/pushed/<hash>.json                    metrics last pushed by a batch job
+//! __varve/push-groups/<tenant>/<hash>/<name>    pushed metrics (docs/formats/pushed-groups.md)
+//! __varve/pushed/<hash>.json                    pushed metrics of earlier builds
 //! ```
 
 use std::fmt;
@@ -148,7 +149,22 @@ pub fn rules_state() -> ObjectPath {
 }
 
 /// Returns the directory of the metrics pushed by batch jobs.
-pub fn pushed() -> ObjectPath {
+pub fn push_groups() -> ObjectPath {
+    probe().join("push-groups")
+}
+
+/// Returns the tenant and the group directory of an object under [`push_groups`].
+pub fn push_group_of(object: &ObjectPath) -> Option<(TenantId, ObjectPath)> {
+    let [_, _, tenant, group, _] = object.as_str().split('/').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let tenant = tenant_of(tenant)?;
+    let dir = push_groups().join(tenant.as_str()).join(group);
+    Some((tenant, dir))
+}
+
+/// Returns the directory in which earlier builds stored the metrics pushed by batch jobs.
+pub fn legacy_pushed() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "pushed"])
 }
 

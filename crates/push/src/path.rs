@@ -9,7 +9,9 @@ use percent_encoding::percent_decode_str;
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
 );
 
 /// Parses the grouping labels from the part of a path after `/metrics/`.
@@ -39,7 +41,10 @@ pub fn group(path: &str) -> Result<BTreeMap<String, String>, String> {
         if name.starts_with("__") || name.is_empty() {
             return Err(format!("improper label name {name:?}"));
         }
-        labels.insert(name, value);
+        // As in Pushgateway, the first `job` label and the last of any other label take effect.
+        if name != "job" || !labels.contains_key("job") {
+            labels.insert(name, value);
+        }
     }
     match labels.get("job") {
         Some(job) if !job.is_empty() => Ok(labels),
@@ -66,6 +71,7 @@ mod tests {
             Ok("job=dir/x,path=/var/tmp")
         );
         assert_eq!(parse("job/a/empty@base64/=").as_deref(), Ok("empty=,job=a"));
+        assert_eq!(parse("job/a/x/1/job/b/x/2").as_deref(), Ok("job=a,x=2"));
         for bad in ["job", "job@base64/=", "instance/a", "job/a/b", "job@base64/!", "job/a/__x/y"] {
             assert!(group(bad).is_err(), "{bad}");
         }

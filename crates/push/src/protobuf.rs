@@ -2,13 +2,14 @@
 //! pushes.
 
 use prost::Message;
-use varve_model::{Labels, METRIC_NAME, MetricType};
-use varve_wire::prompb::client::{self, Metric, MetricFamily};
+use varve_model::{Labels, METRIC_NAME};
+use varve_wire::prompb::client::{self, Metric, MetricFamily, MetricType};
 
-use crate::{Families, Family};
+use crate::families::{Component, Families, Family, Shape};
 
 /// Parses length-delimited metric families. Only the classic buckets of a histogram are used;
-/// native buckets are ignored.
+/// native buckets are ignored. As in Pushgateway, a family replaces an earlier one of the same
+/// name.
 ///
 /// # Errors
 /// Fails if the body is malformed, a name or label set is invalid, or a metric has a timestamp.
@@ -17,70 +18,55 @@ pub fn parse_protobuf(mut body: &[u8]) -> Result<Vec<Family>, String> {
     while !body.is_empty() {
         let message =
             MetricFamily::decode_length_delimited(&mut body).map_err(|e| e.to_string())?;
-        let name = message.name.clone().unwrap_or_default();
+        let name = message.name();
         if name.is_empty() {
             return Err("invalid metric name".to_owned());
         }
-        let family = families.named(&name);
-        family.help = message.help.clone().unwrap_or_default();
-        family.kind = match message.r#type() {
-            client::MetricType::Gauge => MetricType::Gauge,
-            client::MetricType::Summary => MetricType::Summary,
-            client::MetricType::Untyped => MetricType::Unknown,
-            client::MetricType::Histogram => MetricType::Histogram,
-            client::MetricType::Counter | client::MetricType::GaugeHistogram => MetricType::Counter,
+        let shape = match message.r#type() {
+            MetricType::Counter | MetricType::Gauge | MetricType::Untyped => Shape::Single,
+            MetricType::Histogram | MetricType::GaugeHistogram => Shape::Histogram,
+            MetricType::Summary => Shape::Summary,
         };
+        families.remove(name);
+        families.declare(name, shape);
         for metric in &message.metric {
-            add_series(metric, family)?;
+            add_metric(name, metric, &mut families)?;
         }
     }
-    families.0.retain(|family| !family.series.is_empty());
-    Ok(families.0)
+    Ok(families.finish())
 }
 
-fn add_series(metric: &Metric, family: &mut Family) -> Result<(), String> {
+fn add_metric(name: &str, metric: &Metric, families: &mut Families) -> Result<(), String> {
     if metric.timestamp_ms.is_some() {
         return Err("pushed metrics must not have timestamps".to_owned());
     }
-    let name = family.name.clone();
-    let mut push = |suffix: &str, label: Option<(&str, String)>, value: f64| {
-        let pairs = metric.label.iter().map(|pair| {
-            (pair.name.clone().unwrap_or_default(), pair.value.clone().unwrap_or_default())
-        });
-        let label = label.map(|(name, value)| (name.to_owned(), value));
-        let named = (METRIC_NAME.to_owned(), format!("{name}{suffix}"));
-        let labels = Labels::from_pairs(pairs.chain(label).chain([named]));
-        family.series.push((labels.map_err(|e| e.to_string())?, value));
-        Ok::<_, String>(())
-    };
+    let pairs = metric.label.iter().map(|pair| (pair.name(), pair.value()));
+    let labels =
+        Labels::from_pairs(pairs.chain([(METRIC_NAME, name)])).map_err(|e| e.to_string())?;
     let values = [
         metric.gauge.as_ref().map(client::Gauge::value),
         metric.counter.as_ref().map(client::Counter::value),
         metric.untyped.as_ref().map(client::Untyped::value),
     ];
     for value in values.into_iter().flatten() {
-        push("", None, value)?;
+        families.add_single(labels.clone(), value)?;
     }
+    let mut set = |component, value| families.set_component(&labels, component, value);
     if let Some(summary) = &metric.summary {
         for entry in &summary.quantile {
-            let quantile = entry.quantile.unwrap_or(0.0).to_string();
-            push("", Some(("quantile", quantile)), entry.value.unwrap_or(0.0))?;
+            set(Component::Quantile(entry.quantile()), entry.value())?;
         }
-        push("_count", None, summary.sample_count.unwrap_or(0) as f64)?;
-        push("_sum", None, summary.sample_sum.unwrap_or(0.0))?;
+        set(Component::Count, summary.sample_count() as f64)?;
+        set(Component::Sum, summary.sample_sum())?;
     }
     if let Some(histogram) = &metric.histogram {
-        let count = histogram.sample_count.unwrap_or(0) as f64;
+        let count = |float: f64, integer: u64| if float == 0.0 { integer as f64 } else { float };
         for bucket in &histogram.bucket {
-            let bound = bucket.upper_bound.unwrap_or(0.0);
-            if bound.is_finite() {
-                let observed = bucket.cumulative_count.unwrap_or(0) as f64;
-                push("_bucket", Some(("le", bound.to_string())), observed)?;
-            }
+            let observed = count(bucket.cumulative_count_float(), bucket.cumulative_count());
+            set(Component::Bucket(bucket.upper_bound()), observed)?;
         }
-        push("_bucket", Some(("le", "+Inf".to_owned())), count)?;
-        push("_count", None, count)?;
-        push("_sum", None, histogram.sample_sum.unwrap_or(0.0))?;
+        set(Component::Count, count(histogram.sample_count_float(), histogram.sample_count()))?;
+        set(Component::Sum, histogram.sample_sum())?;
     }
     Ok(())
 }
@@ -96,9 +82,9 @@ mod tests {
         let label = vec![LabelPair { name: Some("a".into()), value: Some("b".into()) }];
         let gauge = Some(Gauge { value: Some(5.0) });
         let bucket =
-            vec![Bucket { cumulative_count: Some(2), upper_bound: Some(0.5), ..Bucket::default() }];
+            vec![Bucket { cumulative_count: Some(2), upper_bound: Some(1.0), ..Bucket::default() }];
         let histogram = Histogram {
-            sample_count: Some(3),
+            sample_count_float: Some(3.5),
             sample_sum: Some(4.5),
             bucket,
             ..Histogram::default()
@@ -114,18 +100,27 @@ mod tests {
             family("took", 4, Metric { histogram: Some(histogram), ..Metric::default() }),
         ];
         let body: Vec<u8> = all.iter().flat_map(Message::encode_length_delimited_to_vec).collect();
-        let read = parse_protobuf(&body).unwrap();
-        let names: Vec<_> =
-            read.iter().flat_map(|f| &f.series).map(|(l, v)| format!("{l} {v}")).collect();
         let expected = [
-            r#"{__name__="done", a="b"} 5"#,
-            r#"{__name__="took_bucket", le="0.5"} 2"#,
-            r#"{__name__="took_bucket", le="+Inf"} 3"#,
-            r#"{__name__="took_count"} 3"#,
-            r#"{__name__="took_sum"} 4.5"#,
+            r#"done: {__name__="done", a="b"} 5"#,
+            r#"took: {__name__="took_bucket", le="+Inf"} 3.5"#,
+            r#"took: {__name__="took_bucket", le="1.0"} 2"#,
+            r#"took: {__name__="took_count"} 3.5"#,
+            r#"took: {__name__="took_sum"} 4.5"#,
         ];
-        assert_eq!(names, expected);
+        assert_eq!(Family::lines(&parse_protobuf(&body).unwrap()), expected);
         assert!(parse_protobuf(&body[..body.len() - 1]).is_err());
         assert!(parse_protobuf(b"a 1\n").is_err());
+    }
+
+    #[test]
+    fn labels_repeated_in_many_buckets_cannot_exhaust_memory() {
+        let label = vec![LabelPair { name: Some("a".into()), value: Some("b".repeat(1 << 20)) }];
+        let bucket = |bound| Bucket { upper_bound: Some(f64::from(bound)), ..Bucket::default() };
+        let histogram =
+            Histogram { bucket: (0..300).map(bucket).collect(), ..Histogram::default() };
+        let metric = vec![Metric { label, histogram: Some(histogram), ..Metric::default() }];
+        let family = MetricFamily { name: Some("took".into()), metric, ..MetricFamily::default() };
+        let error = parse_protobuf(&family.encode_length_delimited_to_vec()).err().unwrap();
+        assert!(error.contains("bytes of memory"), "{error}");
     }
 }

@@ -1,57 +1,51 @@
 //! The Prometheus text exposition format, version 0.0.4.
 
-use varve_model::{Labels, METRIC_NAME, MetricType};
+use varve_model::{Labels, METRIC_NAME};
 
-use crate::{Families, Family};
+use crate::families::{Component, Families, Family, Shape};
 
-/// Parses metric families in the text format.
+const BLANKS: [char; 2] = [' ', '\t'];
+
+/// Parses metric families in the text format. Help texts are ignored.
 ///
 /// # Errors
 /// Returns a message with the line number. Timestamps are rejected, because pushed samples get the
 /// time of the push.
-pub fn parse_text(text: &str) -> Result<Vec<Family>, String> {
-    if !text.is_empty() && !text.ends_with('\n') {
-        return Err("text format parsing error: unexpected end of input stream".to_owned());
-    }
+pub fn parse_text(body: &[u8]) -> Result<Vec<Family>, String> {
     let mut families = Families::default();
-    for (number, line) in (1..).zip(text.lines()) {
-        read_line(line.trim(), &mut families)
-            .map_err(|e| format!("text format parsing error in line {number}: {e}"))?;
+    for (number, line) in (1..).zip(body.split_inclusive(|byte| *byte == b'\n')) {
+        let result = match line.trim_ascii() {
+            [] => Ok(()),
+            _ if !line.ends_with(b"\n") => Err("unexpected end of input stream".to_owned()),
+            [b'#', comment @ ..] => read_comment(&String::from_utf8_lossy(comment), &mut families),
+            sample => str::from_utf8(sample)
+                .map_err(|_| "invalid UTF-8".to_owned())
+                .and_then(|sample| read_sample(sample, &mut families)),
+        };
+        result.map_err(|e| format!("text format parsing error in line {number}: {e}"))?;
     }
-    families.0.retain(|family| !family.series.is_empty());
-    Ok(families.0)
+    Ok(families.finish())
 }
 
-fn read_line(line: &str, families: &mut Families) -> Result<(), String> {
-    if let Some(comment) = line.strip_prefix('#') {
-        let mut words = comment.trim_start().splitn(3, [' ', '\t']);
-        let (word, name) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let rest = words.next().unwrap_or_default();
-        match word {
-            "HELP" => {
-                families.named(unquoted(name)).help =
-                    rest.replace("\\n", "\n").replace("\\\\", "\\");
-            }
-            "TYPE" => {
-                families.named(unquoted(name)).kind = match rest.trim() {
-                    "untyped" => MetricType::Unknown,
-                    kind => match MetricType::from_name(kind) {
-                        MetricType::Unknown => return Err(format!("unknown metric type {kind:?}")),
-                        known => known,
-                    },
-                }
-            }
-            _ => {}
-        }
-        return Ok(());
-    }
-    if line.is_empty() {
-        return Ok(());
-    }
-    let end = line.find(['{', ' ', '\t']).ok_or("expected float as value, got nothing")?;
-    let (name, rest) = line.split_at(end);
-    let mut pairs = vec![(METRIC_NAME.to_owned(), name.to_owned())];
-    let rest = match rest.strip_prefix('{') {
+/// Parses the text after `#`. Only `TYPE` comments have an effect.
+fn read_comment(comment: &str, families: &mut Families) -> Result<(), String> {
+    let Some(("TYPE", rest)) = comment.trim_start().split_once(BLANKS) else { return Ok(()) };
+    let (name, kind) = read_name(rest.trim_start(), &BLANKS)?;
+    let shape = match kind.trim().to_ascii_lowercase().as_str() {
+        "" => return Ok(()),
+        "counter" | "gauge" | "untyped" | "info" | "stateset" => Shape::Single,
+        "histogram" | "gaugehistogram" | "gauge_histogram" => Shape::Histogram,
+        "summary" => Shape::Summary,
+        _ => return Err(format!("unknown metric type {:?}", kind.trim())),
+    };
+    families.declare(&name, shape);
+    Ok(())
+}
+
+fn read_sample(line: &str, families: &mut Families) -> Result<(), String> {
+    let (name, rest) = read_name(line, &['{', ' ', '\t'])?;
+    let mut pairs = vec![(METRIC_NAME.to_owned(), name)];
+    let rest = match rest.trim_start().strip_prefix('{') {
         Some(labels) => read_labels(labels, &mut pairs)?,
         None => rest,
     };
@@ -63,20 +57,52 @@ fn read_line(line: &str, families: &mut Families) -> Result<(), String> {
         return Err("pushed metrics must not have timestamps".to_owned());
     }
     let labels = Labels::from_pairs(pairs).map_err(|e| e.to_string())?;
-    let name = labels.metric_name().to_owned();
-    if name.is_empty() {
+    if labels.metric_name().is_empty() {
         return Err("invalid metric name".to_owned());
     }
-    let family = families.for_metric(&name);
-    if family.series.iter().any(|(known, _)| *known == labels) {
-        return Err(format!("{labels} was collected before"));
-    }
-    family.series.push((labels, value));
-    Ok(())
+    add_sample(labels, value, families)
 }
 
-fn unquoted(name: &str) -> &str {
-    name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name)
+/// Adds a sample to the family that its metric name belongs to.
+fn add_sample(labels: Labels, value: f64, families: &mut Families) -> Result<(), String> {
+    let name = labels.metric_name();
+    let resolve = |suffix: &'static str| {
+        let family = name.strip_suffix(suffix)?;
+        match (families.shape(family)?, suffix) {
+            (shape, "") | (shape @ Shape::Histogram, _) => Some((family, shape, suffix)),
+            (shape @ Shape::Summary, "_count" | "_sum") => Some((family, shape, suffix)),
+            _ => None,
+        }
+    };
+    let (family, suffix, bound_name, bounded): (_, _, _, fn(f64) -> Component) =
+        match ["", "_bucket", "_count", "_sum"].into_iter().find_map(resolve) {
+            Some((family, Shape::Histogram, suffix)) => (family, suffix, "le", Component::Bucket),
+            Some((family, Shape::Summary, suffix)) => {
+                (family, suffix, "quantile", Component::Quantile)
+            }
+            _ => return families.add_single(labels, value),
+        };
+    let component = match (suffix, labels.get(bound_name)) {
+        ("_count", _) => Component::Count,
+        ("_sum", _) => Component::Sum,
+        // Pushgateway also ignores a sample that is no component of its family.
+        (_, "") => return Ok(()),
+        (_, bound) => bounded(bound.parse().map_err(|_| {
+            format!("expected float as value for '{bound_name}' label, got {bound:?}")
+        })?),
+    };
+    let metric = labels.builder().remove(bound_name).set(METRIC_NAME, family).build();
+    families.set_component(&metric, component, value)
+}
+
+/// Parses a name that is quoted or that ends before one of `delimiters`. Returns the name and the
+/// text after it.
+fn read_name<'a>(text: &'a str, delimiters: &[char]) -> Result<(String, &'a str), String> {
+    if let Some(quoted) = text.strip_prefix('"') {
+        return read_quoted(quoted);
+    }
+    let (name, rest) = text.split_at(text.find(delimiters).unwrap_or(text.len()));
+    Ok((name.to_owned(), rest))
 }
 
 /// Parses the labels after `{` into `pairs` and returns the text after `}`. A quoted name without a
@@ -87,13 +113,7 @@ fn read_labels<'a>(text: &'a str, pairs: &mut Vec<(String, String)>) -> Result<&
         if let Some(after) = rest.strip_prefix('}') {
             return Ok(after);
         }
-        let (name, after) = match rest.strip_prefix('"') {
-            Some(quoted) => read_quoted(quoted)?,
-            None => {
-                let end = rest.find(['=', ' ', '}', ',']).ok_or("unterminated label set")?;
-                (rest[..end].to_owned(), &rest[end..])
-            }
-        };
+        let (name, after) = read_name(rest, &['=', ' ', '\t', '}', ','])?;
         rest = after.trim_start();
         if let Some(after) = rest.strip_prefix('=') {
             let quoted = after.trim_start().strip_prefix('"');
@@ -139,25 +159,48 @@ fn read_quoted(text: &str) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
+    fn lines(text: &str) -> Vec<String> {
+        Family::lines(&parse_text(text.as_bytes()).unwrap_or_else(|e| panic!("{text:?}: {e}")))
+    }
+
     #[test]
-    fn samples_are_grouped_into_families() {
-        let text = "# HELP took How long.\n# TYPE took histogram\ntook_bucket{le=\"1\"} 2\n\
-                    took_bucket{le=\"+Inf\",} 3\ntook_sum 4.5\ntook_count 3\n\n# a comment\n\
-                    last_success_count{a=\"x \\\"y\\\"\\n\"} +Inf\n{\"my.metric\", b=\"c\"} 1e3\n";
-        let families = parse_text(text).unwrap();
-        let summary: Vec<_> =
-            families.iter().map(|f| (f.name.as_str(), f.kind, f.series.len())).collect();
+    fn all_spellings_of_a_sample_are_accepted() {
+        for text in [
+            "a{b=\"c\"} 1\n",
+            " \ta \t{ b\t= \"c\" , }1e0\n \t",
+            "#TYPE\ta \t GaUgE\n\"a\"{\"b\"=\"c\"} +1\r\n",
+            "# TYPE\n# TYPE a\n# HELP\n#\n\n{b=\"c\", \"a\"} 1\n",
+        ] {
+            assert_eq!(lines(text), [r#"a: {__name__="a", b="c"} 1"#], "{text:?}");
+        }
+        assert_eq!(parse_text(b"# HELP a Gr\xf6\xdfe\na 1\n").unwrap().len(), 1);
+        let escaped = parse_text(b"a{b=\"x \\\"y\\\"\\n\"} NaN\n").unwrap();
+        assert_eq!(escaped[0].series[0].0.get("b"), "x \"y\"\n");
+    }
+
+    #[test]
+    fn histograms_and_summaries_are_normalized_and_completed() {
+        let text = "# TYPE \"a b\" histogram\n{\"a b_bucket\",le=\"1\"} 2\n{\"a b_count\"} 3\n\
+                    # TYPE s SUMMARY\ns{quantile=\"0.50\"} 7\ns_bucket{le=\"1\"} 8\n";
         let expected = [
-            ("took", MetricType::Histogram, 4),
-            ("last_success_count", MetricType::Unknown, 1),
-            ("my.metric", MetricType::Unknown, 1),
+            r#"a b: {__name__="a b_bucket", le="+Inf"} 3"#,
+            r#"a b: {__name__="a b_bucket", le="1.0"} 2"#,
+            r#"a b: {__name__="a b_count"} 3"#,
+            r#"a b: {__name__="a b_sum"} 0"#,
+            r#"s: {__name__="s", quantile="0.5"} 7"#,
+            r#"s: {__name__="s_count"} 0"#,
+            r#"s: {__name__="s_sum"} 0"#,
+            r#"s_bucket: {__name__="s_bucket", le="1"} 8"#,
         ];
-        assert_eq!(summary, expected);
-        assert_eq!(families[1].series[0].0.get("a"), "x \"y\"\n");
-        assert_eq!(
-            families[2].series[0],
-            (Labels::from_pairs([("__name__", "my.metric"), ("b", "c")]).unwrap(), 1e3)
-        );
+        assert_eq!(lines(text), expected);
+    }
+
+    /// A quadratic parser needs minutes for this input.
+    #[test]
+    fn many_families_and_series_are_parsed() {
+        let line = |i| format!("family_{i}_sum 1\nrows{{table=\"{i}\"}} 1\n");
+        let families = parse_text((0..100_000).map(line).collect::<String>().as_bytes()).unwrap();
+        assert_eq!((families.len(), families[100_000].series.len()), (100_001, 100_000));
     }
 
     #[test]
@@ -170,10 +213,11 @@ mod tests {
             ("a{b=\"c} 1\n", "unterminated"),
             ("a{b} 1\n", "'='"),
             ("# TYPE a thing\na 1\n", "thing"),
+            ("# TYPE a histogram\na_bucket{le=\"x\"} 1\n", "'le' label"),
             ("a\n", "nothing"),
             ("{} 1\n", "name"),
         ] {
-            let error = parse_text(text).unwrap_err();
+            let error = parse_text(text.as_bytes()).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");
         }
     }

@@ -7,7 +7,7 @@ use varve_promql::value::Value;
 use varve_wire::prompb::RequestV2;
 use varve_wire::remote_write::{Protocol, RawRequest};
 
-use crate::{Caller, ClusterOptions, InstantQuery, Querier, Query, Stats, Writer};
+use crate::{Caller, ClusterOptions, InstantQuery, Querier, Query, RefusalSummary, Stats, Writer};
 
 /// A sample for [`write_samples`]. A value of `None` is a staleness marker.
 pub type OutputSample = (Labels, Option<Value>);
@@ -55,6 +55,23 @@ pub async fn write_samples(
     samples: impl IntoIterator<Item = OutputSample>,
     time_ms: i64,
 ) -> Result<(), Error> {
+    let refused = try_write_samples(writer, tenant, samples, time_ms).await?;
+    match refused.samples {
+        0 => Ok(()),
+        _ => Err(Error::execution(refused.message)),
+    }
+}
+
+/// Writes samples like [`write_samples`], but returns the refused samples instead of failing.
+///
+/// # Errors
+/// Fails if the write fails. Some samples may have been written.
+pub async fn try_write_samples(
+    writer: &dyn Writer,
+    tenant: &TenantId,
+    samples: impl IntoIterator<Item = OutputSample>,
+    time_ms: i64,
+) -> Result<RefusalSummary, Error> {
     let mut request = RequestV2::new();
     let mut is_empty = true;
     for (labels, value) in samples {
@@ -68,18 +85,12 @@ pub async fn write_samples(
         is_empty = false;
     }
     if is_empty {
-        return Ok(());
+        return Ok(RefusalSummary::default());
     }
     let message = request.finish().encode_to_vec();
     let mut admission = writer.admit(tenant);
     admission.memory.grow(2 * message.len() as u64).map_err(|failure| failure.error)?;
     let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed);
     let result = writer.write_results(tenant.clone(), request).await;
-    if let Some(failure) = result.failure {
-        return Err(failure.error);
-    }
-    match result.refused.samples {
-        0 => Ok(()),
-        _ => Err(Error::execution(result.refused.message)),
-    }
+    result.failure.map_or(Ok(result.refused), |failure| Err(failure.error))
 }

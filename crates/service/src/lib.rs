@@ -23,7 +23,7 @@ mod writer;
 use std::sync::{Arc, OnceLock};
 
 pub use admin::{Admin, CompactionReport, DeletionReceipt, Settings};
-pub use internal::{OutputSample, internal_query, write_samples};
+pub use internal::{OutputSample, internal_query, try_write_samples, write_samples};
 pub use pushes::{Push, PushStore};
 pub use querier::{
     Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, Querier, Query,

@@ -10,13 +10,17 @@ use varve_push::Family;
 #[async_trait]
 pub trait PushStore: Send + Sync {
     /// Stores a group of metrics. Its samples are written immediately, and again every minute
-    /// until the group is deleted.
+    /// until the group is deleted. On success, the group and the samples are durable. Concurrent
+    /// pushes of different families to one group all take effect, also across nodes.
     ///
     /// # Errors
-    /// Fails if the samples cannot be written or the group cannot be stored.
+    /// Fails with `TooLarge` if the group would exceed its size limit, and with `Invalid` if it
+    /// would have a series twice or a sample is refused. The group then keeps its previous metrics.
+    /// After other errors, the push may or may not have taken effect.
     async fn push(&self, tenant: TenantId, push: Push) -> Result<(), Error>;
 
-    /// Deletes the group with the given grouping labels. Deleting an unknown group succeeds.
+    /// Deletes the group with the given grouping labels, even if it is unreadable. Deleting an
+    /// unknown group succeeds.
     async fn delete_group(
         &self,
         tenant: TenantId,

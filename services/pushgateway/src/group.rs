@@ -1,110 +1,142 @@
-//! Pushed groups and their JSON objects in the bucket.
+//! The state of a pushed group, and the rule that merges concurrent changes to it.
+//!
+//! Every change has a [`Stamp`] that is higher than all stamps that its node has seen. Each family
+//! has the value of its highest stamp, unless a `PUT` or `DELETE` has a higher one. The result of
+//! [`Group::merge`] therefore does not depend on the order or on repetitions of its inputs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use varve_bucket::Bucket;
-use varve_bucket::paths::{self, ObjectPath};
-use varve_model::{Error, Labels, METRIC_NAME, TenantId};
-use varve_promql::value::Value;
+use varve_model::{Error, LabelSet, Labels, METRIC_NAME};
 use varve_push::Family;
-use varve_service::{OutputSample, Push};
-use xxhash_rust::xxh64::xxh64;
+use varve_runtime::random_bytes;
 
-/// Maximum size of a group's object.
-const MAX_OBJECT_BYTES: u64 = 64 << 20;
+const PUSH_TIME: &str = "push_time_seconds";
+const PUSH_FAILURE_TIME: &str = "push_failure_time_seconds";
+
+/// The labels that identify a group within its tenant. Unlike in [`Labels`], an empty value differs
+/// from a missing label.
+pub(crate) type GroupingLabels = BTreeMap<String, String>;
+
+/// The position of a change in a group's history: a time in milliseconds since the epoch, and a
+/// random number that breaks ties.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Stamp(pub(crate) i64, pub(crate) u32);
 
 /// The metrics pushed with one set of grouping labels.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Group {
-    pub(crate) tenant: String,
-    labels: BTreeMap<String, String>,
-    /// Time of the last push, in milliseconds since the epoch.
-    pub(crate) pushed_ms: i64,
-    families: BTreeMap<String, Vec<Series>>,
+    pub(crate) labels: GroupingLabels,
+    /// The stamp of the last change.
+    pub(crate) changed: Stamp,
+    /// The stamp of the last `PUT` or `DELETE`.
+    pub(crate) cleared: Stamp,
+    /// Time of the last change in milliseconds since the epoch, or `None` if it deleted the group.
+    pub(crate) pushed_ms: Option<i64>,
+    pub(crate) families: BTreeMap<String, StampedFamily>,
 }
 
-/// A pushed series. The value is stored as a string because JSON cannot represent NaN.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Series {
-    labels: BTreeMap<String, String>,
-    value: String,
+/// The series of one metric family, without the grouping labels.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StampedFamily {
+    pub(crate) stamp: Stamp,
+    pub(crate) series: Arc<[(Labels, f64)]>,
 }
 
-/// Returns the path of the object that stores a group.
-pub(crate) fn path(tenant: &TenantId, labels: &BTreeMap<String, String>) -> ObjectPath {
-    let name = format!("{tenant} {labels:?}");
-    paths::pushed().join(&format!("{:016x}.json", xxh64(name.as_bytes(), 0)))
-}
-
-/// Reads a group, or returns `None` if its object does not exist.
-pub(crate) async fn load(bucket: &Bucket, path: &ObjectPath) -> Result<Option<Group>, Error> {
-    match bucket.get(path, MAX_OBJECT_BYTES).await {
-        Ok(bytes) => {
-            let group = serde_json::from_slice(&bytes);
-            group.map(Some).map_err(|e| Error::invalid(format!("failed to parse {path}: {e}")))
-        }
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.into()),
+impl Stamp {
+    /// Returns a stamp that is higher than this one, even if the clock is behind.
+    pub(crate) fn next(self, now_ms: i64) -> Self {
+        Self(now_ms.max(self.0.saturating_add(1)), u32::from_le_bytes(random_bytes()))
     }
-}
-
-/// Reads the groups of all tenants, keyed by object path.
-pub(crate) async fn load_all(bucket: &Bucket) -> Result<BTreeMap<ObjectPath, Group>, Error> {
-    let objects = bucket.list(&paths::pushed()).await?;
-    let mut groups = BTreeMap::new();
-    for object in objects {
-        let group = load(bucket, &object.path).await?;
-        groups.extend(group.map(|group| (object.path, group)));
-    }
-    Ok(groups)
-}
-
-pub(crate) async fn save(bucket: &Bucket, path: &ObjectPath, group: &Group) -> Result<(), Error> {
-    let json = serde_json::to_vec(group).map_err(|e| Error::invalid(e.to_string()))?;
-    Ok(bucket.put(path, Bytes::from(json)).await?)
 }
 
 impl Group {
-    /// Returns the group that results from applying `push` to the `previous` group.
-    pub(crate) fn apply(previous: Option<Self>, tenant: &TenantId, push: Push, now: i64) -> Self {
-        let Push { labels, families: pushed, replaces_all } = push;
-        let mut families = previous.filter(|_| !replaces_all).unwrap_or_default().families;
-        for Family { name, series, .. } in pushed {
-            let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-            let series = series.iter().map(|(labels, value)| Series {
-                labels: labels.iter().map(owned).collect(),
-                value: value.to_string(),
-            });
-            families.insert(name, series.collect());
-        }
-        Self { tenant: tenant.to_string(), labels, pushed_ms: now, families }
-    }
-
-    /// Returns the pushed samples, plus `push_time_seconds` and `push_failure_time_seconds`.
-    pub(crate) fn samples(&self) -> Vec<OutputSample> {
-        let timestamp = |name: &str, seconds: f64| {
-            let labels = BTreeMap::from([(METRIC_NAME.to_owned(), name.to_owned())]);
-            (labels, seconds)
+    /// Returns the change that a `POST` makes, or a `PUT` if `replaces_all` is set.
+    ///
+    /// As in Pushgateway, grouping labels override the labels of the series, and the two push time
+    /// metrics override pushed metrics of the same names.
+    pub(crate) fn pushed(
+        labels: GroupingLabels,
+        mut families: Vec<Family>,
+        replaces_all: bool,
+        (stamp, now_ms): (Stamp, i64),
+    ) -> Self {
+        families.retain(|family| ![PUSH_TIME, PUSH_FAILURE_TIME].contains(&family.name.as_str()));
+        let stamped = |Family { name, series }| {
+            let own =
+                |(all, value): (Labels, f64)| (all.filter(|n| !labels.contains_key(n)), value);
+            (name, StampedFamily { stamp, series: series.into_iter().map(own).collect() })
         };
-        let pushed = self.families.values().flatten();
-        let pushed =
-            pushed.map(|series| (series.labels.clone(), series.value.parse().unwrap_or(f64::NAN)));
-        let timestamps = [
-            timestamp("push_time_seconds", self.pushed_ms as f64 / 1_000.0),
-            timestamp("push_failure_time_seconds", 0.0),
-        ];
-        let samples = pushed.chain(timestamps).filter_map(|(mut labels, value)| {
-            // Grouping labels override the labels of the series.
-            labels.extend(self.labels.clone());
-            Some((Labels::from_pairs(labels).ok()?, Some(Value::Float(value))))
-        });
-        samples.collect()
+        let families = families.into_iter().map(stamped).collect();
+        let cleared = if replaces_all { stamp } else { Stamp::default() };
+        Self { labels, changed: stamp, cleared, pushed_ms: Some(now_ms), families }
     }
 
-    /// Returns a staleness marker for each series of [`Self::samples`].
-    pub(crate) fn stale_markers(&self) -> Vec<OutputSample> {
-        self.samples().into_iter().map(|(labels, _)| (labels, None)).collect()
+    /// Returns the change that a `DELETE` makes.
+    pub(crate) fn deleted(labels: GroupingLabels, stamp: Stamp) -> Self {
+        Self { labels, changed: stamp, cleared: stamp, ..Self::default() }
+    }
+
+    /// Adds the changes that `other` contains.
+    pub(crate) fn merge(&mut self, other: Self) {
+        if other.changed >= self.changed {
+            (self.labels, self.changed) = (other.labels, other.changed);
+            self.pushed_ms = other.pushed_ms;
+        }
+        self.cleared = self.cleared.max(other.cleared);
+        for (name, family) in other.families {
+            if self.families.get(&name).is_none_or(|own| own.stamp < family.stamp) {
+                self.families.insert(name, family);
+            }
+        }
+        self.families.retain(|_, family| family.stamp >= self.cleared);
+    }
+
+    /// Checks that the grouping labels are valid and that no series occurs twice.
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        Labels::from_pairs(&self.labels).map_err(|e| Error::invalid(e.to_string()))?;
+        let mut seen = LabelSet::default();
+        match self.own_series().find(|(labels, _)| !seen.insert(labels.clone())) {
+            None => Ok(()),
+            Some((labels, _)) => Err(Error::invalid(format!(
+                "pushed metrics are invalid or inconsistent with existing metrics: {} was \
+                 collected before",
+                self.with_grouping_labels(&labels)
+            ))),
+        }
+    }
+
+    /// Returns the current value of each series. A deleted group has none.
+    pub(crate) fn samples(&self) -> impl Iterator<Item = (Labels, Option<f64>)> + Send {
+        self.own_series().map(|(labels, value)| (self.with_grouping_labels(&labels), Some(value)))
+    }
+
+    /// Returns a staleness marker for each series that `next` no longer has.
+    pub(crate) fn stale_markers<'a>(
+        &'a self,
+        next: &Self,
+    ) -> impl Iterator<Item = (Labels, Option<f64>)> + Send + use<'a> {
+        let kept: LabelSet = next.own_series().map(|(labels, _)| labels).collect();
+        let removed = self.own_series().filter(move |(labels, _)| !kept.contains(labels));
+        removed.map(|(labels, _)| (self.with_grouping_labels(&labels), None))
+    }
+
+    /// Returns all series without the grouping labels, including the two push time metrics.
+    fn own_series(&self) -> impl Iterator<Item = (Labels, f64)> + Send {
+        let gauge = |name, value| (Labels::from_sorted([(METRIC_NAME, name)].into_iter()), value);
+        let times = self.pushed_ms.map(|pushed_ms| {
+            [gauge(PUSH_TIME, pushed_ms as f64 / 1_000.0), gauge(PUSH_FAILURE_TIME, 0.0)]
+        });
+        let pushed = self.families.values().flat_map(|family| family.series.iter().cloned());
+        pushed.chain(times.into_iter().flatten())
+    }
+
+    fn with_grouping_labels(&self, own: &Labels) -> Labels {
+        let mut builder = own.builder();
+        for (name, value) in &self.labels {
+            builder.set(name, value);
+        }
+        builder.build()
     }
 }

@@ -9,7 +9,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use varve_alerting::{AlertingConfig, Notifier};
 use varve_model::{Labels, TenantId};
-use varve_runtime::config::HumanDuration;
+use varve_runtime::config::{ByteSize, HumanDuration};
 
 /// Settings for rule evaluation, alerting, sender monitoring and pushed metrics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,6 +44,9 @@ pub struct Config {
     /// How long a group of metrics from the Pushgateway API is kept after its last push. 0 keeps
     /// groups until they are deleted through the API.
     pub push_ttl: HumanDuration,
+    /// Maximum stored size of a group of metrics from the Pushgateway API. A push that would exceed
+    /// it fails with 413. Must be greater than 0 and at most 256MiB.
+    pub max_push_group_size: ByteSize,
     /// Maximum number of rule groups evaluated concurrently. Other groups wait.
     pub concurrency: usize,
 }
@@ -62,6 +65,7 @@ impl Default for Config {
             sender_down_after: HumanDuration::from_secs(300),
             series_growth_threshold: 100_000,
             push_ttl: HumanDuration::from_secs(0),
+            max_push_group_size: ByteSize(64 << 20),
             concurrency: 8,
         }
     }
@@ -81,6 +85,9 @@ impl Config {
         }
         if self.concurrency == 0 {
             return Err("ruler.concurrency must be greater than 0".to_owned());
+        }
+        if !(1..=256 << 20).contains(&self.max_push_group_size.0) {
+            return Err("ruler.max_push_group_size must be between 1 byte and 256MiB".to_owned());
         }
         for files in &self.rule_files {
             let tenant = files.tenant.as_deref().map(TenantId::new).transpose();

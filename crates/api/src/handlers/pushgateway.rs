@@ -9,7 +9,10 @@ use axum::response::{IntoResponse, Response};
 use flate2::read::MultiGzDecoder;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{Method, StatusCode};
-use varve_push::{group, parse_protobuf, parse_text};
+use snap::read::FrameDecoder;
+use varve_model::{Error, ErrorKind};
+use varve_push::{Family, group, parse_protobuf, parse_text};
+use varve_runtime::spawn_blocking;
 use varve_service::Push;
 
 use crate::request::identity::identity;
@@ -46,35 +49,34 @@ async fn handle(
         state.pushes()?.delete_group(tenant, labels).await?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    let header = |name| parts.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let mut body = to_bytes(body, MAX_BODY).await.map_err(|_| ApiError::too_large(MAX_BODY, ""))?;
-    match header(CONTENT_ENCODING) {
-        "" | "identity" => {}
-        "gzip" => {
-            let mut plain = Vec::new();
-            let mut reader = MultiGzDecoder::new(&body[..]).take(MAX_BODY as u64 + 1);
-            let read = reader.read_to_end(&mut plain);
-            read.map_err(|e| ApiError::bad_data(format!("request body is not valid gzip: {e}")))?;
-            if plain.len() > MAX_BODY {
-                return Err(ApiError::too_large(MAX_BODY, ""));
-            }
-            body = plain.into();
-        }
-        other => {
-            return Err(ApiError::unsupported(format!(
-                "content encoding {other:?} is not supported"
-            )));
-        }
-    }
-    let families = if header(CONTENT_TYPE).starts_with("application/vnd.google.protobuf") {
-        parse_protobuf(&body)
-    } else {
-        let text = str::from_utf8(&body)
-            .map_err(|_| ApiError::bad_data("request body is not valid UTF-8"))?;
-        parse_text(text)
+    let header = |name| {
+        let value = parts.headers.get(name).and_then(|value| value.to_str().ok());
+        value.unwrap_or_default().to_ascii_lowercase()
     };
-    let families = families.map_err(ApiError::bad_data)?;
+    let (encoding, content_type) = (header(CONTENT_ENCODING), header(CONTENT_TYPE));
+    let body = to_bytes(body, MAX_BODY).await.map_err(|_| ApiError::too_large(MAX_BODY, ""))?;
+    let families = spawn_blocking(move || parse(&body, &encoding, &content_type)).await;
+    let families = families.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))??;
     let replaces_all = parts.method == Method::PUT;
     state.pushes()?.push(tenant, Push { labels, families, replaces_all }).await?;
     Ok(StatusCode::OK.into_response())
+}
+
+/// Decompresses and parses a body. The header values must be in lowercase.
+fn parse(body: &[u8], encoding: &str, content_type: &str) -> Result<Vec<Family>, ApiError> {
+    let reader: Box<dyn Read> = match encoding {
+        "gzip" => Box::new(MultiGzDecoder::new(body)),
+        "snappy" => Box::new(FrameDecoder::new(body)),
+        // Pushgateway ignores all other values.
+        _ => Box::new(body),
+    };
+    let mut plain = Vec::new();
+    let read = reader.take(MAX_BODY as u64 + 1).read_to_end(&mut plain);
+    read.map_err(|e| ApiError::bad_data(format!("request body is not valid {encoding}: {e}")))?;
+    if plain.len() > MAX_BODY {
+        return Err(ApiError::too_large(MAX_BODY, ""));
+    }
+    let is_protobuf = content_type.starts_with("application/vnd.google.protobuf");
+    if is_protobuf { parse_protobuf(&plain) } else { parse_text(&plain) }
+        .map_err(ApiError::bad_data)
 }

@@ -1,7 +1,7 @@
 //! The services of the ruler role: the ruler, the Pushgateway and the sender monitor.
 //!
-//! Each runs in its own task, so a slow bucket or write in one does not delay the others. They
-//! share the `Ruler` gRPC service, which is dispatched here.
+//! Each runs in its own task, so a slow bucket or write in one does not delay the others. The
+//! ruler and the sender monitor share the `Ruler` gRPC service, which is dispatched here.
 
 use std::sync::Arc;
 
@@ -41,14 +41,18 @@ impl RulerServices {
         let rulers = members(shared, Role::Ruler);
         let notifier = Arc::new(config.notifier(&shared.url, &shared.registry)?);
 
+        let options = varve_pushgateway::Options {
+            ttl_ms: config.push_ttl.as_ms(),
+            max_group_bytes: config.max_push_group_size.0,
+        };
         let deps = varve_pushgateway::Deps {
             writer: Arc::clone(&writer),
             bucket: shared.bucket.clone(),
             rulers: Arc::clone(&rulers),
-            pool: Arc::clone(&shared.pool),
             clock: Arc::clone(&shared.clock),
+            registry: shared.registry.clone(),
         };
-        let pushgateway = Arc::new(Pushgateway::new(config.push_ttl.as_ms(), deps));
+        let pushgateway = Arc::new(Pushgateway::new(options, deps)?);
 
         let options = varve_sender_monitor::Options {
             down_after: config.sender_down_after,
@@ -96,9 +100,10 @@ impl RulerServices {
         tokio::spawn(async move { ruler.run(token).await });
     }
 
-    /// Returns the current problems with rules, Alertmanagers and senders.
+    /// Returns the current problems with rules, Alertmanagers, pushed metrics and senders.
     pub(super) fn problems(&self) -> Vec<v1::ClusterProblem> {
-        [self.ruler.problems(), self.sender_monitor.problems()].concat()
+        [self.ruler.problems(), self.pushgateway.problems(), self.sender_monitor.problems()]
+            .concat()
     }
 }
 
@@ -139,14 +144,6 @@ impl v1::ruler_server::Ruler for RulerServices {
     ) -> Result<Response<v1::SendersResponse>, Status> {
         let senders = self.sender_monitor.local_senders().await.map_err(to_status)?;
         Ok(Response::new(v1::SendersResponse { senders }))
-    }
-
-    async fn pushed(
-        &self,
-        request: Request<v1::PushedRequest>,
-    ) -> Result<Response<v1::ReloadResponse>, Status> {
-        self.pushgateway.reload_group(&request.into_inner().object).await.map_err(to_status)?;
-        Ok(Response::new(v1::ReloadResponse {}))
     }
 
     async fn forget(
