@@ -6,7 +6,8 @@
 //! one. In the scenarios that were used to choose this algorithm, it selects the same samples as a
 //! single pass over the whole series.
 
-use varve_model::{HaDedup, Labels, Series, TimeRange};
+use varve_block::ha::{Point, ReplicaMerge};
+use varve_model::{Labels, Series, TimeRange};
 
 use crate::merge::merge_filtered;
 
@@ -24,8 +25,8 @@ pub(crate) fn range_to_read(range: TimeRange) -> TimeRange {
 /// each server's samples for the range returned by [`range_to_read`].
 pub(crate) fn deduplicate(labels: Labels, parts: Vec<(u16, Series)>, range: TimeRange) -> Series {
     let mut rule = Periods::default();
-    merge_filtered(labels, parts, |server, time, is_marker| {
-        rule.accept(server, time, is_marker) && range.contains(time)
+    merge_filtered(labels, parts, |server, sample| {
+        rule.accept(server, sample) && range.contains(sample.time)
     })
 }
 
@@ -33,21 +34,21 @@ pub(crate) fn deduplicate(labels: Labels, parts: Vec<(u16, Series)>, range: Time
 #[derive(Default)]
 struct Periods {
     number: i64,
-    this: HaDedup,
-    next: HaDedup,
+    this: ReplicaMerge,
+    next: ReplicaMerge,
 }
 
 impl Periods {
     /// Returns whether to keep a sample. Samples must be passed in time order.
-    fn accept(&mut self, server: u16, time: i64, is_marker: bool) -> bool {
-        let number = time.div_euclid(PERIOD);
+    fn accept(&mut self, server: u16, sample: Point) -> bool {
+        let number = sample.time.div_euclid(PERIOD);
         if number != self.number {
             let next = std::mem::take(&mut self.next);
-            self.this = if number == self.number + 1 { next } else { HaDedup::default() };
+            self.this = if number == self.number + 1 { next } else { ReplicaMerge::default() };
             self.number = number;
         }
-        self.next.accept(server, time, is_marker);
-        self.this.accept(server, time, is_marker)
+        self.next.accept(server, sample);
+        self.this.accept(server, sample)
     }
 }
 

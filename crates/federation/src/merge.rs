@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use varve_model::{Histogram, Labels, Series, is_stale};
+use varve_block::ha::Point;
+use varve_model::{Histogram, Labels, Series};
 
 /// A float or histogram sample value.
 enum Value {
@@ -12,17 +13,16 @@ enum Value {
 
 /// Merges possibly overlapping parts of a series, keeping one sample per timestamp.
 pub(crate) fn merge_parts(labels: Labels, parts: Vec<Series>) -> Series {
-    merge_filtered(labels, (0..).zip(parts).collect(), |_, _, _| true)
+    merge_filtered(labels, (0..).zip(parts).collect(), |_, _| true)
 }
 
 /// Merges parts of a series, keeping the samples for which `accept` returns true.
 ///
-/// `accept` is called in time order. It receives the source, the timestamp and whether the sample
-/// is a stale marker.
+/// `accept` is called in time order. It receives the source and the sample.
 pub(crate) fn merge_filtered(
     labels: Labels,
     mut parts: Vec<(u16, Series)>,
-    mut accept: impl FnMut(u16, i64, bool) -> bool,
+    mut accept: impl FnMut(u16, Point) -> bool,
 ) -> Series {
     if parts.len() == 1 {
         return parts.remove(0).1;
@@ -43,11 +43,11 @@ pub(crate) fn merge_filtered(
     samples.sort_by_key(|(time, source, ..)| (*time, *source));
     let (mut series, mut last) = (Series { labels, ..Series::default() }, None);
     for (time, source, start, value) in samples {
-        let is_marker = match &value {
-            Value::Float(value) => is_stale(*value),
-            Value::Histogram(histogram) => histogram.is_stale(),
+        let point = match &value {
+            Value::Float(value) => Point::float(time, *value),
+            Value::Histogram(histogram) => Point::histogram(time, histogram),
         };
-        if !accept(source, time, is_marker) || last == Some(time) {
+        if !accept(source, point) || last == Some(time) {
             continue;
         }
         last = Some(time);
