@@ -41,6 +41,7 @@ fn write(varve: &Varve) {
         jitter_ms: 0,
         churn: 0.0,
         rollout: None,
+        replica: None,
     };
     let scrapes = scrapes as u64;
     let plan = LoadPlan { spec, scrapes, request_samples: 2000, connections, native: 0.05 };

@@ -70,6 +70,9 @@ enum Benchmark {
         /// Request sizes to test, in samples.
         #[arg(long, value_delimiter = ',', default_value = "2000")]
         request: Vec<u64>,
+        /// Send every sample twice, like an HA pair. Both count as written samples.
+        #[arg(long)]
+        ha_pair: bool,
     },
     /// Measure memory per active series.
     Memory {
@@ -254,8 +257,8 @@ fn main() -> io::Result<()> {
         rounds: flags.rounds.max(1),
     };
     match flags.benchmark {
-        Benchmark::Write { series, samples, request } => {
-            write::run(&bench, &series, samples, &request)
+        Benchmark::Write { series, samples, request, ha_pair } => {
+            write::run(&bench, &series, samples, &request, ha_pair)
         }
         Benchmark::Memory { series, interval, rate, changes } => {
             memory::run(&bench, &memory::Params { series, interval, rate, changes })

@@ -56,6 +56,10 @@ struct Flags {
     /// Number of additional native histogram series, as a fraction of --series.
     #[arg(long, default_value_t = 0.0)]
     native: f64,
+    /// Send every series twice, like the servers of an HA pair. The second server has its own
+    /// connections and scrapes a third of an interval later.
+    #[arg(long, conflicts_with = "recorded")]
+    ha_pair: bool,
     /// Maximum number of samples per request.
     #[arg(long, default_value_t = 2000)]
     samples_per_request: usize,
@@ -160,13 +164,19 @@ fn feeds(flags: &Flags) -> io::Result<(Vec<Box<dyn Feed>>, i64)> {
         jitter_ms: flags.jitter,
         churn: flags.churn,
         rollout: flags.rollout,
+        replica: flags.ha_pair.then_some("a"),
     };
-    let plan = LoadPlan {
+    let mut plan = LoadPlan {
         spec,
         scrapes: flags.scrapes,
         request_samples: flags.samples_per_request.max(POD_SERIES),
         connections: flags.connections.clamp(1, 256),
         native: flags.native,
     };
-    Ok((cluster::feeds(&plan), start_ms))
+    let mut feeds = cluster::feeds(&plan);
+    if flags.ha_pair {
+        (plan.spec.replica, plan.spec.start_ms) = (Some("b"), start_ms + interval_ms / 3);
+        feeds.extend(cluster::feeds(&plan));
+    }
+    Ok((feeds, start_ms))
 }

@@ -23,6 +23,7 @@ pub fn serve(series: u32) -> io::Result<u16> {
         jitter_ms: 0,
         churn: 0.0,
         rollout: None,
+        replica: None,
     };
     std::thread::spawn(move || {
         let pods = (0..spec.pods).map(|number| Pod::new(&spec, number, 0, |_| {}));

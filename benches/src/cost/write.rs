@@ -14,7 +14,13 @@ use super::server::Kind;
 ///
 /// # Errors
 /// Fails if a run fails.
-pub fn run(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io::Result<()> {
+pub fn run(
+    bench: &Bench,
+    series: &[u32],
+    samples: u64,
+    requests: &[u64],
+    ha_pair: bool,
+) -> io::Result<()> {
     let mut report = bench.report("cost-write", "Write cost");
     report.notes = vec![
         format!(
@@ -59,8 +65,9 @@ pub fn run(bench: &Bench, series: &[u32], samples: u64, requests: &[u64]) -> io:
             ("--scrapes", scrapes),
             ("--samples-per-request", request),
         ];
-        let flags: Vec<String> =
+        let mut flags: Vec<String> =
             flags.iter().flat_map(|(flag, n)| [(*flag).to_owned(), n.to_string()]).collect();
+        flags.extend(ha_pair.then(|| "--ha-pair".to_owned()));
         let mut runs: Vec<WriteRun> = Vec::new();
         for round in 0..bench.rounds {
             for kind in bench.rotated_servers(case_index + round) {

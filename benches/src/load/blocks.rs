@@ -168,6 +168,7 @@ mod tests {
             jitter_ms: 5,
             churn: 0.5,
             rollout: None,
+            replica: None,
         };
         let dir = tempfile::tempdir().unwrap();
         write(&spec, HOUR, 2, dir.path()).unwrap();

@@ -206,6 +206,7 @@ mod tests {
             jitter_ms: 5,
             churn: 0.0,
             rollout: None,
+            replica: None,
         };
         let plan =
             LoadPlan { spec, scrapes: 5, request_samples: 2000, connections: 1, native: 0.0 };

@@ -67,6 +67,8 @@ pub struct ClusterSpec {
     pub churn: f64,
     /// The scrape at which all pods are replaced, if any.
     pub rollout: Option<u64>,
+    /// Value of an additional `prometheus_replica` label.
+    pub replica: Option<&'static str>,
 }
 
 impl ClusterSpec {
@@ -226,7 +228,7 @@ fn for_each_label_set(
     let version = format!("v1.{}.0", 40 + rollout);
     for ExposedSeries { name, extra_label, .. } in exposed {
         let extra_label = extra_label.unwrap_or(("version", &version));
-        each(vec![
+        let mut labels = vec![
             ("__name__", name.as_str()),
             ("cluster", "prod-eu-west-1"),
             ("namespace", namespace),
@@ -238,7 +240,9 @@ fn for_each_label_set(
             ("service", service),
             ("endpoint", endpoint),
             extra_label,
-        ]);
+        ];
+        labels.extend(spec.replica.map(|replica| ("prometheus_replica", replica)));
+        each(labels);
     }
 }
 
@@ -257,6 +261,7 @@ mod tests {
             jitter_ms: 5,
             churn: 0.1,
             rollout: Some(10_000),
+            replica: None,
         }
     }
 

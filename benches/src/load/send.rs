@@ -246,6 +246,7 @@ mod tests {
             jitter_ms: 5,
             churn,
             rollout: None,
+            replica: None,
         };
         let plan = LoadPlan { spec, scrapes: 3, request_samples: 200, connections: 1, native: 0.0 };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -105,6 +105,7 @@ impl Dataset {
             jitter_ms: JITTER_MS,
             churn: CHURN,
             rollout: None,
+            replica: None,
         }
     }
 }
