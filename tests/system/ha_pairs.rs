@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::get;
+use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::scrape::{Scraper, ScraperOptions};
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v1::{Exemplar, Label};
 
 use crate::BINARY;
+use crate::cluster::Cluster;
 
 const INTERVAL: u64 = 5;
 
@@ -68,6 +70,35 @@ fn ha_pair_is_deduplicated_and_fails_over() {
 }
 
 #[test]
+fn lagging_replica_fills_gaps_across_leader_changes() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut cluster =
+        Cluster::with_split_roles(dir.path(), "cluster: {partitions: 1}", 3).started();
+    let (url, start) = (cluster.urls().write, SystemClock.now_ms() - 3_600_000);
+    let write = |replica: &str, scrape: i64| {
+        // The clock of replica b is slow, so its timestamps are earlier although its values are later.
+        let (delay, skew) = if replica == "a" { (0, 0) } else { (2_000, -3_000) };
+        let elapsed = scrape * 30_000 + delay;
+        let labels = [("__name__", "orders_total"), ("prometheus_replica", replica)];
+        let one = series(&labels, &[(start + elapsed + skew, elapsed as f64)]);
+        wait_for("the write succeeds", Duration::from_secs(60), || {
+            (send(&url, "anonymous", body(vec![one.clone()])).status == 204).then_some(())
+        });
+    };
+    (0..30).filter(|scrape| scrape % 10 < 7).for_each(|scrape| write("a", scrape));
+    // Every ingester is killed once, so the leader changes at least once.
+    for (victim, first) in [(0, 0), (1, 10), (2, 20)] {
+        cluster.all[victim].kill();
+        (first..first + 10).for_each(|scrape| write("b", scrape));
+        cluster.all[victim].start();
+        cluster.settle();
+    }
+    let querier = cluster.all.last().expect("the querier is the last process");
+    assert_eq!(single_value(querier, "count_over_time(orders_total[2h])"), 30.0);
+    assert_eq!(single_value(querier, "resets(orders_total[2h])"), 0.0);
+}
+
+#[test]
 fn exemplars_come_from_the_selected_replica() {
     let dir = tempfile::tempdir().expect("create a directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
@@ -92,6 +123,5 @@ fn exemplars_come_from_the_selected_replica() {
     let ids = all
         .iter()
         .map(|one| one["labels"]["trace_id"].as_str().expect("the exemplar has a trace ID"));
-    // No replica is selected until each has sent two samples, so skip the first four exemplars.
-    assert_eq!(ids.skip(4).collect::<Vec<_>>(), ["a2", "a3", "a4", "a5"]);
+    assert_eq!(ids.collect::<Vec<_>>(), ["a0", "a1", "a2", "a3", "a4", "a5"]);
 }

@@ -15,7 +15,7 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
-use crate::ha_dedup::RemovedDuplicates;
+use crate::ha_dedup::{HaSender, RemovedDuplicates};
 use crate::partition::Inner;
 use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
 use crate::state::ApplyResult;
@@ -62,11 +62,10 @@ struct BatchCheck {
     reservation: Reservation,
 }
 
-/// Appends a batch. `server` is the hashed name of the sending HA replica, or 0 if the sender is
-/// not part of an HA pair.
+/// Appends a batch. `sender` is set if the batch comes from a server of an HA pair.
 pub(crate) async fn append(
     inner: &Arc<Inner>,
-    server: u64,
+    sender: Option<HaSender<'_>>,
     bytes: Bytes,
     limits: AppendLimits,
 ) -> Result<AppendOutcome> {
@@ -83,9 +82,12 @@ pub(crate) async fn append(
         inner.propose(EntryKind::Config, entry.encode()).await?;
     }
     let skipped = &mut checked.skipped;
-    let duplicates = (server != 0).then(|| {
-        inner.ha_dedup.remove_duplicates(&inner.shared.state, server, &mut batch, skipped)
-    });
+    let mut duplicates = None;
+    if let Some(sender) = sender {
+        let removal =
+            inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
+        duplicates = Some(removal.await);
+    }
     let is_unmodified =
         skipped.is_empty() && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
     let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
@@ -149,7 +151,7 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck
     let mut series = tenant.map_or(0, |t| t.series.len() as u64).saturating_add(in_flight);
     let before = series;
     let mut new: std::collections::HashSet<&Labels> = std::collections::HashSet::new();
-    let mut skipped = SkippedSeries::new();
+    let mut skipped = SkippedSeries::default();
     if unknown.is_empty() {
         for (i, one) in batch.series.iter().enumerate() {
             let SeriesId::New(labels) = &one.id else { continue };

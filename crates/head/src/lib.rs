@@ -62,6 +62,7 @@ pub use cut_read::{CutRead, CutSeries};
 pub use digest::SealDigest;
 pub use disk_use::DiskUse;
 pub use error::{HeadError, Result};
+pub use ha_dedup::{HaSender, ShippedQuery, ShippedSamples};
 pub use label_sets::LabelSets;
 pub use metrics::Metrics;
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};

@@ -22,7 +22,7 @@ use crate::append::{self, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{CutEntry, ShippedEntry};
-use crate::ha_dedup::HaDeduplicator;
+use crate::ha_dedup::{HaDeduplicator, HaSender};
 use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
@@ -131,24 +131,24 @@ impl Partition {
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
     /// entries.
     pub async fn append(&self, batch: Bytes, limits: AppendLimits) -> Result<AppendOutcome> {
-        append::append(&self.inner, 0, batch, limits).await
+        append::append(&self.inner, None, batch, limits).await
     }
 
-    /// Appends a batch from a server of an HA pair, identified by the non-zero hash `server`.
+    /// Appends a batch from a server of an HA pair.
     ///
     /// Samples that another server of the tenant has already sent count as accepted but are not
-    /// stored again. [`HaDedup`](varve_model::HaDedup) defines which samples are duplicates.
+    /// stored again. [`varve_block::ha`] defines which samples are duplicates.
     ///
     /// # Errors
     /// The same as [`Partition::append`]. Also `Unavailable` if the other server's samples did not
     /// become durable.
     pub async fn append_ha(
         &self,
-        server: u64,
+        sender: HaSender<'_>,
         batch: Bytes,
         limits: AppendLimits,
     ) -> Result<AppendOutcome> {
-        append::append(&self.inner, server, batch, limits).await
+        append::append(&self.inner, Some(sender), batch, limits).await
     }
 
     /// Permanently stops the partition from accepting batches, on all replicas. The change is

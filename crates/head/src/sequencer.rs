@@ -27,6 +27,11 @@ pub(crate) struct Ticket<'a> {
 }
 
 impl Sequencer {
+    /// Returns the number of batches that have failed.
+    pub(crate) fn failures(&self) -> u64 {
+        self.0.borrow().failures
+    }
+
     pub(crate) fn begin(&self) -> Ticket<'_> {
         let (mut number, mut failures) = (0, 0);
         self.0.send_modify(|state| {
@@ -39,6 +44,11 @@ impl Sequencer {
 }
 
 impl Ticket<'_> {
+    /// Returns the batch's position in the sequence.
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Returns the number of batches that had failed when this one started.
     pub(crate) fn failures(&self) -> u64 {
         self.failures

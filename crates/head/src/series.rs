@@ -71,14 +71,6 @@ impl Series {
             && self.sealed.is_empty()
     }
 
-    /// Returns the average interval between the samples in the open buffer, in milliseconds, if
-    /// known.
-    pub(crate) fn interval(&self) -> Option<u32> {
-        let open = self.open.as_ref()?;
-        let (first, last) = open.span()?;
-        u32::try_from((last - first) / (open.len() as i64 - 1).max(1)).ok().filter(|i| *i > 0)
-    }
-
     /// Returns the closed chunks that are not sealed yet.
     pub(crate) fn unsealed(&self) -> &[Chunk] {
         self.chunks.as_deref().map_or(&[], Vec::as_slice)

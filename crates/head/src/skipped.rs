@@ -1,8 +1,6 @@
 //! Removes refused and duplicate series from a batch before it is written to the log. The positions
 //! in the append's outcome are then mapped back to the original batch.
 
-use std::collections::BTreeMap;
-
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::AppendOutcome;
@@ -18,7 +16,25 @@ pub(crate) enum SkipReason {
 }
 
 /// Series that are not proposed, by position in the batch.
-pub(crate) type SkippedSeries = BTreeMap<usize, SkipReason>;
+#[derive(Default)]
+pub(crate) struct SkippedSeries(Vec<Option<SkipReason>>);
+
+impl SkippedSeries {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Option<&SkipReason> {
+        self.0.get(position)?.as_ref()
+    }
+
+    pub(crate) fn insert(&mut self, position: usize, reason: SkipReason) {
+        if self.0.len() <= position {
+            self.0.resize(position + 1, None);
+        }
+        self.0[position] = Some(reason);
+    }
+}
 
 /// The mapping from positions in the proposed batch to positions in the original batch.
 #[derive(Default)]
@@ -39,7 +55,7 @@ impl PositionMap {
         let all = std::mem::take(&mut batch.series);
         // A batch has at most `MAX_SERIES` series, far below 2^32.
         for (position, series) in (0u32..).zip(all) {
-            let reason = skipped.get(&(position as usize));
+            let reason = skipped.get(position as usize);
             if matches!(series.id, SeriesId::New(_)) {
                 positions.new.push(reason.map(|reason| match reason {
                     SkipReason::Refused => 0,

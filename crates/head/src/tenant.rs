@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
@@ -25,7 +25,7 @@ use crate::windows::Windows;
 
 /// Timestamps must be strictly between `-MAX_TIME` and `MAX_TIME`, so that their window cannot
 /// overflow.
-const MAX_TIME: i64 = i64::MAX / 2;
+pub(crate) const MAX_TIME: i64 = i64::MAX / 2;
 /// The out-of-order window of a tenant before its first `Config` entry.
 pub(crate) const DEFAULT_OUT_OF_ORDER: i64 = WINDOW_MS;
 /// Maximum number of metric families whose metadata is stored.
@@ -37,7 +37,6 @@ pub(crate) struct Tenant {
     pub(crate) series: SeriesMap,
     /// Series references, keyed by label hash.
     by_labels: HashTable<u64>,
-    hasher: DefaultHashBuilder,
     pub(crate) index: Index,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
@@ -91,6 +90,12 @@ pub(crate) fn chunk_location(chunk: &Chunk) -> Option<ChunkLocation> {
     }
 }
 
+/// Returns the hash of a label set. It is seeded per process, so senders cannot cause collisions.
+pub(crate) fn label_hash(labels: &Labels) -> u64 {
+    static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::default);
+    HASHER.hash_one(labels.as_bytes())
+}
+
 /// The decision to store, skip or refuse one sample.
 enum Admission {
     /// The sample was stored.
@@ -105,7 +110,6 @@ impl Default for Tenant {
         Self {
             series: SeriesMap::default(),
             by_labels: HashTable::new(),
-            hasher: DefaultHashBuilder::default(),
             index: Index::default(),
             metadata: BTreeMap::new(),
             max_time: i64::MIN,
@@ -122,7 +126,7 @@ impl Default for Tenant {
 impl Tenant {
     /// Returns the reference of the series with the given labels.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
-        let hash = self.hasher.hash_one(labels.as_bytes());
+        let hash = label_hash(labels);
         let is = |r: &u64| {
             let series = self.series.get(*r);
             series.is_some_and(|s| s.hash == hash && self.index.is(&s.pairs, labels))
@@ -130,10 +134,16 @@ impl Tenant {
         self.by_labels.find(hash, is).copied()
     }
 
+    /// Returns whether a series with the given [`label_hash`] exists.
+    pub(crate) fn has_hash(&self, hash: u64) -> bool {
+        let is = |r: &u64| self.series.get(*r).is_some_and(|s| s.hash == hash);
+        self.by_labels.find(hash, is).is_some()
+    }
+
     /// Adds a series. `reference` must be higher than all previous ones. `fill` is called on the
     /// new series, so that the caller can add data that was loaded from a seal.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels, fill: impl FnOnce(&mut Series)) {
-        let hash = self.hasher.hash_one(labels.as_bytes());
+        let hash = label_hash(labels);
         let mut series = Series::new(reference, hash, self.index.add(reference, labels));
         fill(&mut series);
         Self::charge(&mut self.memory, &mut series);

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use varve_cluster::ReplicaState;
-use varve_head::{AppendLimits, AppendOutcome, HeadError, RefusalReason};
+use varve_head::{AppendLimits, AppendOutcome, HaSender, HeadError, RefusalReason};
 use varve_raft::Group;
 use varve_wal::LogError;
 use varve_wire::v1;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
+use crate::replicas::catch_up_with_earlier_terms;
+use crate::shipped_reads::PartitionBlocks;
 
 /// How long an append waits for its partition to elect a first leader.
 const FIRST_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,6 +42,10 @@ impl Ingester {
                 return Ok(self.not_leader(Some(group)));
             }
         }
+        // HA deduplication compares the batch with the head, which must have all earlier samples.
+        if request.ha_server != 0 && !catch_up_with_earlier_terms(&hosted).await {
+            return Ok(self.not_leader(hosted.group.as_ref()));
+        }
         self.take_over(&hosted, &topology).await?;
         self.admit_tenant(&hosted, &request.tenant, &topology).await?;
         self.check_disk(request.batch.len())?;
@@ -52,8 +58,15 @@ impl Ingester {
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
+        let shipped = PartitionBlocks::new(self, &hosted);
         let task = tokio::spawn(async move {
-            let outcome = partition.append_ha(request.ha_server, request.batch, limits).await;
+            let outcome = match request.ha_server {
+                0 => partition.append(request.batch, limits).await,
+                server => {
+                    let sender = HaSender { server, shipped: &shipped };
+                    partition.append_ha(sender, request.batch, limits).await
+                }
+            };
             drop(admitted);
             outcome
         });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify, OnceCell};
@@ -38,6 +38,8 @@ pub(crate) struct HostedReplica {
     pub partition: Arc<Partition>,
     /// The replica's Raft group, or `None` if the partition is unreplicated.
     pub group: Option<Group>,
+    /// When this process opened the replica, in milliseconds since the Unix epoch.
+    pub opened_ms: i64,
     /// Built but uncommitted blocks. Locked while shipping, so that each partition runs one
     /// shipping operation at a time.
     pub pending_blocks: Mutex<PendingBlocks>,
@@ -49,6 +51,9 @@ pub(crate) struct HostedReplica {
     /// opened. Until then, it may lack data that a previous ingester process already reported to a
     /// reader.
     pub is_readable: AtomicBool,
+    /// The last term in which this replica, as the leader, had applied the entries of all earlier
+    /// terms.
+    pub caught_up_term: AtomicU64,
     /// The tenants whose queries are known to read this partition (rule T-9).
     pub tenants: parking_lot::Mutex<HashSet<String>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
@@ -203,10 +208,12 @@ impl Opener {
             group_number: replicas.map_or(replica, |group| group.number()),
             partition: partition?,
             group,
+            opened_ms: self.clock.now_ms(),
             pending_blocks: Mutex::default(),
             active: parking_lot::Mutex::default(),
             handed_over: OnceCell::new(),
             is_readable: AtomicBool::new(false),
+            caught_up_term: AtomicU64::new(0),
             tenants: parking_lot::Mutex::default(),
             damaged: CancellationToken::new(),
             next_catalog_check: parking_lot::Mutex::default(),

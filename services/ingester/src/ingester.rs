@@ -37,6 +37,7 @@ use crate::metrics::Metrics;
 use crate::quarantine::Quarantine;
 use crate::recovery::Recovery;
 use crate::scope::blocking;
+use crate::shipped_reads::ShippedReads;
 use crate::unopened::Unopened;
 
 /// Capacity of the queue of requests to open replicas.
@@ -129,6 +130,7 @@ pub struct Inner {
     /// Notified when a replica is found to be damaged.
     pub(crate) damage_found: tokio::sync::Notify,
     pub(crate) catalog_reads: CatalogReads,
+    pub(crate) shipped_reads: ShippedReads,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) selects: Arc<Semaphore>,
     /// The budget for the snapshots of in-flight reads.
@@ -236,6 +238,7 @@ pub fn start(
             log,
             catalog: deps.catalog,
             catalog_reads: CatalogReads::default(),
+            shipped_reads: ShippedReads::default(),
             cluster: deps.cluster,
             clock: deps.clock,
             metrics: Metrics::new(&deps.registry)?,

@@ -41,6 +41,7 @@ mod scrub;
 mod seal;
 mod select;
 mod ship;
+mod shipped_reads;
 mod unopened;
 mod usage;
 

@@ -38,6 +38,8 @@ pub(crate) struct Metrics {
     pub ship_seconds: Histogram,
     /// Series detected to be written by more than one cluster.
     pub colliding_series: IntCounter,
+    /// HA batches that were appended without a comparison with shipped samples.
+    pub unchecked_ha_batches: IntCounter,
     /// Replicas that were replaced by new replicas.
     pub replicas_replaced: IntCounter,
     /// Replicas whose damaged files were quarantined.
@@ -151,6 +153,12 @@ impl Metrics {
                 "varve_ingester_colliding_series_total",
                 "Total number of process_start_time_seconds series found to be written by \
                  Prometheus servers of more than one cluster. Counted again after each seal.",
+            )?,
+            unchecked_ha_batches: counter(
+                "varve_ingester_unchecked_ha_batches_total",
+                "Total number of batches from lagging HA replicas that were not compared with \
+                 shipped samples, because reading the bucket failed or timed out. Such a batch may \
+                 store duplicates.",
             )?,
             replicas_replaced: counter(
                 "varve_ingester_replicas_replaced_total",

@@ -51,6 +51,20 @@ impl Ingester {
     }
 }
 
+/// Waits until a new leader has applied the entries of earlier leaders. Returns `false` if the
+/// replica is not confirmed as the leader in time.
+pub(crate) async fn catch_up_with_earlier_terms(hosted: &HostedReplica) -> bool {
+    let Some(term) = hosted.group.as_ref().map(|group| group.status().term) else { return true };
+    if hosted.caught_up_term.load(Ordering::SeqCst) >= term {
+        return true;
+    }
+    let is_caught_up = timeout(READ_BARRIER_TIMEOUT, up_to_date(hosted)).await.unwrap_or(false);
+    if is_caught_up {
+        hosted.caught_up_term.fetch_max(term, Ordering::SeqCst);
+    }
+    is_caught_up
+}
+
 /// Returns whether a replica has applied all previously acknowledged entries.
 ///
 /// A replica qualifies if a majority confirms that it is the leader. It also qualifies if it

@@ -1,20 +1,40 @@
 //! Tests for HA deduplication. Only one server's samples are stored, and the other server's samples
 //! are reported as accepted.
 
-use futures::poll;
+use futures::future::{BoxFuture, ready};
+use futures::{FutureExt, poll};
+use varve_block::EncodedSeries;
 use varve_model::TimeRange;
 use varve_wire::batch::WriteBatch;
 
-use super::harness::{Fixture, T0, exemplar, floats, tenant};
-use crate::{AppendLimits, AppendOutcome, HeadError, Result};
+use super::harness::{Fixture, T0, exemplar, floats, push, tenant, value};
+use crate::{
+    AppendLimits, AppendOutcome, HaSender, HeadError, Result, ShippedQuery, ShippedSamples,
+};
 
 const SECOND: i64 = 1_000;
 const A: u64 = 0xa;
 const B: u64 = 0xb;
 
+/// The blocks of a partition that has never moved.
+impl ShippedSamples for Vec<EncodedSeries> {
+    fn earlier_heads_until(&self) -> i64 {
+        i64::MIN
+    }
+
+    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
+        ready(self.iter().filter(|s| query.series.contains(&s.labels)).cloned().collect()).boxed()
+    }
+}
+
 impl Fixture {
+    async fn send_batch(&self, server: u64, batch: WriteBatch) -> Result<AppendOutcome> {
+        let sender = HaSender { server, shipped: &Vec::<EncodedSeries>::new() };
+        self.partition.append_ha(sender, batch.encode(), AppendLimits::default()).await
+    }
+
     async fn send(&self, server: u64, seconds: i64) -> Result<AppendOutcome> {
-        self.partition.append_ha(server, scrape(seconds).encode(), AppendLimits::default()).await
+        self.send_batch(server, scrape(seconds)).await
     }
 
     /// Returns the stored timestamps, in seconds after T0.
@@ -39,16 +59,14 @@ async fn only_one_server_of_an_ha_pair_is_stored() {
             references.extend(outcome.references);
         }
     }
-    // The series had no deduplication state when the second server appeared, so its first samples
-    // are stored.
-    assert_eq!(fixture.seconds(), [0, 5, 15, 20, 30, 45]);
+    assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
     assert_eq!(references, [references[0]; 8]);
-    assert_eq!(fixture.metrics.deduplicated.get(), 2);
+    assert_eq!(fixture.metrics.deduplicated.get(), 4);
     // The first server stops sending.
     for seconds in [65, 80] {
         fixture.send(B, seconds).await.unwrap();
     }
-    assert_eq!(fixture.seconds(), [0, 5, 15, 20, 30, 45, 65, 80]);
+    assert_eq!(fixture.seconds(), [0, 15, 30, 45, 65, 80]);
 }
 
 /// Prometheus sends exemplars separately from their samples.
@@ -62,17 +80,13 @@ async fn exemplars_are_stored_only_from_the_elected_server() {
             exemplar_only.series[0].floats = Default::default();
             let id = format!("{name}{seconds}");
             exemplar_only.series[0].exemplars.push(exemplar(T0 + seconds * SECOND, &id));
-            let sent = fixture.partition.append_ha(
-                server,
-                exemplar_only.encode(),
-                AppendLimits::default(),
-            );
+            let sent = fixture.send_batch(server, exemplar_only);
             assert_eq!(sent.await.unwrap().exemplars, 1, "{id}");
         }
     }
     let result = fixture.partition.exemplars(&tenant("t"), &[Vec::new()], TimeRange::ALL).unwrap();
     let ids = result.values[0].exemplars.iter().map(|e| e.labels.get("trace_id").to_owned());
-    assert_eq!(ids.collect::<Vec<_>>(), ["a0", "b5", "a15", "b20", "a30", "a45", "a60"]);
+    assert_eq!(ids.collect::<Vec<_>>(), ["a0", "a15", "a30", "a45", "a60"]);
 }
 
 #[tokio::test]
@@ -82,6 +96,36 @@ async fn out_of_order_samples_from_a_single_server_are_stored() {
         fixture.send(A, seconds).await.unwrap();
     }
     assert_eq!(fixture.seconds(), [0, 15, 30, 60]);
+}
+
+#[tokio::test]
+async fn samples_in_flight_count_as_stored() {
+    let fixture = Fixture::new(5).await;
+    let batch = |seconds: &[i64]| {
+        let series = seconds.iter().flat_map(|seconds| scrape(*seconds).series).collect();
+        WriteBatch { series, ..scrape(0) }
+    };
+    // The series does not exist until the first of the batches is applied.
+    let (a, b, c) = tokio::join!(
+        fixture.send_batch(A, batch(&[0, 15, 30, 75])),
+        fixture.send_batch(B, batch(&[2, 17, 32, 47, 62, 77])),
+        fixture.send_batch(0xc, batch(&[4, 19, 34, 49, 64, 79])),
+    );
+    assert_eq!([a, b, c].map(|outcome| outcome.unwrap().samples), [4, 6, 6]);
+    assert_eq!(fixture.seconds(), [0, 15, 30, 47, 62, 75]);
+}
+
+#[tokio::test]
+async fn float_marker_ends_a_histogram_series_after_a_takeover() {
+    let fixture = Fixture::new(6).await;
+    for (server, samples) in [(A, vec![(0, 4), (15, 4)]), (B, vec![(20, 4), (35, 4), (50, 3)])] {
+        let mut batch = floats("latency", &[]);
+        for (seconds, number) in samples {
+            push(&mut batch.series[0], T0 + seconds * SECOND, &value(number), 0);
+        }
+        fixture.send_batch(server, batch).await.unwrap();
+    }
+    assert_eq!(fixture.seconds(), [0, 15, 35, 50]);
 }
 
 /// A sender does not resend acknowledged samples, so a duplicate is acknowledged only once the

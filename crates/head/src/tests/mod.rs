@@ -9,6 +9,7 @@ mod corrupt;
 mod disk_use;
 mod faulty;
 mod ha_dedup;
+mod ha_random;
 mod harness;
 mod model;
 mod orphan_files;

@@ -27,7 +27,7 @@ use crate::{AppendLimits, DiskUse, SealDigest};
 /// Timeout for events that the tests wait for.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn replicas<const N: usize>(seed: u64) -> [Fixture; N] {
+pub(super) async fn replicas<const N: usize>(seed: u64) -> [Fixture; N] {
     let clock = Arc::new(ManualClock::new(T0));
     let mut out = Vec::new();
     for (seed, log) in (seed..).zip(ReplicaLog::several::<N>()) {
@@ -42,7 +42,7 @@ impl Fixture {
     }
 
     /// Waits until this replica has applied the whole log.
-    async fn catch_up(&self) {
+    pub(super) async fn catch_up(&self) {
         let last = self.log().last();
         let follows = async {
             while self.partition.stats().applied < last {

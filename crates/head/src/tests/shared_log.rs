@@ -5,6 +5,7 @@
 //! tracks its own purge position.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,15 +18,26 @@ pub(super) struct ReplicaLog {
     entries: Arc<watch::Sender<Vec<Entry>>>,
     purged: Arc<watch::Sender<u64>>,
     /// Term of the entries that this replica appends.
-    term: u64,
+    term: Arc<AtomicU64>,
 }
 
 impl ReplicaLog {
     /// Creates `N` replicas of an empty log.
     pub(super) fn several<const N: usize>() -> [Self; N] {
         let entries = Arc::new(watch::Sender::default());
-        let replica = |term| Self { entries: Arc::clone(&entries), purged: Arc::default(), term };
+        let replica = |term| Self {
+            entries: Arc::clone(&entries),
+            purged: Arc::default(),
+            term: Arc::new(AtomicU64::new(term)),
+        };
         std::array::from_fn(|n| replica(n as u64 + 1))
+    }
+
+    /// Starts a new term with a blank entry, as an elected leader does.
+    pub(super) async fn start_term(&self) {
+        let last = self.entries.borrow().last().map_or(0, |entry| entry.term);
+        self.term.store(last + 1, Ordering::SeqCst);
+        self.append(EntryKind::Blank, Bytes::new()).await.unwrap();
     }
 
     /// Waits until this replica has purged all entries up to `index`.
@@ -41,7 +53,7 @@ impl PartitionLog for ReplicaLog {
     }
 
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
-        let mut position = Position { term: self.term, index: 0 };
+        let mut position = Position { term: self.term.load(Ordering::SeqCst), index: 0 };
         self.entries.send_modify(|entries| {
             position.index = entries.len() as u64 + 1;
             let Position { term, index } = position;

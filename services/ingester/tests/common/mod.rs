@@ -169,6 +169,16 @@ impl RunningIngester {
     }
 
     pub async fn append(&self, partition: u32, content: &Content) -> Result<u64, Status> {
+        self.append_ha(partition, 0, content).await
+    }
+
+    /// Appends samples from the HA replica whose name has the hash `ha_server`.
+    pub async fn append_ha(
+        &self,
+        partition: u32,
+        ha_server: u64,
+        content: &Content,
+    ) -> Result<u64, Status> {
         let mut batch = WriteBatch::new(tenant());
         for (name, samples) in content {
             let labels =
@@ -185,6 +195,7 @@ impl RunningIngester {
             max_series: 0,
             out_of_order_window_ms: WINDOW_MS,
             tenant: tenant().to_string(),
+            ha_server,
             ..Default::default()
         };
         let response = self.ingester.append(Request::new(request)).await?.into_inner();

@@ -4,6 +4,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod ha_backlog;
 mod moves;
 mod service;
 mod simulation;

@@ -1,0 +1,261 @@
+//! HA deduplication: when the servers of an HA pair send the same series, each scrape is stored
+//! once. [`varve_block::ha`] defines the rule.
+//!
+//! The partition's leader removes duplicates before it writes a batch to the log, so duplicates
+//! never reach the log or other replicas. Decisions are based on the stored samples. The leader
+//! keeps a summary of each series in memory, and rebuilds it after a restart or a leader change.
+
+mod in_flight;
+mod shipped;
+mod stored;
+
+use std::collections::HashMap;
+
+use parking_lot::{Mutex, RwLock};
+use varve_block::ha::{HaDedup, Point};
+use varve_model::{TenantId, WINDOW_MS};
+use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+
+use self::in_flight::InFlight;
+use self::shipped::ShippedChunks;
+pub use self::shipped::{ShippedQuery, ShippedSamples};
+use self::stored::StoredSeries;
+use crate::sequencer::{Sequencer, Ticket};
+use crate::series::Series;
+use crate::skipped::{SkipReason, SkippedSeries};
+use crate::state::State;
+use crate::tenant::{MAX_TIME, Tenant, label_hash};
+use crate::{AppendOutcome, HeadError, Result};
+
+/// Number of summaries by which a tenant may always grow before they are pruned again.
+const PRUNE_SLACK: usize = 1_024;
+
+/// The server of an HA pair that sent a batch.
+#[derive(Clone, Copy)]
+pub struct HaSender<'a> {
+    /// Hash of the server's replica name.
+    pub server: u64,
+    /// The source of stored samples that the head does not have.
+    pub shipped: &'a dyn ShippedSamples,
+}
+
+/// The HA deduplication state of a partition's leader.
+#[derive(Default)]
+pub(crate) struct HaDeduplicator {
+    tenants: Mutex<HashMap<TenantId, HaTenant>>,
+    sequencer: Sequencer,
+}
+
+/// The HA deduplication state of one tenant.
+#[derive(Default)]
+struct HaTenant {
+    /// Maps the hashed name of each HA server to a small number, starting at 1.
+    numbers: HashMap<u64, u16>,
+    /// The summary of each series, by label hash. Unlike a reference, the hash is known before the
+    /// series is created and after it is released.
+    summaries: hashbrown::HashMap<u64, HaDedup>,
+    /// Number of summaries that remained after the last pruning.
+    pruned_len: usize,
+    /// Number of batches that had failed when `summaries` was last reset. If another batch fails,
+    /// `summaries` is reset again, because it may record samples that were never stored.
+    failures: u64,
+    /// The log term in which `summaries` was last used, or 0. In a later term, another leader may
+    /// have written samples that the summaries lack.
+    term: u64,
+    in_flight: InFlight,
+}
+
+/// The duplicates removed from one batch.
+pub(crate) struct RemovedDuplicates<'a> {
+    /// Counts of removed float samples, histograms and exemplars.
+    counts: [u64; 3],
+    /// Declared before `ticket`, so that a failed batch's samples are removed before its failure is
+    /// counted. A later batch that was compared with them then sees the failure.
+    _accepted: InFlightGuard<'a>,
+    ticket: Ticket<'a>,
+}
+
+/// A guard that keeps a batch's accepted samples in [`InFlight`] until the append ends.
+struct InFlightGuard<'a> {
+    deduplicator: &'a HaDeduplicator,
+    tenant: TenantId,
+    batch: u64,
+}
+
+impl HaDeduplicator {
+    /// Removes duplicates from `batch`, and adds the series that become empty to `skipped`.
+    pub(crate) async fn remove_duplicates(
+        &self,
+        state: &RwLock<State>,
+        sender: HaSender<'_>,
+        batch: &mut WriteBatch,
+        skipped: &mut SkippedSeries,
+    ) -> RemovedDuplicates<'_> {
+        let shipped = match self.shipped_query(state, sender, batch, skipped) {
+            Some(query) => shipped::by_hash(sender.shipped.read(query).await),
+            None => ShippedChunks::new(),
+        };
+        self.filter(state, (sender.server, &shipped), batch, skipped)
+    }
+
+    fn filter(
+        &self,
+        state: &RwLock<State>,
+        (server, shipped): (u64, &ShippedChunks),
+        batch: &mut WriteBatch,
+        skipped: &mut SkippedSeries,
+    ) -> RemovedDuplicates<'_> {
+        let mut tenants = self.tenants.lock();
+        let ha = tenants.entry(batch.tenant.clone()).or_default();
+        let (ticket, server) = (self.sequencer.begin(), ha.number(server));
+        let state = state.read();
+        let tenant = state.tenants.get(&batch.tenant);
+        if !ha.is_current(state.term, ticket.failures()) {
+            ha.summaries.clear();
+        }
+        (ha.term, ha.failures) = (state.term, ticket.failures());
+        ha.prune(tenant);
+        ha.in_flight.begin(ticket.number());
+        let mut counts = [0; 3];
+        for (position, sent) in batch.series.iter_mut().enumerate() {
+            let found = find(tenant, &sent.id).filter(|_| skipped.get(position).is_none());
+            let Some((hash, series)) = found else { continue };
+            let (files, in_flight) = (&state.files, &ha.in_flight);
+            let mut stored =
+                StoredSeries { hash, series, files, in_flight, may_be_ahead: true, shipped };
+            let summary = ha.summaries.entry(hash).or_default();
+            // The summary is new, or a sender without a replica label has written to the series.
+            if summary.newest() == i64::MIN || series.is_some_and(|s| summary.newest() < s.newest) {
+                *summary = HaDedup::resume(&stored);
+            }
+            stored.may_be_ahead = series.is_none_or(|s| s.newest < summary.newest());
+            let before = sample_counts(sent);
+            retain_in_time_order(sent, |sample| {
+                // Applying the batch refuses timestamps outside the supported range.
+                if sample.time.unsigned_abs() >= MAX_TIME.unsigned_abs() {
+                    return true;
+                }
+                let is_accepted = summary.accept(server, sample, &stored);
+                if is_accepted {
+                    in_flight.push(hash, sample);
+                }
+                is_accepted
+            });
+            if !summary.may_be_source(server) {
+                sent.exemplars.clear();
+            }
+            for (sum, (before, after)) in
+                counts.iter_mut().zip(before.iter().zip(sample_counts(sent)))
+            {
+                *sum += (before - after) as u64;
+            }
+            if sent.is_empty() {
+                skipped.insert(position, SkipReason::Duplicate(series.map_or(0, |s| s.reference)));
+            }
+        }
+        let (tenant, batch) = (batch.tenant.clone(), ticket.number());
+        RemovedDuplicates {
+            counts,
+            ticket,
+            _accepted: InFlightGuard { deduplicator: self, tenant, batch },
+        }
+    }
+}
+
+/// Returns the label hash of a batch's series, and the series if the head has it. Returns `None` if
+/// the reference was just removed, which the append then reports.
+fn find<'a>(tenant: Option<&'a Tenant>, id: &SeriesId) -> Option<(u64, Option<&'a Series>)> {
+    match id {
+        SeriesId::Known(reference) => tenant?.series.get(*reference).map(|s| (s.hash, Some(s))),
+        SeriesId::New(labels) => {
+            Some((label_hash(labels), tenant.and_then(|t| t.series.get(t.find(labels)?))))
+        }
+    }
+}
+
+fn sample_counts(series: &BatchSeries) -> [usize; 3] {
+    [series.floats.len(), series.histograms.len(), series.exemplars.len()]
+}
+
+/// Keeps the samples for which `keep` returns `true`. If the series has both floats and histograms,
+/// they are passed in time order, because a float stale marker can end a histogram series.
+fn retain_in_time_order(series: &mut BatchSeries, mut keep: impl FnMut(Point) -> bool) {
+    if series.floats.is_empty() || series.histograms.is_empty() {
+        series.floats.retain(|s| keep(Point::float(s.time, s.value)));
+        series.histograms.retain(|s| keep(Point::histogram(s.time, &s.value)));
+        return;
+    }
+    let floats = series.floats.iter().map(|s| Point::float(s.time, s.value));
+    let histograms = series.histograms.iter().map(|s| Point::histogram(s.time, &s.value));
+    let mut samples: Vec<(usize, Point)> = floats.chain(histograms).enumerate().collect();
+    samples.sort_by_key(|(_, sample)| sample.time);
+    let mut is_kept = vec![false; samples.len()];
+    for (position, sample) in samples {
+        is_kept[position] = keep(sample);
+    }
+    let mut is_kept = is_kept.into_iter();
+    series.floats.retain(|_| is_kept.next() == Some(true));
+    series.histograms.retain(|_| is_kept.next() == Some(true));
+}
+
+impl HaTenant {
+    fn number(&mut self, server: u64) -> u16 {
+        if self.numbers.len() == usize::from(u16::MAX) {
+            self.numbers.clear();
+            self.summaries.clear();
+        }
+        let next = self.numbers.len() as u16 + 1;
+        *self.numbers.entry(server).or_insert(next)
+    }
+
+    /// Returns whether the summaries still describe the stored samples.
+    fn is_current(&self, term: u64, failures: u64) -> bool {
+        [0, term].contains(&self.term) && self.failures == failures
+    }
+
+    /// Drops the summaries of series that were released and have no recent samples.
+    fn prune(&mut self, tenant: Option<&Tenant>) {
+        if let Some(tenant) = tenant
+            && self.summaries.len() > PRUNE_SLACK + self.pruned_len + self.pruned_len / 2
+        {
+            let recent = tenant.max_time.saturating_sub(WINDOW_MS);
+            self.summaries.retain(|hash, s| s.newest() > recent || tenant.has_hash(*hash));
+            self.pruned_len = self.summaries.len();
+        }
+    }
+}
+
+impl RemovedDuplicates<'_> {
+    /// Returns whether nothing was removed from the batch.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.counts == [0; 3]
+    }
+
+    /// Waits until the original samples are durable, then counts the duplicates as accepted in
+    /// `outcome`. Returns the number of duplicates.
+    ///
+    /// # Errors
+    /// Fails if the originals may not be durable. The sender must retry, and its samples are then
+    /// stored.
+    pub(crate) async fn confirm(self, outcome: &mut AppendOutcome) -> Result<u64> {
+        let originals_durable = self.is_empty() || self.ticket.wait_for_earlier().await;
+        // This batch's own samples are durable, so later batches may safely drop duplicates of
+        // them.
+        self.ticket.succeed();
+        if !originals_durable {
+            return Err(HeadError::HaOriginalLost);
+        }
+        outcome.samples += self.counts[0];
+        outcome.histograms += self.counts[1];
+        outcome.exemplars += self.counts[2];
+        Ok(self.counts.iter().sum())
+    }
+}
+
+impl Drop for InFlightGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(ha) = self.deduplicator.tenants.lock().get_mut(&self.tenant) {
+            ha.in_flight.end(self.batch);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Finds the samples of a batch whose originals may be in shipped blocks instead of the head.
+//!
+//! This happens if a server lags so far that the head has released the time of its samples, or if
+//! the partition has moved to this head since then.
+
+use std::collections::HashMap;
+
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+use varve_block::ha::NEIGHBORS;
+use varve_block::{EncodedChunk, EncodedSeries};
+use varve_model::{Labels, TenantId, TimeRange};
+use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+
+use super::{HaDeduplicator, HaSender, find};
+use crate::buffer::Buffer;
+use crate::kind::Kind;
+use crate::sealed::Files;
+use crate::series::Series;
+use crate::skipped::SkippedSeries;
+use crate::state::State;
+use crate::tenant::label_hash;
+
+/// Maximum distance between a sample and a block that may hold its original, in milliseconds.
+const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
+
+/// Shipped chunks by the label hash of their series.
+pub(super) type ShippedChunks = HashMap<u64, Vec<EncodedChunk>>;
+
+/// Access to the samples of a partition that are stored in blocks.
+pub trait ShippedSamples: Sync {
+    /// Returns the time, in milliseconds since the Unix epoch, up to which an earlier head of the
+    /// partition may have stored samples.
+    fn earlier_heads_until(&self) -> i64;
+
+    /// Returns the chunks of the requested series in and around the requested range, and
+    /// their newest ones. A series may
+    /// appear more than once. The result is incomplete if blocks cannot be read in time.
+    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
+}
+
+/// A request for shipped samples.
+#[derive(Debug)]
+pub struct ShippedQuery {
+    /// The tenant that owns the series.
+    pub tenant: TenantId,
+    /// The label sets of the series, without repetitions.
+    pub series: Vec<Labels>,
+    /// The time range that may hold originals. Nothing needs to be read if all blocks end before it.
+    pub range: TimeRange,
+}
+
+impl HaDeduplicator {
+    /// Returns the request for the shipped samples that are needed to deduplicate `batch`, if any.
+    pub(super) fn shipped_query(
+        &self,
+        state: &RwLock<State>,
+        sender: HaSender<'_>,
+        batch: &WriteBatch,
+        skipped: &SkippedSeries,
+    ) -> Option<ShippedQuery> {
+        let tenants = self.tenants.lock();
+        let (state, failures) = (state.read(), self.sequencer.failures());
+        let ha = tenants.get(&batch.tenant).filter(|ha| ha.is_current(state.term, failures));
+        let server = ha.and_then(|ha| ha.numbers.get(&sender.server)).map_or(u16::MAX, |n| *n);
+        let tenant = state.tenants.get(&batch.tenant);
+        let released = tenant.into_iter().flat_map(|tenant| &tenant.released_cuts);
+        let released_until = released
+            .map(|(window_end, _)| window_end.saturating_add(MAX_ORIGINAL_DISTANCE_MS))
+            .fold(i64::MIN, i64::max);
+        let until = released_until.max(sender.shipped.earlier_heads_until());
+        let (mut wanted, mut first, mut last) = (HashMap::new(), i64::MAX, i64::MIN);
+        for (position, sent) in batch.series.iter().enumerate() {
+            if times(sent).all(|time| time > until) || skipped.get(position).is_some() {
+                continue;
+            }
+            let Some((hash, series)) = find(tenant, &sent.id) else { continue };
+            let summary = ha.and_then(|ha| ha.summaries.get(&hash));
+            let lacks = |time: i64| series.is_none_or(|s| !has_neighbors(s, &state.files, time));
+            // In a released window, the head may have only the samples that filled gaps.
+            let needs_blocks = |&time: &i64| match summary.filter(|s| s.newest() != i64::MIN) {
+                _ if time > until => false,
+                Some(known) if !known.needs_history(server, time) => false,
+                Some(known) if time > known.newest() => lacks(known.newest()),
+                Some(_) => time <= released_until || lacks(time),
+                None => {
+                    time <= released_until || lacks(series.map_or(time, |s| time.min(s.newest)))
+                }
+            };
+            for time in times(sent).filter(needs_blocks) {
+                (first, last) = (first.min(time), last.max(time));
+                wanted.entry(hash).or_insert_with(|| match &sent.id {
+                    SeriesId::New(labels) => labels.clone(),
+                    SeriesId::Known(known) => {
+                        tenant.map_or_else(Labels::empty, |t| t.labels(*known))
+                    }
+                });
+            }
+        }
+        (!wanted.is_empty()).then(|| ShippedQuery {
+            tenant: batch.tenant.clone(),
+            series: wanted.into_values().collect(),
+            range: TimeRange::between(
+                first.saturating_sub(MAX_ORIGINAL_DISTANCE_MS),
+                last.saturating_add(MAX_ORIGINAL_DISTANCE_MS),
+            ),
+        })
+    }
+}
+
+/// Groups the result of [`ShippedSamples::read`] by series.
+pub(super) fn by_hash(shipped: Vec<EncodedSeries>) -> ShippedChunks {
+    let mut chunks = ShippedChunks::new();
+    for series in shipped {
+        chunks.entry(label_hash(&series.labels)).or_default().extend(series.chunks);
+    }
+    chunks
+}
+
+fn times(series: &BatchSeries) -> impl Iterator<Item = i64> + '_ {
+    series.floats.iter().map(|s| s.time).chain(series.histograms.iter().map(|s| s.time))
+}
+
+/// Returns whether the open buffer or a chunk spans `time`, and the series has enough samples to
+/// estimate its interval.
+fn has_neighbors(series: &Series, files: &Files, time: i64) -> bool {
+    let open = series.open.as_deref();
+    let is_spanned =
+        open.and_then(Buffer::span).is_some_and(|(min, max)| (min..=max).contains(&time))
+            || series.chunks_at(files, time).next().is_some();
+    let closed = series.closed(files).filter(|chunk| chunk.kind != Kind::Exemplar);
+    let mut counts =
+        open.map(Buffer::len).into_iter().chain(closed.map(|chunk| chunk.count as usize));
+    let mut total = 0;
+    is_spanned
+        && counts.any(|count| {
+            total += count;
+            total >= NEIGHBORS
+        })
+}
