@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Right;
 
@@ -52,9 +53,16 @@ pub struct UserConfig {
     /// need to specify it in requests.
     pub tenants: Vec<String>,
     /// Selector that restricts the series that the user may read, such as `{cluster="eks-01"}`.
+    #[serde(deserialize_with = "selector")]
     pub matchers: String,
     /// Labels set on every series that the user writes, overriding existing values.
     pub labels: BTreeMap<String, String>,
+}
+
+/// Rejects a key without a value, so that a templating mistake does not remove a restriction.
+fn selector<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Option::<String>::deserialize(deserializer)?
+        .ok_or_else(|| D::Error::custom("expected a selector; remove the key to allow all series"))
 }
 
 /// Settings for JSON Web Tokens from an external issuer. Clients send the token as `Authorization:

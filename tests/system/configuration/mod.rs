@@ -72,6 +72,7 @@ fn errors_name_the_setting() {
         ("sever: {}", "did you mean `server`"),
         ("server: {http_listn: 1}", "did you mean `server.http_listen`"),
         ("roles: []", "roles"),
+        ("auth: {inline: {users: [{name: a, matchers: }]}}", "matchers: expected a selector"),
         ("cluster: {store_gateways: ['a:1']}", "store_gateways"),
         (
             "querier: {features: [promql-duration-expression]}",
