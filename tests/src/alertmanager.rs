@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
+use varve_model::date::CivilTime;
+use varve_runtime::{Clock, SystemClock};
 
 use crate::http;
 use crate::process::{Process, free_port, wait_for};
@@ -20,7 +22,8 @@ pub struct Alertmanager {
     gossip_port: u16,
 }
 
-/// A webhook receiver that records the alerts sent by Alertmanagers.
+/// A webhook receiver that records the alerts sent by Alertmanagers. It can also replace an
+/// Alertmanager, and then records every alert that a ruler sends.
 pub struct Receiver {
     url: String,
     received: Arc<Mutex<Vec<Value>>>,
@@ -99,7 +102,10 @@ impl Receiver {
                 if reader.read_exact(&mut body).is_ok() {
                     let notification: Value =
                         serde_json::from_slice(&body).expect("parse the notification");
-                    let alerts = notification["alerts"].as_array().cloned().unwrap_or_default();
+                    let alerts = match notification {
+                        Value::Array(posted) => posted.into_iter().map(with_status).collect(),
+                        webhook => webhook["alerts"].as_array().cloned().unwrap_or_default(),
+                    };
                     shared.lock().expect("lock is not poisoned").extend(alerts);
                 }
                 let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
@@ -109,8 +115,21 @@ impl Receiver {
         Self { url, received }
     }
 
+    /// Returns the receiver's `host:port` address.
+    pub fn address(&self) -> &str {
+        self.url.trim_start_matches("http://").trim_end_matches('/')
+    }
+
     /// Returns all alerts received so far, in order, including resolved alerts.
     pub fn alerts(&self) -> Vec<Value> {
         self.received.lock().expect("lock is not poisoned").clone()
     }
+}
+
+/// Adds the `status` field that an Alertmanager would derive from the end time of a posted alert.
+fn with_status(mut alert: Value) -> Value {
+    let next_second = CivilTime::from_unix(SystemClock.now_ms() / 1_000 + 1).to_string();
+    let has_ended = alert["endsAt"].as_str().is_some_and(|end| *end < *next_second);
+    alert["status"] = if has_ended { "resolved" } else { "firing" }.into();
+    alert
 }

@@ -65,6 +65,11 @@ impl Alert {
         self.resolved_ms.is_none()
     }
 
+    /// Returns whether the alert is waiting for its `for` duration to pass.
+    pub fn is_pending(&self) -> bool {
+        self.fired_ms.is_none()
+    }
+
     /// Returns whether the alert is firing.
     pub fn is_firing(&self) -> bool {
         self.fired_ms.is_some() && self.is_active()

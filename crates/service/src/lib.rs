@@ -14,6 +14,7 @@
 
 mod admin;
 mod internal;
+mod label_origin;
 mod pushes;
 mod querier;
 mod rules;
@@ -24,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 pub use admin::{Admin, CompactionReport, DeletionReceipt, Settings};
 pub use internal::{OutputSample, internal_query, try_write_samples, write_samples};
+pub use label_origin::{LabelOrigin, label_origin};
 pub use pushes::{Push, PushStore};
 pub use querier::{
     Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, Querier, Query,
@@ -31,7 +33,7 @@ pub use querier::{
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage,
 };
 pub use rules::{BackfillReport, BackfilledAlert, Rules};
-pub use senders::Senders;
+pub use senders::{InactiveClusters, Senders};
 pub use varve_wire::v1::Cardinality;
 pub use writer::{Admission, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer};
 

@@ -11,10 +11,10 @@ use varve_wire::v1::RuleGroup;
 #[async_trait]
 pub trait Rules: Send + Sync {
     /// Returns the tenant's rule groups with the outcome of their last evaluation, sorted by file
-    /// and name.
+    /// and name. A group whose ruler does not respond is listed with its last saved alerts.
     ///
     /// # Errors
-    /// Returns `Unavailable` if a ruler does not respond.
+    /// Returns `Unavailable` if no ruler responds, or if a saved state is needed and cannot be read.
     async fn groups(&self, tenant: TenantId) -> Result<Vec<RuleGroup>, Error>;
 
     /// Returns the URLs of the Alertmanagers that receive alerts.

@@ -1,5 +1,7 @@
 //! The [`Senders`] trait: the interface behind the sender monitoring API.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use async_trait::async_trait;
 use varve_model::{Error, TenantId};
 use varve_wire::v1::Sender;
@@ -18,4 +20,14 @@ pub trait Senders: Send + Sync {
     /// # Errors
     /// Returns `NotFound` if the sender is unknown.
     async fn forget_sender(&self, sender: Sender) -> Result<(), Error>;
+}
+
+/// The clusters that have stopped sending, by tenant and `cluster` label value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InactiveClusters {
+    /// The clusters whose senders are tracked but have no recent samples.
+    pub stale: BTreeSet<(TenantId, String)>,
+    /// The clusters whose last sender was forgotten on request, with the time of that request in
+    /// milliseconds since the epoch.
+    pub forgotten: BTreeMap<(TenantId, String), i64>,
 }

@@ -23,6 +23,7 @@ impl Writers for Service {
         &self,
         _: Request<SendersRequest>,
     ) -> Result<Response<SendersResponse>, Status> {
-        Ok(Response::new(SendersResponse { senders: self.0.senders.snapshot() }))
+        let senders = self.0.senders.snapshot();
+        Ok(Response::new(SendersResponse { senders, ..SendersResponse::default() }))
     }
 }

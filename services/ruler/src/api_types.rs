@@ -2,22 +2,27 @@
 
 use varve_wire::v1;
 
-use crate::group::{GroupRunner, GroupState, RuleState};
-use crate::rules::{Group, Kind, Rule};
+use crate::group::{GroupState, RuleState};
+use crate::rules::{Group, GroupKey, Kind, Rule};
 use varve_alerting::alerts::Alert;
 
-impl GroupRunner {
-    /// Returns the group's rules, alerts and last evaluation.
-    pub(crate) fn to_api(&self) -> v1::RuleGroup {
-        let (group, state) = (self.group(), self.state());
+impl GroupKey {
+    /// Returns the file name under which the API lists the group.
+    pub(crate) fn api_file(&self) -> String {
+        match &self.each {
+            Some(each) => format!("{} ({}={:?})", self.file, each.label, each.value),
+            None => self.file.clone(),
+        }
+    }
+}
+
+impl From<GroupState> for v1::RuleGroup {
+    fn from(state: GroupState) -> Self {
+        let GroupState { group, rules: states, started_ms, duration, .. } = state;
         let Group { key, interval, limit, rules, .. } = &*group;
-        let GroupState { rules: states, started_ms, duration, .. } = state;
-        v1::RuleGroup {
+        Self {
             name: key.name.clone(),
-            file: match &key.each {
-                Some(each) => format!("{} ({}={:?})", key.file, each.label, each.value),
-                None => key.file.clone(),
-            },
+            file: key.api_file(),
             for_each_label: key.each.as_ref().map(|each| each.label.clone()).unwrap_or_default(),
             for_each_value: key.each.as_ref().map(|each| each.value.clone()).unwrap_or_default(),
             is_builtin: false,

@@ -9,7 +9,9 @@ mod api_types;
 mod check;
 mod config;
 mod discovery;
+mod for_each;
 mod group;
+mod listing;
 mod metrics;
 mod ruler;
 mod rules;
@@ -20,4 +22,5 @@ mod storage;
 
 pub use check::check;
 pub use config::{Config, RuleFiles};
-pub use ruler::{BuiltinGroupFn, Deps, PausedClusters, Ruler, StartError, start};
+pub use listing::BuiltinGroup;
+pub use ruler::{Deps, Ruler, StartError, start};

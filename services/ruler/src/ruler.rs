@@ -1,7 +1,8 @@
 //! The ruler's main loop, which keeps one task running for each rule group that this node owns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,30 +14,25 @@ use tokio_util::sync::CancellationToken;
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
-use varve_model::{TenantId, TimeRange};
+use varve_model::{LabelSet, Labels, TenantId, TimeRange};
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{BackfillReport, Querier, Writer};
-use varve_wire::v1::{ClusterProblem, RuleGroup};
+use varve_service::{BackfillReport, InactiveClusters, Querier, Writer};
+use varve_wire::v1::ClusterProblem;
 
-use crate::Config;
 use crate::discovery::DiscoveryCache;
-use crate::group::{GroupRunner, Shared};
+use crate::group::{GroupRunner, SearchCache, Shared};
 use crate::metrics::Metrics;
 use crate::rules::{Group, GroupKey, RuleStore};
 use crate::storage::Storage;
+use crate::{BuiltinGroup, Config};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// Interval between checks of rule files, `for_each` label values and group ownership.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A receiver for the clusters whose `for_each: cluster` groups are paused because they have no
-/// recent samples. Each entry is a tenant and a `cluster` label value. The receiver holds `None`
-/// until the set has been determined for the first time.
-pub type PausedClusters = watch::Receiver<Option<BTreeSet<(TenantId, String)>>>;
-
-/// A function that returns a tenant's built-in alerts as a rule group, if this node has any.
-pub type BuiltinGroupFn = Box<dyn Fn(&TenantId) -> Option<RuleGroup> + Send + Sync>;
+/// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
+/// notice if the rule has only moved.
+const MIN_REMOVAL_DELAY_MS: i64 = 10_000;
 
 /// The dependencies of a [`Ruler`].
 pub struct Deps {
@@ -54,11 +50,13 @@ pub struct Deps {
     pub pool: Arc<Pool>,
     /// The source of evaluation times.
     pub clock: Arc<dyn Clock>,
-    /// The clusters for which evaluation is paused.
-    pub paused_clusters: PausedClusters,
-    /// A function that returns the group of built-in alerts. The ruler lists this group in its API
-    /// but does not evaluate it.
-    pub builtin_group: BuiltinGroupFn,
+    /// The clusters whose `for_each: cluster` groups are paused or removed. The receiver holds
+    /// `None` until they have been determined for the first time.
+    pub inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
+    /// The group of built-in alerts.
+    pub builtin_group: Box<dyn BuiltinGroup>,
+    /// Whether this node has the ruler role. Without it, the ruler only serves the API.
+    pub has_role: bool,
     /// The registry for the ruler's metrics.
     pub registry: Registry,
 }
@@ -80,9 +78,14 @@ pub struct Ruler {
     pub(crate) shared: Arc<Shared>,
     pub(crate) rulers: RoleMembersFn,
     pub(crate) pool: Arc<Pool>,
-    builtin_group: BuiltinGroupFn,
+    pub(crate) builtin_group: Box<dyn BuiltinGroup>,
+    pub(crate) has_role: bool,
+    /// Whether this node has discovered all groups at least once.
+    pub(crate) knows_all_groups: AtomicBool,
     /// The tasks of the groups that this node evaluates.
     tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
+    /// The deleted groups whose alerts are not resolved yet.
+    deleted: Mutex<BTreeMap<GroupKey, Arc<GroupRunner>>>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
     discovery: tokio::sync::Mutex<DiscoveryCache>,
     /// The errors of the last attempt to load the rules.
@@ -108,7 +111,9 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         metrics: Metrics::new(&deps.registry)?,
         permits: Semaphore::new(config.concurrency),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
-        paused_clusters: deps.paused_clusters,
+        inactive_clusters: deps.inactive_clusters,
+        groups: watch::Sender::new(None),
+        search_cache: tokio::sync::Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
         resend_delay: config.resend_delay.as_ms(),
         catch_up_window: config.catch_up_window.as_ms(),
@@ -119,7 +124,10 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
+        has_role: deps.has_role,
+        knows_all_groups: AtomicBool::new(false),
         tasks: Mutex::default(),
+        deleted: Mutex::default(),
         discovery: tokio::sync::Mutex::new(DiscoveryCache::new(RuleStore::new(deps.bucket))),
         load_errors: Mutex::default(),
     })
@@ -157,10 +165,14 @@ impl Ruler {
         let work = async {
             // Wait until the paused clusters are known, because evaluating a group whose cluster is
             // down would resolve its alerts. If the channel is closed, continue without them.
-            let _ = self.shared.paused_clusters.clone().wait_for(Option::is_some).await;
+            let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
             let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
             loop {
                 self.sync_groups().await;
+                self.resolve_removed_alerts().await;
+                if let Ok(mut cache) = self.shared.search_cache.try_lock() {
+                    *cache = SearchCache::default();
+                }
                 watchdog.completed();
                 tokio::time::sleep(SYNC_INTERVAL).await;
             }
@@ -173,18 +185,13 @@ impl Ruler {
         }
     }
 
-    /// Returns the tenant's groups that this node evaluates, and its built-in group. Handles the
-    /// `Groups` RPC.
-    pub fn local_groups(&self, tenant: &TenantId) -> Vec<RuleGroup> {
-        let runners = self.runners(tenant);
-        runners.iter().map(|runner| runner.to_api()).chain((self.builtin_group)(tenant)).collect()
-    }
-
     /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
     /// `Reload` RPC.
     pub async fn reload(&self) {
         self.discovery.lock().await.invalidate_uploaded();
-        self.sync_groups().await;
+        if self.has_role {
+            self.sync_groups().await;
+        }
     }
 
     /// Returns the runners of the tenant's groups that this node evaluates.
@@ -220,32 +227,65 @@ impl Ruler {
     /// Starts, updates and stops tasks to match the groups that this node currently owns.
     async fn sync_groups(&self) {
         let mut cache = self.discovery.lock().await;
-        let groups = self.discover(&mut cache).await;
+        let groups = Arc::new(self.discover(&mut cache).await);
+        self.shared.groups.send_replace(Some(Arc::clone(&groups)));
+        self.knows_all_groups.store(cache.has_succeeded, Ordering::Release);
         let rulers = (self.rulers)();
-        let mut to_stop = Vec::new();
-        {
-            let mut tasks = self.tasks.lock();
-            let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.owns(&key.id());
-            let lost: Vec<GroupKey> = tasks.keys().filter(|key| !is_owned(key)).cloned().collect();
-            for key in lost {
-                let task = tasks.remove(&key);
-                to_stop.extend(task.map(|task| (task, !groups.contains_key(&key))));
+        let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.owns(&key.id());
+        // Stop tasks first, so that rules that have moved to a new group find their latest state.
+        let lost: Vec<_> = self.tasks.lock().extract_if(.., |key, _| !is_owned(key)).collect();
+        lost.iter().for_each(|(_, task)| task.stop.cancel());
+        for (key, GroupTask { runner, handle, .. }) in lost {
+            let _ = handle.await;
+            if !groups.contains_key(&key) {
+                runner.remove_rules().await;
+                self.deleted.lock().insert(key, runner);
             }
-            for (key, group) in groups.into_iter().filter(|(key, _)| rulers.owns(&key.id())) {
-                match tasks.get(&key) {
-                    Some(task) if Arc::ptr_eq(&task.runner.group(), &group) => {}
-                    Some(task) => task.runner.replace(group),
-                    None => drop(tasks.insert(key, GroupTask::spawn(&self.shared, group))),
+        }
+        // A group that has reappeared continues from its saved state.
+        self.deleted.lock().retain(|key, _| !groups.contains_key(key));
+        let finished =
+            |_: &GroupKey, runner: &mut Arc<GroupRunner>| !runner.has_removed_alerts(i64::MAX);
+        let finished: Vec<_> = self.deleted.lock().extract_if(.., finished).collect();
+        for (_, runner) in finished {
+            runner.delete_state().await;
+        }
+        let mut tasks = self.tasks.lock();
+        for (key, group) in groups.iter().filter(|(key, _)| is_owned(key)) {
+            match tasks.get(key) {
+                Some(task) if Arc::ptr_eq(&task.runner.group(), group) => {}
+                Some(task) => task.runner.replace(Arc::clone(group)),
+                None => {
+                    tasks.insert(key.clone(), GroupTask::spawn(&self.shared, Arc::clone(group)));
                 }
             }
-            self.shared.metrics.groups.set(tasks.len() as i64);
         }
-        for (task, is_deleted) in to_stop {
-            task.stop.cancel();
-            let _ = task.handle.await;
-            if is_deleted {
-                task.runner.clean_up().await;
-            }
+        self.shared.metrics.groups.set(tasks.len() as i64);
+    }
+
+    /// Resolves the alerts of rules that were removed long enough ago, unless another rule of the
+    /// tenant continues them.
+    async fn resolve_removed_alerts(&self) {
+        let delay = self.shared.resend_delay.max(MIN_REMOVAL_DELAY_MS);
+        let until_ms = self.shared.clock.now_ms() - delay;
+        let mut runners: Vec<_> = self.deleted.lock().values().cloned().collect();
+        runners.extend(self.tasks.lock().values().map(|task| Arc::clone(&task.runner)));
+        let mut by_tenant: BTreeMap<TenantId, Vec<_>> = BTreeMap::new();
+        for runner in runners.into_iter().filter(|runner| runner.has_removed_alerts(until_ms)) {
+            by_tenant.entry(runner.group().key.tenant.clone()).or_default().push(runner);
+        }
+        for (tenant, runners) in by_tenant {
+            let groups = match self.all_groups(&tenant).await {
+                Ok(groups) => groups,
+                Err(error) => {
+                    tracing::warn!(%tenant, %error, "failed to resolve the alerts of removed rules, retrying");
+                    continue;
+                }
+            };
+            let alerts = groups.iter().flat_map(|group| &group.rules).flat_map(|rule| &rule.alerts);
+            let active: LabelSet =
+                alerts.filter_map(|alert| Labels::from_pairs(&alert.labels).ok()).collect();
+            runners.iter().for_each(|runner| runner.resolve_removed_alerts(until_ms, &active));
         }
     }
 }

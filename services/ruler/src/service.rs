@@ -1,4 +1,4 @@
-//! The rules API: lists the groups of all rulers and manages uploaded groups.
+//! The rules API: lists groups and manages uploaded groups.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,14 @@ use crate::Ruler;
 use crate::rules::{Group, GroupConfig, GroupKey, RuleStore};
 
 impl Ruler {
-    fn other_rulers(&self) -> Vec<Address> {
+    pub(crate) fn other_rulers(&self) -> Vec<Address> {
         (self.rulers)().others().cloned().collect()
     }
 
-    fn client(&self, address: &Address) -> Result<RulerClient<Channel>, Error> {
+    pub(crate) fn client(&self, address: &Address) -> Result<RulerClient<Channel>, Error> {
         let channel = self.pool.channel(address);
         let channel = channel.map_err(|e| Error::new(ErrorKind::Unavailable, e.to_string()))?;
         Ok(RulerClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
-    }
-
-    async fn remote_groups(
-        &self,
-        address: &Address,
-        tenant: &TenantId,
-    ) -> Result<Vec<v1::RuleGroup>, Error> {
-        let request = v1::GroupsRequest { tenant: tenant.to_string() };
-        let response = self.client(address)?.groups(request).await;
-        Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner().groups)
     }
 
     /// Reloads the uploaded rules on all rulers. An unreachable ruler picks up the change with
@@ -73,14 +63,7 @@ fn yaml(value: &impl Serialize) -> Result<String, Error> {
 #[async_trait]
 impl Rules for Ruler {
     async fn groups(&self, tenant: TenantId) -> Result<Vec<v1::RuleGroup>, Error> {
-        let mut groups = self.local_groups(&tenant);
-        let others = self.other_rulers();
-        let requests = others.iter().map(|address| self.remote_groups(address, &tenant));
-        for response in join_all(requests).await {
-            groups.extend(response?);
-        }
-        groups.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
-        Ok(groups)
+        self.list_groups(&tenant).await
     }
 
     fn alertmanagers(&self) -> Vec<String> {

@@ -20,5 +20,4 @@ mod monitor;
 mod rpc;
 mod tracker;
 
-pub use liveness::StaleClusters;
 pub use monitor::{Deps, Options, SenderMonitor};

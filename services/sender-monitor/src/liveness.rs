@@ -1,10 +1,11 @@
 //! Detects senders that have stopped sending (`SenderDown`) or send only old samples
 //! (`SenderBehind`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use varve_model::TenantId;
 use varve_model::date::CivilTime;
+use varve_service::InactiveClusters;
 use varve_wire::v1;
 
 use crate::builtin;
@@ -12,9 +13,6 @@ use crate::tracker::ConditionsByTenant;
 
 pub(crate) const DOWN_ALERT: &str = "SenderDown";
 pub(crate) const BEHIND_ALERT: &str = "SenderBehind";
-
-/// The clusters without recent samples, as pairs of tenant and `cluster` label value.
-pub type StaleClusters = BTreeSet<(TenantId, String)>;
 
 /// The combined status of the replicas of one Prometheus server. The server is healthy if at least
 /// one replica is.
@@ -60,16 +58,25 @@ pub(crate) fn find(senders: &[v1::Sender], now: i64, down_after_ms: i64) -> Cond
     conditions
 }
 
-/// Returns the clusters whose newest sample, over all their senders, is older than `since_ms`.
-pub(crate) fn stale_clusters(senders: &[v1::Sender], since_ms: i64) -> StaleClusters {
-    let mut newest: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-    for sender in senders.iter().filter(|sender| !sender.cluster.is_empty()) {
-        let newest_ms = newest.entry((&sender.tenant, &sender.cluster)).or_insert(i64::MIN);
-        *newest_ms = sender.newest_ms.max(*newest_ms);
-    }
+/// Returns the clusters that have stopped sending. A cluster is stale if its newest sample, over all
+/// its senders, is older than `since_ms`.
+pub(crate) fn inactive_clusters(status: &v1::SendersResponse, since_ms: i64) -> InactiveClusters {
+    let newest = latest_by_cluster(&status.senders, |sender| sender.newest_ms);
+    let mut forgotten = latest_by_cluster(&status.forgotten, |sender| sender.seen_ms);
+    forgotten.retain(|cluster, _| !newest.contains_key(cluster));
     let stale = newest.into_iter().filter(|(_, newest_ms)| *newest_ms < since_ms);
-    let key = |((tenant, cluster), _): ((&str, &str), i64)| {
-        Some((TenantId::new(tenant).ok()?, cluster.to_owned()))
-    };
-    stale.filter_map(key).collect()
+    InactiveClusters { stale: stale.map(|(cluster, _)| cluster).collect(), forgotten }
+}
+
+fn latest_by_cluster(
+    senders: &[v1::Sender],
+    time: impl Fn(&v1::Sender) -> i64,
+) -> BTreeMap<(TenantId, String), i64> {
+    let mut latest = BTreeMap::new();
+    for sender in senders.iter().filter(|sender| !sender.cluster.is_empty()) {
+        let Ok(tenant) = TenantId::new(&sender.tenant) else { continue };
+        let latest_ms = latest.entry((tenant, sender.cluster.clone())).or_insert(i64::MIN);
+        *latest_ms = time(sender).max(*latest_ms);
+    }
+    latest
 }

@@ -14,16 +14,16 @@ use varve_alerting::Notifier;
 use varve_alerting::alerts::Alerts;
 use varve_bucket::Bucket;
 use varve_cluster::{Address, Pool, RoleMembersFn};
-use varve_model::{Error, ErrorKind, TenantId};
+use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{Querier, Senders};
+use varve_service::{InactiveClusters, Querier, Senders, label_origin};
 use varve_wire::v1;
 
 use crate::builtin::{self, BuiltinAlert};
-use crate::liveness::{StaleClusters, stale_clusters};
+use crate::liveness::inactive_clusters;
 use crate::metrics::Metrics;
-use crate::tracker::Tracker;
+use crate::tracker::{SenderId, Tracker, saved_alerts};
 use crate::{collision, growth, rpc};
 
 /// How long a round of the background task may take before it is reported as stalled.
@@ -33,11 +33,13 @@ const LONGEST_ROUND: Duration = Duration::from_secs(600);
 const OWNERSHIP_KEY: &str = "senders";
 /// Interval between checks of whether a poll is due.
 const TICK: Duration = Duration::from_secs(5);
-/// Maximum number of tenants that are queried concurrently.
-const TENANT_CONCURRENCY: usize = 8;
+/// Maximum number of tenants or senders that are checked concurrently.
+const CHECK_CONCURRENCY: usize = 8;
 /// Number of poll intervals between two checks of series growth.
 const POLLS_PER_GROWTH_CHECK: i64 = 4;
-/// Timeout for all queries of one poll. `SenderDown` must fire even if queries hang.
+/// Time before a sender's newest sample in which the origin of its `cluster` label is checked.
+const ORIGIN_LOOKBACK_MS: i64 = 3_600_000;
+/// Timeout for each kind of check in one poll. `SenderDown` must fire even if queries hang.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings of a [`SenderMonitor`], taken from the `ruler` section.
@@ -82,8 +84,9 @@ pub struct SenderMonitor {
     /// poll.
     tracker: tokio::sync::Mutex<Option<Tracker>>,
     /// The alerts of the last poll by tenant, readable without waiting for the current poll.
-    alerts: Mutex<BTreeMap<String, Alerts>>,
-    stale_clusters: watch::Sender<Option<StaleClusters>>,
+    /// `None` until this node has polled as the owner.
+    alerts: Mutex<Option<BTreeMap<String, Alerts>>>,
+    inactive_clusters: watch::Sender<Option<InactiveClusters>>,
 }
 
 impl SenderMonitor {
@@ -98,11 +101,11 @@ impl SenderMonitor {
             deps,
             tracker: tokio::sync::Mutex::default(),
             alerts: Mutex::default(),
-            stale_clusters: watch::Sender::new(None),
+            inactive_clusters: watch::Sender::new(None),
         })
     }
 
-    /// Fetches the senders periodically and updates the stale clusters. On the owner, this also
+    /// Fetches the senders periodically and updates the inactive clusters. On the owner, this also
     /// polls the distributors and sends alerts. Returns on shutdown.
     pub async fn run(&self, shutdown: ShutdownToken) {
         let work = async {
@@ -112,7 +115,7 @@ impl SenderMonitor {
                 let now = self.deps.clock.now_ms();
                 if now >= next_poll_ms {
                     next_poll_ms = now.saturating_add(self.poll_interval_ms());
-                    self.update_stale_clusters(now).await;
+                    self.update_inactive_clusters(now).await;
                 }
                 watchdog.completed();
                 tokio::time::sleep(TICK).await;
@@ -121,26 +124,39 @@ impl SenderMonitor {
         shutdown.token().run_until_cancelled(work).await;
     }
 
-    /// Subscribes to the set of clusters that have not sent recent samples.
+    /// Subscribes to the clusters that have stopped sending.
     ///
     /// The value is `None` until [`Self::run`] has finished its first attempt to fetch the
     /// senders. A failed attempt keeps the previous set, which is initially empty.
-    pub fn stale_clusters(&self) -> watch::Receiver<Option<StaleClusters>> {
-        self.stale_clusters.subscribe()
+    pub fn inactive_clusters(&self) -> watch::Receiver<Option<InactiveClusters>> {
+        self.inactive_clusters.subscribe()
     }
 
-    /// Returns the tenant's built-in alerts as a rule group, or `None` if the tenant has none
-    /// or this node is not the owner.
+    /// Returns the tenant's built-in alerts as a rule group, or `None` if this node is not the
+    /// owner or has not polled yet. The group has no rules if no alert is active.
     pub fn rule_group(&self, tenant: &TenantId) -> Option<v1::RuleGroup> {
+        let is_owner = self.remote_owner().is_none();
         let by_tenant = self.alerts.lock();
-        let alerts = by_tenant.get(tenant.as_str()).filter(|alerts| !alerts.is_empty())?;
-        Some(builtin::rule_group(alerts, &self.options))
+        let alerts = by_tenant.as_ref().filter(|_| is_owner)?.get(tenant.as_str());
+        Some(builtin::rule_group(alerts.unwrap_or(&Alerts::new()), &self.options))
+    }
+
+    /// Returns the tenant's built-in alerts as the owner last saved them.
+    ///
+    /// # Errors
+    /// Fails if the saved state cannot be read from the bucket.
+    pub async fn saved_rule_group(&self, tenant: &TenantId) -> Result<v1::RuleGroup, Error> {
+        Ok(builtin::rule_group(&saved_alerts(&self.deps.bucket, tenant).await?, &self.options))
     }
 
     /// Returns one problem for each active built-in alert. Empty unless this node is the owner.
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
         let by_tenant = self.alerts.lock();
-        by_tenant.iter().flat_map(|(tenant, alerts)| builtin::problems(tenant, alerts)).collect()
+        by_tenant
+            .iter()
+            .flatten()
+            .flat_map(|(tenant, alerts)| builtin::problems(tenant, alerts))
+            .collect()
     }
 
     /// Returns the senders of all tenants, acting as the owner. Handles the `Watched` RPC.
@@ -150,7 +166,7 @@ impl SenderMonitor {
     ///
     /// # Errors
     /// Fails if the saved state cannot be read from the bucket.
-    pub async fn local_senders(&self) -> Result<Vec<v1::Sender>, Error> {
+    pub async fn local_senders(&self) -> Result<v1::SendersResponse, Error> {
         let now = self.deps.clock.now_ms();
         let mut guard = self.tracker.lock().await;
         let tracker = match &mut *guard {
@@ -163,10 +179,11 @@ impl SenderMonitor {
         if tracker.is_poll_due(now, self.poll_interval_ms()) {
             self.poll(tracker, now).await;
         }
-        Ok(tracker.senders(now))
+        Ok(tracker.status(now))
     }
 
-    /// Stops tracking `sender`, acting as the owner. Handles the `Forget` RPC.
+    /// Stops tracking `sender`, acting as the owner, and saves the state. Handles the `Forget`
+    /// RPC.
     ///
     /// # Errors
     /// Returns `NotFound` if the sender is unknown. Fails if the saved state cannot be read.
@@ -174,10 +191,14 @@ impl SenderMonitor {
         self.local_senders().await?;
         let now = self.deps.clock.now_ms();
         let mut tracker = self.tracker.lock().await;
-        match tracker.as_mut().is_some_and(|tracker| tracker.forget(sender, now)) {
-            true => Ok(()),
-            false => Err(Error::new(ErrorKind::NotFound, "sender not found")),
+        let not_found = || Error::new(ErrorKind::NotFound, "sender not found");
+        let tracker = tracker.as_mut().ok_or_else(not_found)?;
+        if !tracker.forget(sender, now) {
+            return Err(not_found());
         }
+        tracker.save(&self.deps.bucket, now, false).await;
+        self.publish_inactive_clusters(&tracker.status(now), now);
+        Ok(())
     }
 
     fn poll_interval_ms(&self) -> i64 {
@@ -188,22 +209,28 @@ impl SenderMonitor {
         (self.deps.rulers)().remote_owner(OWNERSHIP_KEY).cloned()
     }
 
-    async fn update_stale_clusters(&self, now: i64) {
-        let stale = match self.all_senders().await {
-            Ok(senders) => stale_clusters(&senders, now - self.options.down_after.as_ms()),
+    async fn update_inactive_clusters(&self, now: i64) {
+        match self.all_senders().await {
+            Ok(status) => self.publish_inactive_clusters(&status, now),
             Err(error) => {
                 tracing::warn!(%error, "failed to fetch the status of senders");
-                self.stale_clusters.borrow().clone().unwrap_or_default()
+                self.inactive_clusters.send_modify(|known| {
+                    known.get_or_insert_default();
+                });
             }
-        };
-        self.stale_clusters.send_replace(Some(stale));
+        }
+    }
+
+    fn publish_inactive_clusters(&self, status: &v1::SendersResponse, now: i64) {
+        let since_ms = now - self.options.down_after.as_ms();
+        self.inactive_clusters.send_replace(Some(inactive_clusters(status, since_ms)));
     }
 
     /// Returns the senders of all tenants. Drops the local state if another node is the owner.
-    async fn all_senders(&self) -> Result<Vec<v1::Sender>, Error> {
+    async fn all_senders(&self) -> Result<v1::SendersResponse, Error> {
         let Some(owner) = self.remote_owner() else { return self.local_senders().await };
         *self.tracker.lock().await = None;
-        self.alerts.lock().clear();
+        *self.alerts.lock() = None;
         rpc::senders(&self.deps.pool, &owner).await
     }
 
@@ -211,6 +238,9 @@ impl SenderMonitor {
     async fn poll(&self, tracker: &mut Tracker, now: i64) {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
         tracker.record_reports(rpc::poll_distributors(&self.deps.pool, &distributors).await, now);
+        if tokio::time::timeout(QUERY_TIMEOUT, self.check_origins(tracker, now)).await.is_err() {
+            tracing::debug!("cluster label checks timed out, continuing in the next poll");
+        }
         if tokio::time::timeout(QUERY_TIMEOUT, self.query_tenants(tracker, now)).await.is_err() {
             tracing::debug!("sender checks timed out, skipping the remaining tenants");
         }
@@ -224,9 +254,36 @@ impl SenderMonitor {
                 self.deps.notifier.send_due(named, now, timing, &expr);
             }
         }
-        let previous = std::mem::replace(&mut *self.alerts.lock(), by_tenant.clone());
-        let changed = count_active(by_tenant) != count_active(&previous);
+        let previous = self.alerts.lock().replace(by_tenant.clone()).unwrap_or_default();
+        let changed = active_alerts(by_tenant) != active_alerts(&previous);
         tracker.save(&self.deps.bucket, now, changed).await;
+    }
+
+    /// Returns the querier for local series. Federated clusters monitor their own senders.
+    fn local_querier(&self) -> Arc<dyn Querier> {
+        self.deps.querier.local_querier().unwrap_or_else(|| Arc::clone(&self.deps.querier))
+    }
+
+    /// Determines which of the reported `cluster` labels were set by exporters.
+    async fn check_origins(&self, tracker: &mut Tracker, now: i64) {
+        let querier = &*self.local_querier();
+        let check = |(id, newest_ms): (SenderId, i64)| async move {
+            let tenant = TenantId::new(&id.tenant).map_err(|e| Error::invalid(e.to_string()))?;
+            let filter = [Matcher::equal("prometheus", &id.prometheus)];
+            let start = newest_ms.saturating_sub(ORIGIN_LOOKBACK_MS);
+            let range = TimeRange { start, end: newest_ms };
+            let origin =
+                label_origin(querier, &tenant, ("cluster", &id.cluster), &filter, range).await?;
+            Ok::<_, Error>((id, origin))
+        };
+        let checks = stream::iter(tracker.due_origin_checks(now)).map(check);
+        let mut results = checks.buffer_unordered(CHECK_CONCURRENCY);
+        while let Some(result) = results.next().await {
+            match result {
+                Ok((id, origin)) => tracker.set_origin(&id, origin, now),
+                Err(error) => tracing::debug!(%error, "failed to check a cluster label"),
+            }
+        }
     }
 
     /// Checks each tenant for label collisions and, if it is time, for series growth.
@@ -234,9 +291,7 @@ impl SenderMonitor {
         let threshold = self.options.series_growth_threshold;
         let growth_interval = POLLS_PER_GROWTH_CHECK * self.poll_interval_ms();
         let check_growth = threshold > 0 && tracker.start_growth_check(now, growth_interval);
-        // Query only local series, because federated clusters monitor their own senders.
-        let local = self.deps.querier.local_querier();
-        let querier = local.as_ref().unwrap_or(&self.deps.querier);
+        let querier = &self.local_querier();
         let check = |tenant| async move {
             let collisions = collision::find(&**querier, &tenant, now).await;
             let spikes = match check_growth {
@@ -246,7 +301,7 @@ impl SenderMonitor {
             (collisions, spikes, tenant)
         };
         let checks = stream::iter(tracker.tenants().into_iter().map(check));
-        let mut results = checks.buffer_unordered(TENANT_CONCURRENCY);
+        let mut results = checks.buffer_unordered(CHECK_CONCURRENCY);
         while let Some((collisions, spikes, tenant)) = results.next().await {
             match collisions {
                 Ok(collisions) => tracker.set_collisions(&tenant, collisions),
@@ -265,14 +320,16 @@ impl SenderMonitor {
     }
 }
 
-fn count_active(by_tenant: &BTreeMap<String, Alerts>) -> usize {
-    by_tenant.values().flat_map(BTreeMap::values).filter(|alert| alert.is_active()).count()
+/// Returns the tenant and labels of each active alert.
+fn active_alerts(by_tenant: &BTreeMap<String, Alerts>) -> Vec<(&String, &Labels)> {
+    let all = by_tenant.iter().flat_map(|(tenant, all)| all.values().map(move |a| (tenant, a)));
+    all.filter(|(_, alert)| alert.is_active()).map(|(tenant, a)| (tenant, &a.labels)).collect()
 }
 
 #[async_trait]
 impl Senders for SenderMonitor {
     async fn senders(&self, tenant: TenantId) -> Result<Vec<v1::Sender>, Error> {
-        let mut senders = self.all_senders().await?;
+        let mut senders = self.all_senders().await?.senders;
         senders.retain(|sender| sender.tenant == tenant.as_str());
         Ok(senders)
     }

@@ -39,10 +39,10 @@ async fn poll_distributor(pool: &Pool, address: &Address) -> Result<Vec<v1::Send
 }
 
 /// Fetches the senders of all tenants from the owner.
-pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<Vec<v1::Sender>, Error> {
+pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<v1::SendersResponse, Error> {
     let mut client = ruler_client(pool, owner)?;
     let response = with_timeout(client.watched(v1::SendersRequest {})).await;
-    Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner().senders)
+    Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
 }
 
 /// Requests that the owner stop tracking `sender`.

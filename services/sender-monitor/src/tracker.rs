@@ -11,6 +11,7 @@ use varve_alerting::alerts::{self, Alert, Alerts, Conditions, Durations};
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
+use varve_service::LabelOrigin;
 use varve_wire::v1;
 
 use crate::metrics::Metrics;
@@ -18,17 +19,19 @@ use crate::{collision, growth, liveness};
 
 /// Time without samples after which a sender is no longer tracked.
 const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
-/// Interval between saves while the number of active alerts does not change.
+/// Maximum interval between checks of the origin of a sender's `cluster` label.
+const ORIGIN_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
+/// Interval between saves while the active alerts do not change.
 const SAVE_INTERVAL_MS: i64 = 5 * 60_000;
 /// Maximum size of the saved state.
 const MAX_OBJECT_BYTES: u64 = 64 << 20;
 
 /// The tenant and external labels that identify a sender.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-struct SenderId {
-    tenant: String,
-    cluster: String,
-    prometheus: String,
+pub(crate) struct SenderId {
+    pub(crate) tenant: String,
+    pub(crate) cluster: String,
+    pub(crate) prometheus: String,
     replica: String,
 }
 
@@ -36,6 +39,11 @@ impl SenderId {
     fn new(sender: &v1::Sender) -> Self {
         let v1::Sender { tenant, cluster, prometheus, replica, .. } = sender.clone();
         Self { tenant, cluster, prometheus, replica }
+    }
+
+    fn to_proto(&self) -> v1::Sender {
+        let Self { tenant, cluster, prometheus, replica } = self.clone();
+        v1::Sender { tenant, cluster, prometheus, replica, ..v1::Sender::default() }
     }
 
     /// Returns the label values of the per-sender metrics.
@@ -58,6 +66,30 @@ struct SenderStats {
     /// Samples per second between the last two polls.
     #[serde(skip)]
     rate: f64,
+    /// The origin of the `cluster` label, or `None` if it is not known yet.
+    #[serde(default)]
+    origin: Option<LabelOrigin>,
+    /// The times of this owner's first and last check of `origin`.
+    #[serde(skip)]
+    origin_checked_ms: Option<(i64, i64)>,
+}
+
+impl SenderStats {
+    /// Returns whether the entry represents a sender. Distributors also report one entry for each
+    /// `cluster` label that an exporter has set.
+    fn is_sender(&self) -> bool {
+        self.origin != Some(LabelOrigin::Exporter)
+    }
+
+    /// Returns whether the origin is not final and new samples may have changed it. The interval
+    /// between checks doubles, starting at one poll.
+    fn is_origin_check_due(&self, now: i64) -> bool {
+        self.origin != Some(LabelOrigin::Scraper)
+            && self.origin_checked_ms.is_none_or(|(first, last)| {
+                let may_have_changed = self.seen_ms > last || first == last;
+                may_have_changed && now - last >= ORIGIN_CHECK_INTERVAL_MS.min(last - first)
+            })
+    }
 }
 
 /// Alert conditions that currently hold, by tenant.
@@ -102,27 +134,39 @@ fn path() -> ObjectPath {
     paths::rules_state().join("senders.json")
 }
 
+impl SavedState {
+    /// Reads the state. A missing or invalid object is treated as an empty state.
+    async fn read(bucket: &Bucket) -> Result<Self, Error> {
+        match bucket.get(&path(), MAX_OBJECT_BYTES).await {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
+            Err(error) if error.is_not_found() => Ok(Self::default()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Returns the tenant's alerts as the owner last saved them.
+pub(crate) async fn saved_alerts(bucket: &Bucket, tenant: &TenantId) -> Result<Alerts, Error> {
+    let mut saved = SavedState::read(bucket).await?;
+    Ok(by_labels(saved.alerts.remove(tenant.as_str()).unwrap_or_default()))
+}
+
+fn by_labels(alerts: Vec<Alert>) -> Alerts {
+    alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect()
+}
+
 impl Tracker {
-    /// Loads the state that the previous owner saved. A missing or invalid object is treated as
-    /// an empty state.
+    /// Loads the state that the previous owner saved.
     pub(crate) async fn load(
         bucket: &Bucket,
         now: i64,
         down_after_ms: i64,
         metrics: Metrics,
     ) -> Result<Self, Error> {
-        let saved = match bucket.get(&path(), MAX_OBJECT_BYTES).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
-            Err(error) if error.is_not_found() => SavedState::default(),
-            Err(error) => return Err(error.into()),
-        };
-        Ok(Self::new(saved, now, down_after_ms, metrics))
+        Ok(Self::new(SavedState::read(bucket).await?, now, down_after_ms, metrics))
     }
 
     fn new(saved: SavedState, now: i64, down_after_ms: i64, metrics: Metrics) -> Self {
-        let by_labels = |alerts: Vec<Alert>| -> Alerts {
-            alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect()
-        };
         let alerts = saved.alerts.into_iter().map(|(tenant, list)| (tenant, by_labels(list)));
         let alerts: BTreeMap<String, Alerts> = alerts.collect();
         let active = |name: &str| -> ConditionsByTenant {
@@ -174,11 +218,13 @@ impl Tracker {
                 let stats = self.senders.entry(id.clone()).or_default();
                 let new = increase(sender.samples, samples_before);
                 stats.samples += new;
-                self.metrics.samples.with_label_values(&values).inc_by(new);
+                if stats.is_sender() {
+                    self.metrics.samples.with_label_values(&values).inc_by(new);
+                }
                 stats.rate += new as f64 / elapsed_seconds;
                 for (reason, count) in refused {
                     let new = increase(count, refused_before.get(&reason).copied().unwrap_or(0));
-                    if new > 0 {
+                    if new > 0 && stats.is_sender() {
                         stats.last_refusal.clone_from(&sender.last_refusal);
                         let [tenant, cluster, prometheus, replica] = values;
                         let values = [tenant, cluster, prometheus, replica, &reason];
@@ -198,9 +244,28 @@ impl Tracker {
             }
             is_recent
         });
-        for (id, stats) in &self.senders {
+        for (id, stats) in self.senders.iter().filter(|(_, stats)| stats.is_sender()) {
             let lag = (now - stats.newest_ms) as f64 / 1_000.0;
             self.metrics.lag.with_label_values(&id.label_values()).set(lag);
+        }
+    }
+
+    /// Returns the entries whose `cluster` label must be checked, each with the timestamp of its
+    /// newest sample. Entries that were never checked come first.
+    pub(crate) fn due_origin_checks(&self, now: i64) -> Vec<(SenderId, i64)> {
+        let all = self.senders.iter().filter(|(id, _)| !id.cluster.is_empty());
+        let mut due: Vec<_> = all.filter(|(_, stats)| stats.is_origin_check_due(now)).collect();
+        due.sort_by_key(|(_, stats)| stats.origin_checked_ms.map(|(_, last)| last));
+        due.into_iter().map(|(id, stats)| (id.clone(), stats.newest_ms)).collect()
+    }
+
+    /// Records the result of an origin check. `None` keeps the previous origin.
+    pub(crate) fn set_origin(&mut self, id: &SenderId, origin: Option<LabelOrigin>, now: i64) {
+        let Some(stats) = self.senders.get_mut(id) else { return };
+        stats.origin_checked_ms = Some((stats.origin_checked_ms.map_or(now, |(at, _)| at), now));
+        stats.origin = origin.or(stats.origin);
+        if !stats.is_sender() {
+            self.metrics.remove(id.label_values(), stats.refused.keys());
         }
     }
 
@@ -275,23 +340,24 @@ impl Tracker {
 
     /// Returns the status of the senders of all tenants.
     pub(crate) fn senders(&self, now: i64) -> Vec<v1::Sender> {
-        let status = |(id, stats): (&SenderId, &SenderStats)| {
-            let SenderId { tenant, cluster, prometheus, replica } = id.clone();
-            v1::Sender {
-                tenant,
-                cluster,
-                prometheus,
-                replica,
-                newest_ms: stats.newest_ms,
-                seen_ms: stats.seen_ms,
-                samples: stats.samples,
-                refused: stats.refused.clone().into_iter().collect(),
-                last_refusal: stats.last_refusal.clone(),
-                rate: stats.rate,
-                down: self.is_down(stats, now),
-            }
+        let status = |(id, stats): (&SenderId, &SenderStats)| v1::Sender {
+            newest_ms: stats.newest_ms,
+            seen_ms: stats.seen_ms,
+            samples: stats.samples,
+            refused: stats.refused.clone().into_iter().collect(),
+            last_refusal: stats.last_refusal.clone(),
+            rate: stats.rate,
+            down: self.is_down(stats, now),
+            ..id.to_proto()
         };
-        self.senders.iter().map(status).collect()
+        self.senders.iter().filter(|(_, stats)| stats.is_sender()).map(status).collect()
+    }
+
+    /// Returns the status of the senders of all tenants, and the forgotten senders.
+    pub(crate) fn status(&self, now: i64) -> v1::SendersResponse {
+        let forgotten = self.forgotten.iter();
+        let forgotten = forgotten.map(|(id, at)| v1::Sender { seen_ms: *at, ..id.to_proto() });
+        v1::SendersResponse { senders: self.senders(now), forgotten: forgotten.collect() }
     }
 
     /// Updates the alerts from the latest statistics and checks, and returns them by tenant.
@@ -343,7 +409,7 @@ impl Drop for Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::liveness::stale_clusters;
+    use crate::liveness::inactive_clusters;
 
     const MINUTE: i64 = 60_000;
 
@@ -395,12 +461,16 @@ mod tests {
         let senders = tracker.senders(minute);
         assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
         assert_eq!(firing(&mut tracker, 8), 0);
-        assert_eq!(stale_clusters(&senders, minute - MINUTE).len(), 0);
+        assert_eq!(inactive_clusters(&tracker.status(minute), minute - MINUTE).stale.len(), 0);
         tracker.record_reports(vec![], 14 * MINUTE);
         assert_eq!(firing(&mut tracker, 14), 1);
-        assert_eq!(stale_clusters(&tracker.senders(14 * MINUTE), 9 * MINUTE).len(), 1);
+        assert_eq!(inactive_clusters(&tracker.status(14 * MINUTE), 9 * MINUTE).stale.len(), 1);
         let now = 15 * MINUTE;
-        assert!(tracker.forget(&sender("a", 0, 0), now) && tracker.forget(&sender("b", 0, 0), now));
+        // The cluster is forgotten together with its last sender.
+        for (replica, forgotten) in [("a", 0), ("b", 1)] {
+            assert!(tracker.forget(&sender(replica, 0, 0), now));
+            assert_eq!(inactive_clusters(&tracker.status(now), 0).forgotten.len(), forgotten);
+        }
         assert_eq!(firing(&mut tracker, 15), 0);
         // The distributor still reports a forgotten sender. It reappears only after a new write.
         tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], 16 * MINUTE);

@@ -1,7 +1,11 @@
-//! Tests for the ruler: backfill, restarts, problem reporting and rule uploads.
+//! Tests for the ruler: alert state, backfill, `for_each`, restarts, the API and rule uploads.
 
+mod alert_state;
 mod backfill;
 mod cluster_status;
+mod for_each;
 mod generator;
+mod listing;
 mod restarts;
+mod setup;
 mod uploads;

@@ -3,15 +3,18 @@
 //! Rules are evaluated in order, and each sees the output of the rules before it. Output is written
 //! in batches: before a rule that may read it, and at the end.
 
+use std::sync::Arc;
+
 use futures::StreamExt;
 use parking_lot::Mutex;
 use varve_model::{Error, LabelSet};
 use varve_promql::value::InstantSample;
 
 use super::results::{alert_samples, recording_samples};
+use super::state::Gap;
 use super::{GroupRunner, GroupState, RuleState};
 use crate::rules::{Group, Kind, Rule};
-use varve_alerting::alerts;
+use varve_alerting::alerts::{self, Durations};
 use varve_service::OutputSample;
 
 /// Maximum number of rules in one batch. The output of a batch is held in memory until it is
@@ -25,39 +28,30 @@ impl GroupRunner {
     /// which is false for catch-up and backfill.
     pub(super) async fn evaluate(&self, state: &Mutex<GroupState>, at: i64, is_live: bool) -> bool {
         let Ok(_permit) = self.shared.permits.acquire().await else { return false };
-        let (group, started) = (self.group(), self.shared.clock.monotonic());
+        let (group, started) = (Arc::clone(&state.lock().group), self.shared.clock.monotonic());
         let started_ms = self.shared.clock.now_ms();
         if is_live {
             let lag_ms = started_ms.saturating_sub(at);
             self.shared.metrics.lag.observe(lag_ms.max(0) as f64 / 1_000.0);
         }
-        let (mut is_complete, mut next) = (true, 0);
+        let (mut failed, mut next) = (0, 0);
         while next < group.rules.len() {
             for outcome in self.evaluate_batch(&group, next, state, at, is_live).await {
-                is_complete &=
-                    outcome.as_ref().err().is_none_or(|error| !error.kind.is_retryable());
+                failed += usize::from(outcome.as_ref().is_err_and(|e| e.kind.is_retryable()));
                 self.record_outcome(&group, next, state, at, outcome);
                 next += 1;
             }
         }
-        let orphaned_series = std::mem::take(&mut state.lock().orphaned_series);
-        if !orphaned_series.is_empty() {
-            let current: Vec<LabelSet> =
-                state.lock().rules.iter().map(|r| r.written.clone()).collect();
-            let stale = orphaned_series
-                .into_iter()
-                .filter(|labels| current.iter().all(|k| !k.contains(labels)));
-            let markers = stale.map(|labels| (labels, None));
-            let write = self.shared.storage.write(&group.key.tenant, markers, at - group.offset);
-            if let Err(error) = write.await {
-                tracing::warn!(group = group.key.name, %error, "failed to write staleness markers for deleted rules");
-            }
-        }
+        self.mark_orphans_stale(state, at).await;
         let duration = self.shared.clock.monotonic().saturating_duration_since(started);
         self.shared.metrics.group_duration.observe(duration.as_secs_f64());
         let mut state = state.lock();
-        (state.evaluated_ms, state.started_ms, state.duration) = (at, started_ms, duration);
-        is_complete
+        (state.started_ms, state.duration) = (started_ms, duration);
+        // If every rule failed, the next owner must catch up on this slot.
+        if failed == 0 || failed < group.rules.len() {
+            state.evaluated_ms = at;
+        }
+        failed == 0
     }
 
     /// Evaluates one batch of rules and writes their output. The batch starts at index `first` and
@@ -169,17 +163,23 @@ impl GroupRunner {
                     Err(error) => {
                         // Keep sending the firing alerts although the evaluation failed. Only a
                         // successful evaluation can resolve them.
-                        with_state(&mut |state| {
-                            if is_live {
-                                self.send_alerts(group, &rule.expr, &mut state.alerts, at);
+                        if is_live {
+                            let mut state = state.lock();
+                            if error.kind.is_retryable() {
+                                state.rules[i].gap.get_or_insert(Gap::Open);
                             }
-                        });
+                            self.send_alerts(&mut state, i, at);
+                        }
                         return Err(error);
                     }
                 };
                 let mut output = Ok(Vec::new());
                 with_state(&mut |state| {
-                    alerts::update(&mut state.alerts, &conditions, at, *durations);
+                    let durations = match state.resume(at, durations.for_ms) {
+                        true => *durations,
+                        false => Durations { for_ms: i64::MAX, ..*durations },
+                    };
+                    alerts::update(&mut state.alerts, &conditions, at, durations);
                     let active = state.alerts.values().filter(|alert| alert.is_active()).count();
                     if group.limit > 0 && active > group.limit {
                         alerts::resolve_all(&mut state.alerts, at);
@@ -189,10 +189,10 @@ impl GroupRunner {
                     } else {
                         output = Ok(alert_samples(rule, &state.alerts));
                     }
-                    if is_live {
-                        self.send_alerts(group, &rule.expr, &mut state.alerts, at);
-                    }
                 });
+                if is_live {
+                    self.send_alerts(&mut state.lock(), i, at);
+                }
                 output?
             }
         };
@@ -209,7 +209,7 @@ impl GroupRunner {
     /// one) wrote at `at`, by repeating the queries. Returns `false` after a retryable error.
     pub(super) async fn recover_written_series(&self, state: &Mutex<GroupState>, at: i64) -> bool {
         let Ok(_permit) = self.shared.permits.acquire().await else { return false };
-        let group = self.group();
+        let group = Arc::clone(&state.lock().group);
         let exprs = group.rules.iter().map(|rule| rule.expr.as_str());
         let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
         for (i, rule) in group.rules.iter().enumerate() {

@@ -1,25 +1,34 @@
-//! A rule group that this node evaluates, and its in-memory state.
+//! A rule group that this node evaluates.
 
+mod adoption;
 mod backfill;
+mod catch_up;
 mod evaluation;
 mod lifecycle;
+mod removal;
 mod results;
+mod state;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
-use varve_bucket::Bucket;
-use varve_model::{LabelSet, Labels};
-use varve_runtime::{Clock, RateLimitedLog};
-
-use crate::metrics::Metrics;
-use crate::rules::{ForEachValue, Group, Rule};
-use crate::storage::Storage;
-use crate::{PausedClusters, state};
+use tokio::sync::{Notify, Semaphore, watch};
 use varve_alerting::Notifier;
-use varve_alerting::alerts::{self, Alerts};
+use varve_alerting::alerts::Alert;
+use varve_bucket::Bucket;
+use varve_model::Labels;
+use varve_runtime::{Clock, RateLimitedLog};
+use varve_service::InactiveClusters;
+
+use crate::discovery::Groups;
+use crate::for_each::CLUSTER_LABEL;
+use crate::metrics::Metrics;
+use crate::rules::{ForEachValue, Group, GroupKey, Rule};
+use crate::state::SavedState;
+use crate::storage::Storage;
+pub(crate) use adoption::SearchCache;
+pub(crate) use state::{GroupState, RuleState};
 
 /// The dependencies and settings shared by all groups. Durations are in milliseconds.
 pub(crate) struct Shared {
@@ -30,117 +39,91 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) permits: Semaphore,
     pub(crate) failure_log: RateLimitedLog,
-    pub(crate) paused_clusters: PausedClusters,
+    pub(crate) inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
+    /// The groups of all rulers, or `None` before the first discovery.
+    pub(crate) groups: watch::Sender<Option<Arc<Groups>>>,
+    pub(crate) search_cache: tokio::sync::Mutex<SearchCache>,
     pub(crate) external_labels: Labels,
     pub(crate) resend_delay: i64,
     pub(crate) catch_up_window: i64,
 }
 
-/// The state of a rule between evaluations.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RuleState {
-    /// The series that the last evaluation wrote.
-    written: LabelSet,
-    pub(crate) alerts: Alerts,
-    pub(crate) error: Option<String>,
-    /// Start of the last evaluation, in milliseconds since the epoch.
-    pub(crate) started_ms: i64,
-    pub(crate) duration: Duration,
-}
-
-/// The state of a group between evaluations.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct GroupState {
-    /// One entry per rule, in rule order.
-    pub(crate) rules: Vec<RuleState>,
-    /// The last evaluated slot, in milliseconds since the epoch.
-    pub(crate) evaluated_ms: i64,
-    /// The actual start of the last evaluation.
-    pub(crate) started_ms: i64,
-    pub(crate) duration: Duration,
-    /// Series of deleted rules, which still need staleness markers.
-    orphaned_series: LabelSet,
+impl Shared {
+    /// Returns whether any group with the tenant and `for_each` value of `key` has a matching rule.
+    fn has_rule(&self, key: &GroupKey, matches: impl Fn(&Rule) -> bool) -> bool {
+        let groups = self.groups.borrow().clone().unwrap_or_default();
+        let in_scope = groups.values().filter(|group| group.key.has_scope_of(key));
+        in_scope.flat_map(|group| &group.rules).any(matches)
+    }
 }
 
 /// Evaluates one group and holds its state.
 pub(crate) struct GroupRunner {
     shared: Arc<Shared>,
+    /// The latest definition. The group's task applies it to `state` between evaluations.
     group: Mutex<Arc<Group>>,
     state: Mutex<GroupState>,
+    is_restored: AtomicBool,
     changed: Notify,
 }
 
 impl GroupRunner {
     pub(crate) fn new(shared: Arc<Shared>, group: Arc<Group>) -> Self {
-        let rules = group.rules.iter().map(|_| RuleState::default()).collect();
-        let state = GroupState { rules, ..GroupState::default() };
-        Self { shared, group: Mutex::new(group), state: Mutex::new(state), changed: Notify::new() }
+        let now = shared.clock.now_ms();
+        Self {
+            shared,
+            state: Mutex::new(GroupState::new(Arc::clone(&group), SavedState::default(), now)),
+            group: Mutex::new(group),
+            is_restored: AtomicBool::new(false),
+            changed: Notify::new(),
+        }
     }
 
     pub(crate) fn group(&self) -> Arc<Group> {
         Arc::clone(&self.group.lock())
     }
 
-    pub(crate) fn state(&self) -> GroupState {
+    fn state(&self) -> GroupState {
         self.state.lock().clone()
     }
 
-    /// Replaces the group's definition.
-    ///
-    /// Unchanged rules keep their state. Alerts of deleted rules are resolved immediately, and
-    /// their series are marked stale by the next evaluation.
+    /// Returns the state under the latest definition, or `None` until the saved state is restored.
+    pub(crate) fn current_state(&self) -> Option<GroupState> {
+        let mut state = self.is_restored.load(Ordering::Acquire).then(|| self.state())?;
+        state.switch_to(&self.group(), self.shared.clock.now_ms());
+        Some(state)
+    }
+
+    /// Replaces the group's definition. An evaluation in progress finishes with the old one.
     pub(crate) fn replace(&self, group: Arc<Group>) {
-        let old = std::mem::replace(&mut *self.group.lock(), Arc::clone(&group));
-        let mut state = self.state.lock();
-        let mut unmatched: Vec<(String, RuleState)> =
-            old.rules.iter().map(Rule::identity).zip(state.rules.drain(..)).collect();
-        for rule in &group.rules {
-            let same = unmatched.iter().position(|(identity, _)| *identity == rule.identity());
-            state.rules.push(same.map(|at| unmatched.remove(at).1).unwrap_or_default());
-        }
-        let now = self.shared.clock.now_ms();
-        for (_, mut rule) in unmatched {
-            state.orphaned_series.extend(rule.written.drain());
-            alerts::resolve_all(&mut rule.alerts, now);
-            self.send_alerts(&group, "", &mut rule.alerts, now);
-        }
-        drop(state);
+        *self.group.lock() = group;
         self.changed.notify_one();
     }
 
-    /// Cleans up after the group was deleted: resolves its alerts, marks its series stale, and
-    /// deletes its saved state.
-    pub(crate) async fn clean_up(&self) {
-        let (group, now) = (self.group(), self.shared.clock.now_ms());
-        let mut written = std::mem::take(&mut self.state.lock().orphaned_series);
-        for rule in &mut self.state.lock().rules {
-            written.extend(rule.written.drain());
-            alerts::resolve_all(&mut rule.alerts, now);
-            self.send_alerts(&group, "", &mut rule.alerts, now);
-        }
-        let markers = written.into_iter().map(|labels| (labels, None));
-        let tenant = &group.key.tenant;
-        if let Err(error) = self.shared.storage.write(tenant, markers, now - group.offset).await {
-            tracing::warn!(group = group.key.name, %error, "failed to write staleness markers for deleted group");
-        }
-        if let Err(error) = state::delete(&self.shared.bucket, &group.key).await {
-            tracing::warn!(group = group.key.name, %error, "failed to delete the state of deleted group");
-        }
-    }
-
-    /// Sends the alerts that are due.
-    fn send_alerts(&self, group: &Group, expr: &str, alerts: &mut Alerts, at: i64) {
-        let timing = (group.interval, self.shared.resend_delay);
-        self.shared.notifier.send_due(alerts.values_mut(), at, timing, expr);
+    /// Sends the alerts of rule `i` that are due.
+    ///
+    /// Alertmanager identifies alerts only by their labels. A resolved alert is therefore withheld
+    /// while another rule of the group fires an alert with the same labels.
+    fn send_alerts(&self, state: &mut GroupState, i: usize, at: i64) {
+        let mut alerts = std::mem::take(&mut state.rules[i].alerts);
+        let fires_elsewhere = |alert: &Alert| {
+            let mut others = state.rules.iter().filter_map(|rule| rule.alerts.get(&alert.labels));
+            others.any(Alert::is_firing)
+        };
+        let due = alerts.values_mut().filter(|alert| alert.is_active() || !fires_elsewhere(alert));
+        let timing = (state.group.interval, self.shared.resend_delay);
+        self.shared.notifier.send_due(due, at, timing, &state.group.rules[i].expr);
+        state.rules[i].alerts = alerts;
     }
 
     /// Returns whether evaluation is paused because the group's `for_each` cluster has no recent
     /// samples. If the group were evaluated, its rules would treat all series of that cluster as
     /// absent.
-    fn is_paused(&self, group: &Group) -> bool {
-        let Some(ForEachValue { label, value }) = &group.key.each else { return false };
-        let cluster = (group.key.tenant.clone(), value.clone());
-        let paused = self.shared.paused_clusters.borrow();
-        label == "cluster" && paused.as_ref().is_some_and(|paused| paused.contains(&cluster))
+    fn is_paused(&self) -> bool {
+        let GroupKey { tenant, each, .. } = &self.group().key;
+        let Some(ForEachValue { label, value }) = each else { return false };
+        let cluster = (tenant.clone(), value.clone());
+        let inactive = self.shared.inactive_clusters.borrow();
+        label == CLUSTER_LABEL && inactive.as_ref().is_some_and(|all| all.stale.contains(&cluster))
     }
 }

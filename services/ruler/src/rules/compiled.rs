@@ -80,9 +80,23 @@ impl GroupKey {
     /// Returns the key as one string. The format must not change, because the hash of the string
     /// determines which ruler owns the group and where its state is stored.
     pub(crate) fn id(&self) -> String {
-        let Self { tenant, file, name, each } = self;
-        let each = each.as_ref().map(|each| format!("{}={}", each.label, each.value));
-        format!("{tenant}\n{file}\n{name}\n{}", each.unwrap_or_default())
+        format!("{}\n{}\n{}\n{}", self.tenant, self.file, self.name, self.each_text())
+    }
+
+    /// Returns whether both groups have the same tenant and `for_each` value. Rules can move only
+    /// between such groups.
+    pub(crate) fn has_scope_of(&self, other: &Self) -> bool {
+        (&self.tenant, &self.each) == (&other.tenant, &other.each)
+    }
+
+    /// Like [`Self::has_scope_of`], for a group of which only the [`Self::id`] is known.
+    pub(crate) fn has_scope_of_id(&self, id: &str) -> bool {
+        id.starts_with(&format!("{}\n", self.tenant))
+            && id.ends_with(&format!("\n{}", self.each_text()))
+    }
+
+    fn each_text(&self) -> String {
+        self.each.as_ref().map(|each| format!("{}={}", each.label, each.value)).unwrap_or_default()
     }
 }
 
@@ -234,8 +248,8 @@ impl Rule {
         names.iter().any(|name| selectors.iter().any(|selector| selects(selector, name)))
     }
 
-    /// Returns the rule's kind, name and labels. A rule keeps its state across changes of the group
-    /// as long as this identity is unchanged.
+    /// Returns the rule's kind, name and labels. The format must not change, because the string is
+    /// stored in the bucket.
     pub(crate) fn identity(&self) -> String {
         let kind = if matches!(self.kind, Kind::Record) { "record" } else { "alert" };
         format!("{kind} {} {:?}", self.name, self.labels)

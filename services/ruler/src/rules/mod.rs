@@ -4,6 +4,7 @@
 mod compiled;
 mod files;
 mod format;
+mod signature;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -11,4 +12,5 @@ mod tests;
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
 pub(crate) use files::{CachedFile, paths};
 pub(crate) use format::{GroupConfig, Strategy};
+pub(crate) use signature::{Signature, predecessors};
 pub(crate) use stored::RuleStore;

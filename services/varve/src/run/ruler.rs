@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
-use varve_ruler::Ruler;
+use varve_ruler::{BuiltinGroup, Ruler};
 use varve_sender_monitor::SenderMonitor;
 use varve_service::{Querier, Writer};
 use varve_wire::status::status;
@@ -71,7 +71,6 @@ impl RulerServices {
         };
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
-        let monitor = Arc::clone(&sender_monitor);
         let deps = varve_ruler::Deps {
             querier,
             writer,
@@ -80,8 +79,9 @@ impl RulerServices {
             rulers,
             pool: Arc::clone(&shared.pool),
             clock: Arc::clone(&shared.clock),
-            paused_clusters: sender_monitor.stale_clusters(),
-            builtin_group: Box::new(move |tenant| monitor.rule_group(tenant)),
+            inactive_clusters: sender_monitor.inactive_clusters(),
+            builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
+            has_role: shared.config.has(Role::Ruler),
             registry: shared.registry.clone(),
         };
         let ruler = Arc::new(varve_ruler::start(config.clone(), deps)?);
@@ -107,6 +107,20 @@ impl RulerServices {
     }
 }
 
+/// Presents the alerts of the sender monitor to the ruler.
+struct SenderAlerts(Arc<SenderMonitor>);
+
+#[async_trait]
+impl BuiltinGroup for SenderAlerts {
+    fn local(&self, tenant: &TenantId) -> Option<v1::RuleGroup> {
+        self.0.rule_group(tenant)
+    }
+
+    async fn saved(&self, tenant: &TenantId) -> Result<v1::RuleGroup, Error> {
+        self.0.saved_rule_group(tenant).await
+    }
+}
+
 fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
     let cluster = shared.cluster.clone();
     Arc::new(move || RoleMembers {
@@ -119,15 +133,26 @@ fn to_status(error: Error) -> Status {
     status(error.kind, error.message)
 }
 
+fn tenant(request: Request<v1::GroupsRequest>) -> Result<TenantId, Status> {
+    TenantId::new(&request.into_inner().tenant)
+        .map_err(|e| status(ErrorKind::Invalid, e.to_string()))
+}
+
 #[async_trait]
 impl v1::ruler_server::Ruler for RulerServices {
     async fn groups(
         &self,
         request: Request<v1::GroupsRequest>,
     ) -> Result<Response<v1::GroupsResponse>, Status> {
-        let tenant = TenantId::new(&request.into_inner().tenant);
-        let tenant = tenant.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
-        Ok(Response::new(v1::GroupsResponse { groups: self.ruler.local_groups(&tenant) }))
+        Ok(Response::new(self.ruler.local_groups(&tenant(request)?)))
+    }
+
+    async fn all_groups(
+        &self,
+        request: Request<v1::GroupsRequest>,
+    ) -> Result<Response<v1::GroupsResponse>, Status> {
+        let groups = self.ruler.all_groups(&tenant(request)?).await.map_err(to_status)?;
+        Ok(Response::new(v1::GroupsResponse { groups, builtin: None }))
     }
 
     async fn reload(
@@ -142,8 +167,7 @@ impl v1::ruler_server::Ruler for RulerServices {
         &self,
         _: Request<v1::SendersRequest>,
     ) -> Result<Response<v1::SendersResponse>, Status> {
-        let senders = self.sender_monitor.local_senders().await.map_err(to_status)?;
-        Ok(Response::new(v1::SendersResponse { senders }))
+        Ok(Response::new(self.sender_monitor.local_senders().await.map_err(to_status)?))
     }
 
     async fn forget(

@@ -1,0 +1,100 @@
+//! Determines whether a label value identifies a sender or comes from an exporter.
+//!
+//! Prometheus does not replace a label that an exporter has set, so the series of an Elasticsearch
+//! exporter keep their own `cluster` label. The `up` series of the same target is created by
+//! Prometheus, and has the external label instead.
+
+use std::collections::BTreeSet;
+
+use futures::StreamExt;
+use serde::{Deserialize, Serialize};
+use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+
+use crate::{Querier, SeriesQuery};
+
+/// Maximum number of series from which targets are taken.
+const SAMPLED_SERIES: usize = 32;
+/// Maximum number of targets whose `up` series is looked up.
+const SAMPLED_TARGETS: usize = 4;
+/// Extension of the time range in which a target's `up` series is looked up. Series lists match
+/// ranges only approximately, so `up` can leave a range before the target's other series do.
+const TARGET_LOOKBACK_MS: i64 = 86_400_000;
+
+/// The origin of a label value. The serialized names are stored in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LabelOrigin {
+    /// An `up` series has the value, so it is an external label or a target label.
+    Scraper,
+    /// The series with the value come from targets whose `up` series do not have it.
+    Exporter,
+    /// The series with the value have no `up` series. This is normal for OTLP.
+    Unscraped,
+}
+
+/// Returns the origin of `label="value"` in the series that also match `filter`, or `None` if no
+/// such series exists in `range`. Reads the labels of a few series, and no samples.
+///
+/// # Errors
+/// Fails if the series cannot be listed.
+pub async fn label_origin(
+    querier: &dyn Querier,
+    tenant: &TenantId,
+    (label, value): (&str, &str),
+    filter: &[Matcher],
+    range: TimeRange,
+) -> Result<Option<LabelOrigin>, Error> {
+    let is_not = |name, value| {
+        Matcher::new(MatchOp::NotEqual, name, value).map_err(|e| Error::invalid(e.to_string()))
+    };
+    let with_value =
+        |more: &[Matcher]| [&[Matcher::equal(label, value)][..], filter, more].concat();
+    let up = Matcher::equal(METRIC_NAME, "up");
+    let selector = with_value(std::slice::from_ref(&up));
+    if !list(querier, tenant, selector, range, 1).await?.is_empty() {
+        return Ok(Some(LabelOrigin::Scraper));
+    }
+    let mut series = Vec::new();
+    // Prefer the series that identify their target most precisely.
+    for more in [vec![is_not("instance", "")?], vec![is_not("job", "")?], Vec::new()] {
+        if series.is_empty() {
+            series = list(querier, tenant, with_value(&more), range, SAMPLED_SERIES).await?;
+        }
+    }
+    if series.is_empty() {
+        return Ok(None);
+    }
+    let names = ["job", "instance", "prometheus"];
+    let targets: BTreeSet<_> = series.iter().map(|s| names.map(|name| s.get(name))).collect();
+    let range = TimeRange { start: range.start.saturating_sub(TARGET_LOOKBACK_MS), ..range };
+    for target in targets.into_iter().take(SAMPLED_TARGETS) {
+        let mut selector = vec![up.clone(), is_not(label, value)?];
+        selector.extend(names.iter().zip(target).map(|(name, value)| Matcher::equal(name, value)));
+        let [job, instance, _] = target;
+        let has_no_target = job.is_empty() && instance.is_empty();
+        if has_no_target || list(querier, tenant, selector, range, 1).await?.is_empty() {
+            return Ok(Some(LabelOrigin::Unscraped));
+        }
+    }
+    Ok(Some(LabelOrigin::Exporter))
+}
+
+/// Returns about `limit` of the series that match `selector`.
+async fn list(
+    querier: &dyn Querier,
+    tenant: &TenantId,
+    selector: Vec<Matcher>,
+    range: TimeRange,
+    limit: usize,
+) -> Result<Vec<Labels>, Error> {
+    let (selectors, range) = (vec![selector], Some(range));
+    let query = SeriesQuery { selectors, range, limit, ..SeriesQuery::default() };
+    let mut batches = querier.series(tenant.clone(), query).await?.value;
+    let mut series = Vec::new();
+    while series.len() < limit
+        && let Some(batch) = batches.next().await
+    {
+        series.extend(batch?.0);
+    }
+    Ok(series)
+}

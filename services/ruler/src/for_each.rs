@@ -1,0 +1,176 @@
+//! Determines the label values for which `for_each` groups are evaluated.
+//!
+//! A value is active if it has recent samples that the groups did not write themselves. A value of
+//! the `cluster` label must also belong to a sender rather than an exporter.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_promql::value::QueryValue;
+use varve_service::{LabelOrigin, SeriesQuery, internal_query, label_origin};
+
+use crate::group::Shared;
+
+/// The label that identifies the cluster of a sender.
+pub(crate) const CLUSTER_LABEL: &str = "cluster";
+/// Time for which a value stays active without samples.
+const LOOKBACK_MS: i64 = 3_600_000;
+/// Maximum interval between checks of an active value.
+const ACTIVE_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
+/// Maximum interval between checks of an inactive value.
+const INACTIVE_CHECK_INTERVAL_MS: i64 = 30_000;
+/// Maximum number of values that are checked concurrently.
+const CHECK_CONCURRENCY: usize = 8;
+
+/// The values of one label in one tenant. Times are in milliseconds since the epoch.
+#[derive(Default)]
+pub(crate) struct LabelValues {
+    /// The last check of each value with recent samples, or `None` before the first refresh.
+    checks: Option<BTreeMap<String, Check>>,
+    /// The clusters whose groups are paused. They stay active without samples.
+    paused: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy)]
+struct Check {
+    is_active: bool,
+    /// The time at which the value first appeared. New values are checked more often.
+    first_ms: i64,
+    checked_ms: i64,
+    /// The time at which the cluster's last sender was forgotten, as of this check.
+    forgotten_ms: Option<i64>,
+}
+
+impl Check {
+    fn is_due(&self, forgotten_ms: Option<i64>, now: i64) -> bool {
+        let longest = match self.is_active {
+            true => ACTIVE_CHECK_INTERVAL_MS,
+            false => INACTIVE_CHECK_INTERVAL_MS,
+        };
+        forgotten_ms != self.forgotten_ms
+            || now - self.checked_ms >= longest.min(self.checked_ms - self.first_ms)
+    }
+}
+
+/// The parameters of one refresh.
+pub(crate) struct LabelQuery<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) label: &'a str,
+    /// The names of the recorded metrics that do not keep a value active.
+    pub(crate) recorded: BTreeSet<String>,
+}
+
+impl LabelValues {
+    /// Returns the active values, sorted.
+    pub(crate) fn active(&self) -> BTreeSet<&String> {
+        let active = self.checks.iter().flatten().filter(|(_, check)| check.is_active);
+        active.map(|(value, _)| value).chain(&self.paused).collect()
+    }
+
+    /// Updates the values.
+    ///
+    /// # Errors
+    /// Fails if a query fails. The values that it concerns keep their status.
+    pub(crate) async fn refresh(&mut self, query: &LabelQuery<'_>) -> Result<(), Error> {
+        let LabelQuery { shared, tenant, label, .. } = *query;
+        let now = shared.clock.now_ms();
+        let inactive = shared.inactive_clusters.borrow().clone();
+        let inactive = inactive.filter(|_| label == CLUSTER_LABEL).unwrap_or_default();
+        let paused = inactive.stale.into_iter().filter(|(owner, _)| owner == tenant);
+        self.paused = paused.map(|(_, cluster)| cluster).collect();
+
+        let values = query.recent_values(now).await?;
+        let is_first_refresh = self.checks.is_none();
+        let checks = self.checks.get_or_insert_default();
+        checks.retain(|value, _| values.contains(value));
+        let mut due = Vec::new();
+        for value in values {
+            let forgotten_ms = inactive.forgotten.get(&(tenant.clone(), value.clone())).copied();
+            if checks.get(&value).is_none_or(|check| check.is_due(forgotten_ms, now)) {
+                due.push((value, forgotten_ms));
+            }
+        }
+        let check = |(value, forgotten_ms): (String, Option<i64>)| async move {
+            (query.origin(&value, forgotten_ms, now).await, value, forgotten_ms)
+        };
+        let mut results = stream::iter(due).map(check).buffer_unordered(CHECK_CONCURRENCY);
+        let mut outcome = Ok(());
+        while let Some((origin, value, forgotten_ms)) = results.next().await {
+            let previous = checks.get(&value);
+            let is_active = match origin {
+                Ok(None) => false,
+                Ok(Some(_)) if label != CLUSTER_LABEL => true,
+                Ok(Some(LabelOrigin::Scraper)) => true,
+                Ok(Some(LabelOrigin::Exporter)) => false,
+                // An exporter's series can arrive before the `up` series of its target, so a new
+                // value needs a second check.
+                Ok(Some(LabelOrigin::Unscraped)) => is_first_refresh || previous.is_some(),
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            };
+            let first_ms = previous.map_or(now, |check| check.first_ms);
+            checks.insert(value, Check { is_active, first_ms, checked_ms: now, forgotten_ms });
+        }
+        outcome
+    }
+}
+
+impl LabelQuery<'_> {
+    /// Returns the values of the label in all recent series, including rule output.
+    async fn recent_values(&self, now: i64) -> Result<BTreeSet<String>, Error> {
+        let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
+        let query = SeriesQuery { range, ..SeriesQuery::default() };
+        let querier = &self.shared.storage.querier;
+        let response = querier.label_values(self.tenant.clone(), self.label.to_owned(), query);
+        let mut batches = response.await?.value;
+        let mut values = BTreeSet::new();
+        while let Some(batch) = batches.next().await {
+            values.extend(batch?.0);
+        }
+        Ok(values)
+    }
+
+    /// Returns the origin of a value, or `None` if only rule output has it. For a forgotten
+    /// cluster, also returns `None` if the cluster has no samples after `forgotten_ms`.
+    async fn origin(
+        &self,
+        value: &str,
+        forgotten_ms: Option<i64>,
+        now: i64,
+    ) -> Result<Option<LabelOrigin>, Error> {
+        let (querier, is_input) = (&*self.shared.storage.querier, self.input_matcher()?);
+        if let Some(forgotten_ms) = forgotten_ms {
+            // Series lists match time ranges only approximately, so this check reads samples.
+            let range = (now - forgotten_ms).clamp(1, LOOKBACK_MS);
+            let has_value = Matcher::equal(self.label, value);
+            let expr = format!("group(last_over_time({{{has_value},{is_input}}}[{range}ms]))");
+            let query = internal_query(querier, self.tenant, &expr, now, true)?;
+            let result = querier.instant(self.tenant.clone(), query).await?.value;
+            if matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
+                return Ok(None);
+            }
+        }
+        let range = TimeRange { start: now - LOOKBACK_MS, end: now };
+        label_origin(querier, self.tenant, (self.label, value), &[is_input], range).await
+    }
+
+    /// Returns a matcher that excludes alert series and the recorded metrics.
+    fn input_matcher(&self) -> Result<Matcher, Error> {
+        let mut pattern = "ALERTS|ALERTS_FOR_STATE".to_owned();
+        for name in &self.recorded {
+            pattern.push('|');
+            for c in name.chars() {
+                if r"\.+*?()|[]{}^$".contains(c) {
+                    pattern.push('\\');
+                }
+                pattern.push(c);
+            }
+        }
+        Matcher::new(MatchOp::NotRegex, METRIC_NAME, &pattern)
+            .map_err(|e| Error::invalid(e.to_string()))
+    }
+}

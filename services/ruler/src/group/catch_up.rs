@@ -1,0 +1,183 @@
+//! Replays the evaluations that a group has missed, and corrects its pending alerts afterward.
+//!
+//! The replay has its own copy of the group's state, so live evaluation can continue meanwhile.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use varve_alerting::alerts::Alert;
+
+use super::GroupRunner;
+use super::state::{Gap, GroupState, RuleState};
+
+/// The missed slots that still have to be evaluated.
+pub(super) struct CatchUp {
+    pub(super) slots: VecDeque<i64>,
+    /// The state of the group before the first of `slots`.
+    pub(super) state: Mutex<GroupState>,
+    /// The last slot that the group's previous owner evaluated. It is cleared once this ruler has
+    /// determined which series were written at that slot.
+    previous_owner_slot: Option<i64>,
+}
+
+impl CatchUp {
+    /// Creates a catch-up that starts from `state` and has no slots yet.
+    pub(super) fn new(state: GroupState) -> Self {
+        Self { slots: VecDeque::new(), state: Mutex::new(state), previous_owner_slot: None }
+    }
+
+    /// Creates the catch-up from a saved state to the slot `next`. Slots up to `oldest` are
+    /// skipped.
+    pub(super) fn after_takeover(saved: GroupState, oldest: i64, next: i64) -> Self {
+        let (schedule, evaluated_ms) = (saved.group.schedule, saved.evaluated_ms);
+        let after = |time| schedule.after(schedule.last(time));
+        let mut catch_up = Self::new(saved);
+        // The previous owner's series need staleness markers if they no longer exist.
+        catch_up.previous_owner_slot = Some(evaluated_ms).filter(|last| *last > oldest);
+        let mut slot = after(evaluated_ms.max(oldest));
+        if after(evaluated_ms) < slot.min(next) {
+            catch_up.skip();
+        }
+        while slot < next {
+            catch_up.slots.push_back(slot);
+            slot = schedule.after(slot);
+        }
+        catch_up
+    }
+
+    /// Restarts the `for` period of pending alerts, because a slot is too old to be evaluated.
+    fn skip(&self) {
+        for rule in &mut self.state.lock().rules {
+            rule.alerts.retain(|_, alert| !alert.is_pending());
+        }
+    }
+}
+
+impl GroupRunner {
+    /// Replays missed slots until one fails or `may_continue` returns `false`. After the last slot,
+    /// corrects the live state and clears `pending`.
+    pub(super) async fn catch_up(
+        &self,
+        pending: &mut Option<CatchUp>,
+        may_continue: impl Fn() -> bool,
+    ) {
+        let Some(catch_up) = pending else { return };
+        if let Some(last) = catch_up.previous_owner_slot {
+            if !may_continue() || !self.recover_written_series(&catch_up.state, last).await {
+                return;
+            }
+            catch_up.previous_owner_slot = None;
+        }
+        while let Some(slot) = catch_up.slots.front().copied() {
+            if slot < self.shared.clock.now_ms() - self.shared.catch_up_window {
+                catch_up.skip();
+            } else if !may_continue() || !self.evaluate(&catch_up.state, slot, false).await {
+                return;
+            }
+            catch_up.slots.pop_front();
+        }
+        let Some(replayed) = pending.take().map(|done| done.state.into_inner()) else { return };
+        for (live, rule) in self.state.lock().rules.iter_mut().zip(replayed.rules) {
+            live.close_gap(rule, replayed.evaluated_ms);
+        }
+    }
+}
+
+impl RuleState {
+    /// Applies the state that replaying the rule's gap up to `replayed_ms` has produced.
+    ///
+    /// Only a live evaluation fires or resolves an alert, because only it sends notifications.
+    fn close_gap(&mut self, replayed: Self, replayed_ms: i64) {
+        match self.gap.take() {
+            None => {}
+            Some(Gap::Open) => {
+                self.written = replayed.written;
+                self.alerts.retain(|_, alert| !alert.is_pending());
+                for (labels, alert) in replayed.alerts {
+                    match self.alerts.get_mut(&labels).filter(|live| live.is_firing()) {
+                        Some(live) => live.keep_firing_since_ms = alert.keep_firing_since_ms,
+                        None if alert.is_active() => {
+                            self.alerts.insert(labels, Alert { fired_ms: None, ..alert });
+                        }
+                        None => {}
+                    }
+                }
+            }
+            Some(Gap::ClosedAt(resumed_ms)) => {
+                let pending = self.alerts.values_mut().filter(|alert| alert.is_pending());
+                for live in pending.filter(|alert| alert.active_ms <= resumed_ms) {
+                    let alert = replayed.alerts.get(&live.labels).filter(|a| a.is_active());
+                    live.active_ms = alert.map_or(resumed_ms.max(replayed_ms), |a| a.active_ms);
+                }
+            }
+        }
+    }
+
+    /// Records a live evaluation at `at`, and returns whether pending alerts may fire in it.
+    pub(super) fn resume(&mut self, at: i64, for_ms: i64) -> bool {
+        if self.gap == Some(Gap::Open) {
+            self.gap = Some(Gap::ClosedAt(at));
+        }
+        !matches!(self.gap, Some(Gap::ClosedAt(resumed_ms)) if at - resumed_ms < for_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use varve_alerting::alerts::{self, Condition, Durations};
+    use varve_model::Labels;
+
+    use super::*;
+
+    const FOR: i64 = 5;
+
+    /// Simulates a rule whose condition holds at the slots where `holds` has a `1`. The slots in
+    /// `gap` are missed, and are replayed before the slot `replay_at`. Returns the first slot at
+    /// which the live alert fires.
+    fn fires_at(holds: &[u8], gap: std::ops::Range<i64>, replay_at: i64) -> Option<i64> {
+        let evaluate = |state: &mut RuleState, at: i64| {
+            let labels = Labels::from_pairs([("alertname", "A")]).unwrap();
+            let condition = Condition { annotations: BTreeMap::new(), value: String::new() };
+            let holding = (holds[at as usize] == b'1').then_some((labels, condition));
+            let for_ms = if state.resume(at, FOR) { FOR } else { i64::MAX };
+            let durations = Durations { for_ms, keep_firing_for_ms: 0 };
+            alerts::update(&mut state.alerts, &holding.into_iter().collect(), at, durations);
+        };
+        let (mut live, mut replayed) = (RuleState::default(), RuleState::default());
+        (0..holds.len() as i64).find(|at| {
+            if *at == gap.start {
+                replayed = live.clone();
+                live.gap = Some(Gap::Open);
+            }
+            if *at == replay_at {
+                gap.clone().for_each(|slot| evaluate(&mut replayed, slot));
+                live.close_gap(replayed.clone(), gap.end - 1);
+            }
+            if !gap.contains(at) {
+                evaluate(&mut live, *at);
+            }
+            live.alerts.values().any(Alert::is_firing)
+        })
+    }
+
+    #[test]
+    fn alert_fires_only_if_its_condition_held_throughout_the_gap() {
+        let (gap, length) = (3..8, 12);
+        for bits in 0..1_u32 << length {
+            let holds = format!("{bits:0length$b}").into_bytes();
+            let has_held = |at: i64| holds[(at - FOR) as usize..=at as usize] == [b'1'; 6];
+            for replay_at in [8, 9, 10] {
+                let expected = (replay_at..length as i64).find(|at| has_held(*at));
+                let actual = fires_at(&holds, gap.clone(), replay_at);
+                assert_eq!(actual, expected, "{bits:0length$b}, replayed at {replay_at}");
+            }
+        }
+    }
+
+    #[test]
+    fn unfinished_catch_up_delays_an_alert_by_at_most_its_for_duration() {
+        assert_eq!(fires_at(&[b'1'; 20], 3..8, i64::MAX), Some(8 + FOR));
+    }
+}

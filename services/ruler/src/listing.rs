@@ -1,0 +1,144 @@
+//! Lists the rule groups of the whole cluster.
+//!
+//! Every ruler knows all group definitions, and each group's alerts are saved in the bucket. A
+//! group whose owner is restarting or changing is therefore listed from its saved state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::timeout;
+use varve_cluster::Address;
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_wire::status;
+use varve_wire::v1::{GroupsRequest, GroupsResponse, RuleGroup};
+
+use crate::Ruler;
+use crate::discovery::Groups;
+use crate::rules::Group;
+
+/// Timeout for fetching the groups that one ruler evaluates.
+const LOCAL_GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for fetching all groups from a ruler, and for this ruler's first discovery.
+const ALL_GROUPS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of saved states that one request reads concurrently.
+const READ_CONCURRENCY: usize = 16;
+
+/// The group of built-in alerts, which the ruler lists but does not evaluate.
+#[async_trait]
+pub trait BuiltinGroup: Send + Sync {
+    /// Returns the tenant's group if this node evaluates it. The group may have no rules.
+    fn local(&self, tenant: &TenantId) -> Option<RuleGroup>;
+
+    /// Returns the tenant's group as it was last saved. The group may have no rules.
+    async fn saved(&self, tenant: &TenantId) -> Result<RuleGroup, Error>;
+}
+
+impl Ruler {
+    /// Returns the tenant's groups that this node evaluates. Handles the `Groups` RPC.
+    pub fn local_groups(&self, tenant: &TenantId) -> GroupsResponse {
+        let states = self.runners(tenant).into_iter().filter_map(|runner| runner.current_state());
+        let groups = states.map(RuleGroup::from).collect();
+        GroupsResponse { groups, builtin: self.builtin_group.local(tenant) }
+    }
+
+    /// Returns all groups of the tenant, sorted by file and name. Handles the `AllGroups` RPC.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if this ruler has not loaded its rules yet. Fails if a group has no
+    /// responding owner and the bucket cannot be read.
+    pub async fn all_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
+        let Some(known) = self.shared.groups.borrow().clone() else {
+            return Err(Error::new(ErrorKind::Unavailable, "the ruler is still loading its rules"));
+        };
+        let others = self.other_rulers();
+        let requests = others.iter().map(|address| self.remote_groups(address, tenant));
+        let remote = join_all(requests).await.into_iter().filter_map(|response| {
+            response.inspect_err(|error| tracing::debug!(%error, "failed to fetch groups")).ok()
+        });
+        let (mut groups, mut builtin) = (Vec::new(), None);
+        for response in remote.chain([self.local_groups(tenant)]) {
+            groups.extend(response.groups);
+            builtin = response.builtin.or(builtin);
+        }
+        let builtin = match builtin {
+            Some(group) => group,
+            None => self.builtin_group.saved(tenant).await?,
+        };
+        groups.extend(Some(builtin).filter(|group| !group.rules.is_empty()));
+        // A group briefly has two owners when it moves. Keep the later evaluation.
+        groups.sort_by_key(|group| group.last_evaluation_ms);
+        let entry = |group: RuleGroup| ((group.file.clone(), group.name.clone()), group);
+        let mut listed: BTreeMap<_, _> = groups.into_iter().map(entry).collect();
+        let missing = missing_groups(&known, tenant, &listed);
+        let loads = stream::iter(missing).map(|group| self.shared.load_state(group));
+        let mut states = loads.buffer_unordered(READ_CONCURRENCY);
+        while let Some(state) = states.try_next().await? {
+            listed.extend([entry(state.into())]);
+        }
+        Ok(listed.into_values().collect())
+    }
+
+    /// Returns all groups of the tenant. A node that does not know the rules, because it is
+    /// starting or is only a querier, requests the list from a ruler.
+    pub(crate) async fn list_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
+        if !self.knows_all_groups.load(Ordering::Acquire) {
+            let mut result = Ok(Vec::new());
+            for address in self.other_rulers() {
+                result = self.remote_all_groups(&address, tenant).await;
+                if result.is_ok() {
+                    return result;
+                }
+            }
+            if !self.has_role {
+                return result;
+            }
+            let mut known = self.shared.groups.subscribe();
+            let _ = timeout(ALL_GROUPS_TIMEOUT, known.wait_for(Option::is_some)).await;
+        }
+        self.all_groups(tenant).await
+    }
+
+    async fn remote_groups(
+        &self,
+        address: &Address,
+        tenant: &TenantId,
+    ) -> Result<GroupsResponse, Error> {
+        let (mut client, tenant) = (self.client(address)?, tenant.to_string());
+        let response = timeout(LOCAL_GROUPS_TIMEOUT, client.groups(GroupsRequest { tenant })).await;
+        let response = response.map_err(|_| timed_out(address))?;
+        Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
+    }
+
+    async fn remote_all_groups(
+        &self,
+        address: &Address,
+        tenant: &TenantId,
+    ) -> Result<Vec<RuleGroup>, Error> {
+        let (mut client, request) =
+            (self.client(address)?, GroupsRequest { tenant: tenant.to_string() });
+        let response = timeout(ALL_GROUPS_TIMEOUT, client.all_groups(request)).await;
+        let response = response.map_err(|_| timed_out(address))?;
+        Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner().groups)
+    }
+}
+
+fn missing_groups(
+    known: &Groups,
+    tenant: &TenantId,
+    listed: &BTreeMap<(String, String), RuleGroup>,
+) -> Vec<Arc<Group>> {
+    let missing = known.iter().filter(|(key, _)| {
+        key.tenant == *tenant && !listed.contains_key(&(key.api_file(), key.name.clone()))
+    });
+    missing.map(|(_, group)| Arc::clone(group)).collect()
+}
+
+fn timed_out(address: &Address) -> Error {
+    let message = format!("failed to fetch rule groups from ruler {address}: timed out");
+    Error::new(ErrorKind::Unavailable, message)
+}

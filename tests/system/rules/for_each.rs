@@ -1,0 +1,67 @@
+//! Tests which label values get `for_each` groups and count as senders.
+
+use varve_runtime::{Clock, SystemClock};
+use varve_tests::alertmanager::Receiver;
+use varve_tests::http;
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+
+use super::setup::{TIMEOUT, alerts, config, notified, write, write_rules};
+use crate::BINARY;
+
+#[test]
+fn only_senders_are_clusters() {
+    let (temporary, receiver) =
+        (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let dir = temporary.path();
+    let rules = ["{record: 'always.on', expr: vector(1)}", "{alert: Always, expr: vector(1)}"];
+    write_rules(dir, "one", &[("g", &rules)]);
+    let config = config(dir, &receiver, "for_each: cluster", "");
+    let mut varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    let scrape = |varve: &Varve, name, cluster, instance| {
+        let labels = [
+            ("__name__", name),
+            ("cluster", cluster),
+            ("instance", instance),
+            ("job", "search"),
+            ("prometheus", "k8s"),
+        ];
+        write(varve, &labels, &[(SystemClock.now_ms(), 1.0)]);
+    };
+    scrape(&varve, "up", "eu", "a");
+    // An exporter of the cluster `eu` sets its own label, and arrives in a separate request.
+    scrape(&varve, "health", "exporter", "a");
+    // This sender has the same name and job, but drops `up`.
+    scrape(&varve, "health", "filtered", "b");
+    // Rule output does not create a cluster.
+    write(
+        &varve,
+        &[("__name__", "always.on"), ("cluster", "gone")],
+        &[(SystemClock.now_ms(), 1.0)],
+    );
+
+    let wait_for_clusters = |varve: &Varve, expected: &[&str]| {
+        wait_for(&format!("the clusters are {expected:?}"), TIMEOUT, || {
+            alerts(varve, "cluster").keys().eq(expected).then_some(())
+        });
+    };
+    wait_for_clusters(&varve, &["eu", "filtered"]);
+    wait_for("the exporter is not listed as a sender", TIMEOUT, || {
+        let senders = http::get(&varve.url("/api/v1/senders"), &[]).body;
+        (senders.contains("filtered") && !senders.contains("exporter")).then_some(())
+    });
+
+    let sender = [("cluster", "filtered"), ("prometheus", "k8s")];
+    assert_eq!(http::post(&varve.url("/api/v1/admin/senders/forget"), &sender).status, 200);
+    wait_for("the forgotten cluster's alert is resolved", TIMEOUT, || {
+        (notified(&receiver, "resolved", "cluster") == ["filtered"]).then_some(())
+    });
+    varve.terminate();
+    varve.start();
+    let rules = http::get(&varve.url("/api/v1/rules"), &[]).body;
+    assert!(rules.contains("Always") && !rules.contains("filtered"), "{rules}");
+
+    scrape(&varve, "health", "filtered", "b");
+    wait_for_clusters(&varve, &["eu", "filtered"]);
+    assert_eq!(notified(&receiver, "firing", "cluster"), ["eu", "filtered"]);
+}
