@@ -16,7 +16,7 @@ fn only_senders_are_clusters() {
     let dir = temporary.path();
     let rules = ["{record: 'always.on', expr: vector(1)}", "{alert: Always, expr: vector(1)}"];
     write_rules(dir, "one", &[("g", &rules)]);
-    let config = config(dir, &receiver, "for_each: cluster", "");
+    let config = config(dir, &receiver, "for_each: cluster", "sender_down_after: 100s");
     let mut varve = Varve::new(BINARY, "varve", dir).config(&config).started();
     let scrape = |varve: &Varve, name, cluster, instance| {
         let labels = [
