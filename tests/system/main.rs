@@ -28,6 +28,7 @@ mod federation_labels;
 mod grafana;
 mod ha_pairs;
 mod import_export;
+mod import_overlap;
 mod isolation;
 mod kubernetes;
 mod nodes;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::{Deletion, METRIC_NAME, Matcher, TimeRange};
 
-use crate::{BlockMeta, Digests};
+use crate::{BlockMeta, Digests, Provenance};
 
 /// The size and footer location of one file of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +95,9 @@ pub struct BlockEntry {
     /// The value is 0 unless this version is later than `source_version`.
     #[serde(default, rename = "clean", skip_serializing_if = "is_zero")]
     pub clean_version: u64,
+    /// The imports whose samples the block contains.
+    #[serde(default, skip_serializing_if = "Provenance::is_empty")]
+    pub provenance: Provenance,
     /// The block's files by name, excluding `block.json`.
     pub files: BTreeMap<String, FileEntry>,
 }
@@ -132,6 +135,7 @@ impl BlockEntry {
             quarantine_reason: None,
             source_version: meta.source_version,
             clean_version: meta.clean_version,
+            provenance: meta.provenance.clone(),
             files: meta.files.iter().map(|(name, f)| (name.clone(), entry(f))).collect(),
         }
     }
@@ -235,6 +239,7 @@ mod tests {
             quarantine_reason: None,
             source_version: 0,
             clean_version: 0,
+            provenance: Provenance::default(),
             files: BTreeMap::new(),
         }
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::TimeRange;
 
-use crate::{BlockError, Digests, Result};
+use crate::{BlockError, Digests, Provenance, Result};
 
 /// The name of a block's metadata file.
 pub const BLOCK_JSON: &str = "block.json";
@@ -110,6 +110,9 @@ pub struct BlockMeta {
     /// unless this version is later than `source_version`.
     #[serde(default, rename = "clean", skip_serializing_if = "crate::entry::is_zero")]
     pub clean_version: u64,
+    /// The imports whose samples the block contains.
+    #[serde(default, skip_serializing_if = "Provenance::is_empty")]
+    pub provenance: Provenance,
     /// The block's files by name, excluding `block.json`.
     pub files: BTreeMap<String, FileMeta>,
 }

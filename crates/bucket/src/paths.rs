@@ -13,6 +13,7 @@
 //! <tenant>/deletions/<ulid>-erased-<v>-<ms>     no block holds the samples since version v
 //! <tenant>/deletions/<ulid>-gone-<ms>           no file holds the samples since this time
 //! <tenant>/raw-horizon/<ms>                     raw samples up to this time have expired
+//! <tenant>/undone-imports/<start>_<end>_<v>     marker: an import into this range was undone
 //! __varve/written                               written by the health probe
 //! __varve/clock                                 written to read the store's clock
 //! __varve/retention/<hash>.json                 the retention settings of a compactor
@@ -311,6 +312,11 @@ pub fn gone(tenant: &TenantId) -> ObjectPath {
 pub(crate) fn lost_cut(tenant: &TenantId, cut: CutKey) -> ObjectPath {
     let CutKey { partition, window_end, cut } = cut;
     self::tenant(tenant).join("lost").join(&format!("{partition}_{window_end}_{cut}"))
+}
+
+/// Returns the directory of the markers that record the time ranges of undone imports.
+pub fn undone_imports(tenant: &TenantId) -> ObjectPath {
+    self::tenant(tenant).join("undone-imports")
 }
 
 /// Returns the directory of one block.

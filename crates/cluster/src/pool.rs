@@ -174,6 +174,20 @@ impl Pool {
         tables.has_newer(topology.version()).await
     }
 
+    /// Lets a process that is not a member call the cluster's nodes. Adopts the secret of the newest
+    /// table in `tables` and returns its topology, or `None` if there is no table.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable or the table is unreadable.
+    pub async fn attach(
+        &self,
+        tables: &(dyn TableStore + 'static),
+    ) -> Result<Option<Topology>, Error> {
+        let Some(table) = tables.newest().await? else { return Ok(None) };
+        self.credentials.set_secret(&table.secret);
+        Ok(Some(Topology::of(&table, None)))
+    }
+
     /// Returns the credentials for calls between nodes.
     pub(crate) fn credentials(&self) -> &Credentials {
         &self.credentials

@@ -15,8 +15,8 @@ use crate::unlimited::UnlimitedBudget;
 
 /// Reads the matching series and their samples in `range` from a Prometheus server.
 ///
-/// The `dropped` labels are removed, and the series are returned sorted by labels. All series are
-/// held in memory in encoded form, and the iterator decodes them one at a time.
+/// The series are returned sorted by labels. All series are held in memory in encoded form, and
+/// the iterator decodes them one at a time.
 ///
 /// # Errors
 /// Fails if the server is unreachable or rejects the request. The iterator yields an error for a
@@ -25,7 +25,6 @@ pub async fn fetch(
     from: &ClusterConfig,
     matchers: &[Matcher],
     range: TimeRange,
-    dropped: &[String],
 ) -> Result<impl Iterator<Item = Result<Series, Error>>, Error> {
     let client = PrometheusClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
     let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
@@ -39,11 +38,7 @@ pub async fn fetch(
     })?;
     let mut series: BTreeMap<Labels, Vec<Chunk>> = BTreeMap::new();
     for EncodedSeries { labels, chunks } in read.series {
-        let mut builder = labels.builder();
-        for name in dropped {
-            builder.remove(name);
-        }
-        series.entry(builder.build()).or_default().extend(chunks);
+        series.entry(labels).or_default().extend(chunks);
     }
     let decode = move |(labels, chunks)| decoded(&EncodedSeries { labels, chunks }, range);
     Ok(series.into_iter().map(decode))

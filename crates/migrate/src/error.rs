@@ -49,6 +49,29 @@ pub enum MigrateError {
         /// The maximum supported distance from the epoch, in milliseconds.
         max: i64,
     },
+    /// The samples of an ingester could not be read.
+    #[error("failed to read from ingester {address}: {cause}")]
+    Ingester {
+        /// The ingester's gRPC address.
+        address: String,
+        /// The human-readable cause.
+        cause: String,
+    },
+    /// A selector for stored series could not be built.
+    #[error("failed to select stored series: {0}")]
+    Matcher(#[from] varve_model::MatcherError),
+    /// An import cannot be undone, because a block contains both its samples and other samples.
+    #[error(
+        "failed to undo the import in tenant {tenant}: compaction has merged its samples with \
+         other data in block {block}; use /api/v1/admin/tsdb/delete_series to delete samples by \
+         selector and time range"
+    )]
+    Merged {
+        /// The tenant that owns the block.
+        tenant: varve_model::TenantId,
+        /// The ID of the merged block.
+        block: ulid::Ulid,
+    },
     /// A Varve block could not be read or written.
     #[error(transparent)]
     Block(#[from] varve_block::BlockError),

@@ -193,6 +193,16 @@ impl Sorted {
         }
         Ok((!fragments.is_empty()).then_some(fragments))
     }
+
+    /// Skips the series before `labels` and returns the fragments of that series. All fragments
+    /// must have the same part.
+    pub(crate) fn seek(&mut self, labels: &Labels) -> Result<Vec<Fragment>> {
+        let (order, mut fragments) = (self.order, Vec::new());
+        while self.next.peek().is_some_and(|next| order(&next.0.fragment.labels, labels).is_le()) {
+            fragments.extend(self.next().transpose()?.filter(|next| next.labels == *labels));
+        }
+        Ok(fragments)
+    }
 }
 
 impl Iterator for Sorted {

@@ -8,7 +8,9 @@ use varve_model::{ErrorKind, Metadata, TimeRange};
 
 use super::series::{CompactSeries, Part};
 use super::{CompactError, CompactSpec, MAX_OUTPUTS};
-use crate::{BlockEntry, BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock};
+use crate::{
+    BlockEntry, BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock, Provenance,
+};
 
 /// The output blocks of one pass over the sources.
 pub(super) struct Outputs(Vec<Output>);
@@ -102,6 +104,7 @@ impl Outputs {
                     0
                 },
                 sources,
+                provenance: Provenance::merge(entries().map(|e| &e.provenance)),
                 created_ms: spec.created_ms,
                 ..BlockSpec::new(id, spec.tenant.clone(), shard.time)
             };

@@ -238,6 +238,7 @@ impl BlockWriter {
             source_version: spec.source_version,
             clean_version: spec.clean_version,
             sources: spec.sources,
+            provenance: spec.provenance,
             term: spec.term,
             index: spec.index,
             partition: spec.partition,

@@ -4,6 +4,8 @@ use ulid::Ulid;
 use varve_model::rollup::Resolution;
 use varve_model::{TenantId, TimeRange};
 
+use crate::Provenance;
+
 /// The properties of a block that are known before any series is written. The fields have the same
 /// meaning as in [`crate::BlockMeta`].
 #[derive(Clone, Debug)]
@@ -47,6 +49,8 @@ pub struct BlockSpec {
     pub cut: u64,
     /// The current time in milliseconds since the epoch.
     pub created_ms: i64,
+    /// The imports whose samples the block contains.
+    pub provenance: Provenance,
 }
 
 impl BlockSpec {
@@ -73,6 +77,7 @@ impl BlockSpec {
             partition,
             cut,
             created_ms,
+            provenance: Provenance::default(),
         }
     }
 }

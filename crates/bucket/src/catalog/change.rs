@@ -41,7 +41,7 @@ pub enum Cause {
     /// Blocks are quarantined, or released from quarantine.
     #[serde(rename = "set_aside")]
     Quarantine,
-    /// Blocks are imported from another system.
+    /// Blocks are imported from another system, or an import is undone.
     Import,
     /// The catalog is rebuilt from its blocks.
     Rebuild,
@@ -114,6 +114,9 @@ pub struct Change {
     pub clean: Option<CleanBlocks>,
     /// Set if the added blocks were listed before. See `Catalog::restore`.
     pub restore: Option<Restore>,
+    /// The only version to which the change may be applied. The commit fails with
+    /// `CatalogError::Changed` if the catalog has another version.
+    pub base: Option<u64>,
     /// The reason for the change.
     pub cause: Cause,
 }
@@ -185,9 +188,16 @@ impl Change {
         Self { required: blocks.into_iter().map(Into::into).collect(), ..self }
     }
 
+    /// Adds a precondition to the change: the commit fails unless `version` is still the newest
+    /// version. Use this method if any other change could invalidate this one.
+    #[must_use]
+    pub fn based_on(self, version: u64) -> Self {
+        Self { base: Some(version), ..self }
+    }
+
     fn none(cause: Cause) -> Self {
         let (add, remove, required, quarantine) = Default::default();
-        let (release, restore, raw_horizon, delete, clean) = Default::default();
+        let (release, restore, raw_horizon, delete, clean, base) = Default::default();
         Self {
             add,
             remove,
@@ -198,6 +208,7 @@ impl Change {
             raw_horizon,
             delete,
             clean,
+            base,
             cause,
         }
     }

@@ -28,8 +28,6 @@ pub struct ExpiredBlocks {
 /// The part of a [`Change`] that only a restore has.
 #[derive(Clone, Debug)]
 pub struct Restore {
-    /// The version on which the change must be based. A later one may have finished a deletion.
-    pub(super) base: u64,
     pub(super) deletions: Vec<ListedDeletion>,
     pub(super) raw_horizon: Option<i64>,
 }
@@ -75,11 +73,12 @@ impl Catalog {
         let ExpiredBlocks { version: base, blocks, raw_horizon } = expired;
         let deletions = self.unfinished_deletions(tenant).await?;
         let restore =
-            Restore { base, deletions, raw_horizon: Some(raw_horizon).filter(|at| *at > i64::MIN) };
+            Restore { deletions, raw_horizon: Some(raw_horizon).filter(|at| *at > i64::MIN) };
         let horizon = restore.raw_horizon;
         let change =
             Change { restore: Some(restore), ..Change::replace(Cause::Restore, blocks, []) };
-        self.commit(tenant, change).await?;
+        // A later version may have finished a deletion.
+        self.commit(tenant, change.based_on(base)).await?;
         // A rebuild takes the latest recorded horizon.
         if let Some(horizon) = horizon {
             self.0.put_raw_horizon(tenant, horizon).await?;

@@ -208,3 +208,15 @@ async fn rollups_of_one_resolution_never_overlap() {
     roll_up(300_000, &old).await.unwrap();
     assert_eq!(rig.ids().await.len(), 3);
 }
+
+#[tokio::test]
+async fn change_based_on_an_older_version_is_rejected() {
+    let fixture = Fixture::new(1).await;
+    let blocks = fixture.blocks().await;
+    let remove = |version| Change::remove(Cause::Import, &blocks).based_on(version);
+    let version = fixture.ship(1).await.version();
+    let result = fixture.catalog.commit(&tenant(), remove(version - 1)).await;
+    assert!(matches!(result, Err(CatalogError::Changed { .. })), "{result:?}");
+    fixture.catalog.commit(&tenant(), remove(version)).await.unwrap();
+    assert_eq!(fixture.ids().await.len(), 1);
+}

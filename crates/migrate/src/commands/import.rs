@@ -1,6 +1,6 @@
 //! `varve tools import`: imports Prometheus TSDB blocks, or data from a running Prometheus.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, SystemClock};
 
 use super::{CommandError, Context, PrintFn, RemoteRead};
-use crate::import::{Import, ImportOptions, Job, Outcome, Plan, SkippedBlock};
+use crate::import::{Import, ImportOptions, Ingesters, Job, Outcome, Plan, SkippedBlock};
 use crate::{Location, Scratch};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -24,18 +24,19 @@ pub enum ImportSource {
     Server(RemoteRead),
 }
 
-/// The retention periods of a tenant. A period of 0 is unlimited.
-#[derive(Clone, Copy, Debug)]
-pub struct Retention {
-    /// The `retention` limit, which applies to all data.
-    pub total: HumanDuration,
-    /// The `raw_retention` limit, after which only rollups are kept.
-    pub raw: HumanDuration,
+/// The limits of a tenant that affect an import.
+#[derive(Clone, Debug)]
+pub struct TenantLimits {
+    /// The retention period of all data. 0 is unlimited.
+    pub retention: HumanDuration,
+    /// The period after which only rollups are kept. 0 is unlimited.
+    pub raw_retention: HumanDuration,
+    /// The replica labels, which remote write drops.
+    pub ha_replica_labels: Vec<String>,
 }
 
-/// Imports `source` and prints the progress, followed by the skipped blocks and a summary.
-///
-/// Prints a warning first if blocks are older than the `retention` of their tenant.
+/// Imports `source`. Prints the destination and any warnings first, then the progress, and finally
+/// the skipped blocks and a summary.
 ///
 /// # Errors
 /// Fails if the source cannot be read. Also fails, after importing everything else, if a
@@ -43,8 +44,9 @@ pub struct Retention {
 pub async fn import(
     context: Context,
     source: ImportSource,
+    ingesters: Ingesters,
     options: ImportOptions,
-    retention: &dyn Fn(&TenantId) -> Retention,
+    limits: &dyn Fn(&TenantId) -> TenantLimits,
 ) -> Result<(), CommandError> {
     let Context { catalog, bucket_client, data_dir, print } = context;
     let scratch = Scratch::create(&data_dir.join("import"))?;
@@ -57,13 +59,24 @@ pub async fn import(
             (&server.url, Location::Dir(fetched.path().to_owned()))
         }
     };
-    let import = Arc::new(Import::new(location, catalog, Arc::new(SystemClock), scratch, options));
-    let Plan { jobs, mut skipped } = import.plan().await?;
+    let (url, dry_run) = (catalog.bucket().url().to_owned(), options.dry_run);
+    let clock = Arc::new(SystemClock);
+    let import = Arc::new(Import::new(location, catalog, ingesters, clock, scratch, options));
+    let Plan { jobs, mut skipped } = import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
     let blocks = || jobs.iter().flat_map(|job| &job.blocks);
     let series = blocks().map(|block| block.meta.stats.num_series).sum();
     print(&format!("{name}: {} blocks to import", blocks().count()))?;
-    for warning in retention_warnings(&jobs, retention) {
-        print(&warning)?;
+    for tenant in jobs.iter().map(|job| &job.tenant).collect::<BTreeSet<_>>() {
+        print(&format!("destination: tenant {tenant} in bucket {url}"))?;
+    }
+    print(&match dry_run {
+        true => "dry run: nothing is written to the bucket".to_owned(),
+        false => format!("import ID: {}", import.id()),
+    })?;
+    let mut warnings = retention_warnings(&jobs, limits);
+    warnings.extend(import.warnings(&jobs).await);
+    for warning in warnings {
+        print(&format!("warning: {warning}"))?;
     }
 
     let mut progress = Progress { total_jobs: jobs.len(), ..Progress::default() };
@@ -75,17 +88,25 @@ pub async fn import(
         () = work => {}
         never = report_series_read(&import, series, print) => match never? {},
     }
-    let Progress { samples, imported, already_imported, failed, .. } = progress;
+    let Progress { samples, duplicates, imported, already_imported, failed, .. } = progress;
     let failures = failed.len();
     skipped.extend(failed);
     for SkippedBlock { path, reason } in &skipped {
         print(&format!("skipped {path}: {reason}"))?;
     }
+    if duplicates > 0 {
+        print(&format!("{duplicates} samples repeat a scrape that Varve or another replica has"))?;
+    }
     print(&format!(
-        "{samples} samples imported from {imported} blocks; {already_imported} already imported, \
+        "{samples} samples {} from {imported} blocks; {already_imported} already imported, \
          {} skipped",
+        if dry_run { "would be imported" } else { "imported" },
         skipped.len()
     ))?;
+    if samples > 0 && !dry_run {
+        let id = import.id();
+        print(&format!("to undo this import: varve tools undo-import {id} --bucket-url {url}"))?;
+    }
     match failures {
         0 => Ok(()),
         n => Err(format!("failed to import {n} blocks; run the command again to retry").into()),
@@ -101,13 +122,13 @@ enum Expiry {
 
 /// Returns warnings about blocks that are older than a retention period, one for each tenant and
 /// period.
-fn retention_warnings(jobs: &[Job], retention: &dyn Fn(&TenantId) -> Retention) -> Vec<String> {
+fn retention_warnings(jobs: &[Job], limits: &dyn Fn(&TenantId) -> TenantLimits) -> Vec<String> {
     let now = SystemClock.now_ms();
     let mut expired: BTreeMap<(&TenantId, Expiry), (HumanDuration, usize)> = BTreeMap::new();
     for block in jobs.iter().flat_map(|job| &job.blocks) {
-        let Retention { total, raw } = retention(&block.tenant);
+        let TenantLimits { retention, raw_retention, .. } = limits(&block.tenant);
         let age = now.saturating_sub(block.meta.max_time);
-        let periods = [(Expiry::Deleted, total), (Expiry::RolledUp, raw)];
+        let periods = [(Expiry::Deleted, retention), (Expiry::RolledUp, raw_retention)];
         let is_exceeded = |(_, period): &(_, HumanDuration)| (1..=age).contains(&period.as_ms());
         if let Some((expiry, period)) = periods.into_iter().find(is_exceeded) {
             expired.entry((&block.tenant, expiry)).or_insert((period, 0)).1 += 1;
@@ -145,6 +166,7 @@ struct Progress {
     total_jobs: usize,
     finished_jobs: usize,
     samples: u64,
+    duplicates: u64,
     imported: usize,
     already_imported: usize,
     failed: Vec<SkippedBlock>,
@@ -156,7 +178,8 @@ impl Progress {
         self.finished_jobs += 1;
         let (name, blocks) = (job.name(), job.blocks.len());
         let result = match outcome {
-            Outcome::Imported { samples, .. } => {
+            Outcome::Imported { samples, duplicates } => {
+                self.duplicates += duplicates;
                 self.samples += samples;
                 self.imported += blocks;
                 format!("{samples} samples")

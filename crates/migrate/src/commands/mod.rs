@@ -8,6 +8,7 @@ mod export;
 mod import;
 mod rebuild;
 mod remote_read;
+mod undo_import;
 
 use std::path::PathBuf;
 
@@ -15,9 +16,10 @@ use varve_bucket::{BucketConfig, Catalog};
 
 pub use self::bucket::{check_bucket, inspect_block, list_blocks, select_tenants, verify_blocks};
 pub use self::export::export;
-pub use self::import::{ImportSource, Retention, import};
+pub use self::import::{ImportSource, TenantLimits, import};
 pub use self::rebuild::rebuild_catalogs;
 pub use self::remote_read::RemoteRead;
+pub use self::undo_import::undo_import;
 pub use crate::compare::{CompareOptions, compare};
 
 /// The error of a command. Its message is shown to the user.

@@ -30,8 +30,6 @@ pub struct RemoteRead {
     pub end: i64,
     /// Matchers that select the series. Remote read requires at least one.
     pub matchers: Vec<Matcher>,
-    /// Labels to remove from every series: the HA replica labels, which remote write also drops.
-    pub dropped_labels: Vec<String>,
 }
 
 impl RemoteRead {
@@ -67,7 +65,7 @@ impl RemoteRead {
         dir: &Path,
     ) -> Result<u64, CommandError> {
         let range = TimeRange::new(min_time.saturating_sub(1), max_time.saturating_sub(1));
-        let request = varve_federation::fetch(server, &self.matchers, range, &self.dropped_labels);
+        let request = varve_federation::fetch(server, &self.matchers, range);
         let series = tokio::time::timeout(READ_TIMEOUT, request).await.map_err(|_| {
             format!("failed to read from {}: timed out after {READ_TIMEOUT:?}", self.url)
         })??;

@@ -1,32 +1,47 @@
 //! Imports Prometheus, Thanos, Mimir and Cortex blocks into Varve's bucket.
 //!
 //! ```text
-//! find ─▶ plan ─▶ for each job:  read ─▶ sort ─▶ write one block per day ─▶ upload ─▶ commit
+//! find ─▶ plan ─▶ for each job:  read ─▶ sort ─▶ fill gaps ─▶ one block per day ─▶ commit
+//!                                                    ▲
+//!                                    stored samples, from ingesters and blocks
 //! ```
 //!
 //! A job is one source block, or the blocks of several replicas that cover the same days. Each job
 //! is committed atomically under a unique key, in the same way as a cut that an ingester ships. The
 //! catalog accepts each key only once, so an interrupted import can be resumed and concurrent
-//! imports create no duplicates.
+//! imports of the same source create no duplicates.
+//!
+//! Each run has an ID, which its blocks record. `undo.rs` finds the blocks by this ID.
 
 mod downsampled;
 mod find;
+mod gaps;
+mod ingesters;
+mod label_sample;
 mod plan;
 mod read;
-mod replicas;
+mod relabel;
+mod stored;
+pub(crate) mod undo;
+mod warnings;
 mod write;
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::stream::{self, StreamExt};
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
+use ulid::Ulid;
 use varve_bucket::Catalog;
 use varve_model::TenantId;
-use varve_runtime::{Clock, random_fraction, spawn_blocking};
+use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
 pub use self::find::SourceBlock;
+pub use self::ingesters::Ingesters;
+use self::plan::Destination;
 pub use self::plan::{Job, Plan, SkippedBlock};
+use self::relabel::Relabeling;
 use crate::error::Result;
 use crate::{Location, MigrateError, Scratch};
 
@@ -36,22 +51,29 @@ pub struct ImportOptions {
     /// If the source has one directory per tenant, only this tenant is imported. Otherwise, all
     /// blocks are imported into this tenant, which defaults to `anonymous`.
     pub tenant: Option<TenantId>,
-    /// The label that distinguishes the replicas of an HA pair. It is dropped, and the replicas'
-    /// samples are deduplicated into one series.
-    pub replica_label: Option<String>,
+    /// Labels to add to each series that lacks them, like `external_labels` in Prometheus. They
+    /// replace the blocks' external labels of the same name.
+    pub external_labels: BTreeMap<String, String>,
+    /// Labels that distinguish the replicas of an HA pair, in addition to the tenant's replica
+    /// labels. They are dropped, and the replicas' samples are deduplicated into one series.
+    pub replica_labels: Vec<String>,
     /// The label that marks series from Thanos' downsampled blocks, with the value `5m` or `1h`. If
     /// set, downsampled blocks are imported for time ranges that have no finer block. Their values
     /// are approximations.
     pub downsampled_label: Option<String>,
-    /// Number of concurrent jobs; 0 is treated as 1. Each needs about 200 MiB of memory plus the
-    /// symbol tables of its blocks.
+    /// Number of concurrent jobs; 0 is treated as 1. Each needs up to about 350 MiB of memory plus
+    /// the symbol tables of its blocks.
     pub jobs: usize,
+    /// Whether to count the samples that would be imported, without writing to the bucket.
+    pub dry_run: bool,
 }
 
 /// An import. It writes directly to the bucket and is safe to run whether or not Varve is running.
 pub struct Import {
+    id: Ulid,
     source: Location,
     catalog: Catalog,
+    ingesters: Ingesters,
     clock: Arc<dyn Clock>,
     scratch: Scratch,
     options: ImportOptions,
@@ -62,12 +84,12 @@ pub struct Import {
 /// The outcome of a job.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The job's samples were committed to the catalog.
+    /// The job's new samples were committed to the catalog, or counted in a dry run.
     Imported {
-        /// Number of samples read from the source blocks.
+        /// Number of new samples.
         samples: u64,
-        /// Number of blocks created.
-        blocks: usize,
+        /// Number of samples that were dropped, because Varve or another replica has their scrape.
+        duplicates: u64,
     },
     /// The job had already been imported.
     AlreadyImported,
@@ -80,20 +102,36 @@ impl Import {
     pub fn new(
         source: Location,
         catalog: Catalog,
+        ingesters: Ingesters,
         clock: Arc<dyn Clock>,
         scratch: Scratch,
         options: ImportOptions,
     ) -> Self {
-        Self { source, catalog, clock, scratch, options, series: AtomicU64::new(0) }
+        let (id, series) = (new_id(clock.now_ms()), AtomicU64::new(0));
+        Self { id, source, catalog, ingesters, clock, scratch, options, series }
+    }
+
+    /// Returns the ID with which this import can be undone.
+    pub fn id(&self) -> Ulid {
+        self.id
     }
 
     /// Reads the `meta.json` of each source block and groups the blocks into jobs.
+    /// `replica_labels` returns the `ha_replica_labels` of a tenant.
     ///
     /// # Errors
-    /// Fails if the source cannot be read or contains no blocks.
-    pub async fn plan(&self) -> Result<Plan> {
+    /// Fails if the source cannot be read or contains no blocks, or if the bucket is unavailable.
+    pub async fn plan(&self, replica_labels: impl Fn(&TenantId) -> Vec<String>) -> Result<Plan> {
         let blocks = find::find(&self.source, self.options.tenant.as_ref()).await?;
-        Ok(Plan::new(blocks, &self.options))
+        let mut destinations = HashMap::new();
+        for SourceBlock { tenant, .. } in blocks.iter().flatten() {
+            if !destinations.contains_key(tenant) {
+                let relabeling = Arc::new(Relabeling::new(&self.options, replica_labels(tenant)));
+                let undone = undo::markers(&self.catalog, tenant).await?;
+                destinations.insert(tenant.clone(), Destination { relabeling, undone });
+            }
+        }
+        Ok(Plan::new(blocks, &self.options, &destinations))
     }
 
     /// Runs `jobs` and calls `on_finished` as each one ends. A failed job does not affect the
@@ -106,16 +144,21 @@ impl Import {
         // Start at a random job, so that concurrent imports rarely work on the same one.
         let begin = (jobs.len() as f64 * random_fraction()) as usize % jobs.len().max(1);
         jobs.rotate_left(begin);
-        let run_job = |job: Job| {
-            let import = Arc::clone(&self);
-            async move {
-                let outcome = import.import(&job).await.unwrap_or_else(Outcome::Failed);
-                (job, outcome)
+        let mut pending: Vec<&Job> = jobs.iter().collect();
+        let (mut running, mut results) = (Vec::<&Job>::new(), FuturesUnordered::new());
+        loop {
+            // Neighboring jobs never run together, so that the later job sees the other's samples.
+            while running.len() < self.options.jobs.max(1)
+                && let Some(at) =
+                    pending.iter().position(|job| !running.iter().any(|r| r.is_near(job)))
+            {
+                let (job, import) = (pending.remove(at), Arc::clone(&self));
+                running.push(job);
+                results.push(async move { (job, import.import(job).await) });
             }
-        };
-        let mut all = stream::iter(jobs).map(run_job).buffer_unordered(self.options.jobs.max(1));
-        while let Some((job, outcome)) = all.next().await {
-            on_finished(&job, outcome);
+            let Some((job, result)) = results.next().await else { return };
+            running.retain(|other| !std::ptr::eq(*other, job));
+            on_finished(job, result.unwrap_or_else(Outcome::Failed));
         }
     }
 
@@ -125,7 +168,7 @@ impl Import {
     }
 
     async fn import(self: Arc<Self>, job: &Job) -> Result<Outcome> {
-        if self.catalog.refresh(&job.tenant).await?.has_cut(job.cut()).await? {
+        if self.catalog.refresh(&job.tenant).await?.has_cut(job.cut).await? {
             return Ok(Outcome::AlreadyImported);
         }
         let (job, runtime) = (job.clone(), Handle::current());
@@ -136,4 +179,9 @@ impl Import {
         })
         .await?
     }
+}
+
+/// Returns a new ID for an import or a block.
+fn new_id(now_ms: i64) -> Ulid {
+    Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), u128::from_le_bytes(random_bytes()))
 }

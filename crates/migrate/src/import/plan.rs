@@ -1,18 +1,22 @@
 //! Groups source blocks into jobs. A job is one block, or the blocks of several replicas that cover
 //! the same days.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 
 use varve_bucket::CutKey;
-use varve_model::{TenantId, WINDOW_MS, window_end};
+use varve_model::{TenantId, TimeRange, WINDOW_MS, window_end};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::gaps::CONTEXT_MS;
+use super::relabel::{Relabeling, public_labels};
+use super::undo::UndoMarker;
 use super::{ImportOptions, SourceBlock};
 
 /// The maximum time range of an imported block.
 const DAY_MS: i64 = 12 * WINDOW_MS;
 /// The partition number of imported blocks. No ingester uses it.
-pub(super) const PARTITION: u32 = u32::MAX;
+const PARTITION: u32 = u32::MAX;
 /// Number of bits in a cut number. It is small enough for every JSON parser to represent the number
 /// exactly.
 const CUT_BITS: u32 = 53;
@@ -24,6 +28,20 @@ pub struct Job {
     pub tenant: TenantId,
     /// The source blocks, in time order.
     pub blocks: Vec<SourceBlock>,
+    pub(super) relabeling: Arc<Relabeling>,
+    /// The number of the job's group. The jobs of a group have the same tenant, external labels and
+    /// resolution, so they may contain the same series.
+    pub(super) group: usize,
+    /// The key under which the job is committed.
+    pub(super) cut: CutKey,
+    /// The cut numbers of all jobs of the group.
+    pub(super) planned_cuts: Arc<HashSet<u64>>,
+}
+
+/// The state of a destination tenant that affects the plan.
+pub(super) struct Destination {
+    pub(super) relabeling: Arc<Relabeling>,
+    pub(super) undone: Vec<UndoMarker>,
 }
 
 /// A source block that is not imported.
@@ -52,49 +70,94 @@ pub(super) fn day_end(t: i64) -> i64 {
 }
 
 impl Plan {
+    /// Plans the import of `candidates`. `destinations` must contain the tenant of each block.
     pub(super) fn new(
         candidates: Vec<Result<SourceBlock, SkippedBlock>>,
         options: &ImportOptions,
+        destinations: &HashMap<TenantId, Destination>,
     ) -> Self {
         let mut plan = Self::default();
         let finest = finest(&candidates);
-        // Group the blocks that may contain the same series.
         let mut groups: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
         for block in candidates {
             match block.and_then(|block| usable(block, &finest, options)) {
                 Err(skipped) => plan.skipped.push(skipped),
                 Ok(block) => {
-                    let labels = block.meta.external_labels();
-                    let labels = labels.filter(|(name, _)| is_kept(name, options));
-                    let labels: Vec<_> =
-                        labels.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
+                    let labels =
+                        destinations[&block.tenant].relabeling.external_labels(&block.meta);
                     let key = (block.tenant.clone(), labels, block.meta.resolution());
                     groups.entry(key).or_default().push(block);
                 }
             }
         }
-        for mut blocks in groups.into_values() {
-            blocks.sort_by_key(|block| (block.meta.min_time, block.path.clone()));
-            plan.add(blocks, options);
+        for (group, ((tenant, ..), blocks)) in groups.into_iter().enumerate() {
+            let destination = &destinations[&tenant];
+            let batches = batches(blocks, &destination.relabeling);
+            let cuts: Vec<CutKey> = batches.iter().map(|blocks| cut(blocks, destination)).collect();
+            let planned_cuts: Arc<HashSet<u64>> =
+                Arc::new(cuts.iter().map(|key| key.cut).collect());
+            plan.jobs.extend(batches.into_iter().zip(cuts).map(|(blocks, cut)| Job {
+                tenant: tenant.clone(),
+                blocks,
+                relabeling: Arc::clone(&destination.relabeling),
+                group,
+                cut,
+                planned_cuts: Arc::clone(&planned_cuts),
+            }));
         }
         plan
     }
+}
 
-    /// Creates jobs from `blocks`, which are in time order.
-    fn add(&mut self, blocks: Vec<SourceBlock>, options: &ImportOptions) {
-        let mut days = i64::MIN;
-        for block in blocks {
-            // A sample at midnight belongs to the day that ends then.
-            let first = day_end(block.meta.min_time.saturating_add(1));
-            let last = day_end(block.meta.max_time.saturating_sub(1));
-            let shares_a_day = options.replica_label.is_some() && first <= days;
-            days = days.max(last);
-            match self.jobs.last_mut() {
-                Some(job) if shares_a_day => job.blocks.push(block),
-                _ => self.jobs.push(Job { tenant: block.tenant.clone(), blocks: vec![block] }),
-            }
+/// Splits the blocks of a group into the blocks of each job, in time order.
+fn batches(mut blocks: Vec<SourceBlock>, relabeling: &Relabeling) -> Vec<Vec<SourceBlock>> {
+    blocks.sort_by_key(|block| (block.meta.min_time, block.path.clone()));
+    let has_replicas = blocks.iter().any(|block| relabeling.is_replica(&block.meta));
+    let (mut batches, mut days) = (Vec::<Vec<SourceBlock>>::new(), i64::MIN);
+    for block in blocks {
+        // A sample at midnight belongs to the day that ends then.
+        let first = day_end(block.meta.min_time.saturating_add(1));
+        let last = day_end(block.meta.max_time.saturating_sub(1));
+        let shares_a_day = has_replicas && first <= days;
+        days = days.max(last);
+        match batches.last_mut() {
+            Some(batch) if shares_a_day => batch.push(block),
+            _ => batches.push(vec![block]),
         }
     }
+    batches
+}
+
+/// Returns the key under which `blocks` are committed. The same blocks get a new key if they are
+/// imported with other external labels, or after an undo in their time range.
+fn cut(blocks: &[SourceBlock], destination: &Destination) -> CutKey {
+    let mut ids: Vec<&str> = blocks.iter().map(|block| block.meta.ulid.as_str()).collect();
+    ids.sort_unstable();
+    let mut hash = Xxh3::new();
+    ids.iter().for_each(|id| hash.update(id.as_bytes()));
+    for block in blocks.iter().take(1) {
+        let labels = destination.relabeling.external_labels(&block.meta);
+        let labels = || labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        if !labels().eq(public_labels(&block.meta)) {
+            let pairs: Vec<&str> = labels().flat_map(|(name, value)| [name, value]).collect();
+            hash.update(format!("{{{}}}", pairs.join("\0")).as_bytes());
+        }
+    }
+    let range = range(blocks);
+    let undone = destination.undone.iter().filter(|marker| marker.range.overlaps(&range));
+    undone.for_each(|marker| hash.update(marker.name.as_bytes()));
+    CutKey {
+        partition: PARTITION,
+        window_end: window_end(range.end),
+        cut: hash.digest() >> (u64::BITS - CUT_BITS),
+    }
+}
+
+/// Returns the time range that contains all samples of `blocks`.
+fn range(blocks: &[SourceBlock]) -> TimeRange {
+    let start = blocks.iter().map(|block| block.meta.min_time).min().unwrap_or_default();
+    let end = blocks.iter().map(|block| block.meta.max_time).max().unwrap_or_default();
+    TimeRange::new(start.saturating_sub(1), end.saturating_sub(1))
 }
 
 /// The finest resolution in which the data of each original (level 1) block is available, keyed by
@@ -112,12 +175,6 @@ fn finest(candidates: &[Result<SourceBlock, SkippedBlock>]) -> FinestResolutions
         }
     }
     finest
-}
-
-/// Returns whether an external label is added to the series. The replica label and internal labels,
-/// which start with `__`, are not.
-pub(super) fn is_kept(name: &str, options: &ImportOptions) -> bool {
-    !name.starts_with("__") && Some(name) != options.replica_label.as_deref()
 }
 
 fn usable(
@@ -144,17 +201,18 @@ fn usable(
 }
 
 impl Job {
-    /// Returns the key under which the job is committed. It depends only on the source blocks.
-    pub(super) fn cut(&self) -> CutKey {
-        let mut ids: Vec<&str> = self.blocks.iter().map(|b| b.meta.ulid.as_str()).collect();
-        ids.sort_unstable();
-        let mut hash = Xxh3::new();
-        ids.iter().for_each(|id| hash.update(id.as_bytes()));
-        let last = self.blocks.iter().map(|b| b.meta.max_time.saturating_sub(1)).max();
-        CutKey {
-            partition: PARTITION,
-            window_end: window_end(last.unwrap_or(0)),
-            cut: hash.digest() >> (u64::BITS - CUT_BITS),
+    /// Returns the time range that contains all samples of the job.
+    pub(super) fn range(&self) -> TimeRange {
+        range(&self.blocks)
+    }
+
+    /// Returns whether the samples of one job can affect the gaps that the other job fills.
+    pub(super) fn is_near(&self, other: &Self) -> bool {
+        self.group == other.group && {
+            let TimeRange { start, end } = self.range();
+            let context =
+                TimeRange::new(start.saturating_sub(CONTEXT_MS), end.saturating_add(CONTEXT_MS));
+            context.overlaps(&other.range())
         }
     }
 

@@ -1,15 +1,16 @@
 //! Reads the blocks of a job into a sorter, split by day.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use varve_block::{EncodedChunk, block_order};
 use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
-use varve_tsdb::block::{BlockMeta, BlockReader};
+use varve_tsdb::block::BlockReader;
 
-use super::plan::{day_end, is_kept};
-use super::{Import, ImportOptions, Job, SourceBlock, downsampled};
+use super::plan::day_end;
+use super::{Import, Job, SourceBlock, downsampled};
 use crate::MigrateError;
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorter};
@@ -22,25 +23,39 @@ const CHUNK_SAMPLES: usize = 1 << 16;
 
 /// The samples of a job, ready to be sorted.
 pub(super) struct JobData {
-    pub(super) series: Sorter,
+    pub(super) fragments: Sorter,
     /// The first and last sample time of each day, keyed by the end of the day.
     pub(super) days: BTreeMap<i64, (i64, i64)>,
     pub(super) samples: u64,
     /// Replica names, indexed by replica number.
-    replicas: Vec<String>,
+    pub(super) replicas: Vec<String>,
+    hashes: BTreeSet<u64>,
+    names: BTreeSet<String>,
+}
+
+/// A summary of the series of a job.
+pub(super) struct SeriesSet {
+    /// The label hashes, sorted.
+    pub(super) hashes: Arc<[u64]>,
+    /// The metric names.
+    pub(super) names: Vec<String>,
+    /// Whether any series had a replica label.
+    pub(super) has_replicas: bool,
 }
 
 impl Import {
     /// Reads all blocks of a job. Blocks the calling thread.
     pub(super) fn read(&self, job: &Job, dir: &Path) -> Result<JobData> {
         let mut read = JobData {
-            series: Sorter::new(dir, block_order),
+            fragments: Sorter::new(dir, block_order),
             days: BTreeMap::new(),
             samples: 0,
             replicas: Vec::new(),
+            hashes: BTreeSet::new(),
+            names: BTreeSet::new(),
         };
         for block in &job.blocks {
-            self.read_block(block, &mut read).map_err(|error| match job.blocks.len() {
+            self.read_block(job, block, &mut read).map_err(|error| match job.blocks.len() {
                 1 => error,
                 _ => MigrateError::InBlock { path: block.path.clone(), source: Box::new(error) },
             })?;
@@ -48,7 +63,7 @@ impl Import {
         Ok(read)
     }
 
-    fn read_block(&self, block: &SourceBlock, read: &mut JobData) -> Result<()> {
+    fn read_block(&self, job: &Job, block: &SourceBlock, read: &mut JobData) -> Result<()> {
         let files = self.source.block(&block.path);
         let reader = BlockReader::open(&*files)?;
         for series in reader.series()? {
@@ -57,7 +72,7 @@ impl Import {
                 0 => series.decode(TimeRange::ALL)?,
                 _ => downsampled::samples(&series)?,
             };
-            let (labels, replica) = relabel(&series.labels, &block.meta, &self.options);
+            let (labels, replica) = job.relabeling.apply(&series.labels, &block.meta);
             let replica = read.replica(replica);
             read.add(&labels, replica, &floats, &histograms)?;
             self.series.fetch_add(1, Ordering::Relaxed);
@@ -66,29 +81,15 @@ impl Import {
     }
 }
 
-/// Returns the labels of an imported series and the name of its replica. External labels override
-/// the series' own labels.
-fn relabel(labels: &Labels, block: &BlockMeta, options: &ImportOptions) -> (Labels, String) {
-    let replica_label = options.replica_label.as_deref();
-    let mut replica = replica_label.map_or("", |name| labels.get(name));
-    let mut builder = labels.builder();
-    for (name, value) in block.external_labels() {
-        if is_kept(name, options) {
-            builder.set(name, value);
-        } else if Some(name) == replica_label {
-            replica = value;
+impl JobData {
+    pub(super) fn series_set(&self) -> SeriesSet {
+        SeriesSet {
+            hashes: self.hashes.iter().copied().collect(),
+            names: self.names.iter().cloned().collect(),
+            has_replicas: self.replicas.iter().any(|name| !name.is_empty()),
         }
     }
-    if let Some(name) = replica_label {
-        builder.remove(name);
-    }
-    if let Some(name) = options.downsampled_label.as_ref().filter(|_| block.resolution() > 0) {
-        builder.set(name, &downsampled::resolution(block.resolution()));
-    }
-    (builder.build(), replica.to_owned())
-}
 
-impl JobData {
     /// Returns the number of a replica, assigning one if necessary.
     fn replica(&mut self, name: String) -> u32 {
         let position = self.replicas.iter().position(|replica| *replica == name);
@@ -112,6 +113,10 @@ impl JobData {
                 let (labels, max) = (labels.clone(), MAX_TIME);
                 return Err(MigrateError::Time { labels, time, max });
             }
+        }
+        self.hashes.insert(labels.hash64());
+        if !self.names.contains(labels.metric_name()) {
+            self.names.insert(labels.metric_name().to_owned());
         }
         let mut days: BTreeMap<i64, Vec<EncodedChunk>> = BTreeMap::new();
         let mut add = |times: &[i64], chunk: Option<EncodedChunk>| {
@@ -139,7 +144,7 @@ impl JobData {
             add(&part.times, EncodedChunk::from_histograms(&part));
         }
         for (part, chunks) in days {
-            self.series.push(Fragment { part, labels: labels.clone(), replica, chunks })?;
+            self.fragments.push(Fragment { part, labels: labels.clone(), replica, chunks })?;
         }
         Ok(())
     }

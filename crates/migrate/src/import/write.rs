@@ -1,80 +1,74 @@
-//! Writes sorted series as one block per day and commits the blocks together.
+//! Writes the new samples of a job as one block per day and commits the blocks together.
 
 use tokio::runtime::Handle;
-use ulid::Ulid;
-use varve_block::merge::merge_chunks;
-use varve_block::{BlockEntry, BlockSpec, BlockWriter};
+use varve_block::{BlockEntry, BlockSpec, BlockWriter, Provenance};
 use varve_bucket::{Change, CommitOutcome, paths};
 use varve_model::{TimeRange, WINDOW_MS, window_end};
-use varve_runtime::random_bytes;
 
-use super::plan::PARTITION;
+use super::gaps::{CONTEXT_MS, new_samples};
 use super::read::JobData;
-use super::{Import, Job, Outcome, replicas};
+use super::{Import, Job, Outcome, new_id};
 use crate::error::Result;
-use crate::sorter::Sorted;
 
 impl Import {
-    /// Writes, uploads and commits the blocks of a job. Blocks the calling thread.
+    /// Writes, uploads and commits the samples of a job that fill gaps in the stored series. A dry
+    /// run only counts these samples. Blocks the calling thread.
     pub(super) fn write(&self, job: &Job, read: JobData, runtime: &Handle) -> Result<Outcome> {
-        let (samples, mut sorted) = (read.samples, read.series.sorted()?);
+        let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
         let source_version = runtime.block_on(self.catalog.refresh(&job.tenant))?.version();
-        let mut blocks = Vec::with_capacity(read.days.len());
+        let (mut blocks, mut samples) = (Vec::new(), 0);
         for (day, (first, last)) in read.days {
+            let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
+            let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
+            let stored = self.stored((job, &series), context, &blocks, stored_dir.path());
+            let mut stored = runtime.block_on(stored)?;
+
             let range = TimeRange::new(window_end(first) - WINDOW_MS, window_end(last));
-            blocks.push(self.write_day((job, source_version), day, range, &mut sorted, runtime)?);
+            let spec = BlockSpec { source_version, ..self.block_spec(job, range) };
+            let (mut writer, samples_before) =
+                (BlockWriter::create(block_dir.path(), spec)?, samples);
+            while let Some(mut fragments) = sorted.series(day)? {
+                // Sort by name, so that every job prefers the same replica.
+                fragments.sort_by_key(|fragment| &read.replicas[fragment.replica as usize]);
+                let labels = &fragments[0].labels;
+                let (floats, histograms) = new_samples(&stored.seek(labels)?, &fragments, context)?;
+                samples += (floats.len() + histograms.len()) as u64;
+                if !self.options.dry_run {
+                    writer.push(labels, floats, histograms, &[])?;
+                }
+            }
+            if samples > samples_before && !self.options.dry_run {
+                blocks.push(self.upload(job, writer, runtime)?);
+            }
         }
-        let count = blocks.len();
-        if count > 0 {
-            let change = Change::ship(job.cut(), blocks);
+        if !blocks.is_empty() {
+            let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {
                 // A concurrent import committed first. The blocks written here are now orphans.
                 return Ok(Outcome::AlreadyImported);
             }
         }
-        Ok(Outcome::Imported { samples, blocks: count })
+        Ok(Outcome::Imported { samples, duplicates: read.samples - samples })
     }
 
-    fn write_day(
-        &self,
-        (job, source_version): (&Job, u64),
-        day: i64,
-        range: TimeRange,
-        sorted: &mut Sorted,
-        runtime: &Handle,
-    ) -> Result<BlockEntry> {
+    fn block_spec(&self, job: &Job, range: TimeRange) -> BlockSpec {
         let now_ms = self.clock.now_ms();
-        let random = u128::from_le_bytes(random_bytes());
-        let id = Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random);
-        let spec = BlockSpec {
-            // With these fields, a catalog rebuild treats the block like one that an ingester
-            // shipped.
-            partition: PARTITION,
-            cut: job.cut().cut,
+        BlockSpec {
+            // With these fields, a catalog rebuild treats the block like a shipped block.
+            partition: job.cut.partition,
+            cut: job.cut.cut,
             index: 1,
             created_ms: now_ms,
-            source_version,
-            ..BlockSpec::new(id, job.tenant.clone(), range)
-        };
-        let dir = self.scratch.create_dir()?;
-        let mut writer = BlockWriter::create(dir.path(), spec)?;
-        while let Some(fragments) = sorted.series(day)? {
-            let first = &fragments[0];
-            let has_replicas = fragments.iter().any(|fragment| fragment.replica != first.replica);
-            let (floats, histograms) = if has_replicas {
-                replicas::deduplicate(&fragments)?
-            } else {
-                merge_chunks(
-                    fragments.iter().flat_map(|fragment| &fragment.chunks),
-                    TimeRange::ALL,
-                )?
-            };
-            writer.push(&first.labels, floats, histograms, &[])?;
+            provenance: Provenance::import(self.id),
+            ..BlockSpec::new(new_id(now_ms), job.tenant.clone(), range)
         }
+    }
+
+    fn upload(&self, job: &Job, writer: BlockWriter, runtime: &Handle) -> Result<BlockEntry> {
         let block = writer.finish()?;
         for (name, file) in &block.files {
-            let path = paths::block_file(&job.tenant, id, name);
+            let path = paths::block_file(&job.tenant, block.entry.id, name);
             runtime.block_on(self.catalog.bucket().put_file(&path, file))?;
         }
         Ok(block.entry)

@@ -58,6 +58,7 @@ impl TestBlock {
             data_version: self.version,
             source_version: self.version,
             clean_version: 0,
+            provenance: Default::default(),
             quarantine_reason: None,
             files: BTreeMap::new(),
         }

@@ -55,6 +55,16 @@ impl<'a> BlockReader<'a> {
             tombstones: &self.tombstones,
         })
     }
+
+    /// Returns an iterator over the label sets of all series. It reads only the index.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be opened.
+    pub fn label_sets(&self) -> Result<impl Iterator<Item = Result<Labels>>> {
+        let mut entries = self.index.series(self.files)?;
+        let entries = std::iter::from_fn(move || entries.next().transpose());
+        Ok(entries.map(|entry| entry.map(|entry| entry.labels)))
+    }
 }
 
 impl Iterator for SeriesReader<'_> {

@@ -46,6 +46,7 @@ pub(crate) fn block(
         data_version: 0,
         source_version: 0,
         clean_version: 0,
+        provenance: Default::default(),
         quarantine_reason: None,
         files: BTreeMap::from([("samples.parquet".to_owned(), file)]),
     }

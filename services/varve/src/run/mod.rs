@@ -42,6 +42,7 @@ use admin::ProcessAdmin;
 pub(crate) use check::check_files;
 pub(crate) use limits::retention;
 use listen::Listeners;
+pub(crate) use table_store::BucketTableStore;
 
 /// The first shutdown stage: listeners.
 const STAGE_LISTENERS: u8 = 0;

@@ -12,7 +12,7 @@ use varve_model::Error;
 const MAX_BYTES: u64 = 64 << 20;
 
 /// A [`TableStore`] backed by the cluster directory of the bucket.
-pub(super) struct BucketTableStore(pub(super) Bucket);
+pub(crate) struct BucketTableStore(pub(crate) Bucket);
 
 #[async_trait]
 impl TableStore for BucketTableStore {

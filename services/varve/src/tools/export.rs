@@ -1,7 +1,5 @@
 //! Flags of `varve tools export`.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use varve_migrate::commands::export;
 use varve_migrate::export::ExportOptions;
@@ -9,7 +7,7 @@ use varve_model::TenantId;
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
 
-use super::{context, parse_selector};
+use super::{context, parse_external_labels, parse_selector};
 use crate::cli::{Failure, RunFlags};
 
 /// Flags of `varve tools export`.
@@ -54,14 +52,7 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
 fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
     let time = |text: &Option<String>| text.as_deref().map(varve_api::parse_time).transpose();
     let matchers = flags.selector.as_deref().map(parse_selector).transpose()?.unwrap_or_default();
-    let label = |label: &String| -> Result<(String, String), Failure> {
-        let pair = label.split_once('=').filter(|(name, _)| !name.is_empty());
-        let (name, value) =
-            pair.ok_or_else(|| format!("invalid --external-label {label:?}: expected NAME=VALUE"))?;
-        Ok((name.to_owned(), value.to_owned()))
-    };
-    let external_labels: BTreeMap<_, _> =
-        flags.external_label.iter().map(label).collect::<Result<_, _>>()?;
+    let external_labels = parse_external_labels(&flags.external_label)?;
     let block_ms = flags.block_duration.as_ms();
     if block_ms <= 0 {
         return Err("--block-duration must be greater than 0".into());

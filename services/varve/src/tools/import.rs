@@ -1,13 +1,19 @@
 //! Flags of `varve tools import`.
 
+use std::sync::Arc;
+
 use clap::Args;
-use varve_migrate::commands::{ImportSource, RemoteRead, Retention, import};
-use varve_migrate::import::ImportOptions;
-use varve_model::TenantId;
+use varve_bucket::Bucket;
+use varve_cluster::{LocalNetwork, Pool};
+use varve_migrate::commands::{ImportSource, RemoteRead, TenantLimits, import};
+use varve_migrate::import::{ImportOptions, Ingesters};
+use varve_model::{METRIC_NAME, TenantId};
 use varve_runtime::{Files, configure_failpoints_from_env};
 
-use super::{parse_selector, writing_context};
+use super::{context, parse_external_labels, parse_selector, writing_context};
 use crate::cli::{Failure, RunFlags};
+use crate::config::Config;
+use crate::run::BucketTableStore;
 
 /// Flags of `varve tools import`.
 #[derive(Debug, Args)]
@@ -30,10 +36,16 @@ pub(crate) struct ImportFlags {
     /// for each tenant, only this tenant is imported.
     #[arg(long)]
     tenant: Option<String>,
+    /// Label to add to each series that lacks it, such as cluster=eu1. A Prometheus
+    /// data directory does not contain the server's external_labels, so repeat this
+    /// flag for each of them.
+    #[arg(long, value_name = "NAME=VALUE")]
+    external_label: Vec<String>,
     /// Label that distinguishes the replicas of an HA pair, such as replica. The
-    /// label is dropped and the replicas' series are merged.
+    /// label is dropped and the replicas' series are merged. Can be repeated. The
+    /// tenant's ha_replica_labels always apply.
     #[arg(long)]
-    replica_label: Option<String>,
+    replica_label: Vec<String>,
     /// Also import Thanos' downsampled blocks for time ranges without raw samples.
     /// Their values are approximations, so their series get this label, with the
     /// value 5m or 1h.
@@ -42,6 +54,10 @@ pub(crate) struct ImportFlags {
     /// Number of blocks to import concurrently.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
+    /// Read the source and report the destination, warnings and sample counts,
+    /// without changing the bucket.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     flags: RunFlags,
 }
@@ -51,23 +67,41 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
     let overrides = config.overrides(&mut Files::default(), crate::cli::print_warning)?;
     let tenant = flags.tenant.as_deref().map(TenantId::new).transpose()?;
-    let anonymous = TenantId::anonymous();
-    let limits = overrides.tenant(tenant.as_ref().unwrap_or(&anonymous));
-    let source = source(&flags, &limits.ha_replica_labels)?;
+    let source = source(&flags)?;
+    if flags.replica_label.iter().any(|name| name == METRIC_NAME) {
+        return Err("invalid --replica-label: the metric name cannot be a replica label".into());
+    }
     let options = ImportOptions {
         tenant,
-        replica_label: flags.replica_label,
+        external_labels: parse_external_labels(&flags.external_label)?,
+        replica_labels: flags.replica_label,
         downsampled_label: flags.downsampled_label,
         jobs: flags.jobs,
+        dry_run: flags.dry_run,
     };
-    let retention = |tenant: &TenantId| {
+    let limits = |tenant: &TenantId| {
         let limits = overrides.tenant(tenant);
-        Retention { total: limits.retention, raw: limits.raw_retention }
+        TenantLimits {
+            retention: limits.retention,
+            raw_retention: limits.raw_retention,
+            ha_replica_labels: limits.ha_replica_labels.clone(),
+        }
     };
-    import(writing_context(&config)?, source, options, &retention).await
+    let context = if flags.dry_run { context(&config)? } else { writing_context(&config)? };
+    let ingesters = ingesters(&config, context.catalog.bucket()).await?;
+    import(context, source, ingesters, options, &limits).await
 }
 
-fn source(flags: &ImportFlags, replica_labels: &[String]) -> Result<ImportSource, Failure> {
+/// Connects to the ingesters of the cluster that uses `bucket`.
+async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failure> {
+    let tls = &config.rpc.tls;
+    let connector = tls.is_enabled().then(|| tls.connector()).transpose();
+    let pool = Pool::new(config.rpc.clone(), Arc::new(LocalNetwork::new()));
+    let pool = pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?);
+    Ok(Ingesters::connect(&pool, &BucketTableStore(bucket.clone())).await)
+}
+
+fn source(flags: &ImportFlags) -> Result<ImportSource, Failure> {
     let ImportFlags { source, start, end, selector, .. } = flags;
     if !source.starts_with("http://") && !source.starts_with("https://") {
         if start.is_some() || end.is_some() || selector.is_some() {
@@ -88,6 +122,5 @@ fn source(flags: &ImportFlags, replica_labels: &[String]) -> Result<ImportSource
     }
     // Remote read requires a matcher, so the default is one that matches every series.
     let matchers = parse_selector(selector.as_deref().unwrap_or(r#"{__name__=~".+"}"#))?;
-    let (url, dropped_labels) = (source.clone(), replica_labels.to_vec());
-    Ok(ImportSource::Server(RemoteRead { url, start, end, matchers, dropped_labels }))
+    Ok(ImportSource::Server(RemoteRead { url: source.clone(), start, end, matchers }))
 }

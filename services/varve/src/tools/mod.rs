@@ -4,14 +4,16 @@ mod bucket;
 mod compare;
 mod export;
 mod import;
+mod undo_import;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Subcommand;
 use prometheus::Registry;
 use varve_bucket::{Bucket, Catalog};
 use varve_migrate::commands::Context;
-use varve_model::Matcher;
+use varve_model::{METRIC_NAME, Matcher};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
 
@@ -22,8 +24,12 @@ use crate::config::Config;
 #[derive(Debug, Subcommand)]
 pub(crate) enum ToolsCommand {
     /// Import data from Prometheus, Thanos, Mimir or Cortex blocks, or from a running
-    /// Prometheus server. An interrupted import resumes when it is run again.
+    /// Prometheus server. An import only fills gaps in the stored series. An interrupted
+    /// import resumes when it is run again, and `undo-import` reverts it.
     Import(import::ImportFlags),
+    /// Remove the samples that an import has added, unless compaction has merged them with
+    /// other data.
+    UndoImport(undo_import::UndoImportFlags),
     /// Export data as TSDB blocks that Prometheus and Thanos can read.
     Export(export::ExportFlags),
     /// Run the queries of Grafana dashboards on two servers and list the differences.
@@ -41,6 +47,7 @@ impl ToolsCommand {
         let runtime = tokio::runtime::Runtime::new()?;
         match self {
             Self::Import(flags) => runtime.block_on(import::run(flags)),
+            Self::UndoImport(flags) => runtime.block_on(undo_import::run(flags)),
             Self::Export(flags) => runtime.block_on(export::run(flags)),
             Self::Compare(flags) => runtime.block_on(compare::run(flags)),
             Self::Bucket { command } => runtime.block_on(bucket::run(command)),
@@ -71,4 +78,21 @@ fn context(config: &Config) -> Result<Context, Failure> {
 fn parse_selector(selector: &str) -> Result<Vec<Matcher>, Failure> {
     parse_metric_selector(selector, &Options::default())
         .map_err(|error| format!("invalid --match {selector:?}: {error}").into())
+}
+
+/// Parses the values of `--external-label`.
+fn parse_external_labels(values: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let mut labels = BTreeMap::new();
+    for label in values {
+        let invalid = |cause: &str| format!("invalid --external-label {label:?}: {cause}");
+        let pair = label.split_once('=').filter(|(n, v)| !n.is_empty() && !v.is_empty());
+        let (name, value) = pair.ok_or_else(|| invalid("expected NAME=VALUE"))?;
+        if name == METRIC_NAME {
+            return Err(invalid("the metric name cannot be an external label").into());
+        }
+        if labels.insert(name.to_owned(), value.to_owned()).is_some() {
+            return Err(invalid("the label is specified twice").into());
+        }
+    }
+    Ok(labels)
 }

@@ -146,6 +146,9 @@ impl Draft {
             );
             return Err(CatalogError::Invalid(detail));
         }
+        if change.base.is_some_and(|base| base != self.base.version() || !self.causes.is_empty()) {
+            return Err(CatalogError::Changed { tenant: self.base.tenant().clone() });
+        }
         let (mut present, mut newest) = (Vec::new(), None);
         for removed in &change.remove {
             if let Some(entry) = self.listed(removed.id, removed.range_end).await? {
@@ -180,13 +183,8 @@ impl Draft {
         if is_empty && erasure.is_empty() && change.raw_horizon <= self.raw_horizon {
             return Ok(ApplyOutcome::AlreadyApplied);
         }
-        match &change.restore {
-            None => change.add.iter().try_for_each(admit)?,
-            Some(restore) if restore.base == self.base.version() && self.causes.is_empty() => {}
-            Some(_) => {
-                let tenant = self.base.tenant().clone();
-                return Err(CatalogError::Changed { tenant });
-            }
+        if change.restore.is_none() {
+            change.add.iter().try_for_each(admit)?;
         }
         self.check_rollup_overlap(change).await?;
         for removed in present {

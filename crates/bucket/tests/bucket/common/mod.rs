@@ -82,6 +82,7 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
         digests: None,
         source_version: 0,
         clean_version: 0,
+        provenance: Default::default(),
         files: BTreeMap::from([
             ("samples.parquet".to_owned(), file(11)),
             ("series.parquet".to_owned(), file(7)),

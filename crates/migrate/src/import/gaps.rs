@@ -1,0 +1,150 @@
+//! Selects the imported samples that fill gaps in a series, by the rule that also deduplicates live
+//! writes ([`varve_block::ha`]).
+//!
+//! The stored samples come first, followed by each replica of the source in turn. Stale markers come
+//! last, so that one replica's failed scrape does not interrupt a series that another replica has.
+
+use std::sync::Arc;
+
+use varve_block::ha::{Point, fill_gaps};
+use varve_block::merge::merge_chunks;
+use varve_model::{
+    FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, WINDOW_MS, is_stale,
+};
+
+use crate::error::Result;
+use crate::sorter::Fragment;
+
+/// How far the stored samples are read beyond the imported ones. It is twice the longest scrape
+/// interval that deduplication supports.
+pub(super) const CONTEXT_MS: i64 = WINDOW_MS;
+
+type Columns = (FloatSamples, HistogramSamples);
+
+/// The column and index of a sample.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Position {
+    Float(usize),
+    Histogram(usize),
+}
+
+/// Returns the samples of `imported` that fill gaps in `stored`. All fragments belong to one series.
+/// `imported` is sorted by replica, and earlier replicas are preferred. Stored samples outside
+/// `context` are ignored.
+pub(super) fn new_samples(
+    stored: &[Fragment],
+    imported: &[Fragment],
+    context: TimeRange,
+) -> Result<Columns> {
+    let replicas = imported.chunk_by(|a, b| a.replica == b.replica);
+    let replicas = replicas.map(|fragments| decode(fragments, TimeRange::ALL));
+    let mut replicas = replicas.collect::<Result<Vec<Columns>>>()?;
+    let stored = points(&decode(stored, context)?);
+    if stored.is_empty() && replicas.len() == 1 {
+        return Ok(replicas.swap_remove(0));
+    }
+    let mut known: Vec<Point> = stored.into_iter().map(|(point, _)| point).collect();
+    let samples: Vec<_> = replicas.iter().map(points).collect();
+    let mut selected = Vec::new();
+    for markers in [false, true] {
+        for (replica, samples) in samples.iter().enumerate() {
+            let offered = || samples.iter().filter(|(point, _)| is_stale(point.value) == markers);
+            let fills = fill_gaps(&known, &offered().map(|(point, _)| *point).collect::<Vec<_>>());
+            for ((point, position), _) in offered().zip(fills).filter(|(_, fills)| *fills) {
+                known.push(*point);
+                selected.push((point.time, replica, *position));
+            }
+            known.sort_by_key(|point| point.time);
+        }
+    }
+    selected.sort_by_key(|(time, ..)| *time);
+    Ok(gather(&replicas, &selected))
+}
+
+fn decode(fragments: &[Fragment], range: TimeRange) -> Result<Columns> {
+    Ok(merge_chunks(fragments.iter().flat_map(|fragment| &fragment.chunks), range)?)
+}
+
+/// Returns the samples of both columns in time order.
+fn points((floats, histograms): &Columns) -> Vec<(Point, Position)> {
+    let float = |i: usize| (Point::float(floats.times[i], floats.values[i]), Position::Float(i));
+    let histogram = |i: usize| {
+        (Point::histogram(histograms.times[i], &histograms.values[i]), Position::Histogram(i))
+    };
+    let all = (0..floats.len()).map(float).chain((0..histograms.len()).map(histogram));
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|(point, _)| point.time);
+    all
+}
+
+/// Copies the `selected` samples, each given by its time, replica and position.
+fn gather(replicas: &[Columns], selected: &[(i64, usize, Position)]) -> Columns {
+    let (mut floats, mut histograms) = Columns::default();
+    let mut successor = None;
+    for &(time, replica, position) in selected {
+        let (f, h) = &replicas[replica];
+        match position {
+            Position::Float(i) => floats.push(time, f.values[i], f.start(i)),
+            Position::Histogram(i) => {
+                let mut value = Arc::clone(&h.values[i]);
+                // A counter reset hint refers to the previous sample of the same replica.
+                if successor != Some((replica, i)) && value.reset_hint != ResetHint::Gauge {
+                    let reset_hint = ResetHint::Unknown;
+                    value = Arc::new(Histogram { reset_hint, ..Histogram::clone(&value) });
+                }
+                histograms.push(time, value, h.start(i));
+                successor = Some((replica, i + 1));
+            }
+        }
+    }
+    (floats, histograms)
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_block::EncodedSeries;
+    use varve_model::{Labels, stale_nan};
+
+    use super::*;
+
+    fn fragment(replica: u32, samples: impl IntoIterator<Item = (i64, f64)>) -> Fragment {
+        let mut floats = FloatSamples::default();
+        samples.into_iter().for_each(|(time, value)| floats.push(time, value, 0));
+        let series = EncodedSeries::encode(Labels::empty(), &floats, &HistogramSamples::default());
+        Fragment { part: 0, labels: series.labels, replica, chunks: series.chunks }
+    }
+
+    fn new_floats(stored: &[Fragment], imported: &[Fragment]) -> FloatSamples {
+        new_samples(stored, imported, TimeRange::ALL).expect("valid chunks").0
+    }
+
+    #[test]
+    fn two_replicas_fill_a_stored_gap_once_at_any_interval() {
+        for interval in [1_000, 30_000, 300_000, 3_600_000] {
+            let scrapes = |replica, offset: i64, missing: std::ops::Range<i64>| {
+                let numbers = (0..60).filter(|n| !missing.contains(n));
+                fragment(replica, numbers.map(|n| (n * interval + offset, n as f64)))
+            };
+            let imported = [scrapes(0, interval / 10, 25..30), scrapes(1, -interval / 5, 0..0)];
+            let new = new_floats(&[scrapes(0, 0, 20..40)], &imported);
+            assert_eq!(new.values, Vec::from_iter((20..40).map(f64::from)), "{interval} ms");
+        }
+    }
+
+    #[test]
+    fn stale_marker_is_kept_only_when_all_replicas_have_lost_the_series() {
+        let scrapes = |replica, offset: i64, failed: [i64; 2]| {
+            let value = |n| if failed.contains(&n) { stale_nan() } else { n as f64 };
+            fragment(replica, (0..=20).map(|n| (n * 15_000 + offset, value(n))))
+        };
+        let new = new_floats(&[], &[scrapes(0, 0, [8, 20]), scrapes(1, 2_000, [12, 20])]);
+        assert_eq!(new.values[..20], Vec::from_iter((0..20).map(f64::from)));
+        assert!(matches!(new.values[20..], [marker] if is_stale(marker)));
+    }
+
+    #[test]
+    fn irregular_samples_of_a_new_series_are_all_kept() {
+        let times = [0, 1, 2, 60_000, 120_000, 120_001];
+        assert_eq!(new_floats(&[], &[fragment(0, times.map(|time| (time, 1.0)))]).times, times);
+    }
+}

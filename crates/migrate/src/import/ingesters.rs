@@ -1,0 +1,130 @@
+//! Reads the samples that ingesters have not shipped yet.
+//!
+//! The import is not a member of the cluster. It finds the ingesters in the cluster table and reads
+//! all of their replicas. The union of these replicas has every acknowledged sample, so the import
+//! does not need to find the leaders.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tonic::{Status, Streaming};
+use varve_block::EncodedSeries;
+use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore};
+use varve_model::{Labels, Matcher, TenantId, TimeRange};
+use varve_store_rpc::frames::read_frame;
+use varve_wire::v1::store_client::StoreClient;
+use varve_wire::{convert, v1};
+
+use crate::MigrateError;
+use crate::error::Result;
+
+/// Timeout for the request that tests whether an ingester is reachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for each response or frame of a read.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The ingesters of the cluster that uses the destination bucket.
+#[derive(Default)]
+pub struct Ingesters {
+    pub(super) reachable: Vec<Ingester>,
+    /// A message for each ingester that is not reachable, or for an unreadable cluster table.
+    pub(super) failures: Vec<String>,
+}
+
+/// A client for one ingester.
+pub(super) struct Ingester {
+    address: Address,
+    client: StoreClient<Channel>,
+}
+
+impl Ingesters {
+    /// Connects to the ingesters in the newest cluster table. Varve does not have to be running, so
+    /// failures only become warnings of the import.
+    pub async fn connect(pool: &Pool, tables: &(dyn TableStore + 'static)) -> Self {
+        let mut ingesters = Self::default();
+        let topology = pool.attach(tables).await.unwrap_or_else(|error| {
+            ingesters.failures.push(format!("failed to read the cluster table: {error}"));
+            None
+        });
+        let addresses = topology.iter().flat_map(|topology| topology.ingesters());
+        for result in join_all(addresses.map(|address| Ingester::connect(pool, address))).await {
+            match result {
+                Ok(ingester) => ingesters.reachable.push(ingester),
+                Err(error) => ingesters.failures.push(error.to_string()),
+            }
+        }
+        ingesters
+    }
+}
+
+impl Ingester {
+    async fn connect(pool: &Pool, address: &Address) -> Result<Self> {
+        let channel = pool.channel(address).map_err(|error| failed(address, error))?;
+        let mut client = StoreClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        let request = v1::ReplicasRequest { only_version: true, ..Default::default() };
+        wait(address, PROBE_TIMEOUT, client.replicas(request)).await?;
+        Ok(Self { address: address.clone(), client })
+    }
+
+    /// Passes the label sets of the matching series with samples in `range` to `visit`. A `limit`
+    /// of 0 is unlimited.
+    pub(super) async fn series(
+        &self,
+        (tenant, range): (&TenantId, TimeRange),
+        matcher: &Matcher,
+        limit: u64,
+        mut visit: impl FnMut(&Labels),
+    ) -> Result<()> {
+        let (scope, matchers) =
+            (Some(convert::scope(tenant, range)), vec![convert::matcher(matcher)]);
+        let (request, mut client) =
+            (v1::SeriesRequest { scope, matchers, limit }, self.client.clone());
+        let mut frames =
+            wait(&self.address, READ_TIMEOUT, client.series(request)).await?.into_inner();
+        while let Some(frame) = self.next(&mut frames).await? {
+            for labels in frame.labels {
+                visit(&convert::read_labels(&labels).map_err(|e| failed(&self.address, e))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the matching series and their chunks that overlap `range` to `visit`.
+    pub(super) async fn select(
+        &self,
+        (tenant, range): (&TenantId, TimeRange),
+        matcher: &Matcher,
+        mut visit: impl FnMut(EncodedSeries) -> Result<()>,
+    ) -> Result<()> {
+        let (scope, matchers) =
+            (Some(convert::scope(tenant, range)), vec![convert::matcher(matcher)]);
+        let request = v1::SelectRequest { scope, matchers, ..Default::default() };
+        let mut client = self.client.clone();
+        let mut frames =
+            wait(&self.address, READ_TIMEOUT, client.select(request)).await?.into_inner();
+        while let Some(frame) = self.next(&mut frames).await? {
+            let part = read_frame(frame).map_err(|error| failed(&self.address, error))?;
+            part.series.into_iter().try_for_each(&mut visit)?;
+        }
+        Ok(())
+    }
+
+    async fn next<T>(&self, frames: &mut Streaming<T>) -> Result<Option<T>> {
+        wait(&self.address, READ_TIMEOUT, frames.message()).await
+    }
+}
+
+async fn wait<T>(
+    address: &Address,
+    timeout: Duration,
+    response: impl Future<Output = Result<T, Status>>,
+) -> Result<T> {
+    match tokio::time::timeout(timeout, response).await {
+        Ok(response) => response.map_err(|status| failed(address, status.message())),
+        Err(_) => Err(failed(address, format!("no response within {timeout:?}"))),
+    }
+}
+
+fn failed(address: &Address, cause: impl ToString) -> MigrateError {
+    MigrateError::Ingester { address: address.to_string(), cause: cause.to_string() }
+}

@@ -1,0 +1,123 @@
+//! Gives imported series the labels that they would have after remote write: external labels are
+//! added, and replica labels are dropped.
+
+use std::collections::BTreeMap;
+
+use varve_model::Labels;
+use varve_tsdb::block::BlockMeta;
+
+use super::{ImportOptions, downsampled};
+
+/// The label changes for the series of one tenant.
+#[derive(Clone, Debug)]
+pub(super) struct Relabeling {
+    /// The external labels from the options.
+    external_labels: BTreeMap<String, String>,
+    replica_labels: Vec<String>,
+    downsampled_label: Option<String>,
+}
+
+impl Relabeling {
+    /// Combines the options with the tenant's `ha_replica_labels`.
+    pub(super) fn new(options: &ImportOptions, mut replica_labels: Vec<String>) -> Self {
+        replica_labels.extend(options.replica_labels.iter().cloned());
+        let (external_labels, downsampled_label) =
+            (options.external_labels.clone(), options.downsampled_label.clone());
+        Self { external_labels, replica_labels, downsampled_label }
+    }
+
+    /// Returns the external labels of a block's series, without replica labels.
+    pub(super) fn external_labels(&self, block: &BlockMeta) -> BTreeMap<String, String> {
+        let configured = self.external_labels.iter().map(|(n, v)| (n.as_str(), v.as_str()));
+        let all = public_labels(block).chain(configured);
+        let kept = all.filter(|(name, _)| !self.is_replica_label(name));
+        kept.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// Returns whether a block has a replica label among its own external labels.
+    pub(super) fn is_replica(&self, block: &BlockMeta) -> bool {
+        block.external_labels().any(|(name, _)| self.is_replica_label(name))
+    }
+
+    /// Returns the labels of an imported series, and the name of its replica. The name is empty if
+    /// the series has no replica label.
+    ///
+    /// As in Thanos, the external labels of a block override the series' own labels. As in remote
+    /// write, the external labels from the options do not.
+    pub(super) fn apply(&self, labels: &Labels, block: &BlockMeta) -> (Labels, String) {
+        let mut builder = labels.builder();
+        for (name, value) in block.external_labels() {
+            let is_used = is_public(name) || self.is_replica_label(name);
+            if is_used && !self.external_labels.contains_key(name) {
+                builder.set(name, value);
+            }
+        }
+        for (name, value) in &self.external_labels {
+            if labels.get(name).is_empty() {
+                builder.set(name, value);
+            }
+        }
+        let mut replica = String::new();
+        for name in &self.replica_labels {
+            if !builder.get(name).is_empty() {
+                replica.extend([builder.get(name), "/"]);
+                builder.remove(name);
+            }
+        }
+        if let Some(name) = self.downsampled_label.as_ref().filter(|_| block.resolution() > 0) {
+            builder.set(name, &downsampled::resolution(block.resolution()));
+        }
+        (builder.build(), replica)
+    }
+
+    fn is_replica_label(&self, name: &str) -> bool {
+        self.replica_labels.iter().any(|label| label == name)
+    }
+}
+
+/// Returns a block's own external labels, without internal labels such as `__org_id__`.
+pub(super) fn public_labels(block: &BlockMeta) -> impl Iterator<Item = (&str, &str)> {
+    block.external_labels().filter(|(name, _)| is_public(name))
+}
+
+fn is_public(name: &str) -> bool {
+    !name.starts_with("__")
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_tsdb::block::ThanosMeta;
+
+    use super::*;
+
+    type Pairs<'a> = &'a [(&'a str, &'a str)];
+
+    fn apply(series: Pairs, block: Pairs, option: Pairs) -> (Labels, String) {
+        let map =
+            |pairs: Pairs| pairs.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
+        let thanos = Some(ThanosMeta { labels: Some(map(block)), ..ThanosMeta::default() });
+        let options = ImportOptions { external_labels: map(option), ..ImportOptions::default() };
+        let relabeling = Relabeling::new(&options, vec!["__replica__".to_owned()]);
+        relabeling.apply(&labels(series), &BlockMeta { thanos, ..BlockMeta::default() })
+    }
+
+    fn labels(pairs: Pairs) -> Labels {
+        Labels::from_pairs(pairs.iter().copied()).expect("valid labels")
+    }
+
+    #[test]
+    fn only_the_external_labels_of_a_block_override_series_labels() {
+        let [series, block, option] = ["series", "block", "option"].map(|v| [("cluster", v)]);
+        assert_eq!(apply(&series, &block, &[]).0, labels(&block));
+        assert_eq!(apply(&series, &[], &option).0, labels(&series));
+        assert_eq!(apply(&[], &block, &option).0, labels(&option));
+    }
+
+    #[test]
+    fn replica_labels_are_dropped_from_every_source() {
+        let (replica, expected) = ([("__replica__", "a")], (Labels::empty(), "a/".to_owned()));
+        assert_eq!(apply(&replica, &[("__org_id__", "x")], &[]), expected);
+        assert_eq!(apply(&[], &replica, &[]), expected);
+        assert_eq!(apply(&[], &[], &replica), expected);
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads the samples that Varve already stores for the series of a job, from the ingesters and the
+//! bucket.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
+use varve_bucket::Snapshot;
+use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
+
+use super::read::SeriesSet;
+use super::{Import, Job};
+use crate::error::Result;
+use crate::sorter::{Fragment, Sorted, Sorter};
+
+/// Maximum number of metric names in one request to an ingester. The ingester holds a snapshot of
+/// all matching series during the request.
+const NAMES_PER_SELECT: usize = 16;
+
+impl Import {
+    /// Returns the stored samples of `series` in `range`, in block order and with the part 0.
+    /// `uploaded` holds the blocks that the job has not committed yet. Disk writes block the
+    /// calling thread.
+    pub(super) async fn stored(
+        &self,
+        (job, series): (&Job, &SeriesSet),
+        range: TimeRange,
+        uploaded: &[BlockEntry],
+        dir: &Path,
+    ) -> Result<Sorted> {
+        let mut sorter = Sorter::new(dir, block_order);
+        let mut add = |EncodedSeries { labels, chunks }: EncodedSeries| match series
+            .hashes
+            .binary_search(&labels.hash64())
+        {
+            Ok(_) => sorter.push(Fragment { part: 0, labels, replica: 0, chunks }),
+            Err(_) => Ok(()),
+        };
+        // Read the ingesters first. A sample that they release in the meantime is in the catalog.
+        let (scope, any_name) =
+            ((&job.tenant, range), Matcher::new(MatchOp::Regex, METRIC_NAME, ".*")?);
+        for ingester in &self.ingesters.reachable {
+            let mut has_samples = false;
+            ingester.series(scope, &any_name, 1, |_| has_samples = true).await?;
+            for names in series.names.chunks(NAMES_PER_SELECT).filter(|_| has_samples) {
+                ingester.select(scope, &name_matcher(names)?, &mut add).await?;
+            }
+        }
+        let snapshot = self.catalog.refresh(&job.tenant).await?;
+        let mut blocks = snapshot.blocks(range).await?;
+        blocks.extend_from_slice(uploaded);
+        // The blocks of one server never repeat a scrape, however close their samples are. Blocks
+        // from the same source therefore matter only if the source has replicas.
+        blocks.retain(|block| {
+            is_readable_raw(block) && (series.has_replicas || !self.is_own(job, block))
+        });
+        for block in blocks {
+            let (reader, hashes) = (self.reader(&snapshot, block), Arc::clone(&series.hashes));
+            let mut batches = reader.select_by_hashes(Vec::new(), range.into(), hashes);
+            while let Some(batch) = batches.try_next().await? {
+                batch.into_iter().try_for_each(&mut add)?;
+            }
+        }
+        sorter.sorted()
+    }
+
+    /// Returns whether `block` was written by this import, or by an earlier run on the same source.
+    fn is_own(&self, job: &Job, block: &BlockEntry) -> bool {
+        let is_planned =
+            block.partition == job.cut.partition && job.planned_cuts.contains(&block.cut);
+        is_planned || block.provenance.is_only_from(&[self.id])
+    }
+
+    /// Returns a reader that skips deleted samples.
+    pub(super) fn reader(&self, snapshot: &Snapshot, block: BlockEntry) -> BlockReader {
+        let files = Arc::new(self.catalog.bucket().files(snapshot.tenant(), &block));
+        let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
+        BlockReader::new(block, files).with_deletions(deletions)
+    }
+}
+
+/// Returns whether a block has raw samples that queries read.
+pub(super) fn is_readable_raw(block: &BlockEntry) -> bool {
+    block.resolution == 0 && block.quarantine_reason.is_none()
+}
+
+/// Returns a matcher that selects the given metric names.
+pub(super) fn name_matcher<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<Matcher> {
+    let names: Vec<String> = names.into_iter().map(|name| regex::escape(name)).collect();
+    Ok(Matcher::new(MatchOp::Regex, METRIC_NAME, &names.join("|"))?)
+}

@@ -1,0 +1,86 @@
+//! Undoes imports by removing the blocks that contain only their samples.
+//!
+//! The catalog never forgets the key of a committed job. To let the same source be imported again,
+//! an undo leaves a *marker* with the time range that it cleared. The markers that overlap a job are
+//! part of the job's key.
+
+use ulid::Ulid;
+use varve_block::BlockEntry;
+use varve_bucket::catalog::Cause;
+use varve_bucket::{Catalog, CatalogError, Change, paths};
+use varve_model::{TenantId, TimeRange};
+
+use crate::MigrateError;
+use crate::error::Result;
+
+/// Maximum number of attempts to commit an undo while other processes change the catalog.
+const MAX_ATTEMPTS: usize = 20;
+
+/// The blocks of some imports in one version of a tenant's catalog.
+pub(crate) struct ImportedBlocks {
+    version: u64,
+    pub(crate) blocks: Vec<BlockEntry>,
+}
+
+/// Returns the raw blocks and rollups that contain samples of `imports`.
+///
+/// # Errors
+/// Fails with [`MigrateError::Merged`] if one of these blocks also contains other samples.
+pub(crate) async fn imported_blocks(
+    catalog: &Catalog,
+    tenant: &TenantId,
+    imports: &[Ulid],
+) -> Result<ImportedBlocks> {
+    let snapshot = catalog.refresh(tenant).await?;
+    let mut blocks = snapshot.all_blocks().await?;
+    blocks.retain(|block| imports.iter().any(|id| block.provenance.imports().contains(id)));
+    match blocks.iter().find(|block| !block.provenance.is_only_from(imports)) {
+        Some(block) => Err(MigrateError::Merged { tenant: tenant.clone(), block: block.id }),
+        None => Ok(ImportedBlocks { version: snapshot.version(), blocks }),
+    }
+}
+
+/// Removes the samples of `imports` from a tenant. The removal is atomic, and durable on return.
+///
+/// # Errors
+/// Fails like [`imported_blocks`], and then removes nothing.
+pub(crate) async fn undo(catalog: &Catalog, tenant: &TenantId, imports: &[Ulid]) -> Result<()> {
+    for _ in 0..MAX_ATTEMPTS {
+        let ImportedBlocks { version, blocks } = imported_blocks(catalog, tenant, imports).await?;
+        let start = blocks.iter().map(|block| block.range.start).min();
+        let end = blocks.iter().map(|block| block.range.end).max();
+        let Some((start, end)) = start.zip(end) else { return Ok(()) };
+        // Write the marker first. If the commit fails, a repeated import finds no gaps to fill.
+        let marker = paths::undone_imports(tenant).join(&format!("{start}_{end}_{version}"));
+        catalog.bucket().put(&marker, Default::default()).await?;
+        // A later version may have a new rollup of these blocks.
+        let change = Change::remove(Cause::Import, &blocks).based_on(version);
+        match catalog.commit(tenant, change).await {
+            Ok(_) => return Ok(()),
+            Err(CatalogError::Changed { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(CatalogError::Changed { tenant: tenant.clone() }.into())
+}
+
+/// The marker of an undo.
+#[derive(Clone, Debug)]
+pub(super) struct UndoMarker {
+    /// The object's name, which is unique among the undos of a tenant.
+    pub(super) name: String,
+    pub(super) range: TimeRange,
+}
+
+/// Returns the markers of a tenant, sorted by name.
+pub(super) async fn markers(catalog: &Catalog, tenant: &TenantId) -> Result<Vec<UndoMarker>> {
+    let objects = catalog.bucket().list_dir(&paths::undone_imports(tenant)).await?.objects;
+    let parse = |name: &str| {
+        let mut times = name.split('_').map(|part| part.parse().ok());
+        let range = TimeRange::new(times.next()??, times.next()??);
+        Some(UndoMarker { name: name.to_owned(), range })
+    };
+    let mut markers: Vec<_> = objects.iter().filter_map(|o| parse(o.path.file_name())).collect();
+    markers.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(markers)
+}

@@ -1,0 +1,107 @@
+//! Detects options that would change query results, before anything is imported.
+//!
+//! The checks read the index of the newest block of each source server. They compare a sample of
+//! its series with the *live* series, which are the series that were not imported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use varve_model::{Labels, TimeRange, WINDOW_MS};
+use varve_runtime::spawn_blocking;
+use varve_tsdb::block::BlockReader;
+
+use super::label_sample::LabelSample;
+use super::stored::{is_readable_raw, name_matcher};
+use super::{Import, Job};
+use crate::error::Result;
+
+impl Import {
+    /// Returns warnings about unreachable ingesters, series that differ from live series only by
+    /// external labels, and replica labels that match nothing.
+    pub async fn warnings(self: &Arc<Self>, jobs: &[Job]) -> Vec<String> {
+        let failures = self.ingesters.failures.iter().map(|failure| {
+            format!(
+                "{failure}; the import may duplicate samples that have not been shipped to the \
+                 bucket yet"
+            )
+        });
+        let mut warnings: Vec<String> = failures.collect();
+        let blocks = jobs.iter().flat_map(|job| &job.blocks);
+        let external = blocks.flat_map(|block| block.meta.external_labels());
+        let external: BTreeSet<&str> = external.map(|(name, _)| name).collect();
+        let mut unmatched: BTreeSet<&String> = self.options.replica_labels.iter().collect();
+        unmatched.retain(|name| !external.contains(name.as_str()));
+
+        for job in jobs.chunk_by(|a, b| a.group == b.group).filter_map(|group| group.last()) {
+            let warning = self.check_labels(job, &mut unmatched).await.unwrap_or_else(|error| {
+                Some(format!(
+                    "failed to compare the labels of {} with live series: {error}",
+                    job.name()
+                ))
+            });
+            warnings.extend(warning);
+        }
+        let external = match Vec::from_iter(external).join(", ") {
+            names if names.is_empty() => "none".to_owned(),
+            names => names,
+        };
+        warnings.extend(unmatched.into_iter().filter(|_| !jobs.is_empty()).map(|name| {
+            format!(
+                "--replica-label {name} matches no external label and no series of the newest \
+                 blocks, so it merges no replicas (external labels of the source: {external})"
+            )
+        }));
+        warnings
+    }
+
+    /// Compares the newest block of `job` with the live series. Removes the labels that its series
+    /// have from `unmatched`.
+    async fn check_labels(
+        self: &Arc<Self>,
+        job: &Job,
+        unmatched: &mut BTreeSet<&String>,
+    ) -> Result<Option<String>> {
+        let (import, owned) = (Arc::clone(self), job.clone());
+        let (mut sample, matched) = spawn_blocking(move || import.sample(&owned)).await??;
+        unmatched.retain(|name| !matched.contains(*name));
+        let matcher = name_matcher(sample.names())?;
+        for ingester in &self.ingesters.reachable {
+            let compare = |live: &Labels| sample.compare(live);
+            ingester.series((&job.tenant, TimeRange::ALL), &matcher, 0, compare).await?;
+        }
+        let snapshot = self.catalog.refresh(&job.tenant).await?;
+        let mut blocks = snapshot.all_blocks().await?;
+        blocks.retain(|block| is_readable_raw(block) && !block.provenance.is_only_imported());
+        let newest = blocks.iter().map(|block| block.max_time).max().unwrap_or_default();
+        blocks.retain(|block| {
+            block.overlaps(&job.range()) || block.max_time > newest.saturating_sub(WINDOW_MS)
+        });
+        for block in blocks {
+            let mut batches = self.reader(&snapshot, block).series(vec![matcher.clone()], 0);
+            while let Some(batch) = batches.try_next().await? {
+                batch.iter().for_each(|live| sample.compare(live));
+            }
+        }
+        Ok(sample.warning().map(|warning| format!("tenant {}: {warning}", job.tenant)))
+    }
+
+    /// Samples the series of the newest block of `job`. Also returns the replica labels from the
+    /// options that these series have. Blocks the calling thread.
+    fn sample(&self, job: &Job) -> Result<(LabelSample, BTreeSet<String>)> {
+        let external = job.blocks.last().map(|block| job.relabeling.external_labels(&block.meta));
+        let external = external.into_iter().flat_map(BTreeMap::into_keys).collect();
+        let (mut sample, mut matched) = (LabelSample::new(external), BTreeSet::new());
+        if let Some(block) = job.blocks.last() {
+            let files = self.source.block(&block.path);
+            let reader = BlockReader::open(&*files)?;
+            for labels in reader.label_sets()? {
+                let labels = labels?;
+                let names = self.options.replica_labels.iter();
+                matched.extend(names.filter(|name| !labels.get(name).is_empty()).cloned());
+                sample.add(job.relabeling.apply(&labels, &block.meta).0);
+            }
+        }
+        Ok((sample, matched))
+    }
+}

@@ -1,0 +1,285 @@
+//! Tests imports into a Varve that already has some of the data: gap filling, external and replica
+//! labels, dry runs and undo.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use ulid::Ulid;
+use varve_model::{
+    Counts, FloatSamples, Histogram, HistogramSamples, Labels, ResetHint, WINDOW_MS,
+};
+use varve_runtime::{Clock, SystemClock, random_bytes};
+use varve_tests::http::get;
+use varve_tests::remote_write::{body, send, series};
+use varve_tests::varve::Varve;
+use varve_tsdb::block::{BlockMeta, BlockWriter, ThanosMeta};
+use varve_tsdb::{Chunk, StartTimestamps, chunks};
+use varve_wire::prompb::v1;
+
+use crate::BINARY;
+
+const DAY: i64 = 12 * WINDOW_MS;
+/// A midnight in the past.
+const MIDNIGHT: i64 = 1_700_000_000_000 / DAY * DAY;
+/// The scrape interval. A window has 120 scrapes.
+const INTERVAL: i64 = 60_000;
+const CONFIG: &str = "server: {admin_api: true}\ncatalog: {max_staleness: 0}\n\
+    limits: {inline: {defaults: {rollups_after: 1d, rollups_5m_min_samples: 0}}}\n";
+
+/// A server that scrapes the counter `requests_total` and the histogram `latency`. In scrape `n`,
+/// both have the count `1000 + n`.
+#[derive(Clone, Copy)]
+struct Scraper<'a> {
+    /// The time of scrape 0.
+    start: i64,
+    external_labels: &'a [(&'a str, &'a str)],
+}
+
+impl Scraper<'_> {
+    fn samples(&self, scrapes: Range<i64>) -> impl Iterator<Item = (i64, u64)> {
+        scrapes.map(|n| (self.start + n * INTERVAL, (1000 + n) as u64))
+    }
+
+    /// Sends scrapes by remote write.
+    fn write(&self, varve: &Varve, scrapes: Range<i64>) {
+        let labels =
+            |name| [&[("__name__", name), ("job", "api")][..], self.external_labels].concat();
+        let floats: Vec<_> = self.samples(scrapes.clone()).map(|(t, n)| (t, n as f64)).collect();
+        let mut latency = series(&labels("latency"), &[]);
+        latency.histograms.extend(self.samples(scrapes).map(|(timestamp, count)| v1::Histogram {
+            timestamp,
+            count: Some(v1::histogram::Count::CountInt(count)),
+            zero_count: Some(v1::histogram::ZeroCount::ZeroCountInt(count)),
+            ..v1::Histogram::default()
+        }));
+        let request = body(vec![series(&labels("requests_total"), &floats), latency]);
+        let response = send(&varve.write_url(), "anonymous", request);
+        assert_eq!(response.status, 204, "{}", response.body);
+    }
+
+    /// Writes scrapes as a TSDB block in `source`.
+    fn write_block(&self, source: &Path, scrapes: Range<i64>) {
+        let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
+        for (time, count) in self.samples(scrapes) {
+            floats.push(time, count as f64, 0);
+            histograms.push(time, Arc::new(histogram(count)), 0);
+        }
+        let ulid = Ulid::from_bytes(random_bytes()).to_string();
+        let dir = source.join(&ulid);
+        std::fs::create_dir_all(&dir).expect("create a directory");
+        let mut writer = BlockWriter::create(&dir).expect("create a block");
+        let (no_floats, no_histograms) = (FloatSamples::default(), HistogramSamples::default());
+        for (name, f, h) in
+            [("latency", &no_floats, &histograms), ("requests_total", &floats, &no_histograms)]
+        {
+            let labels = Labels::from_pairs([("__name__", name), ("job", "api")]).expect("labels");
+            let encoded: Result<Vec<Chunk>, _> = chunks(f, h, StartTimestamps::Dropped).collect();
+            writer.push(&labels, &encoded.expect("encode chunks")).expect("add a series");
+        }
+        let labels = self.external_labels.iter().map(|(n, v)| (n.to_string(), v.to_string()));
+        let thanos = Some(ThanosMeta { labels: Some(labels.collect()), ..ThanosMeta::default() });
+        let (min_time, max_time) = (floats.times[0], floats.times[floats.len() - 1] + 1);
+        let meta = BlockMeta { ulid, min_time, max_time, thanos, ..BlockMeta::default() };
+        writer.finish(meta).expect("finish the block");
+    }
+}
+
+fn histogram(count: u64) -> Histogram {
+    Histogram {
+        schema: 0,
+        zero_threshold: 0.0,
+        sum: 0.0,
+        reset_hint: ResetHint::Unknown,
+        positive_spans: Vec::new(),
+        negative_spans: Vec::new(),
+        custom_bounds: Vec::new(),
+        counts: Counts::Int { count, zero: count, positive: Vec::new(), negative: Vec::new() },
+    }
+}
+
+/// A running server and a directory for source blocks.
+struct Fixture {
+    varve: Varve,
+    bucket: PathBuf,
+    source: PathBuf,
+    dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("create a directory");
+        let varve = Varve::new(BINARY, "varve", dir.path()).config(CONFIG).started();
+        let (bucket, source) = (varve.data_dir().join("bucket"), dir.path().join("source"));
+        Self { varve, bucket, source, dir }
+    }
+
+    /// Runs `varve tools`. Returns the standard output, or the error message.
+    fn tools(&self, args: &[&str]) -> Result<String, String> {
+        let mut command = Command::new(BINARY);
+        command.arg("tools").args(args).arg("--bucket-url").arg(&self.bucket);
+        let output = command.arg("--data-dir").arg(self.dir.path().join("tools")).output();
+        let output = output.expect("run varve");
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    fn import(&self, flags: &[&str]) -> String {
+        self.tools(&[&["import", &*self.source.to_string_lossy()][..], flags].concat())
+            .expect("import")
+    }
+
+    /// Undoes the import that printed `output`.
+    fn undo(&self, output: &str, flags: &[&str]) -> Result<String, String> {
+        let id = output.lines().find_map(|line| line.strip_prefix("import ID: "));
+        self.tools(&[&["undo-import", id.expect("the import prints its ID")][..], flags].concat())
+    }
+
+    /// Returns the values of an instant query.
+    fn query(&self, query: &str, time: i64) -> Vec<f64> {
+        let params = [("query", query), ("time", &*(time / 1000).to_string())];
+        let response = get(&self.varve.url("/api/v1/query"), &params).json();
+        let result = response["data"]["result"].as_array();
+        let value = |series: &serde_json::Value| series["value"][1].as_str()?.parse().ok();
+        result.unwrap_or_else(|| panic!("{response}")).iter().filter_map(value).collect()
+    }
+
+    /// Asserts that each metric is one series with `scrapes` samples before `time`, without resets.
+    #[track_caller]
+    fn assert_scrapes(&self, scrapes: u32, time: i64) {
+        for name in ["requests_total", "latency"] {
+            let count = self.query(&format!("count_over_time({name}[3d])"), time);
+            assert_eq!(count, [f64::from(scrapes)], "samples of {name}");
+            assert_eq!(self.query(&format!("resets({name}[3d])"), time), [0.0], "resets of {name}");
+        }
+    }
+
+    /// Returns the paths of the default tenant's objects.
+    fn objects(&self) -> BTreeSet<PathBuf> {
+        let (mut all, mut dirs) = (BTreeSet::new(), vec![self.bucket.join("anonymous")]);
+        while let Some(dir) = dirs.pop() {
+            for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+                dirs.push(entry.path());
+                all.insert(entry.path());
+            }
+        }
+        all
+    }
+}
+
+#[test]
+fn import_fills_only_gaps_in_shipped_and_unshipped_samples() {
+    for is_shipped in [false, true] {
+        let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
+        let start = now - 61 * INTERVAL;
+        let a = Scraper { start, external_labels: &[("prometheus_replica", "a")] };
+        let b = Scraper { start: start - 1_000, external_labels: &[("prometheus_replica", "b")] };
+        a.write(&fixture.varve, 10..20);
+        a.write(&fixture.varve, 40..50);
+        if is_shipped {
+            fixture.varve.ship();
+        }
+        b.write_block(&fixture.source, 0..60);
+        let output = fixture.import(&[]);
+        assert!(
+            output.contains("\n80 samples imported") && !output.contains("warning"),
+            "{output}"
+        );
+        fixture.assert_scrapes(60, now);
+    }
+}
+
+#[test]
+fn replicas_are_merged_across_midnight_and_across_imports() {
+    let fixture = Fixture::new();
+    // Each replica's scrape 120 is on another side of midnight.
+    let start = MIDNIGHT - WINDOW_MS;
+    let a = Scraper { start: start + 2_000, external_labels: &[("prometheus_replica", "a")] };
+    let b = Scraper { start: start - 2_000, external_labels: &[("prometheus_replica", "b")] };
+    for (scraper, scrapes) in [(a, 1..50), (a, 70..120), (a, 120..200), (b, 1..121), (b, 121..220)]
+    {
+        scraper.write_block(&fixture.source, scrapes);
+    }
+    fixture.import(&[]);
+    fixture.assert_scrapes(219, MIDNIGHT + DAY);
+
+    let c = Scraper { start: start + 9_000, external_labels: &[("__replica__", "c")] };
+    c.write_block(&fixture.source, 200..230);
+    fixture.import(&[]);
+    fixture.assert_scrapes(229, MIDNIGHT + DAY);
+}
+
+#[test]
+fn dry_run_reports_destination_and_label_mistakes_without_writing() {
+    let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
+    let start = now - 1000 * INTERVAL;
+    // The live samples are only in the ingester, and do not overlap the history.
+    Scraper { start, external_labels: &[("cluster", "eu-1")] }.write(&fixture.varve, 999..1000);
+    Scraper { start, external_labels: &[] }.write_block(&fixture.source, 0..100);
+    let before = fixture.objects();
+    let output = fixture.import(&["--dry-run", "--replica-label", "replcia"]);
+    for expected in [
+        "destination: tenant anonymous in bucket ",
+        &*fixture.bucket.to_string_lossy(),
+        "use --external-label cluster=eu-1\n",
+        "warning: --replica-label replcia matches no",
+        "200 samples would be imported",
+    ] {
+        assert!(output.contains(expected), "expected {expected} in {output}");
+    }
+    assert_eq!(fixture.objects(), before);
+
+    let output = fixture.import(&["--external-label", "cluster=eu-1"]);
+    assert!(!output.contains("warning"), "{output}");
+    fixture.assert_scrapes(101, now);
+}
+
+#[test]
+fn undo_removes_compacted_blocks_and_rollups_and_allows_a_new_import() {
+    let mut fixture = Fixture::new();
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    // The live samples are in another week, so that no rollup joins them with the import.
+    let end = MIDNIGHT + DAY;
+    Scraper { start: MIDNIGHT - 200 * DAY, ..scraper }.write(&fixture.varve, 1..11);
+    fixture.varve.ship();
+    scraper.write_block(&fixture.source, 0..120);
+    scraper.write_block(&fixture.source, 120..240);
+    let output = fixture.import(&[]);
+    fixture.varve.compact(&[]);
+    fixture.varve.rebuild_catalog();
+
+    let planned = fixture.undo(&output, &["--dry-run"]).expect("plan the undo");
+    assert!(planned.contains("would remove 3 blocks with 480 raw samples"), "{planned}");
+    fixture.assert_scrapes(240, end);
+    fixture.undo(&output, &[]).expect("undo");
+    assert_eq!(fixture.query("count_over_time(requests_total[3d])", end), [0.0; 0]);
+    fixture.assert_scrapes(10, MIDNIGHT - 199 * DAY);
+    let error = fixture.undo(&output, &[]).expect_err("the import is gone");
+    assert!(error.contains("has no samples of import"), "{error}");
+
+    fixture.import(&[]);
+    fixture.varve.rebuild_catalog();
+    fixture.assert_scrapes(240, end);
+}
+
+#[test]
+fn undo_keeps_live_samples_and_is_refused_after_a_merge_with_them() {
+    let fixture = Fixture::new();
+    // A day that has not ended is compacted only on request.
+    let now = SystemClock.now_ms();
+    let start = (now - 5 * INTERVAL).max(now / DAY * DAY + 1);
+    let (scraper, end) = (Scraper { start, external_labels: &[] }, start + DAY);
+    scraper.write(&fixture.varve, 0..1);
+    fixture.varve.ship();
+    scraper.write_block(&fixture.source, 0..5);
+    fixture.undo(&fixture.import(&[]), &[]).expect("undo");
+    fixture.assert_scrapes(1, end);
+
+    let output = fixture.import(&[]);
+    fixture.varve.compact(&[("force", "true")]);
+    let error = fixture.undo(&output, &[]).expect_err("the blocks are merged");
+    assert!(error.contains("compaction has merged its samples with other data"), "{error}");
+    fixture.assert_scrapes(5, end);
+}
