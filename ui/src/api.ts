@@ -15,6 +15,9 @@ export interface ApiResponse<T> {
 export interface Coverage {
   complete?: boolean;
   resolutions?: string[];
+  missing_clusters?: string[];
+  /** Number of missing clusters that `missing_clusters` omits. */
+  more_missing_clusters?: number;
   [more: string]: unknown;
 }
 

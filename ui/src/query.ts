@@ -239,7 +239,8 @@ const series = (n: number): string => `${long(n)} series`;
 
 /** Renders the result's size, duration, resolution and completeness. */
 function queryStats({ coverage, durationMs }: ApiResponse<unknown>, summary: string): Child {
-  const missing = (coverage?.missing_clusters as string[] | undefined) ?? [];
+  const missing = [...(coverage?.missing_clusters ?? [])];
+  if (coverage?.more_missing_clusters) missing.push(`${coverage.more_missing_clusters} more`);
   const from = coverage?.resolutions?.filter((resolution) => resolution !== "raw") ?? [];
   return [
     summary && h("span", null, summary),
