@@ -165,6 +165,41 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
 }
 
 #[test]
+fn federated_responses_report_a_quarantined_block() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let federation = |own: &str, clusters: &str| {
+        format!("federation: {{label: site, label_value: {own}, clusters: [{clusters}]}}\n")
+    };
+    let cluster = |name: &str, varve: &Varve| {
+        format!("{{label_value: {name}, kind: varve, url: '{}'}}", varve.url(""))
+    };
+    let empty = Varve::new(BINARY, "empty", dir.path()).started();
+    let damaged = start_with_blocks(dir.path(), &federation("a", &cluster("b", &empty)));
+    corrupt(&damaged, &blocks(&damaged)[14], Vec::clear);
+    damaged.compact(&[]);
+    let config = federation("c", &cluster("a", &damaged));
+    let reader = Varve::new(BINARY, "reader", dir.path()).config(&config).started();
+    let is_complete = |varve: &Varve, path: &str, params: &[(&str, &str)]| {
+        let response = get(&varve.url(path), params);
+        assert_eq!(response.status, 200, "{}", response.body);
+        response.headers["x-varve-coverage"].contains("\"complete\":true")
+    };
+    for (day, expected) in [(1, false), (2, true)] {
+        let (start, end) = (T0 + day * DAY + STEP, T0 + (day + 1) * DAY);
+        let (start, end) = ((start / 1000).to_string(), (end / 1000).to_string());
+        // The remote cluster evaluates the first query, and sends its samples for the second.
+        for query in ["sum(count_over_time(load[23h]))", "load[23h]"] {
+            let params = [("query", query), ("time", &end)];
+            assert_eq!(is_complete(&reader, "/api/v1/query", &params), expected, "{query}");
+        }
+        let params = [("match[]", "load"), ("start", &start), ("end", &end)];
+        for path in ["/api/v1/series", "/api/v1/labels"] {
+            assert_eq!(is_complete(&damaged, path, &params), expected, "{path}");
+        }
+    }
+}
+
+#[test]
 fn block_with_an_empty_file_is_quarantined() {
     let dir = tempfile::tempdir().expect("create a directory");
     let varve = start_with_blocks(dir.path(), "");
