@@ -69,7 +69,12 @@ fn client(options: &Options<'_>) -> Result<Client, String> {
         builder = builder.dns_resolver(Arc::new(RandomOrderResolver));
     }
     let user_agent = options.text(Key::UserAgent);
+    // Objects must arrive as they are stored, whichever features of reqwest are enabled.
     builder
+        .no_gzip()
+        .no_brotli()
+        .no_zstd()
+        .no_deflate()
         .user_agent(user_agent.as_deref().unwrap_or(concat!("varve/", env!("CARGO_PKG_VERSION"))))
         .http2_keep_alive_interval(options.duration(Key::Http2KeepAliveInterval)?)
         .http2_keep_alive_while_idle(options.flag(Key::Http2KeepAliveWhileIdle)?)

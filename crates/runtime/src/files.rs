@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::Watchdog;
+
 /// Interval between checks for changed files.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -47,7 +49,8 @@ impl Files {
 /// Loads a value from files and reloads it within seconds whenever one of the files changes.
 ///
 /// Reloading continues while a receiver exists. If a reload fails, the error is logged and the
-/// previous value stays in effect. `name` identifies the value in log lines.
+/// previous value stays in effect. If the failure persists, the `file_reload` task is reported as
+/// stalled. `name` identifies the value in log lines.
 ///
 /// # Errors
 /// Fails if the initial load fails.
@@ -61,9 +64,11 @@ pub fn watch_files<T: Send + Sync + 'static>(
         return Ok(receiver);
     }
     tokio::spawn(async move {
+        let watchdog = Watchdog::start("file_reload", POLL_INTERVAL, Duration::ZERO);
         let mut last_error = String::new();
         while tokio::time::timeout(POLL_INTERVAL, sender.closed()).await.is_err() {
             if !files.any_changed() {
+                watchdog.completed();
                 continue;
             }
             let mut read = Files::default();
@@ -73,6 +78,7 @@ pub fn watch_files<T: Send + Sync + 'static>(
                     sender.send_replace(Arc::new(value));
                     files = read;
                     last_error.clear();
+                    watchdog.completed();
                 }
                 // Log each error only once, but retry the load at every poll. The error may come
                 // from a new file that is not being watched yet.
@@ -80,7 +86,7 @@ pub fn watch_files<T: Send + Sync + 'static>(
                     tracing::error!(error, "failed to reload {name}, keeping the previous values");
                     last_error = error;
                 }
-                Err(_) => {}
+                Err(error) => watchdog.failed(&format!("failed to reload {name}: {error}")),
             }
         }
     });
@@ -107,11 +113,17 @@ mod tests {
         let mut value = watch_files("numbers", load).unwrap();
         assert_eq!(**value.borrow(), 1);
         write(&second, "none");
-        tokio::time::sleep(3 * POLL_INTERVAL).await;
+        let reported_error = || {
+            let mut tasks = crate::background_tasks().into_iter();
+            tasks.find(|task| task.task == "file_reload" && task.is_stalled)?.last_error
+        };
+        tokio::time::sleep(30 * POLL_INTERVAL).await;
+        assert!(reported_error().unwrap().starts_with("failed to reload numbers: invalid digit"));
         assert_eq!(**value.borrow(), 1, "an invalid file leaves the value unchanged");
         write(&second, "2");
         value.changed().await.unwrap();
         assert_eq!(**value.borrow_and_update(), 2);
+        assert_eq!(reported_error(), None);
         write(&dir.path().join("third"), "3");
         write(&first, "third");
         value.changed().await.unwrap();

@@ -90,7 +90,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn task_is_stalled_while_any_instance_completes_no_round() {
         let start = || Watchdog::start("task", Duration::from_secs(1), Duration::from_secs(60));
-        let status = || background_tasks().pop().map(|task| (task.is_stalled, task.last_error));
+        let status = || {
+            let own = background_tasks().into_iter().find(|status| status.task == "task");
+            own.map(|task| (task.is_stalled, task.last_error))
+        };
         let (healthy, failing) = (start(), start());
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(status(), Some((false, None)));
