@@ -222,7 +222,8 @@ fn rules_alerts_and_senders_contain_no_hidden_label_values() {
     );
     let rules = dir.path().join("rules.yml");
     let text = r#"groups: [{name: g, interval: 1s, query_offset: 0s, rules: [
-        {alert: Up, expr: up, annotations: {
+        {alert: Up, expr: up, labels: {
+          teams: '{{ range query "up" | sortByLabel "team" }}{{ .Labels.team }}{{ end }}'}, annotations: {
           own: 'team {{ $labels.team }}', all: '{{ range query "up" }}{{ .Labels.team }}{{ end }}'}},
         {alert: Others, expr: 'up{team!~"secret-team|x"} > 1'},
         {alert: Selected, expr: 'up{team="secret-team"}'},

@@ -3,8 +3,12 @@
 //! Prometheus does not replace a label that an exporter has set, so the series of an Elasticsearch
 //! exporter keep their own `cluster` label. The `up` series of the same target is created by
 //! Prometheus, and has the external label instead.
+//!
+//! Two clusters can have targets with the same name, and one of them may drop `up`. An exporter sets
+//! its label on all series of a metric. A metric that also exists with the value of the `up` series
+//! therefore comes from two clusters.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
@@ -65,14 +69,22 @@ pub async fn label_origin(
         return Ok(None);
     }
     let names = ["job", "instance", "prometheus"];
-    let targets: BTreeSet<_> = series.iter().map(|s| names.map(|name| s.get(name))).collect();
+    let targets: BTreeMap<_, _> =
+        series.iter().map(|s| (names.map(|name| s.get(name)), s.get(METRIC_NAME))).collect();
     let range = TimeRange { start: range.start.saturating_sub(TARGET_LOOKBACK_MS), ..range };
-    for target in targets.into_iter().take(SAMPLED_TARGETS) {
-        let mut selector = vec![up.clone(), is_not(label, value)?];
-        selector.extend(names.iter().zip(target).map(|(name, value)| Matcher::equal(name, value)));
-        let [job, instance, _] = target;
-        let has_no_target = job.is_empty() && instance.is_empty();
-        if has_no_target || list(querier, tenant, selector, range, 1).await?.is_empty() {
+    for (target @ [job, instance, _], metric) in targets.into_iter().take(SAMPLED_TARGETS) {
+        let of_target = |more: [Matcher; 2]| {
+            let target = names.iter().zip(target).map(|(name, value)| Matcher::equal(name, value));
+            list(querier, tenant, target.chain(more).collect(), range, 1)
+        };
+        let has_target = !job.is_empty() || !instance.is_empty();
+        let up_series = of_target([up.clone(), is_not(label, value)?]).await?;
+        let Some(up_series) = up_series.first().filter(|_| has_target) else {
+            return Ok(Some(LabelOrigin::Unscraped));
+        };
+        let same_metric =
+            [Matcher::equal(METRIC_NAME, metric), Matcher::equal(label, up_series.get(label))];
+        if !of_target(same_metric).await?.is_empty() {
             return Ok(Some(LabelOrigin::Unscraped));
         }
     }

@@ -103,7 +103,12 @@ impl LabelValues {
                 Ok(None) => false,
                 Ok(Some(_)) if label != CLUSTER_LABEL => true,
                 Ok(Some(LabelOrigin::Scraper)) => true,
-                Ok(Some(LabelOrigin::Exporter)) => false,
+                Ok(Some(LabelOrigin::Exporter)) => {
+                    if previous.is_none_or(|check| check.is_active) {
+                        tracing::info!(%tenant, label, value, "skipping for_each groups for a label value that an exporter has set");
+                    }
+                    false
+                }
                 // An exporter's series can arrive before the `up` series of its target, so a new
                 // value needs a second check.
                 Ok(Some(LabelOrigin::Unscraped)) => is_first_refresh || previous.is_some(),

@@ -33,6 +33,9 @@ fn only_senders_are_clusters() {
     scrape(&varve, "health", "exporter", "a");
     // This sender has the same name and job, but drops `up`.
     scrape(&varve, "health", "filtered", "b");
+    // This sender also drops `up`, and its target has the same name as the target of `eu`.
+    scrape(&varve, "scrape_duration_seconds", "eu", "a");
+    scrape(&varve, "scrape_duration_seconds", "twin", "a");
     // Rule output does not create a cluster.
     write(
         &varve,
@@ -45,7 +48,7 @@ fn only_senders_are_clusters() {
             alerts(varve, "cluster").keys().eq(expected).then_some(())
         });
     };
-    wait_for_clusters(&varve, &["eu", "filtered"]);
+    wait_for_clusters(&varve, &["eu", "filtered", "twin"]);
     wait_for("the exporter is not listed as a sender", TIMEOUT, || {
         let senders = http::get(&varve.url("/api/v1/senders"), &[]).body;
         (senders.contains("filtered") && !senders.contains("exporter")).then_some(())
@@ -62,6 +65,6 @@ fn only_senders_are_clusters() {
     assert!(rules.contains("Always") && !rules.contains("filtered"), "{rules}");
 
     scrape(&varve, "health", "filtered", "b");
-    wait_for_clusters(&varve, &["eu", "filtered"]);
-    assert_eq!(notified(&receiver, "firing", "cluster"), ["eu", "filtered"]);
+    wait_for_clusters(&varve, &["eu", "filtered", "twin"]);
+    assert_eq!(notified(&receiver, "firing", "cluster"), ["eu", "filtered", "twin"]);
 }

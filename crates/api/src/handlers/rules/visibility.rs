@@ -65,6 +65,10 @@ fn restrict_rule(rule: &mut v1::Rule, access: &AccessMatchers) -> bool {
         let expanded = rule.alerts.iter_mut().filter_map(|alert| alert.annotations.get_mut(name));
         expanded.for_each(|text| HIDDEN.clone_into(text));
     }
+    for (name, _) in rule.labels.iter().filter(|(_, template)| has_query(template)) {
+        let expanded = rule.alerts.iter_mut().filter_map(|alert| alert.labels.get_mut(name));
+        expanded.for_each(|text| HIDDEN.clone_into(text));
+    }
     if !rule.last_error.is_empty() {
         rule.last_error = format!("error {HIDDEN}");
     }
