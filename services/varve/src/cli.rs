@@ -42,7 +42,7 @@ enum Command {
     /// Import, export, compare and repair stored data.
     Tools {
         #[command(subcommand)]
-        command: tools::ToolsCommand,
+        command: Box<tools::ToolsCommand>,
     },
 }
 
