@@ -10,7 +10,6 @@ mod deletion;
 mod error;
 mod exemplar;
 mod extremes;
-mod ha_dedup;
 mod histogram;
 mod label_hash_set;
 mod labels;
@@ -31,7 +30,6 @@ pub use deletion::Deletion;
 pub use error::{Error, ErrorKind, with_causes};
 pub use exemplar::Exemplar;
 pub use extremes::{nan_max, nan_min};
-pub use ha_dedup::HaDedup;
 pub use histogram::{
     CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, HistogramError, MAX_ACCEPTED_SCHEMA,
     MAX_EXPONENTIAL_SCHEMA, MIN_EXPONENTIAL_SCHEMA, ResetHint, Span, bucket_indices,
