@@ -21,7 +21,7 @@ use varve_model::rollup::Resolutions;
 /// Maximum size of each list in the `X-Varve-Coverage` header, in bytes. Proxies limit the size of
 /// response headers: nginx accepts 4 KiB by default.
 const MAX_HEADER_LIST_BYTES: usize = 512;
-/// Size of a `\uXXXX` escape sequence, which replaces a non-ASCII UTF-16 unit in a header.
+/// Size of an escape sequence such as `\u00e9`, which replaces a non-ASCII UTF-16 unit.
 const ESCAPE_BYTES: usize = 6;
 
 /// The sources and the completeness of one query result.

@@ -27,8 +27,9 @@ use crate::response::offload::offload;
 
 /// Maximum size of a body that is encoded and compressed on the connection's task, in bytes.
 pub(crate) const MAX_SMALL_BODY: usize = 64 << 10;
-/// Maximum size of a chunk, in bytes.
-const CHUNK_SIZE: usize = 128 << 10;
+/// Maximum size of a chunk, in bytes. The allocator serves buffers above 84 KiB from 4 MiB pages per
+/// thread, which would keep much more memory resident.
+const CHUNK_SIZE: usize = 64 << 10;
 /// Read rate below which a client falls behind, in bytes per second.
 const MIN_READ_RATE: f64 = 1_048_576.0;
 /// Maximum time by which a client may fall behind [`MIN_READ_RATE`] while query memory is scarce.
@@ -109,7 +110,7 @@ impl Chunks {
     ///
     /// The data is copied, because a slice would keep a large frame allocated after an abort.
     async fn next(&mut self) -> Chunk {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(CHUNK_SIZE);
         while bytes.len() < CHUNK_SIZE && self.error.is_none() {
             let frame = match (self.rest.is_empty(), bytes.is_empty()) {
                 (false, _) => Some(Ok(std::mem::take(&mut self.rest))),

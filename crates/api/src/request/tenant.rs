@@ -179,7 +179,8 @@ async fn requested(parts: &mut Parts) -> Result<Option<RequestedTenant>, ApiErro
 /// access them, makes the first one the request's [`Tenant`], and returns the list. Returns `None`
 /// if the request does not list several tenants.
 pub(crate) async fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<TenantId>>, ApiError> {
-    let named = requested(parts).await?;
+    // The `Tenant` extractor reports these errors, after the handler has validated its path.
+    let named = requested(parts).await.ok().flatten();
     let Some(named) = named.filter(|named| named.allows_list && named.text.contains('|')) else {
         return Ok(None);
     };

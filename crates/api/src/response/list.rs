@@ -23,6 +23,8 @@ pub(crate) const TRUNCATED: &str = "results truncated due to limit";
 
 /// Target size of a chunk, in bytes. A chunk is sent early if the next batch is not ready.
 const CHUNK_SIZE: usize = 64 << 10;
+/// Initial capacity of a chunk of a long list, which leaves space for the last item.
+const CHUNK_CAPACITY: usize = 80 << 10;
 
 /// Streams a list that is already in memory. `wrapper` is the JSON text before and after the list.
 pub(crate) async fn stream_list<T: Send + 'static>(
@@ -87,7 +89,7 @@ impl<T: Send + 'static> List<T> {
     async fn into_response(mut self) -> Result<Response, ApiError> {
         let coverage = self.end.as_mut().and_then(|end| end.coverage.take());
         // A single item of a large result can take long to render, so it is left to the body.
-        let first = match self.reserved.as_ref().is_some_and(|r| r.bytes() > MAX_SMALL_BODY) {
+        let first = match self.is_large() {
             true => std::mem::take(&mut self.text),
             false => self.next_chunk().await?,
         };
@@ -107,8 +109,15 @@ impl<T: Send + 'static> List<T> {
         Ok(budget.into_iter().fold(response, holding_memory))
     }
 
+    fn is_large(&self) -> bool {
+        self.reserved.as_ref().is_some_and(|reserved| reserved.bytes() > MAX_SMALL_BODY)
+    }
+
     /// Renders the next chunk. Returns an empty string after the last chunk.
     async fn next_chunk(&mut self) -> Result<String, Error> {
+        if self.end.is_some() && (!self.first || self.is_large()) {
+            self.text.reserve(CHUNK_CAPACITY);
+        }
         while self.end.is_some() && self.text.len() < CHUNK_SIZE {
             if let Some(item) = self.items.next() {
                 if self.remaining == 0 {
