@@ -5,10 +5,10 @@
 //! process does not allocate, so hundreds of MiB would stay resident after a burst of queries.
 //!
 //! To prevent that, each worker thread triggers this cleanup (a *collection*) before it parks, at
-//! most once per second. Idle blocking threads exit.
+//! most once per second. These collections keep recently freed memory available for reuse.
 //!
-//! Collections never use mimalloc's `force` option. Recently freed memory stays available for
-//! reuse, and busy threads are not delayed.
+//! Idle blocking threads exit, which releases their memory. Periodic tasks keep one or two of them
+//! alive, so these threads run a forced collection every few seconds.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +27,9 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an idle blocking thread stays alive. Tokio's default is ten seconds; starting a thread
 /// takes about 50 µs.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// Number of collection intervals between collections on a blocking thread. The period exceeds
+/// [`BLOCKING_THREAD_KEEP_ALIVE`], so that collections keep no thread alive.
+const BLOCKING_COLLECT_EPOCHS: u64 = 3;
 
 /// The number of collection intervals that have elapsed.
 static EPOCH: AtomicU64 = AtomicU64::new(0);
@@ -65,7 +68,9 @@ pub(crate) async fn collect_periodically() {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        EPOCH.fetch_add(1, Ordering::Relaxed);
+        if EPOCH.fetch_add(1, Ordering::Relaxed).is_multiple_of(BLOCKING_COLLECT_EPOCHS) {
+            drop(varve_runtime::spawn_blocking(|| collect(true)));
+        }
         // Spawn tasks to wake the workers. Each woken worker wakes another idle worker, so all of
         // them wake up.
         (0..2 * workers).for_each(|_| drop(tokio::spawn(async { collect_if_due() })));
@@ -77,15 +82,15 @@ pub(crate) async fn collect_periodically() {
 fn collect_if_due() {
     let now = EPOCH.load(Ordering::Relaxed);
     if LAST_EPOCH.replace(now) != now {
-        collect();
+        collect(false);
     }
 }
 
 #[expect(unsafe_code, reason = "the mimalloc crate does not expose this function")]
-fn collect() {
+fn collect(force: bool) {
     unsafe extern "C" {
-        /// With `force`, this would also release memory that is likely to be reused.
+        /// With `force`, this also releases memory that is likely to be reused.
         safe fn mi_collect(force: bool);
     }
-    mi_collect(false);
+    mi_collect(force);
 }
