@@ -56,7 +56,7 @@ impl Clock for Cluster {
     }
 }
 
-/// Stores all samples except those of the metric `refused`.
+/// Refuses the samples of the metric `refused`, and stores all other samples.
 #[async_trait]
 impl Writer for Cluster {
     fn admit(&self, _: &TenantId) -> Admission {

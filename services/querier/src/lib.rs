@@ -6,9 +6,10 @@
 //!
 //! With federation, queries also read the series of other clusters (`sources.rs`).
 //!
-//! The querier is stateless. Each query runs on a blocking thread, so that evaluation never delays
-//! other requests. A query is aborted when it times out, when its client disconnects, or when it
-//! exceeds its memory budget.
+//! The querier stores only the selectors of its queries, in the bucket (`last_queried/`).
+//!
+//! Each query runs on a blocking thread, so that evaluation never delays other requests. A query is
+//! aborted when it times out, when its client disconnects, or when it exceeds its memory budget.
 
 mod cache;
 mod config;

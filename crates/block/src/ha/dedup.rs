@@ -232,8 +232,8 @@ impl HaDedup {
 
     /// Returns whether another replica's sample is far enough from the newest one to be stored.
     fn is_takeover_step(&self, step: u32, interval: u32) -> bool {
-        // Replicas that scrape half an interval apart would take over in turns. Such a short step
-        // is therefore only allowed to make up for a long one.
+        // Replicas that scrape half an interval apart would alternate. Such a short step is
+        // therefore allowed only after a takeover with a long step.
         let percent =
             if self.is_behind { SHORT_TAKEOVER_PERCENT } else { 100 - SHORT_TAKEOVER_PERCENT };
         reaches(step, percent, interval)

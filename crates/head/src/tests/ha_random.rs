@@ -61,7 +61,7 @@ fn pairs() -> impl Strategy<Value = Pair> {
             runs,
         })
         .prop_filter("clock skew must not put the servers on the same schedule", |pair| {
-            // After a restart and in imports, such servers cannot be told from a single one.
+            // After a restart and in imports, such servers look like a single server.
             let offset =
                 (pair.interval * pair.phase_percent / 100 + pair.skew).rem_euclid(pair.interval);
             pair.skew.abs() < pair.interval * 4 / 5

@@ -1,4 +1,4 @@
-//! Matches the rules of a group with those of an earlier version, so that each keeps its own state.
+//! Pairs each rule with its predecessor in an earlier version of the group, to keep its state.
 
 use serde::{Deserialize, Serialize};
 
