@@ -14,8 +14,8 @@ use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::decoded_batches::DecodedBatch;
-use crate::entry::ConfigEntry;
-use crate::ha_dedup::{HaSender, RemovedDuplicates};
+use crate::entry::{ConfigEntry, HaBatchEntry};
+use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId};
 use crate::partition::Inner;
 use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
 use crate::state::ApplyResult;
@@ -93,10 +93,15 @@ pub(crate) async fn append(
     let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
     let mut outcome = AppendOutcome::default();
     if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
-        let payload = if is_unmodified { bytes } else { batch.encode() };
-        let offer = DecodedBatch { batch, removals: checked.removals };
+        let encoded = if is_unmodified { bytes } else { batch.encode() };
+        let server = sender.map(|sender| ServerId::of(sender.server));
+        let (kind, payload) = match server {
+            Some(server) => (EntryKind::HaBatch, HaBatchEntry { server, batch: &encoded }.encode()),
+            None => (EntryKind::Batch, encoded),
+        };
+        let offer = DecodedBatch { batch, server, removals: Some(checked.removals) };
         let _offering = inner.shared.offered.offer(&payload, offer);
-        outcome = match inner.propose(EntryKind::Batch, payload).await? {
+        outcome = match inner.propose(kind, payload).await? {
             ApplyResult::Batch(outcome) => outcome,
             ApplyResult::Ended => return Err(HeadError::Ended(inner.shared.partition)),
             _ => return Err(inner.shared.stopped()),

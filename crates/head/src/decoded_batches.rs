@@ -11,14 +11,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use varve_wire::batch::WriteBatch;
 
+use crate::ha_dedup::ServerId;
+
 /// A decoded batch.
 #[derive(Debug)]
 pub(crate) struct DecodedBatch {
     pub(crate) batch: WriteBatch,
+    /// The HA server that sent the batch, if any.
+    pub(crate) server: Option<ServerId>,
     /// Total number of series that the head had removed when the batch's references were validated.
     /// If the total has not changed when the batch is applied, the references are still valid. See
-    /// [`crate::state::State::removals`].
-    pub(crate) removals: u64,
+    /// [`crate::state::State::removals`]. `None` if the references were not validated.
+    pub(crate) removals: Option<u64>,
 }
 
 /// The in-flight batches of one partition, keyed by the address and length of their bytes.
@@ -62,11 +66,12 @@ mod tests {
     #[test]
     fn cached_batch_is_returned_once_and_only_for_the_same_buffer() {
         let offered = DecodedBatches::default();
-        let offer = || DecodedBatch { batch: WriteBatch::new(TenantId::anonymous()), removals: 3 };
+        let batch = || WriteBatch::new(TenantId::anonymous());
+        let offer = || DecodedBatch { batch: batch(), server: None, removals: Some(3) };
         let (bytes, same) = (Bytes::from(vec![1, 2]), Bytes::from(vec![1, 2]));
         let guard = offered.offer(&bytes, offer());
         assert!(offered.take(&same).is_none());
-        assert_eq!(offered.take(&bytes.clone()).map(|o| o.removals), Some(3));
+        assert_eq!(offered.take(&bytes.clone()).and_then(|o| o.removals), Some(3));
         assert!(offered.take(&bytes).is_none());
         drop(guard);
         drop(offered.offer(&bytes, offer()));

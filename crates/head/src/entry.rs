@@ -1,4 +1,4 @@
-//! Payloads of the control entries in the log (all entries except sample batches).
+//! Payloads of the log entries, except for plain sample batches.
 //!
 //! The replica that proposes an entry stores any values from its clock or configuration in the
 //! payload. Applying an entry therefore reads neither the clock nor the configuration.
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use varve_model::TenantId;
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
+use crate::ha_dedup::ServerId;
 
 /// The version byte at the start of every payload.
 const VERSION: u8 = 1;
@@ -54,6 +55,33 @@ pub(crate) struct ConfigEntry {
     pub(crate) out_of_order_window: i64,
     /// Lower bound for series references assigned after this entry.
     pub(crate) first_reference: u64,
+}
+
+/// A log entry with the samples of an HA server that remain after deduplication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HaBatchEntry<'a> {
+    pub(crate) server: ServerId,
+    /// The encoded `WriteBatch`.
+    pub(crate) batch: &'a [u8],
+}
+
+impl<'a> HaBatchEntry<'a> {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(16 + self.batch.len());
+        out.push(VERSION);
+        put_u64(&mut out, self.server.to_u32().into());
+        put_bytes(&mut out, self.batch);
+        out.into()
+    }
+
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut r = open(bytes)?;
+        let invalid = r.fail("invalid HA server ID");
+        let server = ServerId::from_u32(r.u32()?).ok_or(invalid)?;
+        let batch = r.bytes()?;
+        r.end()?;
+        Ok(Self { server, batch })
+    }
 }
 
 impl SealEntry {
@@ -175,6 +203,9 @@ mod tests {
             prop_assert_eq!(ShippedEntry::decode(&shipped.encode()), Ok(shipped));
             let config = ConfigEntry { tenant, out_of_order_window: a, first_reference: n };
             prop_assert_eq!(ConfigEntry::decode(&config.encode()), Ok(config));
+            let batch = HaBatchEntry { server: ServerId::of(n), batch: &v.to_le_bytes() };
+            let encoded = batch.encode();
+            prop_assert_eq!(HaBatchEntry::decode(&encoded), Ok(batch));
         }
 
         #[test]
@@ -183,7 +214,7 @@ mod tests {
                 *first = VERSION;
             }
             let _ = (SealEntry::decode(&b), CutEntry::decode(&b));
-            let _ = (ShippedEntry::decode(&b), ConfigEntry::decode(&b));
+            let _ = (ShippedEntry::decode(&b), ConfigEntry::decode(&b), HaBatchEntry::decode(&b));
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::Pairs;
 use crate::exemplars::ExemplarBuffer;
+use crate::ha_dedup::Writer;
 use crate::kind::Kind;
 use crate::sealed::{Files, Row};
 
@@ -41,6 +42,7 @@ pub(crate) struct Series {
     pub(crate) sealed: Arc<[Row]>,
     /// Whether a durable seal has written the series' labels to a series file.
     pub(crate) labels_sealed: bool,
+    pub(crate) writer: Writer,
     /// Bytes that this series currently contributes to the tenant's memory total.
     pub(crate) charged: u32,
 }
@@ -58,6 +60,7 @@ impl Series {
             chunks: None,
             sealed: Arc::default(),
             labels_sealed: false,
+            writer: Writer::default(),
             charged: 0,
         }
     }
@@ -88,6 +91,13 @@ impl Series {
     ) -> impl Iterator<Item = (Kind, i64, i64)> + 'a {
         let unsealed = self.unsealed().iter().map(|c| (c.kind, c.min, c.max));
         self.sealed.iter().filter_map(|row| files.span(row)).chain(unsealed)
+    }
+
+    /// Returns the timestamp of the oldest sample, or `None` if the series has no samples.
+    pub(crate) fn oldest(&self, files: &Files) -> Option<i64> {
+        let closed = self.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
+        let buffered = self.open.iter().chain(&self.late).filter_map(|buffer| buffer.span());
+        closed.map(|(_, min, _)| min).chain(buffered.map(|(min, _)| min)).min()
     }
 
     /// Adds a sample that is newer than all existing ones.

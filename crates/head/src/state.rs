@@ -12,8 +12,10 @@ use varve_wal::{Entry, EntryKind};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use crate::chunk::Chunk;
+use crate::decoded_batches::DecodedBatch;
 use crate::digest::Digest;
-use crate::entry::{ConfigEntry, CutEntry, SealEntry, ShippedEntry};
+use crate::entry::{ConfigEntry, CutEntry, HaBatchEntry, SealEntry, ShippedEntry};
+use crate::ha_dedup::ServerId;
 use crate::kind::Kind;
 use crate::seal::Placement;
 use crate::sealed::Files;
@@ -58,9 +60,7 @@ pub(crate) struct State {
 /// A decoded log entry.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// A batch of samples. If its references were already validated, the second field is the value
-    /// of [`State::removals`] at that time.
-    Batch(Box<WriteBatch>, Option<u64>),
+    Batch(Box<DecodedBatch>),
     Seal(SealEntry),
     Cut(CutEntry),
     Shipped(ShippedEntry),
@@ -88,10 +88,15 @@ impl Command {
     pub(crate) fn decode(entry: &Entry) -> Result<Self> {
         let fail = |detail: String| HeadError::Entry { index: entry.index, detail };
         let payload = &entry.payload;
+        let batch = |bytes: &[u8], server: Option<ServerId>| -> Result<Self> {
+            let batch = WriteBatch::decode(bytes).map_err(|e| fail(e.to_string()))?;
+            Ok(Self::Batch(Box::new(DecodedBatch { batch, server, removals: None })))
+        };
         Ok(match entry.kind {
-            EntryKind::Batch => {
-                let batch = WriteBatch::decode(payload).map_err(|e| fail(e.to_string()))?;
-                Self::Batch(Box::new(batch), None)
+            EntryKind::Batch => batch(payload, None)?,
+            EntryKind::HaBatch => {
+                let entry = HaBatchEntry::decode(payload).map_err(|e| fail(e.to_string()))?;
+                batch(entry.batch, Some(entry.server))?
             }
             EntryKind::Seal => {
                 Self::Seal(SealEntry::decode(payload).map_err(|e| fail(e.to_string()))?)
@@ -169,8 +174,8 @@ impl State {
     ) -> Result<ApplyResult> {
         let applied = match command {
             Command::Batch(..) if self.next_reference == ENDED => ApplyResult::Ended,
-            Command::Batch(batch, known_at) => {
-                let outcome = self.apply_batch(index, *batch, known_at, loaded)?;
+            Command::Batch(batch) => {
+                let outcome = self.apply_batch(index, *batch, loaded)?;
                 self.digest.batch(index, &outcome);
                 ApplyResult::Batch(outcome)
             }
@@ -203,14 +208,13 @@ impl State {
     fn apply_batch(
         &mut self,
         index: u64,
-        batch: WriteBatch,
-        known_at: Option<u64>,
+        DecodedBatch { batch, server, removals }: DecodedBatch,
         loaded: &PreloadedChunks,
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
         failpoint!("state.forgets-a-batch", |_| Ok(AppendOutcome::default()));
         // Check the references again only if a series was removed since they were last checked.
-        if known_at != Some(self.removals) {
+        if removals != Some(self.removals) {
             outcome.unknown = self.unknown(&batch);
             if !outcome.unknown.is_empty() {
                 return Ok(outcome);
@@ -238,8 +242,9 @@ impl State {
                     reference
                 }
             };
+            let (windows, sealed) = (&mut self.windows, (&self.files, loaded));
             let series_outcome =
-                tenant.apply(reference, series, index, &mut self.windows, (&self.files, loaded))?;
+                tenant.apply(reference, series, (index, server), windows, sealed)?;
             outcome.samples += series_outcome.samples;
             outcome.histograms += series_outcome.histograms;
             outcome.exemplars += series_outcome.exemplars;

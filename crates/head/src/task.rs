@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use tokio::sync::{mpsc, watch};
 use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 
-use crate::decoded_batches::{DecodedBatch, DecodedBatches};
+use crate::decoded_batches::DecodedBatches;
 use crate::partition::Inner;
 use crate::pending_proposals::PendingProposals;
 use crate::sealing::SealFailure;
@@ -103,9 +103,7 @@ impl Drop for CloseGuard<'_> {
 
 fn apply(shared: &Shared, entry: &Entry) -> Result<ApplyResult> {
     let command = match shared.offered.take(&entry.payload) {
-        Some(DecodedBatch { batch, removals }) if entry.kind == EntryKind::Batch => {
-            Command::Batch(Box::new(batch), Some(removals))
-        }
+        Some(batch) if entry.kind.has_samples() => Command::Batch(Box::new(batch)),
         _ => Command::decode(entry)?,
     };
     apply_command(shared, (entry.term, entry.index), command)
@@ -126,8 +124,8 @@ pub(crate) fn apply_command(
         return Err(HeadError::Entry { index, detail });
     }
     let mut loaded = PreloadedChunks::new();
-    if let Command::Batch(batch, _) = &command {
-        for (chunk, labels) in state.sealed_for(batch) {
+    if let Command::Batch(decoded) = &command {
+        for (chunk, labels) in state.sealed_for(&decoded.batch) {
             if let Some(location) = tenant::chunk_location(&chunk) {
                 loaded.insert(location, chunk.decode(|| labels)?);
             }

@@ -17,6 +17,7 @@ use crate::Result;
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::{PairId, Pairs};
+use crate::ha_dedup::{ServerId, Writer};
 use crate::index::Index;
 use crate::sealed::Files;
 use crate::series::Series;
@@ -233,12 +234,12 @@ impl Tenant {
         out.extend(needed.into_values().map(|chunk| (chunk, self.labels(reference))));
     }
 
-    /// Applies one series of a batch.
+    /// Applies one series of the batch at log index `index`. `server` is the HA server that sent it.
     pub(crate) fn apply(
         &mut self,
         reference: u64,
         batch: BatchSeries,
-        index: u64,
+        (index, server): (u64, Option<ServerId>),
         windows: &mut Windows,
         (files, loaded): (&Files, &PreloadedChunks),
     ) -> Result<SeriesOutcome> {
@@ -247,6 +248,7 @@ impl Tenant {
         let (chunks, open) = (series.unsealed().len(), series.open_memory());
         for Sample { time, value, start } in in_order(batch.floats, batch.histograms) {
             let is_float = matches!(value, Value::Float(_));
+            let previous = series.newest;
             let admission = AdmissionContext {
                 series: &mut *series,
                 max_time: &mut self.max_time,
@@ -257,6 +259,11 @@ impl Tenant {
                 index,
             }
             .sample(time, value, start)?;
+            match admission {
+                Admission::Stored if previous == i64::MIN => series.writer = Writer::first(server),
+                Admission::Stored => series.writer.record(server, time > previous),
+                Admission::AlreadyStored | Admission::Refused(_) => {}
+            }
             match admission {
                 Admission::Refused(reason) => outcome.refuse(reason, time, self.max_time),
                 Admission::Stored | Admission::AlreadyStored if is_float => outcome.samples += 1,

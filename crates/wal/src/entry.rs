@@ -40,6 +40,8 @@ pub enum EntryKind {
     Blank = 6,
     /// A marker that the partition accepts no more writes. Later batches are not applied.
     End = 7,
+    /// Samples from a server of an HA pair: the server's ID and a `varve_wire::batch::WriteBatch`.
+    HaBatch = 8,
 }
 
 impl EntryKind {
@@ -53,8 +55,14 @@ impl EntryKind {
             5 => Self::Config,
             6 => Self::Blank,
             7 => Self::End,
+            8 => Self::HaBatch,
             _ => return None,
         })
+    }
+
+    /// Returns whether entries of this kind contain samples.
+    pub fn has_samples(self) -> bool {
+        matches!(self, Self::Batch | Self::HaBatch)
     }
 }
 

@@ -15,7 +15,7 @@ use varve_head::{HeadConfig, Partition, ShippedCut};
 use varve_model::{TenantId, WINDOW_MS};
 use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::{Clock, random_bytes};
-use varve_wal::{EntryKind, LogError, PartitionLog, SegmentLog};
+use varve_wal::{LogError, PartitionLog, SegmentLog};
 
 use crate::Config;
 use crate::confirm::is_missing;
@@ -232,7 +232,7 @@ impl Opener {
         };
         hosted.is_empty()
             && applied + unapplied.len() as u64 >= log.last()
-            && unapplied.iter().all(|entry| entry.kind != EntryKind::Batch)
+            && !unapplied.iter().any(|entry| entry.kind.has_samples())
     }
 
     /// Deletes the WAL entries of a replica.

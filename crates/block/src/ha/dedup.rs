@@ -5,7 +5,10 @@
 //! All other cases read the stored samples. The summary can be dropped at any time, and
 //! [`HaDedup::resume`] rebuilds it.
 
-use super::gap::{DEFAULT_INTERVAL, Neighbors, is_gap, is_on_schedule, is_within_skew, reaches};
+use super::gap::{
+    DEFAULT_INTERVAL, NEIGHBORS, Neighbors, is_gap, is_on_schedule, is_within_skew, median_step,
+    reaches,
+};
 use super::gapless::GaplessRange;
 use super::{Point, distance};
 
@@ -14,6 +17,8 @@ const UNKNOWN: u32 = u32::MAX;
 /// The interval assumed if the source is unknown too. It is short, because the next sample may be
 /// from the same replica.
 const RESUMED_INTERVAL: u32 = 5_000;
+/// Number of samples from which the interval is estimated if the newest ones are irregular.
+const RESUME_HISTORY: usize = 32;
 /// Shortest step with which another replica can take over, in percent of the interval.
 const SHORT_TAKEOVER_PERCENT: u32 = 45;
 /// Minimum time for which a replica counts as alive after its last sample.
@@ -27,8 +32,19 @@ pub trait StoredSamples {
     fn newest_value(&self, time: i64) -> Option<f64>;
 
     /// Returns samples sorted by time, without repeated timestamps. They must include the closest
-    /// [`NEIGHBORS`](super::NEIGHBORS) samples on each side of `time`.
-    fn around(&self, time: i64) -> Vec<Point>;
+    /// `count` samples on each side of `time`.
+    fn around(&self, time: i64, count: usize) -> Vec<Point>;
+}
+
+/// The replica that wrote a series' newest sample, according to the caller's durable record.
+#[derive(Clone, Copy, Debug)]
+pub struct Source {
+    /// The replica's number, starting at 1.
+    pub replica: u16,
+    /// Timestamp of the sample. The record is ignored if a newer sample is stored.
+    pub newest: i64,
+    /// The time after which all stored samples are from this replica.
+    pub alone_after: i64,
 }
 
 /// The deduplication state of one series.
@@ -93,17 +109,20 @@ impl Default for HaDedup {
 }
 
 impl HaDedup {
-    /// Creates the state of a series from its stored samples, whose replica is unknown.
-    pub fn resume(stored: &impl StoredSamples) -> Self {
-        let points = stored.around(i64::MAX);
+    /// Creates the state of a series from its stored samples. Without `source`, the replica of the
+    /// newest sample is inferred from the schedule of the next sample.
+    pub fn resume(stored: &impl StoredSamples, source: Option<Source>) -> Self {
+        let points = stored.around(i64::MAX, NEIGHBORS);
         let Some(last) = points.last() else { return Self::default() };
-        let around = Neighbors::of(&points, last.time);
+        let steady = Neighbors::of(&points, last.time).steady_interval();
+        let source = source.filter(|source| source.newest == last.time);
         Self {
             newest: last.time,
             end: if last.is_marker() { End::Marker } else { End::Value },
-            // One or two steps may all be gaps.
-            interval: around.median_step().filter(|_| points.len() > 3).unwrap_or(UNKNOWN),
-            is_interval_doubtful: around.steady_interval().is_none(),
+            interval: steady.or_else(|| typical_interval(stored)).unwrap_or(UNKNOWN),
+            is_interval_doubtful: steady.is_none(),
+            source: source.map_or(0, |source| source.replica),
+            source_age: source.map_or(0, |source| distance(source.alone_after, last.time)),
             ..Self::default()
         }
     }
@@ -224,7 +243,7 @@ impl HaDedup {
             !may_be_source
                 && is_within_skew(step, interval)
                 && stored.newest_value(self.newest).is_none_or(|value| sample.value < value)
-                && Neighbors::of(&stored.around(sample.time), sample.time)
+                && Neighbors::of(&stored.around(sample.time, NEIGHBORS), sample.time)
                     .would_reset_counter(sample, interval)
         };
         self.is_takeover_step(step, interval) && !would_reset_counter()
@@ -271,7 +290,7 @@ impl HaDedup {
         if age == 0 || self.gapless.contains(age, interval) {
             return false;
         }
-        let points = stored.around(sample.time);
+        let points = stored.around(sample.time, NEIGHBORS);
         let around = Neighbors::of(&points, sample.time);
         // The interval may have changed since the time of the sample.
         let interval = match around.steady_interval() {
@@ -316,4 +335,12 @@ impl HaDedup {
         self.other.silent_samples = self.other.silent_samples.saturating_add(1);
         self.gapless.advance(step, interval, u32::try_from(self.other.age).unwrap_or(0));
     }
+}
+
+/// Returns the median step between the newest samples of an irregular series.
+fn typical_interval(stored: &impl StoredSamples) -> Option<u32> {
+    let mut points = stored.around(i64::MAX, RESUME_HISTORY);
+    points.retain(|point| !point.is_marker());
+    // One or two steps may all be gaps.
+    median_step(&points[points.len().saturating_sub(RESUME_HISTORY)..]).filter(|_| points.len() > 3)
 }

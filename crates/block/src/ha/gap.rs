@@ -143,7 +143,7 @@ impl Neighbors {
 
     /// Returns the median step between the samples, or `None` if there are fewer than two.
     pub(super) fn median_step(&self) -> Option<u32> {
-        lower_median(&sorted_steps(&self.scrapes))
+        median_step(&self.scrapes)
     }
 
     fn scrape_before(&self) -> Option<Point> {
@@ -195,6 +195,11 @@ impl Neighbors {
         let intervals = if always_increases { MAX_SKEW_INTERVALS } else { 1 };
         is_plausible && skew.is_some_and(|skew| skew < max_skew(interval, intervals))
     }
+}
+
+/// Returns the median step between sorted samples, or `None` if there are fewer than two.
+pub(super) fn median_step(points: &[Point]) -> Option<u32> {
+    lower_median(&sorted_steps(points))
 }
 
 fn sorted_steps(points: &[Point]) -> Vec<u32> {

@@ -35,7 +35,7 @@ impl StoredSamples for Vec<Point> {
         self.last().map(|last| last.value)
     }
 
-    fn around(&self, _time: i64) -> Vec<Point> {
+    fn around(&self, _time: i64, _count: usize) -> Vec<Point> {
         self.clone()
     }
 }

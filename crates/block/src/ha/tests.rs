@@ -1,7 +1,8 @@
 //! Tests for the gap-filling rule. `varve-head` has the property test, which includes storage.
 //!
 //! A sample is written as its replica and its time in seconds. `x` marks a stale marker, and `=`
-//! precedes a value other than the time. `|` is a restart.
+//! precedes a value other than the time. `|` is a restart after which the replica of the newest
+//! sample is unknown, and `||` is a restart after which it is known.
 
 use varve_model::stale_nan;
 
@@ -14,12 +15,19 @@ fn parse(sample: &str) -> (u16, Point) {
     (u16::from(sample.as_bytes()[0]), Point::float(time, value))
 }
 
+/// Returns the replica that wrote the last of the stored samples.
+fn source(stored: &[&str]) -> Option<Source> {
+    let (replica, Point { time: newest, .. }) = parse(stored.last()?);
+    let is_alone = stored.iter().all(|name| parse(name).0 == replica);
+    Some(Source { replica, newest, alone_after: if is_alone { i64::MIN } else { newest } })
+}
+
 /// Returns the samples that live writes store, in time order.
 fn stored(arrivals: &str) -> String {
     let (mut dedup, mut points, mut names) = (HaDedup::default(), Vec::<Point>::new(), Vec::new());
     for name in arrivals.split(' ') {
-        if name == "|" {
-            dedup = HaDedup::resume(&points);
+        if name.starts_with('|') {
+            dedup = HaDedup::resume(&points, source(&names).filter(|_| name == "||"));
             continue;
         }
         let (replica, sample) = parse(name);
@@ -111,6 +119,17 @@ fn interval_is_measured_per_replica() {
         ("one sample before a restart", "A0 | A15 A30", "A0 A15 A30"),
         ("a gap before a restart", "A0 A300 | A315", "A0 A300 A315"),
         ("late samples of a single replica", "A0 A60 A30 A15 A16", "A0 A15 A16 A30 A60"),
+    ]);
+}
+
+#[test]
+fn known_source_keeps_its_irregular_samples_after_a_restart() {
+    check(&[
+        ("shorter step", "A0 A60 A120 A180 A240 || A245", "A0 A60 A120 A180 A240 A245"),
+        ("late sample", "A0 A60 A120 A180 A240 || A125", "A0 A60 A120 A125 A180 A240"),
+        ("other replica", "A0 A60 A120 A180 A240 || B245 B125", "A0 A60 A120 A180 A240"),
+        ("retry after taking over", "A0 A15 A30 B5 B20 B35 B50 || B20 B35", "A0 A15 A30 B50"),
+        ("skew of one interval", "A0 A5 A10 A15 A20 || B25=19", "A0 A5 A10 A15 A20"),
     ]);
 }
 

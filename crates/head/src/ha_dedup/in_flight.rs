@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use varve_block::ha::{NEIGHBORS, Point};
+use varve_block::ha::Point;
 
 /// The accepted samples of one tenant's in-flight batches, oldest batch first.
 #[derive(Default)]
@@ -37,12 +37,12 @@ impl InFlight {
         }
     }
 
-    /// Adds a series' closest samples on each side of `time` to `out`, in no particular order.
-    pub(super) fn around(&self, hash: u64, time: i64, out: &mut Vec<Point>) {
+    /// Adds at least a series' `count` closest samples on each side of `time` to `out`, unsorted.
+    pub(super) fn around(&self, hash: u64, time: i64, count: usize, out: &mut Vec<Point>) {
         for AcceptedSamples { unindexed, indexed, .. } in &mut *self.0.borrow_mut() {
             indexed.extend(unindexed.drain(..).map(|(hash, sample)| ((hash, sample.time), sample)));
-            let before = indexed.range((hash, i64::MIN)..(hash, time)).rev().take(NEIGHBORS);
-            let after = indexed.range((hash, time)..=(hash, i64::MAX)).take(NEIGHBORS);
+            let before = indexed.range((hash, i64::MIN)..(hash, time)).rev().take(count);
+            let after = indexed.range((hash, time)..=(hash, i64::MAX)).take(count);
             out.extend(before.chain(after).map(|(_, sample)| *sample));
         }
     }

@@ -4,15 +4,17 @@
 //! The partition's leader removes duplicates before it writes a batch to the log, so duplicates
 //! never reach the log or other replicas. Decisions are based on the stored samples. The leader
 //! keeps a summary of each series in memory, and rebuilds it after a restart or a leader change.
+//! The log and the seals record which server wrote the newest sample of each series.
 
 mod in_flight;
 mod shipped;
 mod stored;
+mod writer;
 
 use std::collections::HashMap;
 
 use parking_lot::{Mutex, RwLock};
-use varve_block::ha::{HaDedup, Point};
+use varve_block::ha::{HaDedup, Point, Source};
 use varve_model::{TenantId, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
@@ -20,6 +22,8 @@ use self::in_flight::InFlight;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
+pub(crate) use self::writer::{ServerId, Writer, WriterRuns};
+use crate::sealed::Files;
 use crate::sequencer::{Sequencer, Ticket};
 use crate::series::Series;
 use crate::skipped::{SkipReason, SkippedSeries};
@@ -49,8 +53,7 @@ pub(crate) struct HaDeduplicator {
 /// The HA deduplication state of one tenant.
 #[derive(Default)]
 struct HaTenant {
-    /// Maps the hashed name of each HA server to a small number, starting at 1.
-    numbers: HashMap<u64, u16>,
+    numbers: ServerNumbers,
     /// The summary of each series, by label hash. Unlike a reference, the hash is known before the
     /// series is created and after it is released.
     summaries: hashbrown::HashMap<u64, HaDedup>,
@@ -64,6 +67,10 @@ struct HaTenant {
     term: u64,
     in_flight: InFlight,
 }
+
+/// Assigns a small number to each HA server of a tenant, starting at 1.
+#[derive(Default)]
+struct ServerNumbers(HashMap<ServerId, u16>);
 
 /// The duplicates removed from one batch.
 pub(crate) struct RemovedDuplicates<'a> {
@@ -95,19 +102,19 @@ impl HaDeduplicator {
             Some(query) => shipped::by_hash(sender.shipped.read(query).await),
             None => ShippedChunks::new(),
         };
-        self.filter(state, (sender.server, &shipped), batch, skipped)
+        self.filter(state, (sender, &shipped), batch, skipped)
     }
 
     fn filter(
         &self,
         state: &RwLock<State>,
-        (server, shipped): (u64, &ShippedChunks),
+        (sender, shipped): (HaSender<'_>, &ShippedChunks),
         batch: &mut WriteBatch,
         skipped: &mut SkippedSeries,
     ) -> RemovedDuplicates<'_> {
         let mut tenants = self.tenants.lock();
         let ha = tenants.entry(batch.tenant.clone()).or_default();
-        let (ticket, server) = (self.sequencer.begin(), ha.number(server));
+        let (ticket, server) = (self.sequencer.begin(), ha.number(ServerId::of(sender.server)));
         let state = state.read();
         let tenant = state.tenants.get(&batch.tenant);
         if !ha.is_current(state.term, ticket.failures()) {
@@ -116,6 +123,7 @@ impl HaDeduplicator {
         (ha.term, ha.failures) = (state.term, ticket.failures());
         ha.prune(tenant);
         ha.in_flight.begin(ticket.number());
+        let released_until = shipped::released_until(tenant);
         let mut counts = [0; 3];
         for (position, sent) in batch.series.iter_mut().enumerate() {
             let found = find(tenant, &sent.id).filter(|_| skipped.get(position).is_none());
@@ -126,7 +134,9 @@ impl HaDeduplicator {
             let summary = ha.summaries.entry(hash).or_default();
             // The summary is new, or a sender without a replica label has written to the series.
             if summary.newest() == i64::MIN || series.is_some_and(|s| summary.newest() < s.newest) {
-                *summary = HaDedup::resume(&stored);
+                let source =
+                    series.and_then(|series| ha.numbers.source(series, files, released_until));
+                *summary = HaDedup::resume(&stored, source);
             }
             stored.may_be_ahead = series.is_none_or(|s| s.newest < summary.newest());
             let before = sample_counts(sent);
@@ -198,14 +208,37 @@ fn retain_in_time_order(series: &mut BatchSeries, mut keep: impl FnMut(Point) ->
     series.histograms.retain(|_| is_kept.next() == Some(true));
 }
 
-impl HaTenant {
-    fn number(&mut self, server: u64) -> u16 {
-        if self.numbers.len() == usize::from(u16::MAX) {
-            self.numbers.clear();
-            self.summaries.clear();
+impl ServerNumbers {
+    /// Returns the number of a server, or `None` if the server is new and all numbers are in use.
+    fn assign(&mut self, server: ServerId) -> Option<u16> {
+        if let Some(number) = self.0.get(&server) {
+            return Some(*number);
         }
-        let next = self.numbers.len() as u16 + 1;
-        *self.numbers.entry(server).or_insert(next)
+        let next = u16::try_from(self.0.len() + 1).ok()?;
+        self.0.insert(server, next);
+        Some(next)
+    }
+
+    /// Returns the server that wrote the newest sample of `series`, if it is known.
+    fn source(&mut self, series: &Series, files: &Files, released_until: i64) -> Option<Source> {
+        let replica = self.assign(series.writer.server()?)?;
+        let alone_after = match series.oldest(files) {
+            // Blocks may hold samples of other servers from before the head's samples.
+            Some(oldest) if !series.writer.is_shared() => oldest.max(released_until),
+            _ => series.newest,
+        };
+        Some(Source { replica, newest: series.newest, alone_after })
+    }
+}
+
+impl HaTenant {
+    /// Returns the number of a server. If all numbers are in use, the numbering starts again.
+    fn number(&mut self, server: ServerId) -> u16 {
+        self.numbers.assign(server).unwrap_or_else(|| {
+            self.summaries.clear();
+            self.numbers = ServerNumbers(HashMap::from([(server, 1)]));
+            1
+        })
     }
 
     /// Returns whether the summaries still describe the stored samples.

@@ -12,14 +12,14 @@ use varve_block::{EncodedChunk, EncodedSeries};
 use varve_model::{Labels, TenantId, TimeRange};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::{HaDeduplicator, HaSender, find};
+use super::{HaDeduplicator, HaSender, ServerId, find};
 use crate::buffer::Buffer;
 use crate::kind::Kind;
 use crate::sealed::Files;
 use crate::series::Series;
 use crate::skipped::SkippedSeries;
 use crate::state::State;
-use crate::tenant::label_hash;
+use crate::tenant::{Tenant, label_hash};
 
 /// Maximum distance between a sample and a block that may hold its original, in milliseconds.
 const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
@@ -33,9 +33,9 @@ pub trait ShippedSamples: Sync {
     /// partition may have stored samples.
     fn earlier_heads_until(&self) -> i64;
 
-    /// Returns the chunks of the requested series in and around the requested range, and
-    /// their newest ones. A series may
-    /// appear more than once. The result is incomplete if blocks cannot be read in time.
+    /// Returns the chunks of the requested series in and around the requested range, and their
+    /// newest chunks. A series may appear more than once. The result is incomplete if blocks cannot
+    /// be read in time.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
 }
 
@@ -62,12 +62,11 @@ impl HaDeduplicator {
         let tenants = self.tenants.lock();
         let (state, failures) = (state.read(), self.sequencer.failures());
         let ha = tenants.get(&batch.tenant).filter(|ha| ha.is_current(state.term, failures));
-        let server = ha.and_then(|ha| ha.numbers.get(&sender.server)).map_or(u16::MAX, |n| *n);
+        let server = ha
+            .and_then(|ha| ha.numbers.0.get(&ServerId::of(sender.server)))
+            .map_or(u16::MAX, |n| *n);
         let tenant = state.tenants.get(&batch.tenant);
-        let released = tenant.into_iter().flat_map(|tenant| &tenant.released_cuts);
-        let released_until = released
-            .map(|(window_end, _)| window_end.saturating_add(MAX_ORIGINAL_DISTANCE_MS))
-            .fold(i64::MIN, i64::max);
+        let released_until = released_until(tenant);
         let until = released_until.max(sender.shipped.earlier_heads_until());
         let (mut wanted, mut first, mut last) = (HashMap::new(), i64::MAX, i64::MIN);
         for (position, sent) in batch.series.iter().enumerate() {
@@ -106,6 +105,14 @@ impl HaDeduplicator {
             ),
         })
     }
+}
+
+/// Returns the time up to which a sample may be a duplicate of a sample that the head has released.
+pub(super) fn released_until(tenant: Option<&Tenant>) -> i64 {
+    let released = tenant.into_iter().flat_map(|tenant| &tenant.released_cuts);
+    released
+        .map(|(window_end, _)| window_end.saturating_add(MAX_ORIGINAL_DISTANCE_MS))
+        .fold(i64::MIN, i64::max)
 }
 
 /// Groups the result of [`ShippedSamples::read`] by series.

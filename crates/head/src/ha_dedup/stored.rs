@@ -2,7 +2,7 @@
 //! in-flight batches and shipped blocks.
 
 use varve_block::EncodedChunk;
-use varve_block::ha::{NEIGHBORS, Point, StoredSamples};
+use varve_block::ha::{Point, StoredSamples};
 use varve_block::merge::merge_chunks;
 use varve_model::{HistogramSamples, TimeRange};
 
@@ -40,10 +40,10 @@ impl StoredSamples for StoredSeries<'_> {
         })
     }
 
-    fn around(&self, time: i64) -> Vec<Point> {
+    fn around(&self, time: i64, count: usize) -> Vec<Point> {
         let mut points = Vec::new();
         if self.may_be_ahead || self.series.is_none_or(|series| time <= series.newest) {
-            self.in_flight.around(self.hash, time, &mut points);
+            self.in_flight.around(self.hash, time, count, &mut points);
         }
         let shipped = self.shipped.get(&self.hash).into_iter().flatten();
         let mut chunks: Vec<StoredChunk<'_>> = shipped.map(StoredChunk::Shipped).collect();
@@ -56,7 +56,7 @@ impl StoredSamples for StoredSeries<'_> {
         for chunk in chunks {
             let edge = chunk.closest_to(time);
             let closer = edge.min(time)..edge.max(time);
-            if points.iter().filter(|p| closer.contains(&p.time)).count() < NEIGHBORS {
+            if points.iter().filter(|p| closer.contains(&p.time)).count() < count {
                 chunk.add_to(&mut points);
             }
         }

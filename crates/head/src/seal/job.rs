@@ -16,6 +16,7 @@ use varve_model::{Metadata, TenantId};
 
 use crate::chunk::Chunk;
 use crate::dictionary::{Dictionary, Pairs};
+use crate::ha_dedup::WriterRuns;
 use crate::kind::Kind;
 use crate::sealed::{Files, Row};
 use crate::series::Series;
@@ -56,6 +57,7 @@ pub(crate) struct TenantJob {
     /// the newest chunk was released. Each item is a series reference and that timestamp, sorted by
     /// reference.
     pub(crate) newest: Vec<(u64, i64)>,
+    pub(crate) writers: WriterRuns,
     /// Sorted numbers of the tenant's `SeriesMap` pages at the time of the seal.
     pub(crate) pages: Vec<u64>,
     /// Number of series at the time of the seal.
@@ -102,6 +104,7 @@ impl Job {
         let tenant = |(id, tenant): (&TenantId, &Tenant)| {
             let mut newest = tenant.newest_overrides.clone();
             newest.sort_unstable();
+            let pages = tenant.series.pages();
             let part = TenantJob {
                 max_time: tenant.max_time,
                 out_of_order: tenant.out_of_order,
@@ -109,7 +112,8 @@ impl Job {
                 released_cuts: tenant.released_cuts.clone(),
                 metadata: tenant.metadata.clone(),
                 newest,
-                pages: tenant.series.pages(),
+                writers: WriterRuns::of(tenant.series.in_pages(&pages)),
+                pages,
                 series: tenant.series.len() as u64,
             };
             (id.clone(), part)

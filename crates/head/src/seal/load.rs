@@ -11,6 +11,7 @@ use varve_disk::Disk;
 use varve_model::TenantId;
 
 use crate::file::SealFile;
+use crate::ha_dedup::Writer;
 use crate::kind::Kind;
 use crate::seal::chunks::{self, TenantRows};
 use crate::seal::manifest::{self, Manifest};
@@ -34,6 +35,7 @@ pub(crate) struct LoadedSeal {
 struct LoadedSeries {
     rows: Vec<Row>,
     newest: i64,
+    writer: Writer,
 }
 
 /// Loaded series by tenant and reference.
@@ -91,6 +93,9 @@ pub(crate) fn load(
             if let Some(series) = loaded.get_mut(&id).and_then(|f| f.get_mut(&reference)) {
                 series.newest = newest;
             }
+        }
+        for (reference, series) in loaded.get_mut(&id).into_iter().flatten() {
+            series.writer = stored.writers.get(*reference);
         }
         let mut tenant = Tenant::default();
         (tenant.max_time, tenant.out_of_order) = (stored.max_time, stored.out_of_order);
@@ -150,9 +155,11 @@ fn load_chunk_file(
                 if cut.is_none() {
                     windows.add_uncut(chunk.window(), u64::from(index_row.count));
                 }
-                let one = tenant_series
-                    .entry(reference)
-                    .or_insert(LoadedSeries { rows: Vec::new(), newest: i64::MIN });
+                let one = tenant_series.entry(reference).or_insert(LoadedSeries {
+                    rows: Vec::new(),
+                    newest: i64::MIN,
+                    writer: Writer::default(),
+                });
                 if index_row.merged {
                     let key = (chunk.kind, chunk.window(), cut.map(|(index, _)| index));
                     let replaced =
@@ -210,7 +217,7 @@ fn load_series(
         tenant.sealed_until = tenant.sealed_until.max(one.newest);
         tenant.add(reference, &labels, |series| {
             (series.newest, series.labels_sealed) = (one.newest, true);
-            series.sealed = one.rows.into();
+            (series.sealed, series.writer) = (one.rows.into(), one.writer);
         });
     });
     let decoded = decoded.map_err(names::malformed(&path, 8))?;

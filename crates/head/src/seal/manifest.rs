@@ -10,6 +10,7 @@ use varve_model::{Metadata, MetricType, TenantId};
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::{put_versions, take_tenant, take_versions};
+use crate::ha_dedup::{Writer, WriterRuns};
 use crate::windows::{CutState, ShippedState, Windows};
 
 pub(crate) const MAGIC: &[u8; 8] = b"VRVHEAD1";
@@ -43,6 +44,7 @@ pub(crate) struct TenantManifest {
     /// The series whose newest timestamp cannot be derived from their chunks, for example because
     /// the newest chunk was released. Each item is a series reference and that timestamp.
     pub(crate) newest: Vec<(u64, i64)>,
+    pub(crate) writers: WriterRuns,
 }
 
 impl Manifest {
@@ -73,6 +75,9 @@ impl Manifest {
                 put_u64(&mut out, *number);
             }
         }
+        for tenant in self.tenants.values() {
+            put_writers(&mut out, &tenant.writers);
+        }
         out
     }
 
@@ -87,11 +92,16 @@ impl Manifest {
         let chunks = (0..r.count(1)?).map(|_| r.u64()).collect::<Result<_, _>>()?;
         let series =
             (0..r.count(2)?).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, _>>()?;
-        // The manifests of earlier builds end here.
+        // The manifests of earlier builds lack one or both of the remaining sections.
         if r.remaining() > 0 {
             for tenant in tenants.values_mut() {
                 tenant.released_cuts =
                     (0..r.count(2)?).map(|_| Ok((r.i64()?, r.u64()?))).collect::<Result<_, _>>()?;
+            }
+        }
+        if r.remaining() > 0 {
+            for tenant in tenants.values_mut() {
+                tenant.writers = take_writers(&mut r)?;
             }
         }
         r.end()?;
@@ -141,7 +151,27 @@ fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, DecodeError> 
         released_cuts: Vec::new(),
         metadata,
         newest,
+        writers: WriterRuns::default(),
     })
+}
+
+fn put_writers(out: &mut Vec<u8>, WriterRuns(runs): &WriterRuns) {
+    put_u64(out, runs.len() as u64);
+    let mut previous = 0;
+    for (reference, writer) in runs {
+        put_u64(out, reference - previous);
+        put_u64(out, writer.to_u32().into());
+        previous = *reference;
+    }
+}
+
+fn take_writers(r: &mut Reader<'_>) -> Result<WriterRuns, DecodeError> {
+    let mut reference = 0_u64;
+    let runs = (0..r.count(2)?).map(|_| {
+        reference = reference.saturating_add(r.u64()?);
+        Ok((reference, Writer::from_u32(r.u32()?)))
+    });
+    runs.collect::<Result<_, _>>().map(WriterRuns)
 }
 
 fn put_windows(out: &mut Vec<u8>, windows: &Windows) {
@@ -217,6 +247,7 @@ mod tests {
             released_cuts: vec![(-7, 11)],
             metadata: BTreeMap::from([("up".into(), vec![metadata])]),
             newest: vec![(3, -1)],
+            writers: WriterRuns(vec![(3, Writer::from_u32(0xab_cdef)), (70, Writer::default())]),
         };
         let tenants = BTreeMap::from([(tenant, state)]);
         let (chunks, series) = (vec![1, 9], vec![(9, 100)]);

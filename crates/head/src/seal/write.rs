@@ -197,6 +197,7 @@ impl Sealer {
                 released_cuts: t.released_cuts,
                 metadata: t.metadata,
                 newest: t.newest,
+                writers: t.writers,
             };
             (id, tenant)
         });

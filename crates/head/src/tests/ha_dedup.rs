@@ -99,6 +99,24 @@ async fn out_of_order_samples_from_a_single_server_are_stored() {
 }
 
 #[tokio::test]
+async fn irregular_samples_of_a_single_server_are_stored_after_a_restart() {
+    for is_sealed in [false, true] {
+        let fixture = Fixture::new(7).await;
+        for seconds in [0, 60, 120, 180, 240] {
+            fixture.send(A, seconds).await.unwrap();
+        }
+        if is_sealed {
+            fixture.partition.seal().await.unwrap();
+        }
+        let fixture = fixture.crash(varve_disk::Crash::Power).await;
+        for (server, seconds) in [(A, 125), (A, 245), (B, 246)] {
+            fixture.send(server, seconds).await.unwrap();
+        }
+        assert_eq!(fixture.seconds(), [0, 60, 120, 125, 180, 240, 245], "sealed: {is_sealed}");
+    }
+}
+
+#[tokio::test]
 async fn samples_in_flight_count_as_stored() {
     let fixture = Fixture::new(5).await;
     let batch = |seconds: &[i64]| {

@@ -61,7 +61,7 @@ fn pairs() -> impl Strategy<Value = Pair> {
             runs,
         })
         .prop_filter("clock skew must not put the servers on the same schedule", |pair| {
-            // After a restart and in imports, such servers look like a single server.
+            // In imports and blocks, such servers look like a single server.
             let offset =
                 (pair.interval * pair.phase_percent / 100 + pair.skew).rem_euclid(pair.interval);
             pair.skew.abs() < pair.interval * 4 / 5
@@ -127,16 +127,10 @@ impl Pair {
         WriteBatch { series: scrapes.iter().map(entry).collect(), ..WriteBatch::new(tenant("t")) }
     }
 
-    /// Returns whether most steps are irregular somewhere, so that the stored samples alone do not
-    /// determine the interval.
-    fn hides_interval(&self, stored: &[Point]) -> bool {
-        let is_irregular =
-            |two: &&[Point]| (two[1].time - two[0].time - self.interval).abs() > self.interval / 10;
-        stored.windows(6).any(|six| six.windows(2).filter(is_irregular).count() >= 3)
-    }
-
-    /// Checks the result. `guesses` is the number of new leaders that could not know the interval.
-    /// As the known limitations state, each may lose one sample, or add one per server.
+    /// Checks that `stored` has each of the `delivered` scrapes once, and no counter reset.
+    ///
+    /// `guesses` is the number of new leaders that had no data from which to measure the interval.
+    /// As the known limitations state, each may add one sample per server. None may lose a sample.
     fn check(&self, stored: &[Point], delivered: &[Point], guesses: usize) {
         let percent = |percent: i64| self.interval * percent / 100;
         for two in stored.windows(2) {
@@ -159,7 +153,7 @@ impl Pair {
         let tolerance = percent(58).max(self.skew.abs() + percent(2));
         let is_lost = |p: &&Point| stored.iter().all(|s| (s.time - p.time).abs() > tolerance);
         let lost: Vec<&Point> = delivered.iter().filter(is_lost).collect();
-        assert!(lost.len() <= guesses, "lost {lost:?}, stored {stored:?}");
+        assert!(lost.is_empty(), "lost {lost:?}, stored {stored:?}");
     }
 
     /// Returns the number of intervals that the scrapes span, plus one sample per gap of a server.
@@ -207,10 +201,10 @@ impl Cluster {
         partition.release().await.unwrap();
     }
 
-    /// Returns the samples that a query finds in the head and the blocks.
-    fn stored(&self) -> Vec<Point> {
+    /// Returns the samples that a query finds in the head and in `blocks`.
+    fn samples(&self, blocks: &[EncodedSeries]) -> Vec<Point> {
         let head = self.leader.partition.select(&tenant("t"), &[], TimeRange::ALL);
-        let all = head.into_iter().map(Result::unwrap).chain(self.blocks.iter().cloned());
+        let all = head.into_iter().map(Result::unwrap).chain(blocks.iter().cloned());
         let chunks: Vec<_> = all.flat_map(|series| series.chunks).collect();
         let (floats, histograms): (FloatSamples, HistogramSamples) =
             merge_chunks(&chunks, TimeRange::ALL).unwrap();
@@ -229,13 +223,11 @@ async fn run(pair: Pair, events: Vec<Event>, imported: Option<usize>) {
     let (scrapes, mut sent) = ([pair.scrapes(0), pair.scrapes(1)], [0_usize; 2]);
     let send = |server, count| Event::Send { server, count, resent: 0 };
     let rest = (0..2).filter(|server| Some(*server) != imported).map(|server| send(server, 1000));
-    // Blocks are read only for samples up to five minutes after their window.
-    let may_lack_history =
-        pair.interval >= 300_000 && events.iter().any(|e| matches!(e, Event::Ship));
     let mut guesses = 0;
     for event in [send(0, WARM_UP)].into_iter().chain(events).chain(rest) {
-        if matches!(event, Event::Restart | Event::Failover) {
-            guesses += usize::from(may_lack_history || pair.hides_interval(&cluster.stored()));
+        // Blocks are read only for samples up to five minutes after their window.
+        if matches!(event, Event::Restart | Event::Failover) && pair.interval >= 300_000 {
+            guesses += usize::from(cluster.samples(&[]).len() < 4);
         }
         match event {
             Event::Send { server, count, resent } => {
@@ -252,7 +244,7 @@ async fn run(pair: Pair, events: Vec<Event>, imported: Option<usize>) {
             Event::Ship => cluster.ship().await,
         }
     }
-    let mut stored = cluster.stored();
+    let mut stored = cluster.samples(&cluster.blocks);
     if let Some(server) = imported {
         let added = scrapes[server].iter().zip(fill_gaps(&stored, &scrapes[server]));
         stored.extend(added.filter(|(_, is_added)| *is_added).map(|(scrape, _)| *scrape));

@@ -15,7 +15,7 @@ use super::index::{RecordLocation, Segment};
 use super::recover::RecoveredState;
 use super::request::{Operation, Request};
 use super::{Queue, Shared};
-use crate::{Entry, EntryKind, LogError, Position};
+use crate::{Entry, LogError, Position};
 
 /// Size of a segment divided by the size of its reserved tail. The last 1/64 of each segment
 /// accepts no samples, so that the records that free space can still be written when the disk is
@@ -187,7 +187,7 @@ impl Writer {
         let mut batch = Batch::new(active.segment.generation, active.tail, state);
         let fits = |batch: &Batch, request: &Request| {
             let samples =
-                matches!(request.operation, Operation::Append { kind: EntryKind::Batch, .. });
+                matches!(request.operation, Operation::Append { kind, .. } if kind.has_samples());
             let reserve = if samples { segment / RESERVE_DIVISOR } else { 0 };
             batch.end_with(request) <= segment - reserve
         };
