@@ -243,6 +243,8 @@ pub struct SeriesStream {
     pub budget: Arc<dyn MemoryBudget>,
     /// Completeness of the result, in the format of [`QueryResponse::coverage`].
     pub coverage: String,
+    /// Whether no data is known to be missing. `coverage` has the details.
+    pub is_complete: bool,
 }
 
 /// A stream of result batches, each with the memory reservation that covers it.

@@ -262,8 +262,14 @@ impl Querier for Service {
                     false => Ok(batch),
                 }
             });
-            let coverage = session.coverage().to_json();
-            Ok(SeriesStream { batches: batches.boxed(), budget: session.budget(), coverage })
+            let coverage = session.coverage();
+            let (coverage, is_complete) = (coverage.to_json(), coverage.is_complete());
+            Ok(SeriesStream {
+                batches: batches.boxed(),
+                budget: session.budget(),
+                coverage,
+                is_complete,
+            })
         })
         .await
     }

@@ -337,7 +337,12 @@ impl Querier for Fake {
             Ok(DecodedBatch { series: vec![series], windows: Vec::new(), reserved })
         };
         let batches = futures::stream::iter(names.into_iter().map(batch)).boxed();
-        Ok(SeriesStream { batches, budget, coverage: "{\"complete\":true}".to_owned() })
+        Ok(SeriesStream {
+            batches,
+            budget,
+            coverage: "{\"complete\":true}".to_owned(),
+            is_complete: true,
+        })
     }
 
     async fn exemplars(

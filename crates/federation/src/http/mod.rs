@@ -141,8 +141,13 @@ impl HttpClient {
 
 /// Returns the `X-Varve-Coverage` header of a remote Varve cluster, if it reports missing data.
 fn incomplete_coverage(response: &Response) -> Option<&str> {
-    let coverage = response.headers().get("x-varve-coverage")?.to_str().ok()?;
-    coverage.contains("\"complete\":false").then_some(coverage)
+    #[derive(Deserialize)]
+    struct Coverage {
+        complete: bool,
+    }
+    let header = response.headers().get("x-varve-coverage")?.to_str().ok()?;
+    let Coverage { complete } = serde_json::from_str(header).ok()?;
+    (!complete).then_some(header)
 }
 
 /// Formats milliseconds as the decimal seconds that the API expects.

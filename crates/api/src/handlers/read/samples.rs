@@ -33,13 +33,14 @@ pub(super) async fn respond(
 ) -> Result<Response, ApiError> {
     let limit = state.querier.read_limits().max_samples;
     let mut all: Option<(Buffer, Arc<dyn MemoryBudget>)> = None;
-    let mut coverage: Option<String> = None;
+    let (mut coverage, mut is_complete) = (None, true);
     for query in queries {
         let query = SamplesQuery::new(query.matchers, query.range);
         let mut series = state.querier.read(tenant.clone(), query).await?;
         // The response has one coverage header: the first that reports missing data, or else the last.
-        if !coverage.as_deref().is_some_and(reports_missing_data) {
+        if is_complete {
             coverage = Some(std::mem::take(&mut series.coverage));
+            is_complete = series.is_complete;
         }
         let budget = Arc::clone(&series.budget);
         let result = offload(result(series, limit)).await?;
@@ -61,10 +62,6 @@ pub(super) async fn respond(
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
     Ok(with_coverage(response, coverage))
-}
-
-fn reports_missing_data(coverage: &str) -> bool {
-    coverage.contains("\"complete\":false")
 }
 
 /// Encodes one `QueryResult` message.
