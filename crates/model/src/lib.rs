@@ -40,7 +40,9 @@ pub use labels::{
     LabelMap, LabelRewriter, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME,
     is_metadata_label,
 };
-pub use matcher::{MatchOp, Matcher, MatcherError, compile_regex, compile_search, expand};
+pub use matcher::{
+    MatchOp, Matcher, MatcherError, compile_regex, compile_search, expand, literal_pattern,
+};
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use page::{Page, PageBuilder};
 pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stale, stale_nan};

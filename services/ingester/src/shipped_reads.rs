@@ -15,7 +15,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use varve_block::{BlockEntry, BlockReader, EncodedSeries, ReaderPool};
 use varve_head::{ShippedQuery, ShippedSamples};
-use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS};
+use varve_model::{
+    Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS, literal_pattern,
+};
 
 use crate::Ingester;
 use crate::hosted::HostedReplica;
@@ -140,11 +142,6 @@ impl PartitionBlocks {
 
 /// Returns a matcher for the metric names of `series`, or no matcher if the pattern is too large.
 fn name_matchers(series: &[Labels]) -> Vec<Matcher> {
-    let escape = |c: char| match c {
-        'a'..='z' | 'A'..='Z' | '0'..='9' | '_' | ':' => c.to_string(),
-        _ => format!("\\x{{{:x}}}", u32::from(c)),
-    };
     let names: BTreeSet<&str> = series.iter().map(Labels::metric_name).collect();
-    let names: Vec<String> = names.iter().map(|name| name.chars().map(escape).collect()).collect();
-    Matcher::new(MatchOp::Regex, METRIC_NAME, &names.join("|")).into_iter().collect()
+    Matcher::new(MatchOp::Regex, METRIC_NAME, &literal_pattern(names)).into_iter().collect()
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
-use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
 use varve_promql::value::QueryValue;
 use varve_service::{LabelOrigin, SeriesQuery, internal_query, label_origin};
 
@@ -165,16 +165,8 @@ impl LabelQuery<'_> {
 
     /// Returns a matcher that excludes alert series and the recorded metrics.
     fn input_matcher(&self) -> Result<Matcher, Error> {
-        let mut pattern = "ALERTS|ALERTS_FOR_STATE".to_owned();
-        for name in &self.recorded {
-            pattern.push('|');
-            for c in name.chars() {
-                if r"\.+*?()|[]{}^$".contains(c) {
-                    pattern.push('\\');
-                }
-                pattern.push(c);
-            }
-        }
+        let recorded = self.recorded.iter().map(String::as_str);
+        let pattern = literal_pattern(["ALERTS", "ALERTS_FOR_STATE"].into_iter().chain(recorded));
         Matcher::new(MatchOp::NotRegex, METRIC_NAME, &pattern)
             .map_err(|e| Error::invalid(e.to_string()))
     }

@@ -16,7 +16,7 @@ mod source;
 
 use std::sync::Arc;
 
-use varve_model::{METRIC_NAME, MatchOp, Matcher, MatcherError};
+use varve_model::{METRIC_NAME, MatchOp, Matcher, MatcherError, literal_pattern};
 
 pub(crate) use self::lists::FederatedLists;
 pub(crate) use self::source::FederatedSource;
@@ -39,8 +39,8 @@ impl LocalSelectors {
     pub(crate) fn new(config: &Config) -> Result<Self, MatcherError> {
         let name = config.label.as_str();
         let remote = config.clusters.iter().map(|cluster| &cluster.label_value);
-        let values: Vec<_> = remote.chain([&config.label_value]).map(|v| literal(v)).collect();
-        let is_cluster = |op| Matcher::new(op, name, &values.join("|"));
+        let values = literal_pattern(remote.chain([&config.label_value]).map(String::as_str));
+        let is_cluster = |op| Matcher::new(op, name, &values);
         let is_rule_name = |op| Matcher::new(op, METRIC_NAME, RULE_METRIC_NAMES);
         let with_other_value = |op| -> Result<_, MatcherError> {
             Ok(vec![has_label(name), is_cluster(MatchOp::NotRegex)?, is_rule_name(op)?])
@@ -62,10 +62,4 @@ impl LocalSelectors {
     fn without_source_labels(&self, matchers: &[Matcher]) -> Vec<Matcher> {
         matchers.iter().filter(|matcher| !self.is_source_label(matcher.name())).cloned().collect()
     }
-}
-
-/// Returns a regular expression that matches only `text`.
-fn literal(text: &str) -> String {
-    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
-    text.chars().flat_map(escape).collect()
 }

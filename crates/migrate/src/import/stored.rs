@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
-use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
+use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
 
 use super::read::SeriesSet;
 use super::{Import, Job};
@@ -87,6 +87,6 @@ pub(super) fn is_readable_raw(block: &BlockEntry) -> bool {
 
 /// Returns a matcher that selects the given metric names.
 pub(super) fn name_matcher<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<Matcher> {
-    let names: Vec<String> = names.into_iter().map(|name| regex::escape(name)).collect();
-    Ok(Matcher::new(MatchOp::Regex, METRIC_NAME, &names.join("|"))?)
+    let pattern = literal_pattern(names.into_iter().map(String::as_str));
+    Ok(Matcher::new(MatchOp::Regex, METRIC_NAME, &pattern)?)
 }

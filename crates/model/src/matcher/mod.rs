@@ -40,6 +40,12 @@ impl MatchOp {
             Self::NotRegex => "!~",
         }
     }
+
+    /// Parses an operator in PromQL syntax. Returns `None` if `text` is not an operator.
+    pub fn parse(text: &str) -> Option<Self> {
+        let all = [Self::Equal, Self::NotEqual, Self::Regex, Self::NotRegex];
+        all.into_iter().find(|op| op.as_str() == text)
+    }
 }
 
 /// A condition on the value of one label. An absent label is treated as an empty value.
@@ -126,6 +132,11 @@ impl Matcher {
             _ => None,
         }
     }
+}
+
+/// Returns a Go regular expression that matches any of `values` literally.
+pub fn literal_pattern<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
+    values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|")
 }
 
 /// Compiles a Go regular expression as `label_replace` does: anchored at both ends, with `.` also

@@ -30,8 +30,7 @@ impl Selector {
     /// the selector.
     fn matchers(&self) -> Vec<Matcher> {
         let parse = |(name, op, value): &(String, String, String)| {
-            let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
-            Matcher::new(all.into_iter().find(|known| known.as_str() == op)?, name, value).ok()
+            Matcher::new(MatchOp::parse(op)?, name, value).ok()
         };
         self.0.iter().filter_map(parse).collect()
     }

@@ -50,9 +50,8 @@ impl TryFrom<StoredDeletion> for ListedDeletion {
         let id =
             Ulid::from_string(&name).map_err(|e| format!("invalid deletion ID {name:?}: {e}"))?;
         let matcher = |(label, op, value): StoredMatcher| {
-            let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
-            let known = all.into_iter().find(|o| o.as_str() == op);
-            let known = known.ok_or_else(|| format!("deletion {name}: unknown operator {op:?}"))?;
+            let known = MatchOp::parse(&op)
+                .ok_or_else(|| format!("deletion {name}: unknown operator {op:?}"))?;
             Matcher::new(known, &label, &value)
                 .map_err(|e| format!("invalid matcher in deletion {name}: {e}"))
         };
