@@ -1,6 +1,7 @@
 //! Runs one round: many queries over the data of one seed, sent to both servers. Each mismatch is
 //! shrunk to the smallest expression that reproduces it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -205,9 +206,11 @@ impl Checker<'_> {
         }
         // The oracle collects some series in hash maps (for range queries, `count_values` and
         // classic histograms), so their order changes when the query is repeated.
-        let repeats: Vec<Response> =
-            (0..ORACLE_REPEATS).map(|_| self.send(&self.targets.oracle.url, query)).collect();
+        let repeats = self.distinct_responses(&self.targets.oracle.url, query);
         variants.extend(repeats.iter().cloned());
+        // A single response of a perturbed oracle is random in the same way.
+        let perturbed = self.targets.perturbed_oracles().iter();
+        variants.extend(perturbed.flat_map(|url| self.distinct_responses(url, query)));
         let explains = |oracle: &Response| match compare_responses(ours, oracle, order) {
             Ok(()) => true,
             Err(difference) => within_spread(ours, oracle, &variants, order, &difference),
@@ -216,6 +219,13 @@ impl Checker<'_> {
             return Verdict::WithinSpread;
         }
         Verdict::Differs(difference)
+    }
+
+    /// Repeats a query on one server, and returns each different response once.
+    fn distinct_responses(&self, url: &str, query: &Query) -> Vec<Response> {
+        let responses = (0..ORACLE_REPEATS).map(|_| self.send(url, query));
+        let by_body: BTreeMap<_, _> = responses.map(|one| (one.body.clone(), one)).collect();
+        by_body.into_values().collect()
     }
 
     fn check(&self, round: &Round, number: u64, query: Query, report: &mut Report) {
