@@ -10,6 +10,7 @@ mod deletion;
 mod error;
 mod exemplar;
 mod extremes;
+mod hash_range;
 mod histogram;
 mod label_hash_set;
 mod labels;
@@ -30,6 +31,7 @@ pub use deletion::Deletion;
 pub use error::{Error, ErrorKind, with_causes};
 pub use exemplar::Exemplar;
 pub use extremes::{nan_max, nan_min};
+pub use hash_range::HashRange;
 pub use histogram::{
     CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, HistogramError, MAX_ACCEPTED_SCHEMA,
     MAX_EXPONENTIAL_SCHEMA, MIN_EXPONENTIAL_SCHEMA, ResetHint, Span, bucket_indices,
