@@ -10,7 +10,7 @@
 use std::iter::once;
 use std::sync::Arc;
 
-use varve_model::{Matcher, PageBuilder, TenantId, TimeRange};
+use varve_model::{HashRange, Matcher, PageBuilder, TenantId, TimeRange};
 
 use crate::dictionary::PairId;
 use crate::label_sets::LabelSets;
@@ -41,7 +41,7 @@ pub(crate) fn list(
             return tenant.released_at;
         }
     }
-    let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range);
+    let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range, HashRange::ALL);
     let mut slice = || {
         slices.read(|dictionary, series| {
             // The lock is released between slices, and a pair ID can then be reused for another

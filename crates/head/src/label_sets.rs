@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{Labels, Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
 
 use crate::HeadResult;
 use crate::dictionary::Dictionary;
@@ -37,11 +37,12 @@ impl LabelSets {
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
+        hashes: HashRange,
     ) -> Self {
         let references = {
             let state = shared.state.read();
             let tenant = state.tenants.get(tenant);
-            tenant.map(|t| t.index.select(matchers, |r| t.pairs(r))).unwrap_or_default()
+            tenant.map(|t| t.select(matchers, hashes)).unwrap_or_default()
         };
         Self { shared, tenant: tenant.clone(), range, references, done: None }
     }

@@ -28,6 +28,7 @@ mod error;
 mod exemplars;
 mod file;
 mod ha_dedup;
+mod hash_counts;
 mod index;
 mod kind;
 mod label_lookup;

@@ -13,7 +13,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use varve_disk::Disk;
-use varve_model::{Matcher, PageBuilder, TenantId, TimeRange};
+use varve_model::{HashRange, Matcher, PageBuilder, TenantId, TimeRange};
 use varve_runtime::Clock;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
@@ -212,18 +212,30 @@ impl Partition {
 
     /// Returns the matching series. Their chunks may extend beyond `range`.
     pub fn select(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> HeadRead {
-        self.find(tenant, matchers).snapshot(range, 0)
+        self.find(tenant, matchers, HashRange::ALL).snapshot(range, 0)
     }
 
-    /// Finds the matching series, so that the caller can reserve memory for their snapshot.
-    pub fn find<'a>(&'a self, tenant: &'a TenantId, matchers: &[Matcher]) -> Selection<'a> {
-        Selection::new(&self.inner.shared.state, tenant, matchers)
+    /// Finds the matching series in `hashes`, so that the caller can reserve memory for their
+    /// snapshot. Takes constant time if the partition has no series of the tenant in that range.
+    pub fn find<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        matchers: &[Matcher],
+        hashes: HashRange,
+    ) -> Selection<'a> {
+        Selection::new(&self.inner.shared.state, tenant, matchers, hashes)
     }
 
-    /// Returns the label sets of the matching series that have samples in `range`. The iterator
-    /// yields them in slices, in no particular order.
-    pub fn series(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> LabelSets {
-        LabelSets::new(Arc::clone(&self.inner.shared), tenant, matchers, range)
+    /// Returns the label sets of the matching series in `hashes` that have samples in `range`. The
+    /// iterator yields them in slices, in no particular order.
+    pub fn series(
+        &self,
+        tenant: &TenantId,
+        matchers: &[Matcher],
+        range: TimeRange,
+        hashes: HashRange,
+    ) -> LabelSets {
+        LabelSets::new(Arc::clone(&self.inner.shared), tenant, matchers, range, hashes)
     }
 
     /// Adds the label names of the matching series to `page`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use varve_model::{Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{Exemplar, HashRange, Labels, Matcher, Metadata, TenantId, TimeRange};
 
 use crate::Result;
 use crate::buffer::Buffer;
@@ -75,7 +75,7 @@ impl State {
         let Some(tenant) = self.tenants.get(tenant) else {
             return ExemplarRead { released_at: 0, range, series: Vec::new() };
         };
-        let select = |matchers: &Vec<Matcher>| tenant.index.select(matchers, |r| tenant.pairs(r));
+        let select = |matchers: &Vec<Matcher>| tenant.select(matchers, HashRange::ALL);
         let references: BTreeSet<u64> = selectors.iter().flat_map(select).collect();
         let is_selected = |c: &Chunk| c.kind == Kind::Exemplar && c.overlaps(&range);
         let series = references.iter().filter_map(|reference| tenant.series.get(*reference));

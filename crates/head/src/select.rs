@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use varve_block::{EncodedChunk, EncodedSeries, Estimate};
-use varve_model::{Labels, Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
 
 use crate::Result;
 use crate::buffer::Buffer;
@@ -263,12 +263,23 @@ impl<'a> Selection<'a> {
         state: &'a RwLock<State>,
         tenant: &'a TenantId,
         matchers: &[Matcher],
+        hashes: HashRange,
     ) -> Self {
         let locked = state.read();
         let found = locked.tenants.get(tenant);
-        let references = found.map(|t| t.index.select(matchers, |r| t.pairs(r)));
+        let references = found.map(|t| t.select(matchers, hashes));
         let released_at = found.map_or(0, |t| t.released_at);
         Self { state, tenant, references: references.unwrap_or_default(), released_at }
+    }
+
+    /// Returns the number of matching series, including series without samples in a given range.
+    pub fn len(&self) -> usize {
+        self.references.len()
+    }
+
+    /// Returns whether no series matches.
+    pub fn is_empty(&self) -> bool {
+        self.references.is_empty()
     }
 
     /// Returns an upper bound on the memory that [`Selection::snapshot`] allocates, in bytes.

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{Exemplar, window_end};
+use varve_model::{Exemplar, HashRange, window_end};
 
 use crate::Result;
 use crate::buffer::{Buffer, Value};
@@ -22,6 +22,9 @@ use crate::sealed::{Files, Row};
 
 /// Number of samples at which a buffer is closed and encoded.
 const CHUNK_SAMPLES: usize = 120;
+
+// The hash prefix decides membership in every possible hash range.
+const _: () = assert!(HashRange::MAX_BITS <= u16::BITS);
 
 /// A series in the head.
 #[derive(Debug)]
@@ -43,16 +46,17 @@ pub(crate) struct Series {
     /// Whether a durable seal has written the series' labels to a series file.
     pub(crate) labels_sealed: bool,
     pub(crate) writer: Writer,
-    /// Bytes that this series currently contributes to the tenant's memory total.
-    pub(crate) charged: u32,
+    /// The leading bits of [`varve_model::Labels::hash64`].
+    pub(crate) hash_prefix: u16,
 }
 
 impl Series {
-    pub(crate) fn new(reference: u64, hash: u64, pairs: Pairs) -> Self {
+    /// Creates a series without labels or samples.
+    pub(crate) fn new(reference: u64) -> Self {
         Self {
             reference,
-            hash,
-            pairs,
+            hash: 0,
+            pairs: Pairs::default(),
             newest: i64::MIN,
             open: None,
             late: None,
@@ -61,8 +65,26 @@ impl Series {
             sealed: Arc::default(),
             labels_sealed: false,
             writer: Writer::default(),
-            charged: 0,
+            hash_prefix: 0,
         }
+    }
+
+    /// Returns the lowest hash that has the series' hash prefix. A hash range contains this hash if
+    /// and only if it contains the series.
+    pub(crate) fn first_hash(&self) -> u64 {
+        u64::from(self.hash_prefix) << (u64::BITS - u16::BITS)
+    }
+
+    /// Calls `change`, and adds the resulting change in the series' memory usage to `total`.
+    pub(crate) fn update<T>(
+        &mut self,
+        total: &mut usize,
+        change: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let before = self.memory();
+        let result = change(self);
+        *total = (*total + self.memory()).saturating_sub(before);
+        result
     }
 
     /// Returns whether the series has no samples or exemplars.
@@ -262,20 +284,18 @@ impl Series {
 
     /// Returns the series' memory usage in bytes, including its lookup table entry.
     pub(crate) fn memory(&self) -> usize {
-        let chunks = self.chunks.as_ref().map_or(0, |chunks| {
-            let unused = (chunks.capacity() - chunks.len()) * size_of::<Chunk>();
-            40 + unused + chunks.iter().map(Chunk::memory).sum::<usize>()
-        });
         let sealed = if self.sealed.is_empty() { 0 } else { 16 + size_of_val(&*self.sealed) };
         // Count the struct, the label pairs and the lookup table entry.
         let fixed = size_of::<Self>() + 16 + size_of_val(&*self.pairs) + 12;
-        fixed + self.open_memory() + chunks + sealed
+        fixed + sealed + self.memory_after(0)
     }
 
-    /// Returns the memory usage of the open buffers in bytes.
-    pub(crate) fn open_memory(&self) -> usize {
+    /// Returns the memory usage in bytes of the buffers and of the unsealed chunks that follow the
+    /// first `chunks` chunks.
+    pub(crate) fn memory_after(&self, chunks: usize) -> usize {
         let buffer = |b: &Option<Arc<Buffer>>| b.as_ref().map_or(0, |b| 16 + b.memory());
-        buffer(&self.open)
+        self.unsealed().iter().skip(chunks).map(Chunk::memory).sum::<usize>()
+            + buffer(&self.open)
             + buffer(&self.late)
             + self.exemplars.as_ref().map_or(0, |b| 16 + b.memory())
     }

@@ -120,7 +120,7 @@ mod tests {
             let (mut map, mut model) = (SeriesMap::default(), BTreeSet::new());
             for (reference, add) in steps {
                 if add {
-                    map.insert(Series::new(reference, 0, [].into()));
+                    map.insert(Series::new(reference));
                     model.insert(reference);
                 } else {
                     prop_assert_eq!(map.remove(reference).is_some(), model.remove(&reference));

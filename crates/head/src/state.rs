@@ -297,9 +297,9 @@ impl State {
             tenant.newest_overrides.clear();
             for series in tenant.series.values_mut() {
                 if !released.is_empty() {
-                    series.release(files, should_release);
+                    series.update(&mut tenant.memory, |s| s.release(files, should_release));
                 }
-                series.close_all()?;
+                series.update(&mut tenant.memory, |s| s.close_all())?;
                 let samples = series.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
                 let newest_in_chunks = samples.map(|(_, _, max)| max).max().unwrap_or(i64::MIN);
                 if !series.is_empty() {
@@ -308,7 +308,6 @@ impl State {
                         tenant.newest_overrides.push((series.reference, series.newest));
                     }
                 }
-                Tenant::charge(&mut tenant.memory, series);
             }
             *removals += tenant.remove_empty();
         }
@@ -329,8 +328,7 @@ impl State {
         window.uncut = 0;
         for tenant in self.tenants.values_mut() {
             for series in tenant.series.values_mut() {
-                series.close_window(end)?;
-                Tenant::charge(&mut tenant.memory, series);
+                series.update(&mut tenant.memory, |s| s.close_window(end))?;
             }
         }
         Ok(Some(created))
@@ -352,8 +350,9 @@ impl State {
             let Some(series) = tenant.series.get_mut(placed.reference) else { continue };
             series.labels_sealed = true;
             tenant.sealed_until = tenant.sealed_until.max(series.newest);
-            series.apply_placement(placed.taken, placed.merged, placed.rows);
-            Tenant::charge(&mut tenant.memory, series);
+            series.update(&mut tenant.memory, |series| {
+                series.apply_placement(placed.taken, placed.merged, placed.rows);
+            });
         }
     }
 }

@@ -9,15 +9,18 @@ use std::sync::{Arc, LazyLock};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
-use varve_model::{Histogram, Labels, MAX_METADATA, Metadata, WINDOW_MS, window_end};
+use varve_model::{
+    HashRange, Histogram, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS, window_end,
+};
 use varve_wire::batch::{BatchSeries, Sample, Samples};
 
 use crate::RefusalReason;
 use crate::Result;
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
-use crate::dictionary::{PairId, Pairs};
+use crate::dictionary::Pairs;
 use crate::ha_dedup::{ServerId, Writer};
+use crate::hash_counts::HashCounts;
 use crate::index::Index;
 use crate::sealed::Files;
 use crate::series::Series;
@@ -39,6 +42,7 @@ pub(crate) struct Tenant {
     /// Series references, keyed by label hash.
     by_labels: HashTable<u64>,
     pub(crate) index: Index,
+    hash_counts: HashCounts,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
     pub(crate) max_time: i64,
@@ -112,6 +116,7 @@ impl Default for Tenant {
             series: SeriesMap::default(),
             by_labels: HashTable::new(),
             index: Index::default(),
+            hash_counts: HashCounts::default(),
             metadata: BTreeMap::new(),
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
@@ -145,17 +150,35 @@ impl Tenant {
     /// new series, so that the caller can add data that was loaded from a seal.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels, fill: impl FnOnce(&mut Series)) {
         let hash = label_hash(labels);
-        let mut series = Series::new(reference, hash, self.index.add(reference, labels));
+        let mut series = Series::new(reference);
+        (series.hash, series.pairs) = (hash, self.index.add(reference, labels));
+        series.hash_prefix = (labels.hash64() >> (u64::BITS - u16::BITS)) as u16;
         fill(&mut series);
-        Self::charge(&mut self.memory, &mut series);
+        self.hash_counts.add(series.first_hash());
+        self.memory += series.memory();
         self.series.insert(series);
         let hash_of = |r: &u64| self.series.get(*r).map_or(0, |s| s.hash);
         self.by_labels.insert_unique(hash, reference, hash_of);
     }
 
-    /// Returns the label pair IDs of a series.
-    pub(crate) fn pairs(&self, reference: u64) -> Option<&[PairId]> {
-        self.series.get(reference).map(|s| &*s.pairs)
+    /// Returns the number of series in `range`, in constant time. The result is an upper bound if
+    /// the range has less than 1/256 of all hashes.
+    pub(crate) fn series_in(&self, range: HashRange) -> u64 {
+        self.hash_counts.get(range)
+    }
+
+    /// Returns the sorted references of the series in `hashes` that match all matchers.
+    pub(crate) fn select(&self, matchers: &[Matcher], hashes: HashRange) -> Vec<u64> {
+        if self.series_in(hashes) == 0 {
+            return Vec::new();
+        }
+        let mut references = self.index.select(matchers, |r| Some(&*self.series.get(r)?.pairs));
+        if hashes != HashRange::ALL {
+            let is_inside = |series: &Series| hashes.contains(series.first_hash());
+            references.retain(|reference| self.series.get(*reference).is_some_and(is_inside));
+            references.shrink_to_fit();
+        }
+        references
     }
 
     /// Returns the labels of a series, or empty labels if it does not exist.
@@ -176,7 +199,8 @@ impl Tenant {
         self.index.remove(&removed);
         for (reference, _) in &removed {
             let Some(series) = self.series.remove(*reference) else { continue };
-            self.memory = self.memory.saturating_sub(series.charged as usize);
+            self.memory = self.memory.saturating_sub(series.memory());
+            self.hash_counts.remove(series.first_hash());
             if let Ok(entry) = self.by_labels.find_entry(series.hash, |r| r == reference) {
                 entry.remove();
             }
@@ -186,17 +210,6 @@ impl Tenant {
             self.by_labels.shrink_to_fit(hash_of);
         }
         removed.len() as u64
-    }
-
-    /// Updates the tenant's `memory` total with the current size of `series`.
-    pub(crate) fn charge(memory: &mut usize, series: &mut Series) {
-        Self::charge_with(memory, series.memory(), series);
-    }
-
-    fn charge_with(memory: &mut usize, bytes: usize, series: &mut Series) {
-        let now = u32::try_from(bytes).unwrap_or(u32::MAX);
-        *memory = (*memory + now as usize).saturating_sub(series.charged as usize);
-        series.charged = now;
     }
 
     /// Stores metadata for a metric family, keeping the newest last.
@@ -245,7 +258,9 @@ impl Tenant {
     ) -> Result<SeriesOutcome> {
         let mut outcome = SeriesOutcome::default();
         let Some(series) = self.series.get_mut(reference) else { return Ok(outcome) };
-        let (chunks, open) = (series.unsealed().len(), series.open_memory());
+        // An append does not change existing chunks, so their size is not computed.
+        let chunks = series.unsealed().len();
+        let memory_before = series.memory_after(chunks);
         for Sample { time, value, start } in in_order(batch.floats, batch.histograms) {
             let is_float = matches!(value, Value::Float(_));
             let previous = series.newest;
@@ -284,12 +299,7 @@ impl Tenant {
                 }
             }
         }
-        // Most appends close no chunk, so only the buffer sizes change.
-        let bytes = match series.unsealed().len() == chunks {
-            true => (series.charged as usize + series.open_memory()).saturating_sub(open),
-            false => series.memory(),
-        };
-        Self::charge_with(&mut self.memory, bytes, series);
+        self.memory = (self.memory + series.memory_after(chunks)).saturating_sub(memory_before);
         Ok(outcome)
     }
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
+use varve_model::{Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange};
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
@@ -32,7 +32,7 @@ impl SelectedSamples {
     /// Returns whether a partition holds any of the selected samples.
     pub(crate) fn has_samples_in(&self, hosted: &HostedReplica) -> bool {
         let Self { tenant, selectors, range } = self;
-        let series = |matchers| hosted.partition.series(tenant, matchers, *range);
+        let series = |matchers| hosted.partition.series(tenant, matchers, *range, HashRange::ALL);
         selectors.iter().any(|matchers| series(matchers).any(|slice| !slice.values.is_empty()))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::OwnedSemaphorePermit;
 use varve_head::{HeadRead, Partition};
-use varve_model::{Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Matcher, TenantId, TimeRange};
 use varve_runtime::Reservation;
 use varve_wire::{convert, v1};
 
@@ -45,7 +45,7 @@ impl Scope {
         permit: &mut ReadPermit,
     ) -> Result<Vec<HeadRead>> {
         let select = |partition: &Arc<Partition>| {
-            let selection = partition.find(&self.tenant, matchers);
+            let selection = partition.find(&self.tenant, matchers, HashRange::ALL);
             match permit.allowance.checked_sub(selection.snapshot_bytes()) {
                 Some(left) => permit.allowance = left,
                 None => permit

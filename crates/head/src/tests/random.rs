@@ -11,7 +11,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use varve_disk::{Crash, RealDisk};
-use varve_model::{Labels, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, MatchOp, Matcher, TenantId, TimeRange};
 use varve_runtime::{Clock, ManualClock};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
@@ -230,6 +230,12 @@ async fn ship(partition: &Partition, model: &mut Model, n: u8, now: i64) {
     model.cuts.iter_mut().find(same).unwrap().shipped = Some((now, version));
 }
 
+fn sorted(series: impl Iterator<Item = Labels>) -> Vec<String> {
+    let mut names: Vec<String> = series.map(|labels| labels.to_string()).collect();
+    names.sort();
+    names
+}
+
 pub(super) fn check(partition: &Partition, model: &Model) {
     let regex = |op, name, value| Matcher::new(op, name, value).unwrap();
     let matchers: [Vec<Matcher>; 5] = [
@@ -252,10 +258,16 @@ pub(super) fn check(partition: &Partition, model: &Model) {
             actual.retain(|_, samples| !samples.is_empty());
             assert_eq!(actual, expected, "{matchers:?} {range:?}");
             if range == TimeRange::ALL {
-                let series = partition.series(id, matchers, range).flat_map(|some| some.values);
-                let mut names: Vec<String> = series.map(|labels| labels.to_string()).collect();
-                names.sort();
-                assert_eq!(names, expected.keys().cloned().collect::<Vec<_>>());
+                for hashes in HashRange::ALL.split(2).chain([HashRange::ALL]) {
+                    let in_shard = |l: &Labels| is_selected(l) && hashes.contains(l.hash64());
+                    let expected = model.read(id, in_shard, range.start, range.end);
+                    let expected: Vec<String> = expected.into_keys().collect();
+                    let series = partition.series(id, matchers, range, hashes);
+                    assert_eq!(sorted(series.flat_map(|some| some.values)), expected, "{hashes}");
+                    let read = partition.find(id, matchers, hashes).snapshot(range, 0);
+                    assert_eq!(read.released_at, model.released_at(id));
+                    assert_eq!(sorted(read.map(|s| s.unwrap().labels)), expected, "{hashes}");
+                }
             }
         }
         let actual = partition.exemplars(id, &[Vec::new()], TimeRange::ALL).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use varve_disk::{Crash, Disk};
-use varve_model::{Metadata, MetricType, TimeRange, WINDOW_MS, window_end};
+use varve_model::{HashRange, Metadata, MetricType, TimeRange, WINDOW_MS, window_end};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::harness::{Fixture, HOUR, MINUTE, T0, exemplar, floats, series, tenant, value};
@@ -186,7 +186,8 @@ async fn shipped_cut_is_released_after_its_retention() {
     // version has in blocks.
     for sealed in [false, true] {
         let times = |version| -> Vec<Vec<i64>> {
-            let read = fixture.partition.find(&id, &[]).snapshot(TimeRange::ALL, version);
+            let read =
+                fixture.partition.find(&id, &[], HashRange::ALL).snapshot(TimeRange::ALL, version);
             assert_eq!(read.len(), read.estimate().series as usize);
             let estimated = read.estimate().samples as usize;
             let read = read.map(|s| s.unwrap().decode(TimeRange::ALL).unwrap().0.times);
@@ -194,7 +195,10 @@ async fn shipped_cut_is_released_after_its_retention() {
             assert_eq!(read.iter().map(Vec::len).sum::<usize>(), estimated, "{sealed}");
             read
         };
-        let other = fixture.partition.find(&tenant("other"), &[]).snapshot(TimeRange::ALL, 42);
+        let other = fixture
+            .partition
+            .find(&tenant("other"), &[], HashRange::ALL)
+            .snapshot(TimeRange::ALL, 42);
         assert!(other.is_empty());
         assert_eq!(times(0).len(), 2, "{sealed}");
         assert_eq!(times(41), times(0), "{sealed}");
