@@ -14,11 +14,10 @@ use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::decoded_batches::DecodedBatch;
-use crate::entry::{ConfigEntry, HaBatchEntry};
+use crate::entry::ConfigEntry;
 use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId};
 use crate::partition::Inner;
 use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
-use crate::state::ApplyResult;
 use crate::tenant::DEFAULT_OUT_OF_ORDER;
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
 
@@ -95,17 +94,8 @@ pub(crate) async fn append(
     if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
         let encoded = if is_unmodified { bytes } else { batch.encode() };
         let server = sender.map(|sender| ServerId::of(sender.server));
-        let (kind, payload) = match server {
-            Some(server) => (EntryKind::HaBatch, HaBatchEntry { server, batch: &encoded }.encode()),
-            None => (EntryKind::Batch, encoded),
-        };
-        let offer = DecodedBatch { batch, server, removals: Some(checked.removals) };
-        let _offering = inner.shared.offered.offer(&payload, offer);
-        outcome = match inner.propose(kind, payload).await? {
-            ApplyResult::Batch(outcome) => outcome,
-            ApplyResult::Ended => return Err(HeadError::Ended(inner.shared.partition)),
-            _ => return Err(inner.shared.stopped()),
-        };
+        let decoded = DecodedBatch { batch, server, removals: Some(checked.removals) };
+        outcome = inner.group_commit.append(encoded, decoded).await?;
     }
     if let Some(positions) = positions {
         positions.restore(&mut outcome);

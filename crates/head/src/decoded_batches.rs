@@ -2,7 +2,7 @@
 //! that a batch is decoded only once.
 //!
 //! The log delivers a newly appended entry in the same buffer that was proposed, so the buffer's
-//! address identifies the already decoded batch. An entry read from disk has a different buffer and
+//! address identifies the already decoded batches. An entry read from disk has a different buffer and
 //! is decoded again.
 
 use std::collections::HashMap;
@@ -25,11 +25,12 @@ pub(crate) struct DecodedBatch {
     pub(crate) removals: Option<u64>,
 }
 
-/// The in-flight batches of one partition, keyed by the address and length of their bytes.
+/// The batches of one partition's in-flight entries, keyed by the address and length of the entry's
+/// payload.
 #[derive(Debug, Default)]
-pub(crate) struct DecodedBatches(Mutex<HashMap<(usize, usize), DecodedBatch>>);
+pub(crate) struct DecodedBatches(Mutex<HashMap<(usize, usize), Vec<DecodedBatch>>>);
 
-/// A guard that keeps a cached batch's encoded bytes alive, so that their address cannot be reused.
+/// A guard that keeps a cached entry's payload alive, so that its address cannot be reused.
 pub(crate) struct BatchGuard<'a> {
     offered: &'a DecodedBatches,
     bytes: Bytes,
@@ -37,13 +38,13 @@ pub(crate) struct BatchGuard<'a> {
 
 impl DecodedBatches {
     /// Caches the decoded form of `bytes` until the returned guard is dropped.
-    pub(crate) fn offer(&self, bytes: &Bytes, offer: DecodedBatch) -> BatchGuard<'_> {
+    pub(crate) fn offer(&self, bytes: &Bytes, offer: Vec<DecodedBatch>) -> BatchGuard<'_> {
         self.0.lock().insert(buffer_key(bytes), offer);
         BatchGuard { offered: self, bytes: bytes.clone() }
     }
 
-    /// Removes and returns the batch that was decoded from `bytes`.
-    pub(crate) fn take(&self, bytes: &Bytes) -> Option<DecodedBatch> {
+    /// Removes and returns the batches that were decoded from `bytes`.
+    pub(crate) fn take(&self, bytes: &Bytes) -> Option<Vec<DecodedBatch>> {
         self.0.lock().remove(&buffer_key(bytes))
     }
 }
@@ -67,11 +68,11 @@ mod tests {
     fn cached_batch_is_returned_once_and_only_for_the_same_buffer() {
         let offered = DecodedBatches::default();
         let batch = || WriteBatch::new(TenantId::anonymous());
-        let offer = || DecodedBatch { batch: batch(), server: None, removals: Some(3) };
+        let offer = || vec![DecodedBatch { batch: batch(), server: None, removals: Some(3) }];
         let (bytes, same) = (Bytes::from(vec![1, 2]), Bytes::from(vec![1, 2]));
         let guard = offered.offer(&bytes, offer());
         assert!(offered.take(&same).is_none());
-        assert_eq!(offered.take(&bytes.clone()).and_then(|o| o.removals), Some(3));
+        assert_eq!(offered.take(&bytes.clone()).and_then(|o| o[0].removals), Some(3));
         assert!(offered.take(&bytes).is_none());
         drop(guard);
         drop(offered.offer(&bytes, offer()));

@@ -1,4 +1,4 @@
-//! Payloads of the log entries, except for plain sample batches.
+//! Payloads of the log entries.
 //!
 //! The replica that proposes an entry stores any values from its clock or configuration in the
 //! payload. Applying an entry therefore reads neither the clock nor the configuration.
@@ -57,30 +57,40 @@ pub(crate) struct ConfigEntry {
     pub(crate) first_reference: u64,
 }
 
-/// A log entry with the samples of an HA server that remain after deduplication.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HaBatchEntry<'a> {
-    pub(crate) server: ServerId,
-    /// The encoded `WriteBatch`.
-    pub(crate) batch: &'a [u8],
-}
+/// A log entry with one or more batches, which are applied in order. Each item is the HA server
+/// that sent the batch, if any, and the encoded `WriteBatch`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BatchesEntry<'a>(pub(crate) Vec<(Option<ServerId>, &'a [u8])>);
 
-impl<'a> HaBatchEntry<'a> {
+impl<'a> BatchesEntry<'a> {
+    /// Upper bound for the bytes that the encoding adds per batch, including the entry's header.
+    pub(crate) const MAX_OVERHEAD: usize = 16;
+
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(16 + self.batch.len());
+        let capacity = self.0.iter().map(|(_, batch)| batch.len() + Self::MAX_OVERHEAD).sum();
+        let mut out = Vec::with_capacity(capacity);
         out.push(VERSION);
-        put_u64(&mut out, self.server.to_u32().into());
-        put_bytes(&mut out, self.batch);
+        put_u64(&mut out, self.0.len() as u64);
+        for (server, batch) in &self.0 {
+            put_u64(&mut out, server.map_or(0, ServerId::to_u32).into());
+            put_bytes(&mut out, batch);
+        }
         out.into()
     }
 
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut r = open(bytes)?;
-        let invalid = r.fail("invalid HA server ID");
-        let server = ServerId::from_u32(r.u32()?).ok_or(invalid)?;
-        let batch = r.bytes()?;
+        let mut batches = Vec::new();
+        for _ in 0..r.count(2)? {
+            let invalid = r.fail("invalid HA server ID");
+            let server = match r.u32()? {
+                0 => None,
+                number => Some(ServerId::from_u32(number).ok_or(invalid)?),
+            };
+            batches.push((server, r.bytes()?));
+        }
         r.end()?;
-        Ok(Self { server, batch })
+        Ok(Self(batches))
     }
 }
 
@@ -203,9 +213,10 @@ mod tests {
             prop_assert_eq!(ShippedEntry::decode(&shipped.encode()), Ok(shipped));
             let config = ConfigEntry { tenant, out_of_order_window: a, first_reference: n };
             prop_assert_eq!(ConfigEntry::decode(&config.encode()), Ok(config));
-            let batch = HaBatchEntry { server: ServerId::of(n), batch: &v.to_le_bytes() };
-            let encoded = batch.encode();
-            prop_assert_eq!(HaBatchEntry::decode(&encoded), Ok(batch));
+            let bytes = v.to_le_bytes();
+            let batches = BatchesEntry(vec![(Some(ServerId::of(n)), &bytes[..]), (None, &bytes[..3])]);
+            let encoded = batches.encode();
+            prop_assert_eq!(BatchesEntry::decode(&encoded), Ok(batches));
         }
 
         #[test]
@@ -214,7 +225,7 @@ mod tests {
                 *first = VERSION;
             }
             let _ = (SealEntry::decode(&b), CutEntry::decode(&b));
-            let _ = (ShippedEntry::decode(&b), ConfigEntry::decode(&b), HaBatchEntry::decode(&b));
+            let _ = (ShippedEntry::decode(&b), ConfigEntry::decode(&b), BatchesEntry::decode(&b));
         }
     }
 }

@@ -27,6 +27,7 @@ mod entry;
 mod error;
 mod exemplars;
 mod file;
+mod group_commit;
 mod ha_dedup;
 mod hash_counts;
 mod index;

@@ -10,6 +10,7 @@ pub struct Metrics {
     pub(crate) appended: IntCounterVec,
     pub(crate) refused: IntCounterVec,
     pub(crate) deduplicated: IntCounter,
+    pub(crate) batches_per_entry: Histogram,
     pub(crate) series: IntGaugeVec,
     pub(crate) memory: IntGaugeVec,
     pub(crate) applied: IntGaugeVec,
@@ -49,6 +50,14 @@ impl Metrics {
             .buckets(vec![0.01, 0.05, 0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0]),
         )?;
         registry.register(Box::new(seal_seconds.clone()))?;
+        let batches_per_entry = Histogram::with_opts(
+            HistogramOpts::new(
+                "varve_head_batches_per_entry",
+                "Number of batches that share one proposed log entry.",
+            )
+            .buckets(vec![1.0, 2.0, 4.0, 8.0, 16.0, 64.0]),
+        )?;
+        registry.register(Box::new(batches_per_entry.clone()))?;
         Ok(Self {
             appended: counters(
                 "varve_head_appended_total",
@@ -66,6 +75,7 @@ impl Metrics {
                 "Total number of samples dropped because another server of an HA pair already \
                  sent them.",
             )?,
+            batches_per_entry,
             series: gauges("varve_head_series", "Number of series in the head.", &["partition"])?,
             memory: gauges(
                 "varve_head_memory_bytes",

@@ -22,6 +22,7 @@ use crate::append::{self, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{CutEntry, ShippedEntry};
+use crate::group_commit::GroupCommit;
 use crate::ha_dedup::{HaDeduplicator, HaSender};
 use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
@@ -52,6 +53,7 @@ pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reserved: SeriesReservations,
     pub(crate) ha_dedup: HaDeduplicator,
+    pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) log: Arc<dyn PartitionLog>,
     pub(crate) config: HeadConfig,
     pub(crate) clock: Arc<dyn Clock>,
@@ -97,6 +99,7 @@ impl Partition {
             metrics,
         });
         let inner = Arc::new(Inner {
+            group_commit: GroupCommit::new(Arc::clone(&shared), Arc::clone(&log)),
             shared,
             reserved: SeriesReservations::default(),
             ha_dedup: HaDeduplicator::default(),
@@ -513,20 +516,10 @@ impl Inner {
     /// Appends an entry and waits until it is durable and applied.
     pub(crate) async fn propose(&self, kind: EntryKind, payload: Bytes) -> Result<ApplyResult> {
         let (shared, log) = (Arc::clone(&self.shared), Arc::clone(&self.log));
-        // Propose in a separate task, which is not canceled with the caller. Every `begin` must be
-        // followed by `register` or `abandon`.
+        // Propose in a separate task, which is not canceled with the caller.
         let task = tokio::spawn(async move {
-            shared.waiters.begin();
-            match log.append(kind, payload).await {
-                Ok(position) => {
-                    let applied = shared.waiters.register(position.index);
-                    applied.await.map_err(|_| shared.stopped())
-                }
-                Err(error) => {
-                    shared.waiters.abandon();
-                    Err(error.into())
-                }
-            }
+            let applied = shared.waiters.append(&*log, kind, payload).await?;
+            applied.await.map_err(|_| shared.stopped())
         });
         task.await.map_err(|_| self.shared.stopped())?
     }

@@ -5,8 +5,10 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use varve_wal::{EntryKind, LogError, PartitionLog};
 
 use crate::state::ApplyResult;
 
@@ -25,13 +27,26 @@ struct Inner {
 }
 
 impl PendingProposals {
+    /// Appends an entry to `log` and waits until it is durable. Returns a receiver for the result
+    /// of applying the entry. The future must run to completion.
+    pub(crate) async fn append(
+        &self,
+        log: &dyn PartitionLog,
+        kind: EntryKind,
+        payload: Bytes,
+    ) -> Result<oneshot::Receiver<ApplyResult>, LogError> {
+        self.begin();
+        let position = log.append(kind, payload).await.inspect_err(|_| self.abandon())?;
+        Ok(self.register(position.index))
+    }
+
     /// Records the start of a proposal. The caller must then call `register` or `abandon`.
-    pub(crate) fn begin(&self) {
+    fn begin(&self) {
         self.0.lock().proposing += 1;
     }
 
     /// Records that a proposal became the entry at `index` and returns a receiver for its result.
-    pub(crate) fn register(&self, index: u64) -> oneshot::Receiver<ApplyResult> {
+    fn register(&self, index: u64) -> oneshot::Receiver<ApplyResult> {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.0.lock();
         match inner.early_results.remove(&index) {
@@ -47,7 +62,7 @@ impl PendingProposals {
     }
 
     /// Records that a proposal failed to become an entry.
-    pub(crate) fn abandon(&self) {
+    fn abandon(&self) {
         self.0.lock().finish();
     }
 

@@ -14,7 +14,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use crate::chunk::Chunk;
 use crate::decoded_batches::DecodedBatch;
 use crate::digest::Digest;
-use crate::entry::{ConfigEntry, CutEntry, HaBatchEntry, SealEntry, ShippedEntry};
+use crate::entry::{BatchesEntry, ConfigEntry, CutEntry, SealEntry, ShippedEntry};
 use crate::ha_dedup::ServerId;
 use crate::kind::Kind;
 use crate::seal::Placement;
@@ -60,7 +60,7 @@ pub(crate) struct State {
 /// A decoded log entry.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Batch(Box<DecodedBatch>),
+    Batches(Vec<DecodedBatch>),
     Seal(SealEntry),
     Cut(CutEntry),
     Shipped(ShippedEntry),
@@ -72,13 +72,13 @@ pub(crate) enum Command {
 /// The result of applying an entry.
 #[derive(Debug)]
 pub(crate) enum ApplyResult {
-    /// The outcome of a batch. Positions refer to the batch in the log entry.
-    Batch(AppendOutcome),
+    /// The outcome of each batch. Positions refer to the batch as the log entry stores it.
+    Batches(Vec<AppendOutcome>),
     /// The result of writing a seal's files.
     Seal(Result<()>),
     /// The new cut, or `None` if the window had no uncut samples.
     Cut(Option<Cut>),
-    /// The batch was not applied, because an earlier `End` entry stopped the partition from
+    /// The batches were not applied, because an earlier `End` entry stopped the partition from
     /// accepting batches.
     Ended,
     Done,
@@ -88,15 +88,15 @@ impl Command {
     pub(crate) fn decode(entry: &Entry) -> Result<Self> {
         let fail = |detail: String| HeadError::Entry { index: entry.index, detail };
         let payload = &entry.payload;
-        let batch = |bytes: &[u8], server: Option<ServerId>| -> Result<Self> {
+        let batch = |(server, bytes): (Option<ServerId>, &[u8])| -> Result<DecodedBatch> {
             let batch = WriteBatch::decode(bytes).map_err(|e| fail(e.to_string()))?;
-            Ok(Self::Batch(Box::new(DecodedBatch { batch, server, removals: None })))
+            Ok(DecodedBatch { batch, server, removals: None })
         };
         Ok(match entry.kind {
-            EntryKind::Batch => batch(payload, None)?,
-            EntryKind::HaBatch => {
-                let entry = HaBatchEntry::decode(payload).map_err(|e| fail(e.to_string()))?;
-                batch(entry.batch, Some(entry.server))?
+            EntryKind::Batch => Self::Batches(vec![batch((None, &payload[..]))?]),
+            EntryKind::Batches => {
+                let entry = BatchesEntry::decode(payload).map_err(|e| fail(e.to_string()))?;
+                Self::Batches(entry.0.into_iter().map(batch).collect::<Result<_>>()?)
             }
             EntryKind::Seal => {
                 Self::Seal(SealEntry::decode(payload).map_err(|e| fail(e.to_string()))?)
@@ -173,11 +173,15 @@ impl State {
         loaded: &PreloadedChunks,
     ) -> Result<ApplyResult> {
         let applied = match command {
-            Command::Batch(..) if self.next_reference == ENDED => ApplyResult::Ended,
-            Command::Batch(batch) => {
-                let outcome = self.apply_batch(index, *batch, loaded)?;
-                self.digest.batch(index, &outcome);
-                ApplyResult::Batch(outcome)
+            Command::Batches(_) if self.next_reference == ENDED => ApplyResult::Ended,
+            Command::Batches(batches) => {
+                let mut outcomes = Vec::with_capacity(batches.len());
+                for batch in batches {
+                    let outcome = self.apply_batch(index, batch, loaded)?;
+                    self.digest.batch(index, &outcome);
+                    outcomes.push(outcome);
+                }
+                ApplyResult::Batches(outcomes)
             }
             Command::Seal(entry) => {
                 self.apply_seal(&entry)?;

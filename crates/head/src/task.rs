@@ -103,7 +103,7 @@ impl Drop for CloseGuard<'_> {
 
 fn apply(shared: &Shared, entry: &Entry) -> Result<ApplyResult> {
     let command = match shared.offered.take(&entry.payload) {
-        Some(batch) if entry.kind.has_samples() => Command::Batch(Box::new(batch)),
+        Some(batches) if entry.kind.has_samples() => Command::Batches(batches),
         _ => Command::decode(entry)?,
     };
     apply_command(shared, (entry.term, entry.index), command)
@@ -124,8 +124,8 @@ pub(crate) fn apply_command(
         return Err(HeadError::Entry { index, detail });
     }
     let mut loaded = PreloadedChunks::new();
-    if let Command::Batch(decoded) = &command {
-        for (chunk, labels) in state.sealed_for(&decoded.batch) {
+    if let Command::Batches(batches) = &command {
+        for (chunk, labels) in batches.iter().flat_map(|decoded| state.sealed_for(&decoded.batch)) {
             if let Some(location) = tenant::chunk_location(&chunk) {
                 loaded.insert(location, chunk.decode(|| labels)?);
             }
@@ -135,8 +135,8 @@ pub(crate) fn apply_command(
     let applied = state.apply((term, index), command, &loaded)?;
     drop(state);
     shared.applied.send_replace(index);
-    if let ApplyResult::Batch(outcome) = &applied {
-        count(&shared.metrics, outcome);
+    if let ApplyResult::Batches(outcomes) = &applied {
+        outcomes.iter().for_each(|outcome| count(&shared.metrics, outcome));
     }
     let at = i64::try_from(index).unwrap_or(i64::MAX);
     shared.metrics.applied.with_label_values(&[&shared.partition.to_string()]).set(at);

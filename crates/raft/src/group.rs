@@ -169,6 +169,10 @@ impl PartitionLog for Group {
         Ok(types::position(Some(written.log_id)))
     }
 
+    fn max_payload(&self) -> usize {
+        self.member.store.wal().max_payload()
+    }
+
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
         let (sender, receiver) = mpsc::channel(SUBSCRIPTION_EVENTS);
         tokio::spawn(deliver(Arc::clone(&self.member), from.max(1), sender));

@@ -25,7 +25,7 @@ impl fmt::Display for Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Samples: a `varve_wire::batch::WriteBatch`.
+    /// Samples: a `varve_wire::batch::WriteBatch`. Only earlier versions write this kind.
     Batch = 1,
     /// A seal: all chunks up to this entry are written to immutable files.
     Seal = 2,
@@ -40,8 +40,8 @@ pub enum EntryKind {
     Blank = 6,
     /// A marker that the partition accepts no more writes. Later batches are not applied.
     End = 7,
-    /// Samples from a server of an HA pair: the server's ID and a `varve_wire::batch::WriteBatch`.
-    HaBatch = 8,
+    /// Samples: a list of `varve_wire::batch::WriteBatch`es, each with the ID of its HA server.
+    Batches = 8,
 }
 
 impl EntryKind {
@@ -55,14 +55,14 @@ impl EntryKind {
             5 => Self::Config,
             6 => Self::Blank,
             7 => Self::End,
-            8 => Self::HaBatch,
+            8 => Self::Batches,
             _ => return None,
         })
     }
 
     /// Returns whether entries of this kind contain samples.
     pub fn has_samples(self) -> bool {
-        matches!(self, Self::Batch | Self::HaBatch)
+        matches!(self, Self::Batch | Self::Batches)
     }
 }
 

@@ -43,6 +43,9 @@ pub trait PartitionLog: Send + Sync {
     /// [`ErrorKind::Unavailable`]: varve_model::ErrorKind::Unavailable
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError>;
 
+    /// Returns the size of the largest payload that [`PartitionLog::append`] accepts, in bytes.
+    fn max_payload(&self) -> usize;
+
     /// Subscribes to all durable entries with index ≥ `from`, in order. A `from` of 0 or 1 starts
     /// at the first entry.
     ///

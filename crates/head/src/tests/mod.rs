@@ -8,6 +8,7 @@ mod concurrent;
 mod corrupt;
 mod disk_use;
 mod faulty;
+mod group_commit;
 mod ha_dedup;
 mod ha_random;
 mod harness;

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,6 +20,8 @@ pub(super) struct ReplicaLog {
     purged: Arc<watch::Sender<u64>>,
     /// Term of the entries that this replica appends.
     term: Arc<AtomicU64>,
+    /// Time that an append takes.
+    latency: Duration,
 }
 
 impl ReplicaLog {
@@ -29,8 +32,14 @@ impl ReplicaLog {
             entries: Arc::clone(&entries),
             purged: Arc::default(),
             term: Arc::new(AtomicU64::new(term)),
+            latency: Duration::ZERO,
         };
         std::array::from_fn(|n| replica(n as u64 + 1))
+    }
+
+    /// Delays every append by `latency`.
+    pub(super) fn with_latency(self, latency: Duration) -> Self {
+        Self { latency, ..self }
     }
 
     /// Starts a new term with a blank entry, as an elected leader does.
@@ -53,6 +62,9 @@ impl PartitionLog for ReplicaLog {
     }
 
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
+        if !self.latency.is_zero() {
+            tokio::time::sleep(self.latency).await;
+        }
         let mut position = Position { term: self.term.load(Ordering::SeqCst), index: 0 };
         self.entries.send_modify(|entries| {
             position.index = entries.len() as u64 + 1;
@@ -60,6 +72,10 @@ impl PartitionLog for ReplicaLog {
             entries.push(Entry { partition: 0, term, index, kind, payload });
         });
         Ok(position)
+    }
+
+    fn max_payload(&self) -> usize {
+        usize::MAX
     }
 
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {

@@ -200,7 +200,7 @@ impl Replica {
     /// # Errors
     /// Returns `TooLarge` if it does not.
     pub fn check_size(&self, payload: &Bytes) -> Result<(), LogError> {
-        let limit = usize::try_from(self.shared.config.segment_bytes / 2).unwrap_or(usize::MAX);
+        let limit = self.max_payload();
         if payload.len() > limit {
             return Err(LogError::TooLarge { size: payload.len(), limit });
         }
@@ -217,6 +217,10 @@ impl PartitionLog for Replica {
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
         self.check_size(&payload)?;
         self.request(Operation::Append { at: Placement::Next, kind, payload }).await
+    }
+
+    fn max_payload(&self) -> usize {
+        usize::try_from(self.shared.config.segment_bytes / 2).unwrap_or(usize::MAX)
     }
 
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
