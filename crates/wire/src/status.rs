@@ -7,6 +7,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use varve_model::{Error, ErrorKind};
 
+use crate::v1::AppendFailure;
+
 /// The metadata key that carries [`ErrorKind::as_str`].
 pub const KIND_KEY: &str = "varve-error-kind";
 
@@ -43,13 +45,26 @@ pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
 /// that the caller canceled, because such a caller never reads the status.
 pub fn kind(status: &Status) -> ErrorKind {
     let kind_name = status.metadata().get(KIND_KEY).and_then(|v| v.to_str().ok());
-    let parsed = kind_name.and_then(|name| ALL.into_iter().find(|k| k.as_str() == name));
-    parsed.unwrap_or_else(|| kind_of_code(status.code()))
+    kind_name.and_then(kind_of_name).unwrap_or_else(|| kind_of_code(status.code()))
+}
+
+/// Converts the status of one append to its form in an `AppendMany` response.
+pub fn to_failure(status: &Status) -> AppendFailure {
+    AppendFailure { kind: kind(status).as_str().to_owned(), message: status.message().to_owned() }
+}
+
+/// Reverses [`to_failure`]. An unknown kind becomes `Internal`.
+pub fn from_failure(failure: AppendFailure) -> Status {
+    status(kind_of_name(&failure.kind).unwrap_or(ErrorKind::Internal), failure.message)
 }
 
 /// Converts a status returned by a peer to an error, with `context` as the message prefix.
 pub fn error(context: &str, status: &Status) -> Error {
     Error::new(kind(status), format!("{context}: {}", status.message()))
+}
+
+fn kind_of_name(name: &str) -> Option<ErrorKind> {
+    ALL.into_iter().find(|kind| kind.as_str() == name)
 }
 
 fn code(kind: ErrorKind) -> Code {
@@ -95,6 +110,7 @@ mod tests {
     fn error_kinds_round_trip_through_status() {
         for k in ALL {
             assert_eq!(kind(&status(k, "x")), k);
+            assert_eq!(kind(&from_failure(to_failure(&status(k, "x")))), k);
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Batches are grouped by *route*, the combination of their partition and sender. Batches of
 //! different routes are sent concurrently, and the batches of one route are sent in order. Sending
-//! continues until the batches are durable or the request times out.
+//! continues until the batches are durable or the request times out. The first batches of all
+//! routes are sent together, with one call per ingester.
 //!
 //! If a head no longer knows a series reference, the batch is resent with labels. If a partition is
 //! unavailable, the batch is retried. Both are safe even if the first attempt was applied, because
@@ -25,13 +26,16 @@ use crate::cache::{Entry, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::Identity;
-use crate::{Limits, Metrics, Partitions, WriteError};
+use crate::{AppendFuture, Limits, Metrics, Partitions, WriteError};
 
 /// Maximum number of times that a batch is resent with labels for unknown references. A head that
 /// keeps requesting labels is faulty.
 const MAX_LABEL_RESENDS: u32 = 4;
 /// Maximum backoff between attempts, unless the configured minimum is larger.
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+/// An encoded batch and the pending response to its first attempt.
+type Attempt<'a> = (AppendRequest, AppendFuture<'a>);
 
 /// The context for forwarding the batches of one request.
 pub(crate) struct Forwarder<'a> {
@@ -63,7 +67,13 @@ pub(crate) struct Outcome {
 impl Forwarder<'_> {
     /// Sends all batches and waits for all responses.
     pub(crate) async fn forward(&self, batches: BTreeMap<Route, Vec<Pending>>) -> Outcome {
-        let sends = batches.into_iter().map(|(route, batches)| self.route(route, batches));
+        // The planner creates a route together with its first batch.
+        let requests: Vec<_> =
+            batches.iter().map(|(route, batches)| self.encode(*route, &batches[0])).collect();
+        let responses = self.partitions.append_all(requests.clone());
+        let firsts = requests.into_iter().zip(responses);
+        let sends = batches.into_iter().zip(firsts);
+        let sends = sends.map(|((route, batches), first)| self.route(route, batches, first));
         let mut out = Outcome::default();
         for outcome in join_all(sends).await {
             out.samples += outcome.samples;
@@ -81,10 +91,10 @@ impl Forwarder<'_> {
     ///
     /// After a failure, the remaining batches are not sent. The sender will retry the whole
     /// request.
-    async fn route(&self, route: Route, batches: Vec<Pending>) -> Outcome {
-        let mut out = Outcome::default();
+    async fn route(&self, route: Route, batches: Vec<Pending>, first: Attempt<'_>) -> Outcome {
+        let (mut out, mut started) = (Outcome::default(), Some(first));
         for pending in batches {
-            if let Err(e) = self.batch(route, pending, &mut out).await {
+            if let Err(e) = self.batch(route, pending, started.take(), &mut out).await {
                 out.errors.push(e);
                 break;
             }
@@ -92,15 +102,22 @@ impl Forwarder<'_> {
         out
     }
 
+    /// Appends one batch, and resends it with labels if necessary. `started` is the batch's first
+    /// attempt, if it has already started.
     async fn batch(
         &self,
         route: Route,
         mut pending: Pending,
+        mut started: Option<Attempt<'_>>,
         out: &mut Outcome,
     ) -> Result<(), WriteError> {
         let (mut resends, partition) = (0, route.partition);
         loop {
-            let response = self.append(route, &pending).await?;
+            let attempt = started.take().unwrap_or_else(|| {
+                let request = self.encode(route, &pending);
+                (request.clone(), self.partitions.append(partition, request))
+            });
+            let response = self.append(attempt).await?;
             if response.unknown.is_empty() {
                 self.record_response(route, &pending, response, out);
                 return Ok(());
@@ -116,12 +133,7 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Appends one batch, retrying transient errors until the request's deadline.
-    async fn append(
-        &self,
-        Route { partition, server, .. }: Route,
-        pending: &Pending,
-    ) -> Result<AppendResponse, WriteError> {
+    fn encode(&self, Route { partition, server, .. }: Route, pending: &Pending) -> AppendRequest {
         let request = AppendRequest {
             partition,
             batch: pending.batch.encode(),
@@ -132,9 +144,16 @@ impl Forwarder<'_> {
             ..AppendRequest::default()
         };
         self.metrics.batch(request.batch.len(), pending.batch.samples());
+        request
+    }
+
+    /// Waits for the response to an append, and retries transient errors until the request's
+    /// deadline.
+    async fn append(&self, (request, first): Attempt<'_>) -> Result<AppendResponse, WriteError> {
+        let partition = request.partition;
+        let mut call: AppendFuture<'_> = first;
         let mut backoff = Backoff::new(self.min_backoff, MAX_BACKOFF.max(self.min_backoff));
         loop {
-            let call = self.partitions.append(partition, request.clone());
             let status = match tokio::time::timeout_at(self.deadline, call).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) => status,
@@ -151,6 +170,7 @@ impl Forwarder<'_> {
             }
             self.metrics.retried();
             tokio::time::sleep(delay).await;
+            call = self.partitions.append(partition, request.clone());
         }
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! api ── Writer::write ──▶ write ─▶ plan (walk, validate, cache, shard)
 //!                            │        ▼
-//!                            └──▶ forward ── Partitions::append ──▶ ingesters
+//!                            └──▶ forward ── Partitions::append_all ──▶ ingesters
 //! ```
 //!
 //! [`Distributor`] implements `varve_service::Writer`. Start reading in `write.rs`, which handles
@@ -25,6 +25,7 @@ mod reply;
 mod retention_rule;
 mod senders;
 mod shard;
+mod shared_call;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -36,6 +37,6 @@ pub use error::WriteError;
 pub use grpc::service;
 pub use limits::{Limits, LimitsError, LimitsPatch, Overrides, OverridesConfig, RateLimitStatus};
 pub use metrics::Metrics;
-pub use partitions::{GrpcPartitions, Partitions};
+pub use partitions::{AppendFuture, GrpcPartitions, LocalIngester, Partitions};
 pub use refusal::Reason;
 pub use retention_rule::{RetentionRule, Selector};

@@ -1,24 +1,39 @@
 //! The interface for appending to partitions, and its gRPC implementation. Tests use an in-memory
 //! implementation.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
-use varve_cluster::{Address, Group, MAX_MESSAGE, Pool, Spread, Topology};
+use varve_cluster::{Address, Channel, Group, MAX_MESSAGE, Pool, Spread, Topology};
 use varve_model::TenantId;
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
-use varve_wire::v1::{AppendRequest, AppendResponse};
+use varve_wire::v1::{AppendRequest, AppendResponse, AppendResult};
+
+use crate::shared_call::SharedAppend;
 
 /// Time to wait for the leader's response before an append is also sent to the other replicas. The
 /// delay is capped at a quarter of the call timeout (`deadline`).
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// Maximum size of the batches in one shared call, in bytes. Further batches get calls of their
+/// own, because the ingester starts no append before it has received the whole call.
+const MAX_SHARED_BYTES: usize = 1 << 20;
+
+/// The pending result of one append.
+pub type AppendFuture<'a> = BoxFuture<'a, Result<AppendResponse, Status>>;
+
+/// An ingester in the same process.
+pub type LocalIngester =
+    dyn Ingest<AppendManyStream = BoxStream<'static, Result<AppendResult, Status>>>;
 
 /// The partitions of the cluster.
 #[async_trait]
@@ -43,6 +58,10 @@ pub trait Partitions: Send + Sync {
         partition: u32,
         request: AppendRequest,
     ) -> Result<AppendResponse, Status>;
+
+    /// Sends several batches with as few calls as possible. Returns one future per batch, which
+    /// behaves like [`Partitions::append`] and is independent of the other futures.
+    fn append_all(&self, requests: Vec<AppendRequest>) -> Vec<AppendFuture<'_>>;
 }
 
 /// A gRPC client that sends each append to the ingester that leads the partition.
@@ -51,13 +70,21 @@ pub struct GrpcPartitions {
     pool: Arc<Pool>,
     deadline: Duration,
     /// The ingester in this process, if any.
-    own: Option<Arc<dyn Ingest>>,
+    own: Option<Arc<LocalIngester>>,
     /// The replica ID of each partition's last known leader.
     ///
     /// The map stores IDs rather than addresses, so that an entry stops matching when the partition
     /// moves to a new replica group. Appends then go to the new group's first member, which is its
     /// initial leader.
     leaders: Mutex<HashMap<u32, u64>>,
+}
+
+/// The first attempt of an append, if it is part of a shared call.
+struct SharedAttempt {
+    /// The topology in which `leader` was chosen.
+    topology: Arc<Topology>,
+    leader: Address,
+    append: SharedAppend,
 }
 
 impl GrpcPartitions {
@@ -74,15 +101,15 @@ impl GrpcPartitions {
     /// Sets the ingester that runs in this process. Appends to that ingester are direct function
     /// calls instead of gRPC requests. See docs/decisions/0012-in-process-selects.md.
     #[must_use]
-    pub fn with_in_process(self, own: Option<Arc<dyn Ingest>>) -> Self {
+    pub fn with_in_process(self, own: Option<Arc<LocalIngester>>) -> Self {
         Self { own, ..self }
     }
 
     /// Returns the address of the partition's most likely leader.
-    fn leader(&self, group: &Group) -> Address {
+    fn leader<'a>(&self, group: &'a Group) -> &'a Address {
         let cached = self.leaders.lock().get(&group.partition).copied();
         let cached = group.members.iter().find(|member| Some(member.replica) == cached);
-        cached.unwrap_or(&group.members[0]).address.clone()
+        &cached.unwrap_or(&group.members[0]).address
     }
 
     /// Records `address` as the partition's most likely leader.
@@ -107,14 +134,49 @@ impl GrpcPartitions {
         {
             return Ok(own.append(request).await?.into_inner());
         }
+        request.set_timeout(self.deadline);
+        Ok(self.client(address)?.append(request).await?.into_inner())
+    }
+
+    fn client(&self, address: &Address) -> Result<IngestClient<Channel>, Status> {
         let channel = self.pool.channel(address);
         let channel = channel
             .map_err(|e| Status::unavailable(format!("failed to connect to {address}: {e}")))?;
-        request.set_timeout(self.deadline);
-        let client = IngestClient::new(channel)
+        Ok(IngestClient::new(channel)
             .max_encoding_message_size(MAX_MESSAGE)
-            .max_decoding_message_size(MAX_MESSAGE);
-        Ok({ client }.append(request).await?.into_inner())
+            .max_decoding_message_size(MAX_MESSAGE))
+    }
+
+    /// Starts one call to each other process that leads the partitions of several `requests`.
+    /// Returns the attempt of each request that is part of such a call.
+    fn start_shared_calls(&self, requests: &[AppendRequest]) -> Vec<Option<SharedAttempt>> {
+        let topology = Arc::clone(&self.topology.borrow());
+        let mut by_leader: BTreeMap<&Address, (usize, Vec<usize>)> = BTreeMap::new();
+        for (position, request) in requests.iter().enumerate() {
+            let Some(group) = topology.group(request.partition) else { continue };
+            let (bytes, positions) = by_leader.entry(self.leader(group)).or_default();
+            if *bytes + request.batch.len() <= MAX_SHARED_BYTES {
+                *bytes += request.batch.len();
+                positions.push(position);
+            }
+        }
+        let mut attempts: Vec<_> = requests.iter().map(|_| None).collect();
+        for (leader, (_, positions)) in by_leader {
+            if positions.len() < 2 || (self.own.is_some() && self.pool.is_own(leader)) {
+                continue;
+            }
+            // If there is no client, each append fails separately and tries the other replicas.
+            let Ok(client) = self.client(leader) else { continue };
+            let version = topology.version();
+            let appends =
+                positions.iter().map(|at| AppendRequest { version, ..requests[*at].clone() });
+            let appends = SharedAppend::start(client, appends.collect(), self.deadline);
+            for (position, append) in positions.into_iter().zip(appends) {
+                let (topology, leader) = (Arc::clone(&topology), leader.clone());
+                attempts[position] = Some(SharedAttempt { topology, leader, append });
+            }
+        }
+        attempts
     }
 
     /// Periodically sends the append to the other members of the replica group, in case one of them
@@ -138,29 +200,22 @@ impl GrpcPartitions {
             }
         }
     }
-}
-
-#[async_trait]
-impl Partitions for GrpcPartitions {
-    fn count(&self) -> u32 {
-        self.topology.borrow().partitions()
-    }
-
-    fn spread(&self, tenant: &TenantId) -> Spread {
-        self.topology.borrow().spread(tenant.as_str())
-    }
 
     /// Sends one batch to the partition's leader. If an ingester is unreachable or is not the
     /// leader, the other group members are tried immediately, each at most once per topology
-    /// version.
-    async fn append(
+    /// version. `shared` is the first attempt, if it has already started.
+    async fn append_to_leader(
         &self,
         partition: u32,
         mut request: AppendRequest,
+        mut shared: Option<SharedAttempt>,
     ) -> Result<AppendResponse, Status> {
         let mut tried = Vec::new();
         loop {
-            let topology = Arc::clone(&self.topology.borrow());
+            let (topology, leader, started) = match shared.take() {
+                Some(first) => (first.topology, Some(first.leader), Some(first.append)),
+                None => (Arc::clone(&self.topology.borrow()), None, None),
+            };
             let version = topology.version();
             if request.version != version {
                 request.version = version;
@@ -169,9 +224,15 @@ impl Partitions for GrpcPartitions {
             let message =
                 "no ingester hosts the partition yet; start a process with the ingester role";
             let group = topology.group(partition).ok_or_else(|| Status::unavailable(message))?;
-            let leader = self.leader(group);
+            let leader = leader.unwrap_or_else(|| self.leader(group).clone());
+            let attempt = async {
+                match started {
+                    Some(append) => append.result().await,
+                    None => self.append_to(&leader, &request).await,
+                }
+            };
             let response = tokio::select! {
-                response = self.append_to(&leader, &request) => response.map(|response| (leader.clone(), response)),
+                response = attempt => response.map(|response| (leader.clone(), response)),
                 response = self.append_to_followers((&leader, group), &request), if group.members.len() > 1 => {
                     Ok(response)
                 }
@@ -204,5 +265,32 @@ impl Partitions for GrpcPartitions {
                 None => {}
             }
         }
+    }
+}
+
+#[async_trait]
+impl Partitions for GrpcPartitions {
+    fn count(&self) -> u32 {
+        self.topology.borrow().partitions()
+    }
+
+    fn spread(&self, tenant: &TenantId) -> Spread {
+        self.topology.borrow().spread(tenant.as_str())
+    }
+
+    async fn append(
+        &self,
+        partition: u32,
+        request: AppendRequest,
+    ) -> Result<AppendResponse, Status> {
+        self.append_to_leader(partition, request, None).await
+    }
+
+    /// Sends one call to each ingester. Only the first attempts share a call, so that the retries
+    /// of one partition never wait for another partition.
+    fn append_all(&self, requests: Vec<AppendRequest>) -> Vec<AppendFuture<'_>> {
+        let attempts = self.start_shared_calls(&requests);
+        let appends = requests.into_iter().zip(attempts);
+        appends.map(|(r, attempt)| self.append_to_leader(r.partition, r, attempt).boxed()).collect()
     }
 }

@@ -10,13 +10,18 @@ use varve_wire::v1;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
 
-use crate::Ingester;
 use crate::error::Result as IngesterResult;
+use crate::{Ingester, append_many};
 
 impl Ingester {
     /// Counts the outcome of a call and converts it to a gRPC response.
     fn respond<T>(&self, call: &str, result: IngesterResult<T>) -> Result<Response<T>, Status> {
         self.counted(call, result).map(Response::new)
+    }
+
+    /// Runs one append of an `AppendMany` call and counts its outcome.
+    async fn counted_append(self, append: v1::AppendRequest) -> Result<v1::AppendResponse, Status> {
+        self.counted("append", self.run_append(append).await)
     }
 
     /// Counts the outcome of a call.
@@ -29,11 +34,21 @@ impl Ingester {
 
 #[async_trait]
 impl Ingest for Ingester {
+    type AppendManyStream = BoxStream<'static, Result<v1::AppendResult, Status>>;
+
     async fn append(
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
         self.respond("append", self.run_append(request.into_inner()).await)
+    }
+
+    async fn append_many(
+        &self,
+        request: Request<v1::AppendManyRequest>,
+    ) -> Result<Response<Self::AppendManyStream>, Status> {
+        let append = |request| self.clone().counted_append(request);
+        Ok(Response::new(append_many::run(request.into_inner().appends, append).await))
     }
 
     async fn ship(

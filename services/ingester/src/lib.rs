@@ -13,6 +13,7 @@
 mod active;
 mod admission;
 mod append;
+mod append_many;
 mod build;
 mod cardinality;
 mod collisions;

@@ -12,7 +12,7 @@ use varve_wire::batch::{Sample, SeriesId, WriteBatch};
 use varve_wire::v1::refusal::Reason;
 use varve_wire::v1::{AppendRequest, AppendResponse, Refusal};
 
-use crate::Partitions;
+use crate::{AppendFuture, Partitions};
 
 /// The stored data of one series.
 #[derive(Clone, Debug, Default)]
@@ -119,6 +119,10 @@ impl Partitions for FakePartitions {
             Some(Fault::ResponseLost) => Err(Status::unavailable("connection reset")),
             _ => response,
         }
+    }
+
+    fn append_all(&self, requests: Vec<AppendRequest>) -> Vec<AppendFuture<'_>> {
+        requests.into_iter().map(|request| self.append(request.partition, request)).collect()
     }
 }
 

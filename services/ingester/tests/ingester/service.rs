@@ -62,6 +62,27 @@ async fn misdirected_and_invalid_requests_are_rejected() {
 }
 
 #[tokio::test]
+async fn appends_of_one_call_have_separate_results() {
+    use v1::append_result::Outcome;
+
+    let live = Node::new(&[1]).start().await;
+    let valid = varve_wire::batch::WriteBatch::new(tenant()).encode();
+    let appends = [(1, valid.slice(..1)), (2, valid.clone()), (1, valid)]
+        .map(|(partition, batch)| v1::AppendRequest { partition, batch, ..Default::default() });
+    let request = Request::new(v1::AppendManyRequest { appends: appends.into() });
+    let results = live.ingester.append_many(request).await.unwrap().into_inner();
+    let mut results: Vec<_> = results.map(Result::unwrap).collect().await;
+    results.sort_by_key(|result| result.index);
+    let outcomes = results.into_iter().map(|result| match result.outcome.unwrap() {
+        Outcome::Failure(failure) => failure.kind,
+        Outcome::Response(response) if response.not_leader.is_some() => "not leader".to_owned(),
+        Outcome::Response(_) => "written".to_owned(),
+    });
+    let invalid = ErrorKind::Invalid.as_str();
+    assert_eq!(outcomes.collect::<Vec<_>>(), [invalid, "not leader", "written"]);
+}
+
+#[tokio::test]
 async fn large_response_is_split_into_frames_and_can_be_canceled() {
     let mut node = Node::new(&[1]);
     node.config.wal_segment_size.0 = 4 << 20;
