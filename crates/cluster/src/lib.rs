@@ -6,6 +6,7 @@
 //!   is an object in the bucket.
 //! - [`Cluster`] manages one process's membership.
 //! - [`Topology`] is the view of the table that the process's roles use.
+//! - [`TenantRanges`] assigns a tenant's series to its partitions.
 //! - [`Pool`] provides the channels between roles. Roles use them even within one process, so that
 //!   there is a single code path.
 
@@ -35,6 +36,7 @@ mod peers;
 mod placement;
 mod pool;
 mod problems;
+mod ranges;
 mod reach;
 mod reconcile;
 mod replication;
@@ -58,6 +60,7 @@ pub use node::{Cluster, ClusterConfig, ClusterError, ClusterHealth, Deps, NodeCo
 pub use ownership::{RoleMembers, RoleMembersFn};
 pub use placement::{partition_order, rendezvous};
 pub use pool::{Channel, Pool, RpcConfig};
+pub use ranges::TenantRanges;
 pub use reports::ReplicaReport;
 pub use routes::LateRoutes;
 pub use serve::{MAX_MESSAGE, serve_local, serve_tcp};

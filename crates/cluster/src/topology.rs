@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use crate::table::{
     FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, placeholder_address,
 };
-use crate::{Address, Table, partition_order};
+use crate::{Address, Table, TenantRanges, partition_order};
 
 /// One version of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -194,14 +194,23 @@ impl Topology {
 
     /// Returns the number of partitions over which a tenant's series are spread. A per-tenant limit
     /// can override this.
-    pub fn spread(&self, tenant: &str) -> Spread {
-        self.spread.get(tenant).copied().unwrap_or_default()
+    pub fn spread(&self, tenant: &str) -> u32 {
+        self.spread.get(tenant).copied().unwrap_or_default().partitions
     }
 
     /// Returns the tenant's reach: the number of its partitions, in the order of
     /// [`partition_order`], that queries read. The reach is at least 1 and never decreases.
     pub fn reach(&self, tenant: &str) -> u32 {
-        self.spread(tenant).partitions.max(self.reach.get(tenant).copied().unwrap_or(1))
+        self.spread(tenant).max(self.reach.get(tenant).copied().unwrap_or(1))
+    }
+
+    /// Returns the hash ranges of the partitions within the tenant's reach.
+    ///
+    /// Distributors use the same ranges, unless the tenant's `partitions` limit differs from the
+    /// reach. Older samples of a range may be in any partition within the reach, so a reader can
+    /// use the result only to improve locality.
+    pub fn tenant_ranges(&self, tenant: &str) -> TenantRanges {
+        TenantRanges::new(tenant, self.partitions(), self.reach(tenant))
     }
 
     /// Returns whether a replica must refuse the samples of tenants whose reach does not include its

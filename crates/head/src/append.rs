@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use varve_model::{Labels, TenantId};
+use varve_model::{HashRange, Labels, TenantId};
 use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
@@ -56,7 +56,8 @@ struct BatchCheck {
     removals: u64,
     /// New series refused by the series limit.
     skipped: SkippedSeries,
-    /// Number of the tenant's series, including new series in batches that are not applied yet.
+    /// Number of the tenant's series in the partition's hash range, including new series in batches
+    /// that are not applied yet.
     series: u64,
     reservation: Reservation,
 }
@@ -143,7 +144,12 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck
     let unknown = state.unknown(batch);
     let mut reserved = inner.reserved.lock();
     let in_flight = reserved.get(&batch.tenant).copied().unwrap_or(0);
-    let mut series = tenant.map_or(0, |t| t.series.len() as u64).saturating_add(in_flight);
+    let range = batch.series.iter().find_map(|one| match &one.id {
+        SeriesId::New(labels) => Some(HashRange::of(labels.hash64(), limits.range_bits)),
+        SeriesId::Known(_) => None,
+    });
+    let held = tenant.zip(range).map_or(0, |(tenant, range)| tenant.series_in(range));
+    let mut series = held.saturating_add(in_flight);
     let before = series;
     let mut new: std::collections::HashSet<&Labels> = std::collections::HashSet::new();
     let mut skipped = SkippedSeries::default();

@@ -48,8 +48,11 @@ impl Default for HeadConfig {
 /// The tenant's limits at the time of an append.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendLimits {
-    /// Maximum number of the tenant's series in this partition. 0 means no limit.
+    /// Maximum number of the tenant's series in this partition's hash range. 0 means no limit.
     pub max_series: u64,
+    /// Number of leading bits that define the partition's hash range, which contains all series of
+    /// the batch. Series that a split has moved out of the range do not count toward `max_series`.
+    pub range_bits: u32,
     /// Maximum age of an out-of-order sample relative to the tenant's newest sample, in
     /// milliseconds.
     pub out_of_order_window_ms: i64,
@@ -57,6 +60,6 @@ pub struct AppendLimits {
 
 impl Default for AppendLimits {
     fn default() -> Self {
-        Self { max_series: 0, out_of_order_window_ms: varve_model::WINDOW_MS }
+        Self { max_series: 0, range_bits: 0, out_of_order_window_ms: varve_model::WINDOW_MS }
     }
 }

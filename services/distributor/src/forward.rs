@@ -26,6 +26,7 @@ use crate::cache::{Entry, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::Identity;
+use crate::shard::Shards;
 use crate::{AppendFuture, Limits, Metrics, Partitions, WriteError};
 
 /// Maximum number of times that a batch is resent with labels for unknown references. A head that
@@ -47,7 +48,7 @@ pub(crate) struct Forwarder<'a> {
     pub(crate) request: &'a RawRequest,
     pub(crate) fingerprints: &'a TenantFingerprints,
     pub(crate) generation: u32,
-    pub(crate) max_series: u64,
+    pub(crate) shards: &'a Shards,
     pub(crate) out_of_order_window_ms: i64,
     pub(crate) deadline: Instant,
     pub(crate) min_backoff: Duration,
@@ -134,10 +135,12 @@ impl Forwarder<'_> {
     }
 
     fn encode(&self, Route { partition, server, .. }: Route, pending: &Pending) -> AppendRequest {
+        let (max_series, range_bits) = self.shards.share(partition, self.limits.max_series);
         let request = AppendRequest {
             partition,
             batch: pending.batch.encode(),
-            max_series: self.max_series,
+            max_series,
+            range_bits,
             out_of_order_window_ms: self.out_of_order_window_ms,
             tenant: pending.batch.tenant.to_string(),
             ha_server: server,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
-use varve_cluster::{Address, Channel, Group, MAX_MESSAGE, Pool, Spread, Topology};
+use varve_cluster::{Address, Channel, Group, MAX_MESSAGE, Pool, Topology};
 use varve_model::TenantId;
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
@@ -43,7 +43,7 @@ pub trait Partitions: Send + Sync {
 
     /// Returns the number of partitions that the cluster table assigns to a tenant. The tenant's
     /// `partitions` limit takes precedence.
-    fn spread(&self, tenant: &TenantId) -> Spread;
+    fn spread(&self, tenant: &TenantId) -> u32;
 
     /// Sends one batch to a partition.
     ///
@@ -274,7 +274,7 @@ impl Partitions for GrpcPartitions {
         self.topology.borrow().partitions()
     }
 
-    fn spread(&self, tenant: &TenantId) -> Spread {
+    fn spread(&self, tenant: &TenantId) -> u32 {
         self.topology.borrow().spread(tenant.as_str())
     }
 

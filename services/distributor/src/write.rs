@@ -167,7 +167,7 @@ impl Distributor {
             request,
             fingerprints: &fingerprints,
             generation,
-            max_series: shards.share(limits.max_series, spread, self.clock.now_ms()),
+            shards: &shards,
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
             deadline,
             min_backoff: self.config.min_backoff.0,

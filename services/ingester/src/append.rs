@@ -53,6 +53,7 @@ impl Ingester {
         let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;
         let limits = AppendLimits {
             max_series: request.max_series,
+            range_bits: request.range_bits,
             out_of_order_window_ms: request.out_of_order_window_ms,
         };
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the

@@ -389,8 +389,8 @@ fn growing_tenant_is_spread_over_more_partitions() {
             table = next;
         }
         let topology = Topology::of(&Table::decode(&table.encode()).unwrap(), None);
-        assert_eq!(topology.spread("team").partitions, expected, "{series:?} at {at}");
-        assert_eq!(topology.spread("other").partitions, 1);
+        assert_eq!(topology.spread("team"), expected, "{series:?} at {at}");
+        assert_eq!(topology.spread("other"), 1);
     }
 }
 

@@ -174,7 +174,8 @@ struct Cluster {
 impl Cluster {
     async fn send(&self, server: usize, batch: WriteBatch) {
         let sender = HaSender { server: server as u64 + 1, shipped: &self.blocks };
-        let limits = AppendLimits { max_series: 0, out_of_order_window_ms: 1000 * HOUR };
+        let limits =
+            AppendLimits { out_of_order_window_ms: 1000 * HOUR, ..AppendLimits::default() };
         let outcome = self.leader.partition.append_ha(sender, batch.encode(), limits).await;
         let outcome = outcome.unwrap();
         assert!(outcome.refusals.is_empty(), "{:?}", outcome.refusals);

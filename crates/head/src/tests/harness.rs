@@ -111,7 +111,8 @@ impl Fixture {
     }
 
     pub(super) async fn append_with(&self, batch: WriteBatch, out_of_order: i64) -> AppendOutcome {
-        let limits = AppendLimits { max_series: 0, out_of_order_window_ms: out_of_order };
+        let limits =
+            AppendLimits { out_of_order_window_ms: out_of_order, ..AppendLimits::default() };
         self.partition.append(batch.encode(), limits).await.unwrap()
     }
 

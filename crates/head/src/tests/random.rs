@@ -198,7 +198,7 @@ async fn append(
     let id = tenant_of(tenant_number);
     let out_of_order = WINDOWS[usize::from(out_of_order)];
     let (batch, model_writes) = batch(model, &id, writes);
-    let limits = AppendLimits { max_series: 0, out_of_order_window_ms: out_of_order };
+    let limits = AppendLimits { out_of_order_window_ms: out_of_order, ..AppendLimits::default() };
     let outcome = partition.append(batch.encode(), limits).await.unwrap();
     let expected = model.append(&id, out_of_order, &model_writes);
     assert_eq!(without_details(outcome), without_details(expected));

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use tonic::Status;
-use varve_cluster::Spread;
 use varve_model::{Exemplar, Histogram, Labels, Metadata, TenantId};
 use varve_wire::batch::{Sample, SeriesId, WriteBatch};
 use varve_wire::v1::refusal::Reason;
@@ -98,8 +97,8 @@ impl Partitions for FakePartitions {
         self.0.len() as u32
     }
 
-    fn spread(&self, _: &TenantId) -> Spread {
-        Spread::default()
+    fn spread(&self, _: &TenantId) -> u32 {
+        1
     }
 
     async fn append(

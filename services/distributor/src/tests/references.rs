@@ -107,7 +107,10 @@ async fn series_stays_in_one_of_its_tenants_partitions() {
         assert_eq!((stored.len(), stored[0].1.floats.len()), (1, 3));
         *used.entry(stored[0].0).or_default() += 1;
     }
-    assert!(used.len() == 3 && used.values().all(|n| *n > 40), "{used:?}");
+    // Two partitions have a quarter of the hashes each, and one has half.
+    let mut quarters: Vec<usize> = used.values().map(|series| (series + 25) / 50).collect();
+    quarters.sort_unstable();
+    assert_eq!(quarters, [1, 1, 2], "{used:?}");
 }
 
 #[tokio::test]
@@ -121,6 +124,15 @@ async fn series_limit_is_shared_by_the_partitions() {
     // Refused series are not cached, and existing series still accept samples.
     let reply = harness.send(Protocol::V2, &request(100, NOW + 1)).await;
     assert_eq!((reply.outcome, reply.samples), ("refused", 12));
+}
+
+#[tokio::test]
+async fn series_limit_is_shared_in_proportion_to_the_hash_ranges() {
+    let limits =
+        LimitsPatch { partitions: Some(3), max_series: Some(40), ..LimitsPatch::default() };
+    let harness = harness_with_partitions(3, limits);
+    let reply = harness.send(Protocol::V2, &request(200, NOW)).await;
+    assert_eq!((reply.outcome, reply.samples), ("refused", 40));
 }
 
 #[tokio::test]
