@@ -13,7 +13,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use varve_disk::Disk;
-use varve_model::{HashRange, Matcher, PageBuilder, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, Matcher, PageBuilder, TenantId, TimeRange};
 use varve_runtime::Clock;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
@@ -216,6 +216,11 @@ impl Partition {
     /// Returns the matching series. Their chunks may extend beyond `range`.
     pub fn select(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> HeadRead {
         self.find(tenant, matchers, HashRange::ALL).snapshot(range, 0)
+    }
+
+    /// Returns the series with the given label sets. Their chunks may extend beyond `range`.
+    pub fn lookup(&self, tenant: &TenantId, series: &[Labels], range: TimeRange) -> HeadRead {
+        Selection::of_labels(&self.inner.shared.state, tenant, series).snapshot(range, 0)
     }
 
     /// Finds the matching series in `hashes`, so that the caller can reserve memory for their

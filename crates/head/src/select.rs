@@ -272,6 +272,18 @@ impl<'a> Selection<'a> {
         Self { state, tenant, references: references.unwrap_or_default(), released_at }
     }
 
+    /// Selects the series that have exactly one of the given label sets.
+    pub(crate) fn of_labels(
+        state: &'a RwLock<State>,
+        tenant: &'a TenantId,
+        series: &[Labels],
+    ) -> Self {
+        let locked = state.read();
+        let found = locked.tenants.get(tenant);
+        let references = series.iter().filter_map(|labels| found?.find(labels)).collect();
+        Self { state, tenant, references, released_at: found.map_or(0, |t| t.released_at) }
+    }
+
     /// Returns the number of matching series, including series without samples in a given range.
     pub fn len(&self) -> usize {
         self.references.len()

@@ -13,7 +13,7 @@ use varve_wire::v1;
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::replicas::catch_up_with_earlier_terms;
-use crate::shipped_reads::PartitionBlocks;
+use crate::shipped_reads::EarlierSamples;
 
 /// How long an append waits for its partition to elect a first leader.
 const FIRST_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ impl Ingester {
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
-        let shipped = PartitionBlocks::new(self, &hosted);
+        let shipped = EarlierSamples::new(self, &hosted, &request.tenant);
         let task = tokio::spawn(async move {
             let outcome = match request.ha_server {
                 0 => partition.append(request.batch, limits).await,

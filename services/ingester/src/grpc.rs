@@ -64,6 +64,13 @@ impl Ingest for Ingester {
     ) -> Result<Response<v1::ReleaseResponse>, Status> {
         self.respond("release", self.run_release(request.into_inner()).await)
     }
+
+    async fn lookup(
+        &self,
+        request: Request<v1::LookupRequest>,
+    ) -> Result<Response<v1::SelectFrame>, Status> {
+        self.respond("lookup", self.run_lookup(request.into_inner()).await)
+    }
 }
 
 #[async_trait]

@@ -1,6 +1,6 @@
 //! A locally hosted replica, and the code that opens it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -56,6 +56,8 @@ pub(crate) struct HostedReplica {
     pub caught_up_term: AtomicU64,
     /// The tenants whose queries are known to read this partition (rule T-9).
     pub tenants: parking_lot::Mutex<HashSet<String>>,
+    /// The results of [`crate::Ingester::earlier_heads_until`], by tenant.
+    pub earlier_heads_until: parking_lot::Mutex<HashMap<String, i64>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
     pub damaged: CancellationToken,
     /// When the replica next compares its shipped cuts with the catalogs. `None` means at once.
@@ -215,6 +217,7 @@ impl Opener {
             is_readable: AtomicBool::new(false),
             caught_up_term: AtomicU64::new(0),
             tenants: parking_lot::Mutex::default(),
+            earlier_heads_until: parking_lot::Mutex::default(),
             damaged: CancellationToken::new(),
             next_catalog_check: parking_lot::Mutex::default(),
             commit_lost: Notify::new(),

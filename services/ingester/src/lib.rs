@@ -23,6 +23,7 @@ mod consensus;
 mod delete;
 mod disk;
 mod disk_pressure;
+mod earlier_heads;
 mod error;
 mod grpc;
 mod handover;

@@ -156,9 +156,9 @@ impl Metrics {
             )?,
             unchecked_ha_batches: counter(
                 "varve_ingester_unchecked_ha_batches_total",
-                "Total number of batches from lagging HA replicas that were not compared with \
-                 shipped samples, because reading the bucket failed or timed out. Such a batch may \
-                 store duplicates.",
+                "Total number of batches from HA replicas that were not compared with earlier \
+                 samples, because reading the bucket or another ingester failed or timed out. Such \
+                 a batch may store duplicates.",
             )?,
             replicas_replaced: counter(
                 "varve_ingester_replicas_replaced_total",

@@ -1,14 +1,15 @@
 //! Reads shipped samples from the bucket, so that the backlog of a lagging HA replica can be
-//! deduplicated after the head has released its time range.
+//! deduplicated after the head has released its time range. Samples that another head has not shipped
+//! yet are read from that head (`earlier_heads.rs`).
 //!
-//! Writes must not depend on the bucket. If a read fails or times out, the batch is appended
-//! anyway: a duplicate is better than a lost sample.
+//! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
+//! batch is appended anyway: a duplicate is better than a lost sample.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use futures::{FutureExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -26,95 +27,130 @@ use crate::hosted::HostedReplica;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a tenant's appends skip reads after one has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
-/// Maximum number of concurrent reads of blocks.
+/// Maximum number of concurrent reads of blocks, and separately of earlier heads.
 const READ_CONCURRENCY: usize = 4;
 /// Maximum size of the chunks that one read returns, in bytes.
-const MAX_READ_BYTES: usize = 32 << 20;
+pub(crate) const MAX_READ_BYTES: usize = 32 << 20;
 /// Time read before the requested range. It covers the previous sample at intervals of up to an hour.
 const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
 /// Time read after the requested range, so that the head learns the newest shipped timestamp.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
 
-type ReadError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The limits on an ingester's reads of shipped samples.
+/// The limits on an ingester's reads for HA deduplication.
+#[derive(Default)]
 pub(crate) struct ShippedReads {
+    blocks: ReadLimits,
+    heads: ReadLimits,
+}
+
+/// The limits on the reads from one kind of source.
+struct ReadLimits {
     permits: Semaphore,
     /// The tenants whose last read failed, with the time of the failure.
     failed: Mutex<HashMap<TenantId, Instant>>,
 }
 
-impl Default for ShippedReads {
+impl Default for ReadLimits {
     fn default() -> Self {
         Self { permits: Semaphore::new(READ_CONCURRENCY), failed: Mutex::default() }
     }
 }
 
-/// The blocks that may hold samples of one partition.
-pub(crate) struct PartitionBlocks {
+/// The samples of a replica's series that are stored in blocks or in earlier heads.
+pub(crate) struct EarlierSamples {
     ingester: Ingester,
-    partition: u32,
-    opened_ms: i64,
+    hosted: Arc<HostedReplica>,
+    earlier_heads_until: i64,
 }
 
-impl ShippedSamples for PartitionBlocks {
+impl ShippedSamples for EarlierSamples {
     fn earlier_heads_until(&self) -> i64 {
-        self.opened_ms
+        self.earlier_heads_until
     }
 
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
-        self.read_or_skip(query).boxed()
+        self.read_all(query).boxed()
     }
 }
 
-impl PartitionBlocks {
-    pub(crate) fn new(ingester: &Ingester, hosted: &HostedReplica) -> Self {
-        Self { ingester: ingester.clone(), partition: hosted.id, opened_ms: hosted.opened_ms }
+impl EarlierSamples {
+    pub(crate) fn new(ingester: &Ingester, hosted: &Arc<HostedReplica>, tenant: &str) -> Self {
+        let earlier_heads_until = ingester.earlier_heads_until(hosted, tenant);
+        Self { ingester: ingester.clone(), hosted: Arc::clone(hosted), earlier_heads_until }
     }
 
-    async fn read_or_skip(&self, query: ShippedQuery) -> Vec<EncodedSeries> {
-        let (failed, tenant) = (&self.ingester.shipped_reads.failed, &query.tenant);
-        let is_recent = |failure: &Instant| failure.elapsed() < FAILURE_BACKOFF;
-        let is_skipped = failed.lock().get(tenant).is_some_and(is_recent);
-        if !is_skipped {
-            let error = match timeout(READ_TIMEOUT, self.read_blocks(&query)).await {
-                Ok(Ok(series)) => return series,
-                Ok(Err(error)) => error,
-                Err(_) => format!("timed out after {READ_TIMEOUT:?}").into(),
-            };
-            let mut failed = failed.lock();
-            failed.retain(|_, failure| is_recent(failure));
-            if failed.insert(tenant.clone(), Instant::now()).is_none() {
-                tracing::warn!(%tenant, partition = self.partition, %error, "failed to read shipped samples for HA deduplication; a lagging replica may store duplicates");
-            }
-        }
-        self.ingester.metrics.unchecked_ha_batches.inc();
-        Vec::new()
-    }
-
-    async fn read_blocks(&self, query: &ShippedQuery) -> Result<Vec<EncodedSeries>, ReadError> {
-        let catalog = &self.ingester.catalog;
+    async fn read_all(&self, query: ShippedQuery) -> Vec<EncodedSeries> {
+        let (limits, tenant) = (&self.ingester.shipped_reads, &query.tenant);
         let range = TimeRange::new(
             query.range.start.saturating_sub(READ_BEFORE_MS),
             query.range.end.saturating_add(READ_AFTER_MS),
         );
-        let snapshot = catalog.refresh(&query.tenant).await?;
+        let groups = self.ingester.earlier_groups(&self.hosted, tenant.as_str());
+        let read_heads = async {
+            if groups.is_empty() {
+                return Some(Vec::new());
+            }
+            let read = async {
+                let _permit = limits.heads.permits.acquire().await?;
+                self.ingester.read_heads(&groups, &query, range).await
+            };
+            self.read_or_skip(&limits.heads, tenant, read).await
+        };
+        let read_blocks =
+            self.read_or_skip(&limits.blocks, tenant, self.read_blocks(&query, range));
+        let (in_heads, in_blocks) = join(read_heads, read_blocks).await;
+        if in_heads.is_none() || in_blocks.is_none() {
+            self.ingester.metrics.unchecked_ha_batches.inc();
+        }
+        in_heads.into_iter().chain(in_blocks).flatten().collect()
+    }
+
+    /// Runs `read` with a timeout. Returns `None` if this read or a recent read has failed.
+    async fn read_or_skip(
+        &self,
+        ReadLimits { failed, .. }: &ReadLimits,
+        tenant: &TenantId,
+        read: impl Future<Output = Result<Vec<EncodedSeries>, ReadError>>,
+    ) -> Option<Vec<EncodedSeries>> {
+        let is_recent = |failure: &Instant| failure.elapsed() < FAILURE_BACKOFF;
+        if failed.lock().get(tenant).is_some_and(is_recent) {
+            return None;
+        }
+        let error = match timeout(READ_TIMEOUT, read).await {
+            Ok(Ok(series)) => return Some(series),
+            Ok(Err(error)) => error,
+            Err(_) => format!("timed out after {READ_TIMEOUT:?}").into(),
+        };
+        let mut failed = failed.lock();
+        failed.retain(|_, failure| is_recent(failure));
+        if failed.insert(tenant.clone(), Instant::now()).is_none() {
+            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples for HA deduplication; duplicates may be stored");
+        }
+        None
+    }
+
+    async fn read_blocks(
+        &self,
+        query: &ShippedQuery,
+        range: TimeRange,
+    ) -> Result<Vec<EncodedSeries>, ReadError> {
+        let catalog = &self.ingester.catalog;
+        let mut hashes: Vec<u64> = query.series.iter().map(Labels::hash64).collect();
+        hashes.sort_unstable();
+        let snapshot = catalog.at_least(&query.tenant, query.released_at).await?;
         let mut blocks = snapshot.blocks(range).await?;
-        blocks.retain(|block| block.overlaps(&range) && self.may_have_samples(block));
+        blocks.retain(|block| block.overlaps(&range) && may_have_samples(block, &hashes));
         if !blocks.iter().any(|block| block.max_time > query.range.start) {
             return Ok(Vec::new());
         }
-        let _permit = self.ingester.shipped_reads.permits.acquire().await?;
-        let mut hashes: Vec<u64> = query.series.iter().map(Labels::hash64).collect();
-        hashes.sort_unstable();
+        let _permit = self.ingester.shipped_reads.blocks.permits.acquire().await?;
         let (hashes, matchers): (Arc<[u64]>, _) = (hashes.into(), name_matchers(&query.series));
         // Each reader is used once, so caching pages would only cost memory.
         let pool = Arc::new(ReaderPool::new(0));
         let (mut found, mut bytes) = (Vec::new(), 0);
         for block in blocks {
-            if !hashes.iter().any(|hash| block.matches_hashes(*hash, *hash)) {
-                continue;
-            }
             let files = Arc::new(catalog.bucket().files(&query.tenant, &block));
             let reader = BlockReader::with_pool(Arc::clone(&pool), block, files)
                 .with_deletions(snapshot.deletions().iter().map(|listed| &listed.deletion));
@@ -130,14 +166,14 @@ impl PartitionBlocks {
         }
         Ok(found)
     }
+}
 
-    /// Returns whether a block is readable, raw and not shipped by another partition.
-    fn may_have_samples(&self, block: &BlockEntry) -> bool {
-        let is_shipped = block.index != 0;
-        block.resolution == 0
-            && block.quarantine_reason.is_none()
-            && (!is_shipped || block.partition == self.partition)
-    }
+/// Returns whether a block is readable and raw, and its range contains one of `hashes`. The block
+/// may be from another partition, because splits move series.
+fn may_have_samples(block: &BlockEntry, hashes: &[u64]) -> bool {
+    block.resolution == 0
+        && block.quarantine_reason.is_none()
+        && hashes.iter().any(|hash| block.matches_hashes(*hash, *hash))
 }
 
 /// Returns a matcher for the metric names of `series`, or no matcher if the pattern is too large.

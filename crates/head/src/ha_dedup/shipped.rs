@@ -1,7 +1,7 @@
-//! Finds the samples of a batch whose originals may be in shipped blocks instead of the head.
+//! Finds the samples of a batch whose originals may be in shipped blocks or in another head.
 //!
 //! This happens if a server lags so far that the head has released the time of its samples, or if
-//! the partition has moved to this head since then.
+//! the series has moved to this head since then.
 
 use std::collections::HashMap;
 
@@ -27,10 +27,10 @@ const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
 /// Shipped chunks by the label hash of their series.
 pub(super) type ShippedChunks = HashMap<u64, Vec<EncodedChunk>>;
 
-/// Access to the samples of a partition that are stored in blocks.
+/// Access to the samples of a partition that are stored in blocks or in earlier heads.
 pub trait ShippedSamples: Sync {
-    /// Returns the time, in milliseconds since the Unix epoch, up to which an earlier head of the
-    /// partition may have stored samples.
+    /// Returns the time, in milliseconds since the Unix epoch, up to which a sample may be a
+    /// duplicate of a sample that an earlier head of its series has stored.
     fn earlier_heads_until(&self) -> i64;
 
     /// Returns the chunks of the requested series in and around the requested range, and their
@@ -48,6 +48,8 @@ pub struct ShippedQuery {
     pub series: Vec<Labels>,
     /// The time range that may hold originals. Nothing needs to be read if all blocks end before it.
     pub range: TimeRange,
+    /// The catalog version that contains all samples that the head has released.
+    pub released_at: u64,
 }
 
 impl HaDeduplicator {
@@ -99,6 +101,7 @@ impl HaDeduplicator {
         (!wanted.is_empty()).then(|| ShippedQuery {
             tenant: batch.tenant.clone(),
             series: wanted.into_values().collect(),
+            released_at: tenant.map_or(0, |tenant| tenant.released_at),
             range: TimeRange::between(
                 first.saturating_sub(MAX_ORIGINAL_DISTANCE_MS),
                 last.saturating_add(MAX_ORIGINAL_DISTANCE_MS),

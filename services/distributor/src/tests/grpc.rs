@@ -14,8 +14,8 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::v1::append_result::Outcome;
 use varve_wire::v1::ingest_server::{Ingest, IngestServer};
 use varve_wire::v1::{
-    AppendManyRequest, AppendRequest, AppendResponse, AppendResult, NotLeader, ReleaseRequest,
-    ReleaseResponse, ShipRequest, ShipResponse,
+    AppendManyRequest, AppendRequest, AppendResponse, AppendResult, LookupRequest, NotLeader,
+    ReleaseRequest, ReleaseResponse, SelectFrame, ShipRequest, ShipResponse,
 };
 
 use super::fake::{FakePartitions, Fault};
@@ -65,6 +65,10 @@ impl Ingest for Server {
         _: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
         Ok(Response::new(ReleaseResponse::default()))
+    }
+
+    async fn lookup(&self, _: Request<LookupRequest>) -> Result<Response<SelectFrame>, Status> {
+        Ok(Response::new(SelectFrame::default()))
     }
 }
 
@@ -142,6 +146,10 @@ impl Ingest for FormerLeader {
         _: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
         Ok(Response::new(ReleaseResponse::default()))
+    }
+
+    async fn lookup(&self, _: Request<LookupRequest>) -> Result<Response<SelectFrame>, Status> {
+        Ok(Response::new(SelectFrame::default()))
     }
 }
 

@@ -1,0 +1,143 @@
+//! Reads the samples that other heads stored before a series moved to its current head, so that HA
+//! deduplication continues across splits and partition moves.
+//!
+//! The *earlier heads* of a replica are the former groups of its partition, and the groups of the
+//! partitions from which its hash range was split.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use varve_block::EncodedSeries;
+use varve_cluster::{Group, GroupMember, MAX_MESSAGE, TenantRanges};
+use varve_head::ShippedQuery;
+use varve_model::{Labels, TimeRange};
+use varve_store_rpc::frames::{read_frame, write_frame};
+use varve_store_rpc::in_process::SelectPart;
+use varve_wire::v1::ingest_client::IngestClient;
+use varve_wire::{convert, v1};
+
+use crate::Ingester;
+use crate::error::{IngesterError, Result};
+use crate::hosted::HostedReplica;
+use crate::scope::blocking;
+use crate::shipped_reads::{MAX_READ_BYTES, ReadError};
+
+/// Time after a split during which a sample may be a duplicate of a sample in an earlier head, in
+/// milliseconds. A duplicate follows its original by up to about half of the scrape interval.
+const SPLIT_MARGIN_MS: i64 = 2 * 60_000;
+
+impl Ingester {
+    /// Returns the time up to which a sample of `tenant` may have its original in an earlier head
+    /// of `hosted`, or in the blocks of such a head. Call this for every append.
+    pub(crate) fn earlier_heads_until(&self, hosted: &HostedReplica, tenant: &str) -> i64 {
+        let mut known = hosted.earlier_heads_until.lock();
+        if let Some(until) = known.get(tenant) {
+            return *until;
+        }
+        // Any split happened before the tenant's first append to this replica.
+        let until = match self.ancestors(hosted, tenant).is_empty() {
+            true => hosted.opened_ms,
+            false => self.clock.now_ms().saturating_add(SPLIT_MARGIN_MS),
+        };
+        known.insert(tenant.to_owned(), until);
+        until
+    }
+
+    /// Returns the groups of the earlier heads that may hold unshipped samples.
+    pub(crate) fn earlier_groups(&self, hosted: &HostedReplica, tenant: &str) -> Vec<Arc<Group>> {
+        let ancestors = self.ancestors(hosted, tenant);
+        let is_earlier = |group: &&Arc<Group>| match group.partition == hosted.id {
+            true => group.number() < hosted.group_number,
+            false => ancestors.contains(&group.partition),
+        };
+        let topology = self.topology.borrow();
+        topology.groups().filter(|group| !group.has_shipped).filter(is_earlier).cloned().collect()
+    }
+
+    fn ancestors(&self, hosted: &HostedReplica, tenant: &str) -> Vec<u32> {
+        let available = self.topology.borrow().partitions();
+        TenantRanges::ending_with(tenant, available, hosted.id).ancestors(hosted.id).collect()
+    }
+
+    /// Reads the series of `query` in `range` from the leaders of `groups`. The caller must apply a
+    /// timeout.
+    pub(crate) async fn read_heads(
+        &self,
+        groups: &[Arc<Group>],
+        query: &ShippedQuery,
+        range: TimeRange,
+    ) -> Result<Vec<EncodedSeries>, ReadError> {
+        let found = try_join_all(groups.iter().map(|group| self.read_leader(group, query, range)));
+        Ok(found.await?.into_iter().flatten().collect())
+    }
+
+    async fn read_leader(
+        &self,
+        group: &Group,
+        query: &ShippedQuery,
+        range: TimeRange,
+    ) -> Result<Vec<EncodedSeries>, ReadError> {
+        let mut failure: ReadError = IngesterError::NoLeader(group.partition).into();
+        for member in group.members.iter().filter(|member| !member.is_removed()) {
+            match self.read_member(member, query, range).await {
+                Ok(series) => return Ok(series),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn read_member(
+        &self,
+        GroupMember { replica, address }: &GroupMember,
+        query: &ShippedQuery,
+        range: TimeRange,
+    ) -> Result<Vec<EncodedSeries>, ReadError> {
+        let request = v1::LookupRequest {
+            scope: Some(convert::scope(&query.tenant, range)),
+            replica: *replica,
+            series: query.series.iter().map(convert::labels).collect(),
+        };
+        let frame = if *address == self.address {
+            self.run_lookup(request).await?
+        } else {
+            let mut client = IngestClient::new(self.pool.channel(address)?)
+                .max_encoding_message_size(MAX_MESSAGE)
+                .max_decoding_message_size(MAX_MESSAGE);
+            client.lookup(request).await?.into_inner()
+        };
+        Ok(read_frame(frame)?.series)
+    }
+
+    /// Returns the samples of the requested series. The response omits the remaining series once it
+    /// has reached [`MAX_READ_BYTES`].
+    pub(crate) async fn run_lookup(&self, request: v1::LookupRequest) -> Result<v1::SelectFrame> {
+        let (tenant, range) = convert::read_scope(request.scope.as_ref())?;
+        let hosted = self.replicas.read().get(&request.replica).cloned();
+        let Some(hosted) = hosted else {
+            return match self.unopened.lock().contains_key(&request.replica) {
+                true => Err(IngesterError::NotOpen(request.replica)),
+                // A replica is opened by its first append, so this replica has no samples.
+                false => Ok(v1::SelectFrame::default()),
+            };
+        };
+        if !hosted.leads() {
+            return Err(IngesterError::NoLeader(hosted.id));
+        }
+        blocking("series lookup", move || {
+            let labels = request.series.iter().map(|labels| convert::read_labels(labels));
+            let labels = labels.collect::<Result<Vec<Labels>, _>>()?;
+            let (mut part, mut bytes) = (SelectPart::default(), 0);
+            for series in hosted.partition.lookup(&tenant, &labels, range) {
+                let series = series?;
+                bytes += series.memory();
+                if bytes > MAX_READ_BYTES {
+                    break;
+                }
+                part.series.push(series);
+            }
+            Ok(write_frame(part))
+        })
+        .await
+    }
+}
