@@ -23,17 +23,16 @@ fn large_tenant_is_spread_over_more_partitions() {
     // Each pod has 20 series.
     const PODS: usize = 12_500;
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = "ingester: {seal_interval: 1s}\n";
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let mut second = 0;
-    wait_for("the tenant uses two partitions", TIMEOUT, || {
+    wait_for("the tenant uses four partitions", TIMEOUT, || {
         second += 1;
         for first in (0..PODS).step_by(PODS / 10) {
             let body = pod_request("large", first, PODS / 10, (T0 + second * 1000, 1.0));
             let response = send(&varve.write_url(), "large", body);
             assert_eq!(response.status, 204, "{}", response.body);
         }
-        (status(&varve)?.nodes[0].stored_partitions.len() == 2).then_some(())
+        (status(&varve)?.nodes[0].stored_partitions.len() == 4).then_some(())
     });
     let client = Client::new("large", TIMEOUT);
     let series = 20 * PODS as i64;

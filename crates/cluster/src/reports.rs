@@ -46,8 +46,12 @@ pub struct ReplicaReport {
     /// IDs of the follower replicas that can never catch up with a leader on this node. The
     /// followers may be on any node.
     pub lost: BTreeSet<u64>,
-    /// Number of active series of each large tenant in the partitions that this ingester leads.
+    /// Lower bound on each large tenant's active series in the whole cluster, extrapolated from the
+    /// partitions that this ingester leads.
     pub active: BTreeMap<String, u64>,
+    /// Number of active series of all tenants in each replica that this ingester leads, by replica
+    /// ID.
+    pub series: BTreeMap<u64, u64>,
     /// Start of the oldest window with unshipped samples, in milliseconds since the epoch; `None`
     /// if everything has shipped.
     pub oldest_ms: Option<i64>,
@@ -67,6 +71,7 @@ impl From<v1::ReplicaReport> for ReplicaReport {
             shipped: replica_report.shipped.into_iter().collect(),
             lost: replica_report.lost.into_iter().collect(),
             active: replica_report.active.into_iter().collect(),
+            series: replica_report.series.into_iter().collect(),
             oldest_ms: replica_report.oldest_ms,
             damaged: replica_report.damaged.into_iter().collect(),
             required_reach: replica_report.required_reach.into_iter().collect(),
@@ -89,6 +94,7 @@ impl From<ReplicaReport> for v1::ReplicaReport {
             shipped: replica_report.shipped.into_iter().collect(),
             lost: replica_report.lost.into_iter().collect(),
             active: replica_report.active.into_iter().collect(),
+            series: replica_report.series.into_iter().collect(),
             oldest_ms: replica_report.oldest_ms,
             damaged: replica_report.damaged.into_iter().collect(),
             required_reach: replica_report.required_reach.into_iter().collect(),

@@ -146,8 +146,10 @@ limits! {
     query_max_samples_read: u64 = 0;
     /// Timeout for the tenant's read requests, which overrides `querier.timeout`.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
-    /// Number of partitions that the tenant's series are sharded across. 0 scales automatically,
-    /// with one partition per 200,000 active series.
+    /// Number of partitions that the tenant's series are sharded across, up to
+    /// `cluster.partitions`. Unless the number is a power of two, some partitions get twice as many
+    /// series as the others. 0 scales automatically: 4 partitions above 200,000 active series, 8
+    /// above one million, and one per million above eight million.
     partitions: u32 = 0;
 }
 

@@ -1,25 +1,60 @@
-//! Counts the active series of large tenants after each seal. The controller uses the counts to
-//! spread those tenants over more partitions.
+//! Reports active series to the controller, which uses the counts to split the partitions of large
+//! tenants and to balance the ingesters.
+//!
+//! Finding the inactive series takes a scan, which runs once per seal interval. All other series
+//! count as active, so a new series is included in the next report.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::Ingester;
+use varve_cluster::{ReplicaReport, TenantRanges, Topology};
+use varve_model::TenantId;
+
 use crate::hosted::HostedReplica;
 use crate::scope::blocking;
 
-/// Minimum number of series in a partition for a tenant to be counted. Smaller tenants never need
-/// an additional partition.
+/// Minimum number of series in a partition for a tenant to be scanned and reported. Smaller tenants
+/// never need an additional partition.
 const MIN_COUNTED_SERIES: usize = 50_000;
 /// How long a series stays active after a sample, in milliseconds.
 const ACTIVE_MS: i64 = 10 * 60_000;
 
-impl Ingester {
-    /// Updates the active series counts of one partition.
-    pub(crate) async fn count_active(&self, hosted: &HostedReplica) {
-        let partition = Arc::clone(&hosted.partition);
-        let count = move || Ok(partition.active_series(MIN_COUNTED_SERIES, ACTIVE_MS));
-        if let Ok(active) = blocking("active series count", count).await {
-            *hosted.active.lock() = active;
+/// The number of inactive series of each large tenant in one partition.
+pub(crate) type InactiveSeries = BTreeMap<TenantId, u64>;
+
+impl HostedReplica {
+    /// Updates the counts of inactive series.
+    pub(crate) async fn count_inactive(&self) {
+        let partition = Arc::clone(&self.partition);
+        let count = move || {
+            let mut counts = partition.active_series(MIN_COUNTED_SERIES, ACTIVE_MS);
+            let all = partition.stats().tenants;
+            for (tenant, count) in &mut counts {
+                *count = all.get(tenant).map_or(0, |all| all.series.saturating_sub(*count));
+            }
+            Ok(counts)
+        };
+        if let Ok(inactive) = blocking("active series count", count).await {
+            *self.inactive.lock() = Some(inactive);
+        }
+    }
+
+    /// Adds the replica's active series to `report`, unless the first scan is still running.
+    pub(crate) fn report_active(&self, topology: &Topology, report: &mut ReplicaReport) {
+        let Some(inactive) = self.inactive.lock().clone() else { return };
+        let total = report.series.entry(self.replica).or_default();
+        for (tenant, stats) in self.partition.stats().tenants {
+            let active = stats.series.saturating_sub(inactive.get(&tenant).copied().unwrap_or(0));
+            *total += active;
+            if active >= MIN_COUNTED_SERIES as u64 {
+                // The partition may still hold series that a split has moved away, so only its
+                // largest range is certain to contain all of its series.
+                let ranges =
+                    TenantRanges::ending_with(tenant.as_str(), topology.partitions(), self.id);
+                let bits = ranges.range_of(self.id).unwrap_or_default().bits();
+                let estimate = report.active.entry(tenant.to_string()).or_default();
+                *estimate = (*estimate).max(active.saturating_mul(1 << bits));
+            }
         }
     }
 }

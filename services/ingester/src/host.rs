@@ -131,10 +131,8 @@ impl Ingester {
             }
             held.oldest_ms = held.oldest_ms.into_iter().chain(hosted.oldest_ms()).min();
             held.lost.extend(hosted.group.iter().flat_map(Group::lost));
-            if hosted.leads() {
-                for (tenant, series) in &*hosted.active.lock() {
-                    *held.active.entry(tenant.to_string()).or_default() += series;
-                }
+            if is_current && hosted.leads() {
+                hosted.report_active(&topology, &mut held);
             }
         }
         held

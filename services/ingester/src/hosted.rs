@@ -1,6 +1,6 @@
 //! A locally hosted replica, and the code that opens it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -12,12 +12,13 @@ use tokio_util::task::AbortOnDropHandle;
 use varve_cluster::{FIRST_REPLICA, Group as Replicas};
 use varve_disk::Disk;
 use varve_head::{HeadConfig, Partition, ShippedCut};
-use varve_model::{TenantId, WINDOW_MS};
+use varve_model::WINDOW_MS;
 use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::{Clock, random_bytes};
 use varve_wal::{LogError, PartitionLog, SegmentLog};
 
 use crate::Config;
+use crate::active::InactiveSeries;
 use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
 
@@ -43,8 +44,8 @@ pub(crate) struct HostedReplica {
     /// Built but uncommitted blocks. Locked while shipping, so that each partition runs one
     /// shipping operation at a time.
     pub pending_blocks: Mutex<PendingBlocks>,
-    /// The latest active series counts of large tenants.
-    pub active: parking_lot::Mutex<BTreeMap<TenantId, u64>>,
+    /// The latest counts of inactive series, or `None` before the first count.
+    pub inactive: parking_lot::Mutex<Option<InactiveSeries>>,
     /// Set once the partition's former groups have confirmed the move to this group.
     pub handed_over: OnceCell<()>,
     /// Whether the replica has caught up with all acknowledged entries at least once since it was
@@ -212,7 +213,7 @@ impl Opener {
             group,
             opened_ms: self.clock.now_ms(),
             pending_blocks: Mutex::default(),
-            active: parking_lot::Mutex::default(),
+            inactive: parking_lot::Mutex::default(),
             handed_over: OnceCell::new(),
             is_readable: AtomicBool::new(false),
             caught_up_term: AtomicU64::new(0),

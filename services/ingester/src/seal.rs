@@ -30,6 +30,7 @@ impl Ingester {
         let mut pause = interval * position / total;
         let mut threshold = self.memory_share();
         let watchdog = Watchdog::start("sealing", interval, LONGEST_ROUND);
+        hosted.count_inactive().await;
         // Only the wait is canceled. A seal in progress always completes.
         while done.run_until_cancelled(wait(hosted, pause, threshold)).await.is_some() {
             // A failed seal frees no memory. After a failure, ignore the memory threshold, which
@@ -43,8 +44,9 @@ impl Ingester {
             };
             if hosted.leads() {
                 self.report_collisions(hosted).await;
-                self.count_active(hosted).await;
             }
+            // Followers count too, because they can become the leader at any time.
+            hosted.count_inactive().await;
         }
     }
 

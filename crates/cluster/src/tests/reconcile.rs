@@ -366,18 +366,17 @@ fn new_process_takes_over_the_address_of_an_old_node() {
 #[test]
 fn growing_tenant_is_spread_over_more_partitions() {
     let now = Instant::now();
-    let mut table = converge(table(&["a", "b"], 8, 0), &[], now);
-    let hour = 3_600_000;
-    // Each case lists the active series reported by the two nodes, the time, and the tenant's
-    // expected number of partitions.
-    for (series, at, expected) in [
-        ([150_000, 50_000], 0, 1),
-        ([150_000, 60_000], 1, 2),
-        // Moved series are counted twice during the cooldown.
-        ([300_000, 300_000], hour, 2),
-        ([300_000, 300_000], hour + 1, 3),
-        ([50_000, 0], 3 * hour, 3),
-        ([9_000_000, 0], 4 * hour, 8),
+    let mut table = converge(table(&["a", "b"], 60, 0), &[], now);
+    // Each case lists the estimates of the two nodes and the tenant's expected number of partitions.
+    for (series, expected) in [
+        ([200_000, 200_000], 1),
+        ([0, 200_001], 4),
+        ([1_000_000, 1_000_000], 4),
+        ([1_000_001, 0], 8),
+        ([8_000_001, 8_000_000], 9),
+        ([50_000, 0], 9),
+        ([50_000_000, 49_000_000], 50),
+        ([u64::MAX, 0], 60),
     ] {
         let mut reports = all_report(&table, now);
         for (node, series) in table.nodes.iter().zip(series) {
@@ -385,11 +384,11 @@ fn growing_tenant_is_spread_over_more_partitions() {
             node_report.replica_report.as_mut().unwrap().active.insert("team".to_owned(), series);
             reports.record(node_report, now);
         }
-        if let Some(next) = next_table(&table, &reports, now, at) {
+        if let Some(next) = next_table(&table, &reports, now, 1) {
             table = next;
         }
         let topology = Topology::of(&Table::decode(&table.encode()).unwrap(), None);
-        assert_eq!(topology.spread("team"), expected, "{series:?} at {at}");
+        assert_eq!(topology.spread("team"), expected, "{series:?}");
         assert_eq!(topology.spread("other"), 1);
     }
 }
