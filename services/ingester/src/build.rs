@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use ulid::Ulid;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock};
+use varve_cluster::TenantRanges;
 use varve_head::{Cut, Partition};
-use varve_model::{TenantId, TimeRange, WINDOW_MS};
+use varve_model::{HashRange, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::random_bytes;
 
 use crate::Ingester;
@@ -18,6 +19,10 @@ use crate::error::{IngesterError, Result};
 use crate::hosted::HostedReplica;
 use crate::scope::blocking;
 use crate::ship::catalog_number;
+
+/// Minimum number of series from which a block's hash range is derived without a lower bound on its
+/// size. Fewer series could all be in one half of their partition's range by chance.
+const MIN_SERIES_FOR_RANGE: usize = 32;
 
 /// A block that is built but not yet committed.
 pub(crate) struct BuiltBlock {
@@ -64,16 +69,27 @@ impl Ingester {
             source_version,
             ..BlockSpec::new(id, tenant.clone(), window(&cut))
         };
+        let assigned = self.assigned_range(hosted, tenant);
         let (partition, tenant) = (Arc::clone(&hosted.partition), tenant.clone());
         blocking("block build", move || {
             let _permit = permit;
             let created = std::fs::create_dir_all(&dir);
             created.map_err(IngesterError::io("create", &dir))?;
             let guard = ScratchDir(dir);
-            let block = write(&partition, &cut, &tenant, &guard.0, spec)?;
+            let block = write(&partition, &cut, &tenant, &guard.0, spec, assigned)?;
             Ok(BuiltBlock { block, uploaded: 0, _dir: guard })
         })
         .await
+    }
+
+    /// Returns the tenant's hash range in a partition. The result can be too large if the tenant's
+    /// `partitions` limit is set, because ingesters do not know the limit.
+    fn assigned_range(&self, hosted: &HostedReplica, tenant: &TenantId) -> HashRange {
+        let (topology, tenant) = (Arc::clone(&self.topology.borrow()), tenant.as_str());
+        let largest = || {
+            TenantRanges::ending_with(tenant, topology.partitions(), hosted.id).range_of(hosted.id)
+        };
+        topology.tenant_ranges(tenant).range_of(hosted.id).or_else(largest).unwrap_or_default()
     }
 }
 
@@ -82,18 +98,25 @@ fn window(cut: &Cut) -> TimeRange {
     TimeRange::new(cut.window_end.saturating_sub(WINDOW_MS), cut.window_end)
 }
 
+/// Writes a block whose hash range is derived from its series. The range exceeds `assigned` if the
+/// cut has samples from before a split.
 fn write(
     partition: &Partition,
     cut: &Cut,
     tenant: &TenantId,
     dir: &Path,
     spec: BlockSpec,
+    assigned: HashRange,
 ) -> Result<FinishedBlock> {
     let mut writer = BlockWriter::create(dir, spec)?;
+    let mut count = 0;
     for series in partition.cut_series(cut, tenant)? {
         let series = series?;
         writer.push(&series.labels, series.floats, series.histograms, &series.exemplars)?;
+        count += 1;
     }
+    let max_bits = if count < MIN_SERIES_FOR_RANGE { assigned.bits() } else { HashRange::MAX_BITS };
+    writer.narrow_hash_range(max_bits);
     for family in partition.metadata(tenant, None, 0).values {
         writer.metadata(&family.metric, &family.metadata);
     }

@@ -22,7 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use varve_model::rollup::{Resolution, Rollup};
-use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, MAX_METADATA, Metadata};
+use varve_model::{
+    Exemplar, FloatSamples, HashRange, HistogramSamples, Labels, MAX_METADATA, Metadata,
+};
 
 use self::columns::SeriesSpool;
 use self::extras::ExemplarWriter;
@@ -63,6 +65,8 @@ pub struct BlockWriter {
     last: Option<Labels>,
     names: Option<(String, String)>,
     times: (i64, i64),
+    /// The lowest and the highest hash of the written series.
+    hashes: (u64, u64),
     vocabulary: Vocabulary,
     numbers: Vec<(u32, u32)>,
     vectors: TimesSpool,
@@ -98,6 +102,7 @@ impl BlockWriter {
             last: None,
             names: None,
             times: (i64::MAX, i64::MIN),
+            hashes: (u64::MAX, 0),
             vocabulary: Vocabulary::default(),
             numbers: Vec::new(),
             vectors: TimesSpool::create(dir, "times.spool")?,
@@ -179,6 +184,7 @@ impl BlockWriter {
             self.times = (self.times.0.min(e.timestamp), self.times.1.max(e.timestamp));
         }
         self.counts.series += 1;
+        self.hashes = (self.hashes.0.min(hash), self.hashes.1.max(hash));
         let name = labels.metric_name();
         match &mut self.names {
             // Series are sorted by metric name, so the latest name is the largest.
@@ -199,6 +205,15 @@ impl BlockWriter {
         if entries.len() > MAX_METADATA {
             entries.pop_last();
         }
+    }
+
+    /// Narrows the block's hash range to the smallest aligned range that contains the series
+    /// written so far. The result is defined by at most `max_bits` leading bits.
+    pub fn narrow_hash_range(&mut self, max_bits: u32) {
+        let (min, max) = self.hashes;
+        let range = HashRange::of(min, HashRange::covering(min, max).bits().min(max_bits));
+        self.spec.min_hash = self.spec.min_hash.max(range.first());
+        self.spec.max_hash = self.spec.max_hash.min(range.last());
     }
 
     /// Returns whether no series has been written.
