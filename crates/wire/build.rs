@@ -4,7 +4,7 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
-    let varve_protos = ["cluster", "execute", "ingest", "raft", "ruler", "store"]
+    let varve_protos = ["cluster", "execute", "ingest", "raft", "ruler", "shard", "store"]
         .map(|name| format!("varve/v1/{name}.proto"));
     let varve_protos = protox::compile(varve_protos, [root])?;
     // These messages are also served as JSON.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
-use varve_model::{Deletion, METRIC_NAME, Matcher, TimeRange};
+use varve_model::{Deletion, HashRange, METRIC_NAME, Matcher, TimeRange};
 
 use crate::{BlockMeta, Digests, Provenance};
 
@@ -191,6 +191,13 @@ impl BlockEntry {
     /// Returns whether the block's hash range overlaps `min..=max`.
     pub fn matches_hashes(&self, min: u64, max: u64) -> bool {
         self.min_hash <= max && min <= self.max_hash
+    }
+
+    /// Returns the fraction of the block's hash range that is in `range`, from 0 to 1.
+    pub fn share_in(&self, range: HashRange) -> f64 {
+        let common = self.max_hash.min(range.last()).checked_sub(self.min_hash.max(range.first()));
+        let all = self.max_hash.saturating_sub(self.min_hash) as f64 + 1.0;
+        common.map_or(0.0, |common| (common as f64 + 1.0) / all)
     }
 
     /// Returns whether the block may have series that satisfy `matchers` with samples in `range`.

@@ -66,8 +66,17 @@ impl Peer {
             let parts = in_process.select(request).await.map_err(failed)?;
             return Ok(parts.map_err(failed).boxed());
         }
+        let hash_range = request.scope.as_ref().and_then(|scope| scope.hash_range);
         let frames = self.client.select(request).await.map_err(failed)?.into_inner();
-        let parts = frames.map(move |frame| read_frame(frame.map_err(failed)?));
+        let parts = frames.map(move |frame| {
+            let frame = frame.map_err(failed)?;
+            if frame.hash_range != hash_range {
+                let text = "select: the response does not confirm the requested hash range; the \
+                            node may be running an older version";
+                return Err(Error::new(ErrorKind::Internal, text));
+            }
+            read_frame(frame)
+        });
         Ok(parts.boxed())
     }
 }

@@ -131,6 +131,7 @@ fn select_call(
             matchers: matchers.clone(),
             hashes: hashes.clone(),
             newest_only,
+            max_series: 0,
         };
         let Account { budget, reads } = account.clone();
         Box::pin(async move {

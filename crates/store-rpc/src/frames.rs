@@ -15,9 +15,13 @@ use varve_wire::{convert, v1};
 
 use crate::in_process::{PartStream, SelectPart};
 
-/// Converts a stream of parts to a stream of frames. Each frame is encoded when it is polled.
-pub fn write_frames(parts: PartStream) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
-    parts.map_ok(write_frame).boxed()
+/// Converts a stream of parts to a stream of frames. Each frame is encoded when it is polled, and
+/// confirms that the parts are restricted to `hash_range`.
+pub fn write_frames(
+    parts: PartStream,
+    hash_range: Option<v1::HashRange>,
+) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
+    parts.map_ok(move |part| v1::SelectFrame { hash_range, ..write_frame(part) }).boxed()
 }
 
 /// Encodes one part as a frame.
@@ -31,7 +35,7 @@ pub fn write_frame(part: SelectPart) -> v1::SelectFrame {
     let rollups = part.rollups.into_iter().map(|rollup| write_rollup(rollup, &mut times));
     let rollups = rollups.collect();
     let header = Some(v1::SelectHeader { released_at: part.released_at });
-    v1::SelectFrame { header, times: times.all, series, rollups }
+    v1::SelectFrame { header, times: times.all, series, rollups, hash_range: None }
 }
 
 fn write_rollup(rollup: EncodedRollup, times: &mut TimesDictionary) -> v1::SeriesRollup {

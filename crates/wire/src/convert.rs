@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tonic::Status;
 use varve_model::rollup::RollupNeeds;
 use varve_model::{
-    Deletion, Error, ErrorKind, Exemplar, Labels, LabelsError, MatchOp, Matcher, MatcherError,
-    Metadata, MetricType, TenantError, TenantId, TimeRange, TimeRanges,
+    Deletion, Error, ErrorKind, Exemplar, HashRange, Labels, LabelsError, MatchOp, Matcher,
+    MatcherError, Metadata, MetricType, TenantError, TenantId, TimeRange, TimeRanges,
 };
 
 use crate::{status, v1};
@@ -28,6 +28,14 @@ pub enum ConvertError {
     /// A matcher has an unknown operator.
     #[error("matcher for label {0:?} has unknown operator {1}")]
     Operator(String, i32),
+    /// A hash range does not exist.
+    #[error("invalid hash range: there is no range {index} with {bits} bits")]
+    HashRange {
+        /// The number of leading bits.
+        bits: u32,
+        /// The position of the range.
+        index: u32,
+    },
     /// A label set is not canonically encoded.
     #[error("invalid labels: {0}")]
     Labels(#[from] LabelsError),
@@ -63,6 +71,20 @@ pub fn scope(tenant: &TenantId, range: TimeRange) -> v1::Scope {
         end: range.end,
         ..v1::Scope::default()
     }
+}
+
+/// Converts a hash range to a message. The range of all hashes needs no message.
+pub fn hash_range(range: HashRange) -> Option<v1::HashRange> {
+    (range != HashRange::ALL).then(|| v1::HashRange { bits: range.bits(), index: range.index() })
+}
+
+/// Converts a message to a hash range. A missing message yields the range of all hashes.
+///
+/// # Errors
+/// Fails if the range does not exist.
+pub fn read_hash_range(range: Option<v1::HashRange>) -> Result<HashRange, ConvertError> {
+    let v1::HashRange { bits, index } = range.unwrap_or_default();
+    HashRange::new(bits, index).ok_or(ConvertError::HashRange { bits, index })
 }
 
 /// Converts time ranges to a message.

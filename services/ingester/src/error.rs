@@ -73,6 +73,9 @@ pub enum IngesterError {
         .0.held, .0.by_owner, .0.limit
     )]
     ReadsOverloaded(OverBudget),
+    /// A select matches more series than its request allows.
+    #[error("more than {0} series match")]
+    TooManySeries(u64),
     /// A check for lost catalog commits has timed out, or a loss could not be recorded.
     #[error(transparent)]
     CatalogCheck(varve_model::Error),
@@ -135,6 +138,7 @@ impl IngesterError {
             | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,
             Self::OnlyReplicaLost(_) => ErrorKind::Corrupt,
+            Self::TooManySeries(_) => ErrorKind::TooLarge,
             Self::CatalogCheck(error) => error.kind,
             Self::Request(error) => error.kind(),
             Self::Head(error) => error.kind(),

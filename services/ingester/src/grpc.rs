@@ -90,8 +90,9 @@ impl Store for Ingester {
         &self,
         request: Request<v1::SelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
+        let hash_range = request.get_ref().scope.as_ref().and_then(|scope| scope.hash_range);
         let parts = self.counted("select", self.run_select(request.into_inner(), true).await)?;
-        Ok(Response::new(frames::write_frames(parts)))
+        Ok(Response::new(frames::write_frames(parts, hash_range)))
     }
 
     async fn replicas(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use varve_block::Estimate;
 use varve_head::Partition;
-use varve_model::{HashRange, Labels};
+use varve_model::Labels;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
@@ -49,10 +49,10 @@ impl Ingester {
         let matchers = convert::read_matchers(&request.matchers)?;
         let (send, end, receive) = channel();
         let mut frames = SeriesFrames::new(send, request.limit);
-        let Scope { tenant, range, partitions, .. } = scope;
+        let Scope { tenant, range, hash_range, partitions, .. } = scope;
         let mut slices = partitions
             .into_iter()
-            .flat_map(move |p| p.series(&tenant, &matchers, range, HashRange::ALL));
+            .flat_map(move |p| p.series(&tenant, &matchers, range, hash_range));
         tokio::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.

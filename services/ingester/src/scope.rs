@@ -1,4 +1,4 @@
-//! Validates the scope of a read: tenant, time range and partitions.
+//! Validates the scope of a read: tenant, time range, hash range and partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,10 @@ const READ_ALLOWANCE: u64 = 256 << 10;
 pub(crate) struct Scope {
     pub tenant: TenantId,
     pub range: TimeRange,
+    pub hash_range: HashRange,
     pub partitions: Vec<Arc<Partition>>,
+    /// Maximum number of series that a select may match. 0 means no limit.
+    pub max_series: u64,
     /// The catalog version whose blocks the reader reads in addition to the heads.
     catalog_version: u64,
 }
@@ -38,14 +41,20 @@ impl Scope {
     /// as the reads exist.
     ///
     /// # Errors
-    /// `ReadsOverloaded` if the memory for the snapshots cannot be reserved.
+    /// `ReadsOverloaded` if the memory for the snapshots cannot be reserved. `TooManySeries` if
+    /// more than `max_series` series match.
     pub(crate) fn select(
         &self,
         matchers: &[Matcher],
         permit: &mut ReadPermit,
     ) -> Result<Vec<HeadRead>> {
+        let mut series = 0;
         let select = |partition: &Arc<Partition>| {
-            let selection = partition.find(&self.tenant, matchers, HashRange::ALL);
+            let selection = partition.find(&self.tenant, matchers, self.hash_range);
+            series += selection.len() as u64;
+            if self.max_series > 0 && series > self.max_series {
+                return Err(IngesterError::TooManySeries(self.max_series));
+            }
             match permit.allowance.checked_sub(selection.snapshot_bytes()) {
                 Some(left) => permit.allowance = left,
                 None => permit
@@ -89,7 +98,8 @@ impl Ingester {
             }
         };
         let catalog_version = scope.map_or(0, |scope| scope.catalog_version);
-        Ok(Scope { tenant, range, partitions, catalog_version })
+        let hash_range = convert::read_hash_range(scope.and_then(|scope| scope.hash_range))?;
+        Ok(Scope { tenant, range, hash_range, partitions, max_series: 0, catalog_version })
     }
 
     /// Waits for a permit to hold a snapshot of recent series.

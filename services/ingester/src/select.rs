@@ -34,7 +34,8 @@ impl Ingester {
         request: v1::SelectRequest,
         is_remote: bool,
     ) -> Result<PartStream> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let mut scope = self.read_scope(request.scope.as_ref())?;
+        scope.max_series = request.max_series;
         let matchers = convert::read_matchers(&request.matchers)?;
         let mut permit = self.permit(&scope, "select request").await?;
         let series_sent = self.metrics.series_sent.clone();

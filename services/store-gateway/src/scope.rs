@@ -1,4 +1,4 @@
-//! Validates the scope of a request: tenant, time range and blocks.
+//! Validates the scope of a request: tenant, time range, hash range and blocks.
 
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader};
@@ -34,6 +34,7 @@ impl Gateway {
     ) -> Result<Scope, Status> {
         let (tenant, range) = read_scope(scope.as_ref())?;
         let scope = scope.unwrap_or_default();
+        let hash_range = convert::read_hash_range(scope.hash_range)?;
         let deletions = scope.deletions.iter().map(convert::read_deletion);
         let deletions = deletions.collect::<Result<Vec<_>, _>>()?;
         let (listed, requested) = (scope.blocks, scope.times);
@@ -48,7 +49,8 @@ impl Gateway {
                 times.push(requested);
             }
         }
-        let mut readers = self.readers.get(&tenant, entries);
+        let readers = self.readers.get(&tenant, entries).into_iter();
+        let mut readers: Vec<_> = readers.map(|reader| reader.within(hash_range)).collect();
         if !deletions.is_empty() {
             readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));
         }

@@ -34,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{
-    Exemplar, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
+    Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
 use self::budget::Account;
@@ -81,6 +81,8 @@ pub struct BlockReader {
     inner: Arc<Inner>,
     deletions: Arc<Deletions>,
     gate: ScanGate,
+    /// The series that selects return.
+    hash_range: HashRange,
 }
 
 struct Inner {
@@ -106,7 +108,14 @@ impl BlockReader {
     /// Creates a reader whose caches use the memory budget of `pool`.
     pub fn with_pool(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
         let gate = ScanGate::open(Arc::clone(&pool.budget));
-        Self { inner: Arc::new(Inner::new(pool, entry, files)), deletions: Arc::default(), gate }
+        let inner = Arc::new(Inner::new(pool, entry, files));
+        Self { inner, deletions: Arc::default(), gate, hash_range: HashRange::ALL }
+    }
+
+    /// Restricts the reader's selects and estimates to the series in `hash_range`.
+    #[must_use]
+    pub fn within(self, hash_range: HashRange) -> Self {
+        Self { hash_range, ..self }
     }
 
     /// Returns the block's catalog entry.
@@ -145,13 +154,14 @@ impl BlockReader {
             return stream::empty().boxed();
         }
         let (inner, gate, times) = (Arc::clone(&self.inner), self.gate.clone(), Arc::new(times));
+        let hash_range = self.hash_range;
         let open = async move {
             let ((series, table), chunks) = futures::try_join!(inner.tables(), inner.chunks())?;
             let entry = &inner.entry;
             let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
             let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
             let rows = chunks.rows_for(BATCH_BYTES);
-            let matched = series.find(matchers, gate);
+            let matched = restricted(series.find(matchers, gate), entry, hash_range);
             let matched = matched.map_ok(move |mut matched| {
                 if !hashes.is_empty() {
                     matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
@@ -172,7 +182,8 @@ impl BlockReader {
     }
 
     /// Estimates how much data [`BlockReader::select`] would return, from the row counts of the
-    /// matching series and the average row size.
+    /// matching series and the average row size. Assumes that the series are spread evenly over the
+    /// block's hash range.
     pub async fn estimate(
         &self,
         matchers: Vec<Matcher>,
@@ -191,7 +202,9 @@ impl BlockReader {
             rows += batch.iter().map(|f| u64::try_from(f.rows).unwrap_or(0)).sum::<u64>();
         }
         let all = samples.metadata.metadata().file_metadata().num_rows().max(1) as f64;
-        let share = |whole: u64| (whole as f64 * rows as f64 / all).round() as u64;
+        let in_range = entry.share_in(self.hash_range);
+        estimate.series = (estimate.series as f64 * in_range).round() as u64;
+        let share = |whole: u64| (whole as f64 * in_range * rows as f64 / all).round() as u64;
         // For a rollup, count `samples.parquet` and `rollup.parquet`. Skip `sums.parquet`, which
         // queries rarely read.
         let files = [SAMPLES, ROLLUP].iter().filter_map(|name| entry.files.get(*name));
@@ -434,6 +447,22 @@ impl Inner {
         let (vectors, has_time_masks) = (Arc::clone(&self.vectors), self.entry.resolution != 0);
         Ok(ChunkReader { samples, timestamps, vectors, has_time_masks })
     }
+}
+
+/// Drops the series outside `hash_range` from the series that were found in the block `entry`.
+fn restricted(
+    found: BoxStream<'static, Result<Vec<MatchedSeries>>>,
+    entry: &BlockEntry,
+    hash_range: HashRange,
+) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
+    if hash_range.contains(entry.min_hash) && hash_range.contains(entry.max_hash) {
+        return found;
+    }
+    let restrict = move |mut matched: Vec<MatchedSeries>| {
+        matched.retain(|one| hash_range.contains(one.labels.hash64()));
+        matched
+    };
+    found.map_ok(restrict).boxed()
 }
 
 /// Splits series into batches of about `rows` sample rows each.

@@ -55,7 +55,7 @@ impl BlockReader {
         range: TimeRange,
         needs: RollupNeeds,
     ) -> BoxStream<'static, Result<Vec<EncodedRollup>>> {
-        let Self { inner, deletions, gate } = self.clone();
+        let Self { inner, deletions, gate, hash_range } = self.clone();
         let open = async move {
             let rollups = RollupReader::open(&inner).await?;
             let all = all_parts(rollups.resolution);
@@ -71,7 +71,7 @@ impl BlockReader {
             }
             let rows = rollups.chunks.rows_for(BATCH_BYTES);
             let (series, table) = inner.tables().await?;
-            let matched = series.find(matchers, gate);
+            let matched = super::restricted(series.find(matchers, gate), &inner.entry, hash_range);
             let matched = matched
                 .map_ok(move |matched| stream::iter(split(matched, rows)).map(Ok))
                 .try_flatten();
