@@ -131,6 +131,13 @@ groups:
         annotations:
           summary: "Varve is permanently refusing samples."
           description: "{{ $labels.job }} is refusing samples with the reason {{ $labels.reason }}. Senders do not retry these samples."
+      - alert: VarveReferenceCacheFull
+        expr: sum by (job, instance) (rate(varve_distributor_reference_lookups_total{result="miss"}[10m])) / sum by (job, instance) (rate(varve_distributor_reference_lookups_total[10m])) > 0.1 and sum by (job, instance) (rate(varve_distributor_reference_cache_rejections_total[10m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A distributor's reference cache is too small for the active series."
+          description: "{{ $value | humanizePercentage }} of the series lookups on {{ $labels.instance }} miss the full reference cache. Writes need more CPU, network traffic and WAL space."
       - alert: VarveCardinalitySpike
         expr: max by (job, tenant, sender_cluster, sender_prometheus) (varve_sender_series_growth) > 0
         for: 5m

@@ -1,31 +1,43 @@
 //! The cache of series references, the numeric IDs that ingesters assign to series. For a cached
 //! series, the distributor neither parses nor sends labels.
 //!
-//! The key is the series' *fingerprint*, a 128-bit hash of its encoded labels. Each shard of the
-//! cache has a young and an old map. Entries are inserted into the young map, and a hit in the old
-//! map moves the entry to the young one. When the young map reaches half of the shard's capacity,
-//! it replaces the old map. This evicts unused entries without maintaining an LRU list.
+//! The key is the series' *fingerprint*, a 128-bit hash of its encoded labels. The cache grows and
+//! shrinks with the number of active series: it evicts an entry only when the entry is idle. A full
+//! cache rejects new entries. Scrapes repeat all series in a cycle, so evicting the least recently
+//! used entry would make every lookup a miss.
 //!
 //! Each entry records a hash of the tenant's limits, called the *generation*. An entry from a
 //! different generation counts as a miss.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
-use parking_lot::Mutex;
+use hashbrown::HashTable;
+use parking_lot::{Mutex, MutexGuard};
+use prometheus::{IntCounter, IntGauge};
 
-/// Number of shards. Sharding the cache reduces lock contention between requests.
-const SHARDS: usize = 16;
-/// Size of one hash map slot: a key, an entry and a control byte.
-const SLOT_BYTES: u64 = (size_of::<Key>() + size_of::<Entry>() + 1) as u64;
+/// Number of shards. It keeps lock contention low, and each resize or sweep short.
+const SHARDS: u32 = 256;
+/// Maximum memory per series: a slot, and a five-byte bucket in an index that is at least 7/16 full.
+const BYTES_PER_SERIES: u64 = size_of::<Slot>() as u64 + 12;
+/// Time after which an unused entry is evicted, in seconds. It spans many scrapes, because a
+/// distributor behind a load balancer receives only some of a series' samples.
+const MAX_IDLE_SECONDS: u32 = 30 * 60;
+/// Time after which an unused entry is evicted from a full shard, in seconds.
+const MAX_IDLE_SECONDS_WHEN_FULL: u32 = 5 * 60;
+/// Interval between the sweeps that evict a shard's idle entries, in seconds.
+const SWEEP_INTERVAL_SECONDS: u32 = 60;
+/// The value of [`Slot::used_at`] for a removed entry. The cache's clock starts at 1.
+const REMOVED: u32 = 0;
 
 /// The cached routing information of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))]
 pub(crate) struct Entry {
     /// The reference that the partition's head assigned to the series.
     pub(crate) reference: u64,
-    /// Fingerprint of the metadata that was last sent with the series, or 0 if there was none.
-    pub(crate) metadata: u64,
+    /// The tag of the metadata that was last sent with the series, or 0 if there was none.
+    pub(crate) metadata: u32,
     /// The series' partition. Series in partitions above 65,535 are not cached.
     pub(crate) partition: u16,
     /// The ID of the series' sender.
@@ -47,11 +59,17 @@ impl Entry {
     }
 }
 
-/// A cache key: a 128-bit fingerprint stored as two `u64`s. A `u128` would need 16-byte alignment,
-/// which would increase the combined size of a key and its entry from 40 to 48 bytes.
+/// Shortens a metadata fingerprint for [`Entry::metadata`]. The result is never 0.
+pub(crate) fn metadata_tag(fingerprint: u64) -> u32 {
+    (fingerprint as u32).max(1)
+}
+
+/// A fingerprint as two halves, because a `u128` would align a [`Slot`] to 16 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Key {
+    /// The hash for the shard's index.
     low: u64,
+    /// The hash that selects the shard.
     high: u64,
 }
 
@@ -61,158 +79,233 @@ impl Key {
     }
 }
 
-impl Hash for Key {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.low);
-    }
+struct Slot {
+    key: Key,
+    entry: Entry,
+    /// The time of the last use, or [`REMOVED`].
+    used_at: u32,
 }
 
-/// A pass-through hasher, because fingerprints are already hashes.
-#[derive(Default)]
-struct IdentityHasher(u64);
-
-impl Hasher for IdentityHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for b in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*b);
-        }
-    }
-
-    fn write_u64(&mut self, v: u64) {
-        self.0 = v;
-    }
-}
-
-type Map = HashMap<Key, Entry, BuildHasherDefault<IdentityHasher>>;
-
+/// One shard. The slots are stored densely, so the spare capacity of the hash table costs little.
 #[derive(Default)]
 struct Shard {
-    young: Map,
-    old: Map,
+    slots: Vec<Slot>,
+    /// The position of each slot.
+    index: HashTable<u32>,
+    next_sweep: u32,
+}
+
+/// The metrics that a reference cache updates.
+#[derive(Clone)]
+pub(crate) struct CacheMetrics {
+    pub(crate) entries: IntGauge,
+    pub(crate) rejections: IntCounter,
 }
 
 /// The reference cache of a process.
 pub(crate) struct ReferenceCache {
-    shards: [Mutex<Shard>; SHARDS],
-    /// Maximum number of entries in one map of a shard.
-    capacity: usize,
+    shards: Vec<Mutex<Shard>>,
+    /// Maximum number of slots in one shard.
+    max_slots: usize,
+    created: Instant,
+    /// The cache's clock, in seconds.
+    now: AtomicU32,
+    metrics: CacheMetrics,
 }
 
 impl ReferenceCache {
-    /// Creates a cache that uses at most `bytes`. The calculation assumes that hash maps have a
-    /// power-of-two number of slots and a maximum load factor of 7/8.
-    pub(crate) fn new(bytes: u64) -> Self {
-        let slots = bytes / SLOT_BYTES / SHARDS as u64 / 2;
-        let slots = 1usize << slots.max(8).ilog2();
-        let capacity = slots / 8 * 7;
-        Self { shards: std::array::from_fn(|_| Mutex::default()), capacity }
+    /// Creates an empty cache that grows up to `bytes`.
+    pub(crate) fn new(bytes: u64, now: Instant, metrics: CacheMetrics) -> Self {
+        let max_slots = (bytes / BYTES_PER_SERIES / u64::from(SHARDS)).min(u32::MAX.into());
+        // Stagger the sweeps, so that one request does not perform all of them.
+        let shard = |n| Shard { next_sweep: n % SWEEP_INTERVAL_SECONDS, ..Shard::default() };
+        Self {
+            shards: (0..SHARDS).map(shard).map(Mutex::new).collect(),
+            max_slots: max_slots as usize,
+            created: now,
+            now: AtomicU32::new(1),
+            metrics,
+        }
+    }
+
+    /// Advances the cache's clock, which determines when entries are idle.
+    pub(crate) fn set_time(&self, now: Instant) {
+        let seconds = now.saturating_duration_since(self.created).as_secs() + 1;
+        self.now.fetch_max(u32::try_from(seconds).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
     pub(crate) fn get(&self, fingerprint: u128, generation: u32) -> Option<Entry> {
         let key = Key::new(fingerprint);
-        let mut shard = self.shard(key).lock();
-        if let Some(entry) = shard.young.get(&key) {
-            return Some(*entry).filter(|e| e.generation == generation);
+        let (mut shard, now) = self.lock(key);
+        let slot = shard.find(key)?;
+        if slot.used_at == REMOVED || slot.entry.generation != generation {
+            return None;
         }
-        let entry = shard.old.remove(&key).filter(|e| e.generation == generation)?;
-        shard.put(key, entry, self.capacity);
-        Some(entry)
+        slot.used_at = now;
+        Some(slot.entry)
     }
 
+    /// Adds or replaces an entry. A new entry is rejected if the cache is full.
     pub(crate) fn insert(&self, fingerprint: u128, entry: Entry) {
         let key = Key::new(fingerprint);
-        self.shard(key).lock().put(key, entry, self.capacity);
+        let (mut shard, used_at) = self.lock(key);
+        let slot = Slot { key, entry, used_at };
+        if let Some(existing) = shard.find(key) {
+            *existing = slot;
+        } else if shard.slots.len() < self.max_slots {
+            shard.push(slot, self.max_slots);
+            self.metrics.entries.inc();
+        } else {
+            self.metrics.rejections.inc();
+        }
     }
 
+    /// Removes an entry. The next sweep frees its slot, unless the series is inserted again.
     pub(crate) fn remove(&self, fingerprint: u128) {
         let key = Key::new(fingerprint);
-        let mut shard = self.shard(key).lock();
-        shard.young.remove(&key);
-        shard.old.remove(&key);
+        if let Some(slot) = self.lock(key).0.find(key) {
+            slot.used_at = REMOVED;
+        }
     }
 
-    /// Returns the number of entries.
-    pub(crate) fn len(&self) -> usize {
-        let len = |s: &Mutex<Shard>| {
-            let shard = s.lock();
-            shard.young.len() + shard.old.len()
-        };
-        self.shards.iter().map(len).sum()
-    }
-
-    fn shard(&self, key: Key) -> &Mutex<Shard> {
-        // Use the high half, because the maps hash the low half.
-        &self.shards[key.high as usize % SHARDS]
+    /// Locks a key's shard and sweeps it if a sweep is due. Also returns the time.
+    fn lock(&self, key: Key) -> (MutexGuard<'_, Shard>, u32) {
+        let mut shard = self.shards[(key.high % u64::from(SHARDS)) as usize].lock();
+        let now = self.now.load(Ordering::Relaxed);
+        if now >= shard.next_sweep {
+            let evicted = shard.sweep(now, self.max_slots);
+            self.metrics.entries.sub(i64::try_from(evicted).unwrap_or(i64::MAX));
+        }
+        (shard, now)
     }
 }
 
 impl Shard {
-    fn put(&mut self, key: Key, entry: Entry, capacity: usize) {
-        if self.young.len() >= capacity && !self.young.contains_key(&key) {
-            self.old = std::mem::take(&mut self.young);
+    fn find(&mut self, key: Key) -> Option<&mut Slot> {
+        let position = *self.index.find(key.low, |at| self.slots[*at as usize].key == key)?;
+        self.slots.get_mut(position as usize)
+    }
+
+    fn push(&mut self, slot: Slot, max_slots: usize) {
+        let len = self.slots.len();
+        if len == self.slots.capacity() {
+            // Doubling would leave up to half of the memory unused.
+            self.slots.reserve_exact((len / 8 + 4).min(max_slots - len));
         }
-        self.young.insert(key, entry);
+        self.slots.push(slot);
+        if self.index.len() < self.index.capacity() {
+            self.add_to_index(len);
+        } else {
+            self.rebuild_index();
+        }
+    }
+
+    /// Evicts the idle and removed entries, frees their memory, and returns their number.
+    fn sweep(&mut self, now: u32, max_slots: usize) -> usize {
+        let overdue = (now - self.next_sweep) % SWEEP_INTERVAL_SECONDS;
+        self.next_sweep = (now - overdue).saturating_add(SWEEP_INTERVAL_SECONDS);
+        let len = self.slots.len();
+        let max_idle = if len < max_slots { MAX_IDLE_SECONDS } else { MAX_IDLE_SECONDS_WHEN_FULL };
+        let idle_until = now.saturating_sub(max_idle).max(REMOVED + 1);
+        self.slots.retain(|slot| slot.used_at >= idle_until);
+        let kept = self.slots.len();
+        if kept < len {
+            if self.slots.capacity() > kept + kept / 4 {
+                self.slots.shrink_to_fit();
+            }
+            self.rebuild_index();
+        }
+        len - kept
+    }
+
+    /// Builds an index for the current slots. Unlike a resize, this reads the slots sequentially.
+    fn rebuild_index(&mut self) {
+        self.index = HashTable::with_capacity(self.slots.len());
+        (0..self.slots.len()).for_each(|position| self.add_to_index(position));
+    }
+
+    fn add_to_index(&mut self, position: usize) {
+        let hash = |at: &u32| self.slots[*at as usize].key.low;
+        self.index.insert_unique(hash(&(position as u32)), position as u32, hash);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+    use std::time::Duration;
+
     use super::*;
+
+    fn cache(bytes: u64) -> ReferenceCache {
+        let entries = IntGauge::new("entries", "help").unwrap();
+        let rejections = IntCounter::new("rejections", "help").unwrap();
+        ReferenceCache::new(bytes, Instant::now(), CacheMetrics { entries, rejections })
+    }
 
     fn entry(reference: u64) -> Entry {
         Entry { reference, metadata: 0, partition: 0, sender: 0, generation: 1 }
     }
 
+    /// Looks up `series` at `minute`, inserts the missing ones, and returns the number of hits.
+    fn scrape(cache: &ReferenceCache, minute: u64, series: Range<u64>) -> usize {
+        cache.set_time(cache.created + Duration::from_secs(60 * minute));
+        let is_hit = |n: &u64| {
+            let fingerprint = xxhash_rust::xxh3::xxh3_128(&n.to_le_bytes());
+            let found = cache.get(fingerprint, 1);
+            match found {
+                Some(found) => assert_eq!(found, entry(*n)),
+                None => cache.insert(fingerprint, entry(*n)),
+            }
+            found.is_some()
+        };
+        series.filter(is_hit).count()
+    }
+
+    fn allocated_bytes(cache: &ReferenceCache) -> usize {
+        let bytes = |shard: &Mutex<Shard>| {
+            let shard = shard.lock();
+            shard.slots.capacity() * size_of::<Slot>() + shard.index.allocation_size()
+        };
+        cache.shards.iter().map(bytes).sum()
+    }
+
     #[test]
-    fn entry_cached_under_different_limits_is_a_miss() {
-        let cache = ReferenceCache::new(1 << 20);
+    fn removed_entry_and_entry_cached_under_different_limits_are_misses() {
+        let cache = cache(1 << 20);
         cache.insert(7, entry(1));
         assert_eq!(cache.get(7, 1), Some(entry(1)));
         assert_eq!(cache.get(7, 2), None);
         cache.remove(7);
         assert_eq!(cache.get(7, 1), None);
+        cache.insert(7, entry(2));
+        assert_eq!(cache.get(7, 1), Some(entry(2)));
     }
 
     #[test]
-    fn memory_is_bounded_and_hot_entries_survive() {
-        let bytes = 1 << 20;
-        let cache = ReferenceCache::new(bytes);
-        let key = |i: u128| i.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-        cache.insert(key(0), entry(0));
-        for i in 1..200_000u64 {
-            cache.insert(key(i.into()), entry(i));
-            assert!(cache.get(key(0), 1).is_some(), "evicted after {i} other inserts");
+    fn memory_follows_the_number_of_active_series() {
+        let cache = cache(1 << 30);
+        scrape(&cache, 0, 0..50_000);
+        assert_eq!(scrape(&cache, 20, 0..50_000), 50_000);
+        assert!(allocated_bytes(&cache) < 50_000 * 58, "{}", allocated_bytes(&cache));
+        for minute in [40, 60] {
+            assert_eq!(scrape(&cache, minute, 0..10_000), 10_000);
         }
-        let slots: usize =
-            cache.shards.iter().map(|s| s.lock()).map(|s| slots(&s.young) + slots(&s.old)).sum();
-        assert!(slots as u64 * SLOT_BYTES <= bytes, "{slots} slots");
-        assert_eq!(cache.get(key(1), 1), None);
+        assert_eq!(cache.metrics.entries.get(), 10_000);
+        assert!(allocated_bytes(&cache) < 10_000 * 58, "{}", allocated_bytes(&cache));
     }
 
-    /// Repeated scrapes access all series cyclically, which is the worst case for evicting the
-    /// oldest entry.
     #[test]
-    fn cyclic_access_within_capacity_always_hits() {
-        let cache = ReferenceCache::new(1 << 20);
-        let key = |i: u128| i.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-        // 256 MiB hold 1.8 million series. Allow 10 % for imbalance between shards.
-        let series = 1_800_000 / 256 * 9 / 10;
-        for i in 0..series {
-            cache.insert(key(i), entry(1));
-        }
-        for round in 0..3 {
-            for i in 0..series {
-                assert!(cache.get(key(i), 1).is_some(), "series {i} in round {round}");
-            }
-        }
-    }
-
-    /// Returns the number of slots that a map has allocated.
-    fn slots(map: &Map) -> usize {
-        (map.capacity() * 8 / 7).next_power_of_two()
+    fn full_cache_keeps_its_active_series_and_replaces_idle_ones() {
+        let cache = cache(1 << 20);
+        let capacity = cache.max_slots * cache.shards.len();
+        assert!(capacity > 19_000, "{capacity}");
+        scrape(&cache, 0, 0..40_000);
+        assert_eq!(cache.metrics.rejections.get(), 40_000 - capacity as u64);
+        assert_eq!(scrape(&cache, 1, 0..40_000), capacity);
+        assert!(allocated_bytes(&cache) <= 1 << 20, "{}", allocated_bytes(&cache));
+        // All pods are replaced.
+        scrape(&cache, 7, 40_000..45_000);
+        assert_eq!(scrape(&cache, 8, 40_000..45_000), 5_000);
     }
 }

@@ -17,9 +17,10 @@ pub struct Config {
     /// Value of the `Retry-After` header in 503 responses.
     pub retry_after: HumanDuration,
     /// Maximum size of the cache that maps series to their references, the numeric IDs that
-    /// ingesters accept in place of labels. Each series uses 45 to 90 bytes, and 256MiB holds 1.8
-    /// million series. On a miss, the full labels are sent to the ingester, which costs CPU,
-    /// network traffic and WAL space.
+    /// ingesters accept in place of labels. The cache grows and shrinks with the number of active
+    /// series. It holds one series per 52 bytes, and each replica of an HA pair counts separately.
+    /// Series that do not fit are sent to the ingester with their labels, which costs CPU, network
+    /// traffic and WAL space.
     pub reference_cache_size: ByteSize,
     /// Maximum number of write requests processed concurrently. Other requests are queued fairly
     /// per tenant and fail with 503 after half of `request_timeout`, so that admitted requests have
@@ -39,7 +40,7 @@ impl Default for Config {
             request_timeout: HumanDuration::from_secs(10),
             min_backoff: HumanDuration::from_millis(50),
             retry_after: HumanDuration::from_secs(5),
-            reference_cache_size: ByteSize::memory_share(4),
+            reference_cache_size: ByteSize::memory_share(12),
             max_concurrent: 64,
             max_inflight_bytes: ByteSize::memory_share(8),
         }

@@ -59,7 +59,11 @@ impl Distributor {
     pub(crate) fn new(config: Config, deps: Deps, metrics: Metrics) -> Self {
         let log_interval = Duration::from_secs(10);
         Self {
-            references: ReferenceCache::new(config.reference_cache_size.0),
+            references: ReferenceCache::new(
+                config.reference_cache_size.0,
+                deps.clock.monotonic(),
+                metrics.cache.clone(),
+            ),
             senders: Senders::default(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),
             // `max_inflight_bytes` already bounds the number of waiting requests.

@@ -6,6 +6,7 @@ use varve_service::WriteResult;
 use varve_wire::remote_write::Protocol;
 
 use crate::Reason;
+use crate::cache::CacheMetrics;
 use crate::refusal::Refusals;
 
 /// The distributor's metrics.
@@ -17,7 +18,7 @@ pub struct Metrics {
     refused: IntCounterVec,
     references: IntCounterVec,
     unknown: IntCounter,
-    cached: IntGauge,
+    pub(crate) cache: CacheMetrics,
     dropped: IntCounter,
     retries: IntCounter,
     overloaded: IntCounter,
@@ -89,7 +90,14 @@ impl Metrics {
                 "Cached references that an ingester no longer knew, so that the labels had to be \
                  resent.",
             )?,
-            cached,
+            cache: CacheMetrics {
+                entries: cached,
+                rejections: counter(
+                    "varve_distributor_reference_cache_rejections_total",
+                    "Series that were not cached because the reference cache had reached \
+                     distributor.reference_cache_size.",
+                )?,
+            },
             overloaded: counter(
                 "varve_distributor_overloaded_total",
                 "Write requests rejected because of distributor.max_inflight_bytes or \
@@ -155,10 +163,6 @@ impl Metrics {
 
     pub(crate) fn unknown(&self, n: usize) {
         self.unknown.inc_by(n as u64);
-    }
-
-    pub(crate) fn cached(&self, n: usize) {
-        self.cached.set(i64::try_from(n).unwrap_or(i64::MAX));
     }
 
     pub(crate) fn overloaded(&self) {

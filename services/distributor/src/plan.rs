@@ -12,7 +12,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::remote_write::{DecodeError, RawRequest, RawSeries, TenantFingerprints};
 
 use crate::Limits;
-use crate::cache::{Entry, ReferenceCache};
+use crate::cache::{Entry, ReferenceCache, metadata_tag};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
 use crate::shard::Shards;
@@ -80,8 +80,8 @@ pub(crate) struct Origin {
     /// The index of the series in the request.
     pub(crate) ordinal: u32,
     pub(crate) fingerprint: u128,
-    /// Fingerprint of the series' metadata, or 0 if the metadata is absent or unchanged.
-    pub(crate) metadata: u64,
+    /// The tag of the series' metadata, or 0 if the metadata is absent or unchanged.
+    pub(crate) metadata: u32,
 }
 
 impl Planner<'_> {
@@ -176,10 +176,10 @@ impl Planner<'_> {
     ) {
         let cached_metadata = cached.map_or(0, |k| k.metadata);
         let mut metadata = 0;
-        if let Some(m) = raw.metadata.filter(|m| m.fingerprint != cached_metadata) {
-            metadata = m.fingerprint;
+        if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != cached_metadata) {
+            metadata = metadata_tag(m.fingerprint);
             let family = family(&String::from_utf8_lossy(raw.metric_name()), m.kind).to_owned();
-            if plan.sent_metadata.insert((route.partition, family.clone(), metadata)) {
+            if plan.sent_metadata.insert((route.partition, family.clone(), m.fingerprint)) {
                 self.metadata(plan, route, &family, m.to_metadata());
             }
         }

@@ -83,6 +83,7 @@ impl Distributor {
         from_sender: bool,
     ) -> WriteResult {
         let started = self.clock.monotonic();
+        self.references.set_time(started);
         let written =
             self.process_with_permit(&tenant, &request, from_sender).await.unwrap_or_else(|e| {
                 self.log_error(&tenant, &e);
@@ -90,7 +91,6 @@ impl Distributor {
             });
         let elapsed = self.clock.monotonic().saturating_duration_since(started);
         self.metrics.request(request.protocol(), &written, elapsed.as_secs_f64());
-        self.metrics.cached(self.references.len());
         written
     }
 

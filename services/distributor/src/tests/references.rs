@@ -33,6 +33,27 @@ async fn known_series_are_sent_without_labels() {
 }
 
 #[tokio::test]
+async fn full_cache_is_reported_and_recovers_when_series_become_idle() {
+    let size = varve_runtime::config::ByteSize(64 << 10);
+    let config = Config { reference_cache_size: size, ..config() };
+    let harness = harness_with(1, LimitsPatch::default(), config);
+    for t in [NOW, NOW + 1] {
+        assert_eq!(harness.send(Protocol::V2, &request(3_000, t)).await.samples, 3_000);
+    }
+    let cached = harness.metric("varve_distributor_cached_references");
+    let rejections = harness.metric("varve_distributor_reference_cache_rejections_total");
+    assert_eq!(rejections, 2.0 * (3_000.0 - cached));
+    assert_eq!(count_ids(&harness.fake.seen(0)[1..]).1 as f64, cached);
+    assert!(cached > 1_000.0, "{cached}");
+
+    harness.clock.advance(Duration::from_secs(600));
+    for t in [NOW + 2, NOW + 3] {
+        harness.send_as("team-2", Protocol::V2, &request(4, t)).await;
+    }
+    assert_eq!(count_ids(&harness.fake.seen(0)), (4, 4));
+}
+
+#[tokio::test]
 async fn series_are_shared_by_protocols_but_not_by_tenants() {
     let harness = harness(LimitsPatch::default());
     harness.send(Protocol::V1, &request(5, NOW)).await;
