@@ -8,14 +8,16 @@
 //! selected.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use hashbrown::{HashMap, HashSet};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use varve_block::SORT_LABELS;
 use varve_model::{Labels, Matcher};
 
 use crate::dictionary::{Dictionary, Pair, PairId, Pairs};
+use crate::hash_index::HashIndex;
 use crate::postings::Postings;
 
 /// Size ratio above which a matcher is evaluated by checking the labels of each candidate series
@@ -27,6 +29,9 @@ const PAIR_CHECK_RATIO: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     names: BTreeMap<Arc<str>, BTreeMap<Arc<str>, PairId>>,
+    /// Pair IDs by the hash of their name and value. A lookup is much faster than in `names`.
+    ids: HashIndex<PairId>,
+    hasher: DefaultHashBuilder,
     dictionary: Dictionary,
     /// Postings lists, indexed by pair ID.
     postings: Vec<Postings>,
@@ -39,15 +44,18 @@ pub(crate) struct Index {
 
 impl Index {
     /// Adds a series. Its reference must be higher than all previous ones.
-    pub(crate) fn add(&mut self, reference: u64, labels: &Labels) -> Pairs {
+    pub(crate) fn add(&mut self, reference: u64, pairs: &[PairId]) {
         self.all.push(reference);
-        let ids: Vec<PairId> = labels.iter().map(|(name, value)| self.id(name, value)).collect();
-        for id in &ids {
+        for id in pairs {
             if let Some(postings) = self.postings.get_mut(*id as usize) {
                 postings.push(reference);
             }
         }
-        ids.into()
+    }
+
+    /// Returns the number of series.
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
     }
 
     /// Returns the highest reference in the index, or 0 if the index is empty.
@@ -55,15 +63,17 @@ impl Index {
         self.all.last()
     }
 
-    /// Returns the ID of a label pair, interning it if necessary.
-    fn id(&mut self, name: &str, value: &str) -> PairId {
+    /// Returns the ID of a label pair, interning it if necessary. The caller must add a series that
+    /// has the pair.
+    pub(crate) fn intern(&mut self, name: &str, value: &str) -> PairId {
+        let hash = self.hasher.hash_one((name, value));
+        let is_pair = |pair: &Pair| *pair.value == *value && *pair.name == *name;
+        if let Some(id) = self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(is_pair)) {
+            return id;
+        }
         if !self.names.contains_key(name) {
             self.names.insert(name.into(), BTreeMap::new());
             self.texts += text_memory(name);
-        }
-        let existing = self.names.get(name).and_then(|values| values.get(value));
-        if let Some(id) = existing {
-            return *id;
         }
         let value: Arc<str> = value.into();
         self.texts += text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
@@ -83,6 +93,7 @@ impl Index {
             }
         };
         self.names.entry(name).or_default().insert(value, id);
+        self.ids.insert(hash, id);
         id
     }
 
@@ -103,6 +114,7 @@ impl Index {
             }
             let Some(Pair { name, value }) = self.dictionary.get(id).cloned() else { continue };
             self.dictionary.set(id, None);
+            self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
             self.free.push(id);
             self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
             let Some(values) = self.names.get_mut(&name) else { continue };
@@ -342,19 +354,25 @@ mod tests {
         Labels::from_pairs(pairs.iter().copied()).expect("labels")
     }
 
+    fn add(index: &mut Index, reference: u64, labels: &Labels) -> Pairs {
+        let pairs: Pairs = labels.iter().map(|(name, value)| index.intern(name, value)).collect();
+        index.add(reference, &pairs);
+        pairs
+    }
+
     #[test]
     fn removing_series_removes_unused_label_names() {
         let mut index = Index::default();
         let (a, b) = (of(&[("x", "1"), ("y", "1")]), of(&[("x", "2")]));
         let empty = index.memory();
-        let pairs = index.add(1, &a);
-        let before = index.add(2, &b);
+        let pairs = add(&mut index, 1, &a);
+        let before = add(&mut index, 2, &b);
         index.remove(&[(1, pairs)]);
         assert_eq!(index.names("").map(|(name, _)| name).collect::<Vec<_>>(), ["x"]);
         assert_eq!(index.values("x", "").map(|(value, _)| value).collect::<Vec<_>>(), ["2"]);
         assert_eq!(index.select(&[], |_| None), [2]);
         // The IDs of removed pairs are reused.
-        let pairs = index.add(3, &a);
+        let pairs = add(&mut index, 3, &a);
         assert!(pairs.iter().all(|id| *id < 3), "{pairs:?}");
         assert_eq!(index.dictionary().labels(&pairs), a);
         assert!(index.is(&before, &b) && !index.is(&before, &a));
@@ -386,7 +404,7 @@ mod tests {
 
     fn filled(series: &[Labels]) -> (Index, Vec<Pairs>) {
         let mut index = Index::default();
-        let pairs = series.iter().zip(0u64..).map(|(l, i)| index.add(i, l)).collect();
+        let pairs = series.iter().zip(0u64..).map(|(l, i)| add(&mut index, i, l)).collect();
         (index, pairs)
     }
 

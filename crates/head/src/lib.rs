@@ -30,6 +30,7 @@ mod file;
 mod group_commit;
 mod ha_dedup;
 mod hash_counts;
+mod hash_index;
 mod index;
 mod kind;
 mod label_lookup;

@@ -27,7 +27,7 @@ impl Postings {
     pub(crate) fn push(&mut self, reference: u64) {
         if self.bytes.capacity() - self.bytes.len() < 10 {
             // Grow in small steps, because there are many short lists.
-            self.bytes.reserve_exact(2.max(self.bytes.len() / 8));
+            self.bytes.reserve_exact(16.max(self.bytes.len() / 8));
         }
         put_u64(&mut self.bytes, reference - self.last);
         self.last = reference;

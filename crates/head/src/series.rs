@@ -286,7 +286,7 @@ impl Series {
     pub(crate) fn memory(&self) -> usize {
         let sealed = if self.sealed.is_empty() { 0 } else { 16 + size_of_val(&*self.sealed) };
         // Count the struct, the label pairs and the lookup table entry.
-        let fixed = size_of::<Self>() + 16 + size_of_val(&*self.pairs) + 12;
+        let fixed = size_of::<Self>() + 16 + size_of_val(&*self.pairs) + 20;
         fixed + sealed + self.memory_after(0)
     }
 

@@ -54,21 +54,21 @@ impl SeriesMap {
         page.series.get_mut(at)
     }
 
-    /// Adds a series, replacing any series with the same reference.
-    pub(crate) fn insert(&mut self, series: Series) {
-        let reference = series.reference;
+    /// Returns a series, which is created without labels or samples if it does not exist.
+    pub(crate) fn get_or_insert(&mut self, reference: u64) -> &mut Series {
         let page = self.pages.entry(reference / 64).or_default();
-        match page.at(reference) {
-            Ok(at) => page.series[at] = series,
-            Err(at) => {
-                page.present |= 1 << (reference % 64);
-                if page.series.len() == page.series.capacity() {
-                    page.series.reserve_exact(4.max(page.series.len() / 2).min(64));
-                }
-                page.series.insert(at, series);
-                self.len += 1;
+        let at = page.at(reference).unwrap_or_else(|at| {
+            page.present |= 1 << (reference % 64);
+            let len = page.series.len();
+            if len == page.series.capacity() {
+                // A full page must have no spare capacity, because most pages are full.
+                page.series.reserve_exact(len.max(4).min(64 - len));
             }
-        }
+            page.series.insert(at, Series::new(reference));
+            self.len += 1;
+            at
+        });
+        &mut page.series[at]
     }
 
     pub(crate) fn remove(&mut self, reference: u64) -> Option<Series> {
@@ -114,13 +114,22 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
+    #[test]
+    fn full_page_takes_96_bytes_per_series() {
+        let mut map = SeriesMap::default();
+        for reference in 0..64 {
+            map.get_or_insert(reference);
+        }
+        assert_eq!(map.pages[&0].series.capacity() * size_of::<Series>(), 64 * 96);
+    }
+
     proptest! {
         #[test]
         fn series_map_matches_a_btree_set(steps in proptest::collection::vec((0u64..300, any::<bool>()), 0..300)) {
             let (mut map, mut model) = (SeriesMap::default(), BTreeSet::new());
             for (reference, add) in steps {
                 if add {
-                    map.insert(Series::new(reference));
+                    map.get_or_insert(reference);
                     model.insert(reference);
                 } else {
                     prop_assert_eq!(map.remove(reference).is_some(), model.remove(&reference));

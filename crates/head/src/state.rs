@@ -238,7 +238,7 @@ impl State {
                         None => {
                             let reference = self.next_reference;
                             self.next_reference = self.next_reference.saturating_add(1);
-                            tenant.add(reference, &labels, |_| {});
+                            tenant.add(reference, &labels);
                             reference
                         }
                     };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 use std::sync::{Arc, LazyLock};
 
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::DefaultHashBuilder;
 use smallvec::SmallVec;
 use varve_model::{
     HashRange, Histogram, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS, window_end,
@@ -18,9 +18,10 @@ use crate::RefusalReason;
 use crate::Result;
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
-use crate::dictionary::Pairs;
+use crate::dictionary::{PairId, Pairs};
 use crate::ha_dedup::{ServerId, Writer};
 use crate::hash_counts::HashCounts;
+use crate::hash_index::HashIndex;
 use crate::index::Index;
 use crate::sealed::Files;
 use crate::series::Series;
@@ -40,7 +41,7 @@ const MAX_FAMILIES: usize = 100_000;
 pub(crate) struct Tenant {
     pub(crate) series: SeriesMap,
     /// Series references, keyed by label hash.
-    by_labels: HashTable<u64>,
+    by_labels: HashIndex<u64>,
     pub(crate) index: Index,
     hash_counts: HashCounts,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
@@ -114,7 +115,7 @@ impl Default for Tenant {
     fn default() -> Self {
         Self {
             series: SeriesMap::default(),
-            by_labels: HashTable::new(),
+            by_labels: HashIndex::default(),
             index: Index::default(),
             hash_counts: HashCounts::default(),
             metadata: BTreeMap::new(),
@@ -133,32 +134,33 @@ impl Tenant {
     /// Returns the reference of the series with the given labels.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
         let hash = label_hash(labels);
-        let is = |r: &u64| {
-            let series = self.series.get(*r);
-            series.is_some_and(|s| s.hash == hash && self.index.is(&s.pairs, labels))
-        };
-        self.by_labels.find(hash, is).copied()
+        let is = |r| self.series.get(r).is_some_and(|s| self.index.is(&s.pairs, labels));
+        self.by_labels.find(hash, is)
     }
 
     /// Returns whether a series with the given [`label_hash`] exists.
     pub(crate) fn has_hash(&self, hash: u64) -> bool {
-        let is = |r: &u64| self.series.get(*r).is_some_and(|s| s.hash == hash);
+        let is = |r| self.series.get(r).is_some_and(|s| s.hash == hash);
         self.by_labels.find(hash, is).is_some()
     }
 
-    /// Adds a series. `reference` must be higher than all previous ones. `fill` is called on the
-    /// new series, so that the caller can add data that was loaded from a seal.
-    pub(crate) fn add(&mut self, reference: u64, labels: &Labels, fill: impl FnOnce(&mut Series)) {
-        let hash = label_hash(labels);
-        let mut series = Series::new(reference);
-        (series.hash, series.pairs) = (hash, self.index.add(reference, labels));
+    /// Adds a series. `reference` must be higher than all previous ones.
+    pub(crate) fn add(&mut self, reference: u64, labels: &Labels) {
+        let pairs = labels.iter().map(|(name, value)| self.index.intern(name, value));
+        let pairs: SmallVec<[PairId; 32]> = pairs.collect();
+        self.add_interned(reference, labels, &pairs);
+    }
+
+    /// Adds a series whose labels are already interned as `pairs`. The series keeps any chunks that
+    /// were loaded for its reference.
+    pub(crate) fn add_interned(&mut self, reference: u64, labels: &Labels, pairs: &[PairId]) {
+        let series = self.series.get_or_insert(reference);
+        (series.hash, series.pairs) = (label_hash(labels), pairs.into());
         series.hash_prefix = (labels.hash64() >> (u64::BITS - u16::BITS)) as u16;
-        fill(&mut series);
+        self.index.add(reference, pairs);
+        self.by_labels.insert(series.hash, reference);
         self.hash_counts.add(series.first_hash());
         self.memory += series.memory();
-        self.series.insert(series);
-        let hash_of = |r: &u64| self.series.get(*r).map_or(0, |s| s.hash);
-        self.by_labels.insert_unique(hash, reference, hash_of);
     }
 
     /// Returns the number of series in `range`, in constant time. The result is an upper bound if
@@ -201,13 +203,7 @@ impl Tenant {
             let Some(series) = self.series.remove(*reference) else { continue };
             self.memory = self.memory.saturating_sub(series.memory());
             self.hash_counts.remove(series.first_hash());
-            if let Ok(entry) = self.by_labels.find_entry(series.hash, |r| r == reference) {
-                entry.remove();
-            }
-        }
-        let hash_of = |r: &u64| self.series.get(*r).map_or(0, |s| s.hash);
-        if self.by_labels.len() * 4 < self.by_labels.capacity() {
-            self.by_labels.shrink_to_fit(hash_of);
+            self.by_labels.remove(series.hash, *reference);
         }
         removed.len() as u64
     }

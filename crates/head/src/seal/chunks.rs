@@ -8,6 +8,7 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+use hashbrown::HashMap;
 use varve_disk::{Disk, DiskFile};
 use varve_model::{TenantId, window_end};
 
@@ -58,9 +59,6 @@ impl IndexRow {
         Chunk { kind, count, min, max, last_index, data: Data::Encoded(ChunkPayload::default()) }
     }
 }
-
-/// One tenant's index rows by series, sorted by reference.
-pub(crate) type TenantRows = (TenantId, Vec<(u64, Vec<IndexRow>)>);
 
 /// Writes a new chunk file, ordered by tenant, then by series.
 pub(crate) struct Writer<'a> {
@@ -163,7 +161,12 @@ impl<'a> Writer<'a> {
             for part in [std::mem::take(&mut head), bytes] {
                 index_len += part.len() as u64;
                 index_crc = crc32c::crc32c_append(index_crc, &part);
-                self.pending.extend_from_slice(&part);
+                for bytes in part.chunks(WRITE_BYTES) {
+                    if self.pending.len() >= WRITE_BYTES {
+                        self.flush()?;
+                    }
+                    self.pending.extend_from_slice(bytes);
+                }
             }
             self.flush()?;
         }
@@ -200,19 +203,32 @@ impl<'a> Writer<'a> {
 }
 
 /// Decodes an index. Its chunks must exactly fill the file from the magic bytes to `end`.
-pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, DecodeError> {
+///
+/// Calls `each` with the tenant, the reference and the rows of every series, in file order. After
+/// an error, the caller must discard the rows that it has received.
+pub(crate) fn decode_index(
+    bytes: &[u8],
+    end: u64,
+    mut each: impl FnMut(&TenantId, u64, &[IndexRow]),
+) -> Result<(), DecodeError> {
     let mut r = Reader::new(bytes);
     let mut offset = MAGIC.len() as u64;
-    let mut tenants = Vec::new();
+    let mut rows = Vec::new();
     for _ in 0..r.count(2)? {
         let tenant = take_tenant(&mut r)?;
         let mut reference = 0u64;
-        let mut series = Vec::new();
+        // A bitmap for each run of 64 references.
+        let mut seen: HashMap<u64, u64> = HashMap::new();
         for _ in 0..r.count(2)? {
             let at = r.fail("invalid series reference");
             let step = r.i64()?;
             reference = reference.checked_add_signed(step).filter(|_| step != 0).ok_or(at)?;
-            let mut rows = Vec::new();
+            let (word, bit) = (seen.entry(reference / 64).or_default(), 1 << (reference % 64));
+            if *word & bit != 0 {
+                return Err(r.fail("duplicate series reference"));
+            }
+            *word |= bit;
+            rows.clear();
             for _ in 0..r.count(6)? {
                 let row = decode_row(&mut r, offset)?;
                 offset += u64::from(row.len);
@@ -221,19 +237,13 @@ pub(crate) fn decode_index(bytes: &[u8], end: u64) -> Result<Vec<TenantRows>, De
                 }
                 rows.push(row);
             }
-            series.push((reference, rows));
+            each(&tenant, reference, &rows);
         }
-        series.sort_unstable_by_key(|(reference, _)| *reference);
-        if !series.is_sorted_by(|(a, _), (b, _)| a < b) {
-            return Err(r.fail("duplicate series reference"));
-        }
-        tenants.push((tenant, series));
     }
     if offset != end {
         return Err(r.fail("data section has bytes that belong to no chunk"));
     }
-    r.end()?;
-    Ok(tenants)
+    r.end()
 }
 
 fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, DecodeError> {
@@ -253,12 +263,15 @@ fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, DecodeError> 
 
 /// Opens a chunk file and verifies its footer and index. Also verifies all chunks if `verify` is
 /// set. The caller must fill in the file's sections.
+///
+/// Calls `each` like [`decode_index`].
 pub(crate) fn open(
     disk: &dyn Disk,
     path: &Path,
     id: u64,
     verify: bool,
-) -> Result<(SealFile, Vec<TenantRows>)> {
+    each: impl FnMut(&TenantId, u64, &[IndexRow]),
+) -> Result<SealFile> {
     let file = disk.open(path).map_err(HeadError::io("open", path))?;
     let len = file.len().map_err(HeadError::io("read", path))?;
     let fail = |offset: u64, detail: &str| Err(HeadError::corrupt(path, offset, detail));
@@ -293,10 +306,13 @@ pub(crate) fn open(
     if crc32c::crc32c(&index) != index_crc {
         return fail(at, "index checksum mismatch");
     }
-    let rows = decode_index(&index, at).map_err(malformed(path, at))?;
+    decode_index(&index, at, each).map_err(malformed(path, at))?;
     if verify && samples_crc != checksum(&file, at)? {
         // Find the corrupt chunk, so that the error can report its offset.
-        for row in rows.iter().flat_map(|(_, s)| s).flat_map(|(_, rows)| rows) {
+        let mut rows = Vec::new();
+        decode_index(&index, at, |_, _, more| rows.extend_from_slice(more))
+            .map_err(malformed(path, at))?;
+        for row in rows {
             let bytes = file.read(row.offset, row.len as usize)?;
             if ChunkPayload::unframe(bytes).is_err() {
                 return fail(row.offset, "chunk checksum mismatch");
@@ -304,7 +320,7 @@ pub(crate) fn open(
         }
         return fail(MAGIC.len() as u64, "data section checksum mismatch");
     }
-    Ok((file, rows))
+    Ok(file)
 }
 
 /// Computes the CRC-32C of the data section.

@@ -2,18 +2,21 @@
 //!
 //! Files that the manifest does not list are left over from an interrupted seal and are deleted.
 //! Any corruption fails the load with the file name and offset.
+//!
+//! The chunk files are loaded first, and create series that have no labels yet. The series files
+//! then provide the labels. A series without chunks therefore never enters the index.
 
-use std::collections::{BTreeMap, HashMap};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use varve_disk::Disk;
 use varve_model::TenantId;
 
 use crate::file::SealFile;
-use crate::ha_dedup::Writer;
 use crate::kind::Kind;
-use crate::seal::chunks::{self, TenantRows};
+use crate::seal::chunks::{self, IndexRow};
 use crate::seal::manifest::{self, Manifest};
 use crate::seal::names;
 use crate::seal::series_file;
@@ -29,17 +32,6 @@ pub(crate) struct LoadedSeal {
     pub(crate) state: State,
     pub(crate) sealer: Sealer,
 }
-
-/// The sealed chunks of one series.
-#[derive(Debug)]
-struct LoadedSeries {
-    rows: Vec<Row>,
-    newest: i64,
-    writer: Writer,
-}
-
-/// Loaded series by tenant and reference.
-type LoadedTenants = BTreeMap<TenantId, HashMap<u64, LoadedSeries>>;
 
 /// Loads the last seal in `dir`, creating the directory if necessary.
 pub(crate) fn load(
@@ -79,40 +71,38 @@ pub(crate) fn load(
     state.windows = manifest.windows;
     state.manifest_len = body.len() as u64 + names::WRAP;
 
-    let mut loaded = LoadedTenants::new();
+    state.tenants = manifest.tenants.keys().map(|id| (id.clone(), Tenant::default())).collect();
     // Load the files in the order they were written, because a merged chunk replaces chunks in
     // earlier files.
     manifest.chunks.sort_unstable();
     for id in &manifest.chunks {
         let path = sealer.dir.join(names::chunks(*id));
-        let (file, rows) = chunks::open(&*sealer.disk, &path, *id, verify)?;
-        sealer.chunks.insert(*id, load_chunk_file(&mut state, file, rows, &mut loaded)?);
+        let file = load_chunk_file(&*sealer.disk, &path, *id, verify, &mut state)?;
+        sealer.chunks.insert(*id, file);
     }
-    for (id, stored) in manifest.tenants {
+    // Both maps have the same keys.
+    for (tenant, stored) in state.tenants.values_mut().zip(manifest.tenants.into_values()) {
         for (reference, newest) in stored.newest {
-            if let Some(series) = loaded.get_mut(&id).and_then(|f| f.get_mut(&reference)) {
+            if let Some(series) = tenant.series.get_mut(reference) {
                 series.newest = newest;
             }
         }
-        for (reference, series) in loaded.get_mut(&id).into_iter().flatten() {
-            series.writer = stored.writers.get(*reference);
+        for series in tenant.series.values_mut() {
+            series.writer = stored.writers.get(series.reference);
+            tenant.sealed_until = tenant.sealed_until.max(series.newest);
         }
-        let mut tenant = Tenant::default();
         (tenant.max_time, tenant.out_of_order) = (stored.max_time, stored.out_of_order);
         (tenant.metadata, tenant.released_at) = (stored.metadata, stored.released_at);
         tenant.released_cuts = stored.released_cuts;
-        state.tenants.insert(id, tenant);
     }
     for (id, count) in &manifest.series {
-        let file = load_series(&sealer, *id, *count, &mut state, &mut loaded)?;
+        let file = load_series(&sealer, *id, *count, &mut state)?;
         state.series_len += file.len;
         sealer.series.push(file);
     }
-    if let Some((tenant, series)) = loaded.iter().find(|(_, series)| !series.is_empty()) {
-        let detail = format!(
-            "{} series of tenant {tenant} have chunks but are in no series file",
-            series.len()
-        );
+    if let Some((id, tenant)) = state.tenants.iter().find(|(_, t)| t.series.len() > t.index.len()) {
+        let count = tenant.series.len() - tenant.index.len();
+        let detail = format!("{count} series of tenant {id} have chunks but are in no series file");
         return Err(HeadError::corrupt(&path, 8, detail));
     }
     remove_orphans(&sealer)?;
@@ -120,70 +110,77 @@ pub(crate) fn load(
     Ok(LoadedSeal { state, sealer })
 }
 
-/// Adds a chunk file to the partition's file table, and adds the file's chunks to their series in
-/// `loaded`.
-///
-/// Chunks of released cuts are skipped. A merged chunk replaces the chunks that it was merged from.
+/// Adds a chunk file to the partition's file table, and adds the file's chunks to their series.
 fn load_chunk_file(
+    disk: &dyn Disk,
+    path: &Path,
+    id: u64,
+    verify: bool,
     state: &mut State,
-    mut file: SealFile,
-    tenants: Vec<TenantRows>,
-    loaded: &mut LoadedTenants,
 ) -> Result<Arc<SealFile>> {
-    let State { files, windows, .. } = state;
-    let fail = |path, offset, detail: &str| HeadError::corrupt(path, offset, detail);
-    let slot = files
-        .free()
-        .ok_or_else(|| fail(&file.path, 0, "too many sealed files (the limit is 65,536)"))?;
-    let mut sections = Sections::new(windows.clone());
-    let mut merged_rows: Vec<Row> = Vec::new();
-    for (tenant, series) in tenants {
-        let tenant_series = loaded.entry(tenant).or_default();
-        for (reference, rows) in series {
-            for index_row in rows {
-                let chunk = index_row.chunk();
-                let section = sections.of(&chunk);
-                let cut = windows.cut_at(chunk.window(), chunk.last_index);
-                let cut = cut.map(|c| (c.index, c.released));
-                if cut.is_some_and(|(_, released)| released) {
-                    continue;
-                }
-                let at = (index_row.offset, index_row.len);
-                let row = section.and_then(|s| Row::new(&chunk, (slot, s), at));
-                let row =
-                    row.ok_or_else(|| fail(&file.path, index_row.offset, "chunk is too large"))?;
-                if cut.is_none() {
-                    windows.add_uncut(chunk.window(), u64::from(index_row.count));
-                }
-                let one = tenant_series.entry(reference).or_insert(LoadedSeries {
-                    rows: Vec::new(),
-                    newest: i64::MIN,
-                    writer: Writer::default(),
-                });
-                if index_row.merged {
-                    let key = (chunk.kind, chunk.window(), cut.map(|(index, _)| index));
-                    let replaced =
-                        one.rows.extract_if(.., |r| section_key(files, windows, r) == Some(key));
-                    merged_rows.extend(replaced);
-                }
-                if chunk.kind != Kind::Exemplar {
-                    one.newest = one.newest.max(chunk.max);
-                }
-                one.rows.push(row);
-            }
+    let too_many = || HeadError::corrupt(path, 0, "too many sealed files (the limit is 65,536)");
+    let slot = state.files.free().ok_or_else(too_many)?;
+    let mut sections = Sections::new(state.windows.clone());
+    let mut loaded = Ok(());
+    let mut file = chunks::open(disk, path, id, verify, |tenant, reference, rows| {
+        if loaded.is_ok() {
+            loaded = load_rows(state, (path, slot, &mut sections), (tenant, reference), rows);
         }
-    }
-    for row in merged_rows {
-        if let Some(section) = files.section(&row)
-            && windows.cut_at(section.window, section.index).is_none()
-        {
-            windows.take_uncut(section.window, u64::from(row.count()));
-        }
-    }
+    })?;
+    loaded?;
     file.sections = sections.finish();
     let file = Arc::new(file);
-    files.set(slot, Arc::clone(&file));
+    state.files.set(slot, Arc::clone(&file));
     Ok(file)
+}
+
+/// Adds the chunks that one file has of a series.
+///
+/// Chunks of released cuts are skipped. A merged chunk replaces the chunks that it was merged from.
+fn load_rows(
+    State { files, windows, tenants, .. }: &mut State,
+    (path, slot, sections): (&Path, u16, &mut Sections),
+    (id, reference): (&TenantId, u64),
+    index_rows: &[IndexRow],
+) -> Result<()> {
+    let unknown = || HeadError::corrupt(path, 0, format!("tenant {id} is not in the manifest"));
+    let tenant = tenants.get_mut(id).ok_or_else(unknown)?;
+    let mut rows: SmallVec<[Row; 8]> = SmallVec::new();
+    rows.extend_from_slice(tenant.series.get(reference).map_or(&[], |series| &series.sealed));
+    let mut newest = i64::MIN;
+    for index_row in index_rows {
+        let chunk = index_row.chunk();
+        let section = sections.of(&chunk);
+        let cut = windows.cut_at(chunk.window(), chunk.last_index).map(|c| (c.index, c.released));
+        if cut.is_some_and(|(_, released)| released) {
+            continue;
+        }
+        let at = (index_row.offset, index_row.len);
+        let row = section.and_then(|section| Row::new(&chunk, (slot, section), at));
+        let row = row.ok_or_else(|| HeadError::corrupt(path, at.0, "chunk is too large"))?;
+        let mut replaced_samples = 0;
+        if index_row.merged {
+            let key = (chunk.kind, chunk.window(), cut.map(|(index, _)| index));
+            rows.retain(|old| {
+                let is_replaced = section_key(files, windows, old) == Some(key);
+                replaced_samples += if is_replaced { u64::from(old.count()) } else { 0 };
+                !is_replaced
+            });
+        }
+        if cut.is_none() {
+            windows.add_uncut(chunk.window(), u64::from(chunk.count));
+            windows.take_uncut(chunk.window(), replaced_samples);
+        }
+        if chunk.kind != Kind::Exemplar {
+            newest = newest.max(chunk.max);
+        }
+        rows.push(row);
+    }
+    if !rows.is_empty() {
+        let series = tenant.series.get_or_insert(reference);
+        (series.sealed, series.newest) = (rows.as_slice().into(), series.newest.max(newest));
+    }
+    Ok(())
 }
 
 /// Returns the kind, the window and the cut's log index for a chunk in a file that is already
@@ -194,31 +191,23 @@ fn section_key(files: &Files, windows: &Windows, row: &Row) -> Option<(Kind, i64
     Some((section.kind, section.window, cut))
 }
 
-/// Loads a series file and adds the series that still have chunks.
-fn load_series(
-    sealer: &Sealer,
-    id: u64,
-    count: u64,
-    state: &mut State,
-    loaded: &mut LoadedTenants,
-) -> Result<SeriesFile> {
+/// Loads a series file and indexes the series that still have chunks.
+fn load_series(sealer: &Sealer, id: u64, count: u64, state: &mut State) -> Result<SeriesFile> {
     let path = sealer.dir.join(names::series(id));
     let body = names::unwrap(&*sealer.disk, &path, series_file::MAGIC)?
         .ok_or_else(|| HeadError::corrupt(&path, 0, "the file is missing"))?;
     let State { tenants, next_reference, .. } = state;
     let mut sorted = true;
-    let decoded = series_file::decode(&body, *next_reference, |id, reference, labels| {
-        let Some(one) = loaded.get_mut(id).and_then(|f| f.remove(&reference)) else { return };
+    let decoded = series_file::decode(&body, *next_reference, |id, reference, mut stored| {
         let Some(tenant) = tenants.get_mut(id) else { return };
+        let series = tenant.series.get_mut(reference).filter(|series| !series.labels_sealed);
+        let Some(series) = series else { return };
+        series.labels_sealed = true;
         sorted &= tenant.index.last() < reference;
-        if !sorted {
-            return;
+        if sorted {
+            let pairs = stored.intern(&mut tenant.index);
+            tenant.add_interned(reference, &stored.labels(), &pairs);
         }
-        tenant.sealed_until = tenant.sealed_until.max(one.newest);
-        tenant.add(reference, &labels, |series| {
-            (series.newest, series.labels_sealed) = (one.newest, true);
-            (series.sealed, series.writer) = (one.rows.into(), one.writer);
-        });
     });
     let decoded = decoded.map_err(names::malformed(&path, 8))?;
     if !sorted {

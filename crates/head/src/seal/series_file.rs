@@ -4,17 +4,19 @@
 //! A label pair is written out at its first use and referenced by number afterwards. The numbers
 //! are local to the file. No file is created if there are no series.
 
-use std::collections::HashMap;
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
+use smallvec::SmallVec;
 use varve_disk::{Disk, DiskFile};
 use varve_model::{Labels, TenantId};
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
 use crate::dictionary::{Dictionary, PairId};
 use crate::entry::take_tenant;
+use crate::index::Index;
 use crate::{HeadError, Result};
 
 pub(crate) const MAGIC: &[u8; 8] = b"VRVSERS2";
@@ -135,18 +137,51 @@ impl<'a> SeriesWriter<'a> {
     }
 }
 
+/// A label pair of a series file.
+struct FilePair<'a> {
+    name: &'a str,
+    value: &'a str,
+    /// The pair's ID in the tenant's dictionary, once a loaded series has used the pair.
+    id: Option<PairId>,
+}
+
+/// The labels of one series in a series file.
+pub(crate) struct FileLabels<'a, 'file> {
+    /// Positions in `pairs`.
+    numbers: &'a [usize],
+    pairs: &'a mut [FilePair<'file>],
+}
+
+impl FileLabels<'_, '_> {
+    /// Builds the label set.
+    pub(crate) fn labels(&self) -> Labels {
+        Labels::from_sorted(
+            self.numbers.iter().map(|n| (self.pairs[*n].name, self.pairs[*n].value)),
+        )
+    }
+
+    /// Returns the pair IDs in the tenant's `index`. Each pair of the file is looked up only once.
+    pub(crate) fn intern(&mut self, index: &mut Index) -> SmallVec<[PairId; 32]> {
+        let id = |number: &usize| {
+            let FilePair { name, value, id } = &mut self.pairs[*number];
+            *id.get_or_insert_with(|| index.intern(name, value))
+        };
+        self.numbers.iter().map(id).collect()
+    }
+}
+
 /// Decodes the body of a series file, calling `each` for every series. Returns the number of
 /// series.
 pub(crate) fn decode(
     bytes: &[u8],
     next_reference: u64,
-    mut each: impl FnMut(&TenantId, u64, Labels),
+    mut each: impl FnMut(&TenantId, u64, FileLabels<'_, '_>),
 ) -> std::result::Result<u64, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut count = 0;
     while r.remaining() > 0 {
         let tenant = take_tenant(&mut r)?;
-        let mut pairs: Vec<(&str, &str)> = Vec::new();
+        let (mut pairs, mut numbers) = (Vec::new(), Vec::new());
         let mut reference = 0u64;
         loop {
             let at = r.fail("series reference is out of range");
@@ -156,28 +191,34 @@ pub(crate) fn decode(
             }
             reference = reference.checked_add(step).filter(|r| *r < next_reference).ok_or(at)?;
             let at = r.fail("invalid label set");
-            let labels = (0..r.count(1)?).map(|_| take_pair(&mut r, &mut pairs));
-            let labels = labels.collect::<std::result::Result<Vec<_>, _>>()?;
-            let is_text = |s: &str| !s.is_empty() && s.len() < MAX_TEXT;
-            let valid = labels.iter().all(|(name, value)| is_text(name) && is_text(value));
-            if !valid || !labels.is_sorted_by(|a, b| a.0 < b.0) {
+            numbers.clear();
+            for _ in 0..r.count(1)? {
+                numbers.push(take_pair(&mut r, &mut pairs)?);
+            }
+            if !numbers.is_sorted_by(|a, b| pairs[*a].name < pairs[*b].name) {
                 return Err(at);
             }
-            each(&tenant, reference, Labels::from_sorted(labels.into_iter()));
+            each(&tenant, reference, FileLabels { numbers: &numbers, pairs: &mut pairs });
             count += 1;
         }
     }
     Ok(count)
 }
 
+/// Reads a pair and returns its position in `pairs`. A new pair is added to `pairs`.
 fn take_pair<'a>(
     r: &mut Reader<'a>,
-    pairs: &mut Vec<(&'a str, &'a str)>,
-) -> std::result::Result<(&'a str, &'a str), DecodeError> {
+    pairs: &mut Vec<FilePair<'a>>,
+) -> std::result::Result<usize, DecodeError> {
     let at = r.fail("label pair index is out of range");
-    let number = usize::try_from(r.u64()?).map_err(|_| at.clone())?;
+    let number = usize::try_from(r.u64()?).ok().filter(|n| *n <= pairs.len()).ok_or(at)?;
     if number == pairs.len() {
-        pairs.push((r.str()?, r.str()?));
+        let at = r.fail("invalid label set");
+        let (name, value) = (r.str()?, r.str()?);
+        if [name, value].iter().any(|text| text.is_empty() || text.len() >= MAX_TEXT) {
+            return Err(at);
+        }
+        pairs.push(FilePair { name, value, id: None });
     }
-    pairs.get(number).copied().ok_or(at)
+    Ok(number)
 }

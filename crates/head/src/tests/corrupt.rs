@@ -116,14 +116,12 @@ fn chunk_index_rejects_duplicate_or_invalid_references() {
         for step in [2, 4, last] {
             bytes.extend([step, 1, 0, 3, 2, 4, 9, 9]);
         }
-        decode_chunk_index(&bytes, 8 + 3 * 9)
+        let mut references = Vec::new();
+        decode_chunk_index(&bytes, 8 + 3 * 9, |_, reference, _| references.push(reference))
+            .map(|()| references)
     };
-    let references = |last| {
-        let series = index(last).unwrap().remove(0).1;
-        series.into_iter().map(|(reference, _)| reference).collect::<Vec<_>>()
-    };
-    assert_eq!(references(1), [1, 2, 3]);
-    assert_eq!(references(2), [1, 3, 4]);
+    assert_eq!(index(1).unwrap(), [1, 3, 2]);
+    assert_eq!(index(2).unwrap(), [1, 3, 4]);
     for last in [0, 3, 9] {
         assert!(index(last).is_err(), "{last}");
     }
@@ -132,7 +130,7 @@ fn chunk_index_rejects_duplicate_or_invalid_references() {
 proptest! {
     #[test]
     fn arbitrary_index_and_series_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = decode_chunk_index(&bytes, 1 << 20);
+        let _ = decode_chunk_index(&bytes, 1 << 20, |_, _, _| {});
         let _ = decode_series(&bytes, u64::MAX, |_, _, _| {});
     }
 
@@ -143,10 +141,10 @@ proptest! {
         for _ in 0..2 {
             bytes.extend([0, 3, 2, 4, 9, 5]);
         }
-        prop_assert!(decode_chunk_index(&bytes, 18).is_ok());
+        prop_assert!(decode_chunk_index(&bytes, 18, |_, _, _| ()).is_ok());
         let at = at % bytes.len();
         bytes[at] = to;
         bytes.truncate(cut);
-        let _ = decode_chunk_index(&bytes, 18);
+        let _ = decode_chunk_index(&bytes, 18, |_, _, _| {});
     }
 }
