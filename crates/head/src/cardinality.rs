@@ -12,14 +12,8 @@ use parking_lot::RwLock;
 use varve_model::{METRIC_NAME, TenantId};
 use varve_wire::v1::{Cardinality, NamedCount};
 
-use crate::kind::Kind;
-use crate::sealed::Files;
-use crate::series::Series;
+use crate::series_map::PAGES_PER_LOCK;
 use crate::state::State;
-
-/// Number of `SeriesMap` pages, with up to 64 series each, that are counted while the state lock is
-/// held. Tests use a smaller value.
-const PAGES_PER_LOCK: usize = if cfg!(test) { 1 } else { 32 };
 
 /// The names with the highest counts seen so far. On a tie, the name that was seen first is kept.
 struct TopK {
@@ -80,7 +74,9 @@ pub(crate) fn count(state: &RwLock<State>, tenant: &TenantId, limit: usize) -> C
     for pages in pages.chunks(PAGES_PER_LOCK) {
         let state = state.read();
         let Some(tenant) = state.tenants.get(tenant) else { continue };
-        for (first, last) in tenant.series.in_pages(pages).flat_map(|s| spans(s, &state.files)) {
+        for (first, last) in
+            tenant.series.in_pages(pages).flat_map(|s| s.sample_spans(&state.files))
+        {
             out.chunks += 1;
             out.min_time = Some(out.min_time.map_or(first, |min| min.min(first)));
             out.max_time = out.max_time.max(Some(last));
@@ -116,11 +112,4 @@ pub(crate) fn active(
         (id, count)
     };
     large.into_iter().map(count).collect()
-}
-
-/// Returns the first and last timestamps of each chunk and buffer that holds samples of `series`.
-fn spans<'a>(series: &'a Series, files: &'a Files) -> impl Iterator<Item = (i64, i64)> + 'a {
-    let closed = series.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
-    let open = [&series.open, &series.late].into_iter().flatten();
-    closed.map(|(_, min, max)| (min, max)).chain(open.filter_map(|buffer| buffer.span()))
 }

@@ -8,15 +8,17 @@
 
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use varve_block::{BlockError, merge};
 use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, TenantId, TimeRange};
 
 use crate::chunk::Chunk;
+use crate::dictionary::Pairs;
 use crate::kind::Kind;
 use crate::series::Series;
+use crate::series_map::PAGES_PER_LOCK;
 use crate::state::State;
 use crate::task::Shared;
-use crate::tenant::Tenant;
 use crate::{Cut, HeadError, Result, exemplars};
 
 /// Number of series fetched from the head's state at a time.
@@ -64,14 +66,16 @@ impl CutBounds {
 
     fn contains_any(&self, state: &State, series: &Series) -> bool {
         let sealed = series.sealed.iter().filter_map(|row| state.files.section(row));
+        let of_cut = |c: &Chunk| self.contains(c.window(), c.last_index);
         sealed.into_iter().any(|s| self.contains(s.window, s.index))
-            || series.unsealed().iter().any(|c| self.contains(c.window(), c.last_index))
+            || series.unsealed().iter().any(of_cut)
+            || series.buffers_before(self.before).iter().any(of_cut)
     }
 }
 
 impl CutRead {
     pub(crate) fn new(shared: Arc<Shared>, cut: Cut, tenant: TenantId) -> Result<Self> {
-        let references = shared.state.read().cut_references(&cut, &tenant)?.into_iter();
+        let references = cut.references(&shared.state, &tenant)?.into_iter();
         Ok(Self { shared, cut, tenant, references, slice: Vec::new().into_iter() })
     }
 
@@ -86,7 +90,8 @@ impl CutRead {
         let series = references.into_iter().filter_map(|r| tenant.series.get(r));
         let fetched = series.map(|s| {
             let labels = tenant.index.dictionary().labels(&s.pairs);
-            (labels, s.closed(&state.files).filter(of_cut).collect())
+            let chunks = s.closed(&state.files).chain(s.buffers_before(bounds.before));
+            (labels, chunks.filter(of_cut).collect())
         });
         self.slice = fetched.collect::<Vec<_>>().into_iter();
         Ok(())
@@ -132,27 +137,52 @@ impl Cut {
     fn not_found(&self) -> HeadError {
         HeadError::NoCut { window_end: self.window_end, number: self.number }
     }
+
+    /// Returns the sorted tenants that have samples or exemplars in the cut.
+    pub(crate) fn tenants(&self, state: &RwLock<State>) -> Vec<TenantId> {
+        let mut tenants: Vec<TenantId> = state.read().tenants.keys().cloned().collect();
+        tenants.retain(|id| self.scan(state, id).map_while(Result::ok).any(|s| !s.is_empty()));
+        tenants
+    }
+
+    /// Returns the references of a tenant's series in the cut, in block order.
+    fn references(&self, state: &RwLock<State>, tenant: &TenantId) -> Result<Vec<u64>> {
+        // The ranks stay valid without the lock, because the cut's series keep their pairs.
+        let (ranks, count) = {
+            let state = state.read();
+            state.bounds(self).ok_or_else(|| self.not_found())?;
+            let Some(tenant) = state.tenants.get(tenant) else { return Ok(Vec::new()) };
+            (tenant.index.ranks(), tenant.series.len())
+        };
+        let mut series = Vec::with_capacity(count);
+        for slice in self.scan(state, tenant) {
+            series.extend(slice?.into_iter().map(|(r, pairs)| (ranks.key(&pairs), pairs, r)));
+        }
+        series.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| ranks.compare(&a.1, &b.1)));
+        Ok(series.iter().map(|(.., reference)| *reference).collect())
+    }
+
+    /// Returns the references and labels of a tenant's series in the cut. Each item takes the lock
+    /// briefly.
+    fn scan<'a>(
+        &'a self,
+        state: &'a RwLock<State>,
+        tenant: &'a TenantId,
+    ) -> impl Iterator<Item = Result<Vec<(u64, Pairs)>>> + 'a {
+        let pages = state.read().tenants.get(tenant).map(|t| t.series.pages()).unwrap_or_default();
+        (0..pages.len()).step_by(PAGES_PER_LOCK).map(move |first| {
+            let pages = &pages[first..pages.len().min(first + PAGES_PER_LOCK)];
+            let state = state.read();
+            let bounds = state.bounds(self).ok_or_else(|| self.not_found())?;
+            let series =
+                state.tenants.get(tenant).into_iter().flat_map(|t| t.series.in_pages(pages));
+            let series = series.filter(|series| bounds.contains_any(&state, series));
+            Ok(series.map(|series| (series.reference, Arc::clone(&series.pairs))).collect())
+        })
+    }
 }
 
 impl State {
-    pub(crate) fn cut_tenants(&self, cut: &Cut) -> Vec<TenantId> {
-        let Some(bounds) = self.bounds(cut) else { return Vec::new() };
-        let holds = |t: &Tenant| t.series.values().any(|s| bounds.contains_any(self, s));
-        self.tenants.iter().filter(|(_, t)| holds(t)).map(|(id, _)| id.clone()).collect()
-    }
-
-    /// Returns the references of a tenant's series in a cut, in block order.
-    fn cut_references(&self, cut: &Cut, tenant: &TenantId) -> Result<Vec<u64>> {
-        let bounds = self.bounds(cut).ok_or_else(|| cut.not_found())?;
-        let Some(tenant) = self.tenants.get(tenant) else { return Ok(Vec::new()) };
-        let ranks = tenant.index.ranks();
-        let series = tenant.series.values().filter(|s| bounds.contains_any(self, s));
-        let mut keys: Vec<(Box<[u32]>, u64)> =
-            series.map(|s| (ranks.key(&s.pairs), s.reference)).collect();
-        keys.sort_unstable();
-        Ok(keys.into_iter().map(|(_, reference)| reference).collect())
-    }
-
     /// Returns the bounds of a cut, or `None` if it does not exist or has been released.
     fn bounds(&self, cut: &Cut) -> Option<CutBounds> {
         let cuts = &self.windows.by_end.get(&cut.window_end)?.cuts;

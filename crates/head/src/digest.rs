@@ -24,9 +24,23 @@ pub struct SealDigest {
 #[derive(Debug, Default)]
 pub(crate) struct Digest {
     running: u64,
-    series: u64,
     done: Option<SealDigest>,
     done_at: Option<Instant>,
+}
+
+/// The digest of a `Seal` entry whose series are still being added.
+#[derive(Debug)]
+pub(crate) struct PartialDigest {
+    index: u64,
+    batches: u64,
+    series: u64,
+}
+
+impl PartialDigest {
+    /// Adds a series that exists at the time of the seal. The order of calls does not matter.
+    pub(crate) fn series(&mut self, reference: u64, newest: i64) {
+        self.series = self.series.wrapping_add(hash([reference, newest.cast_unsigned()]));
+    }
 }
 
 impl Digest {
@@ -50,21 +64,16 @@ impl Digest {
         ]);
     }
 
-    /// Adds a series that exists at the time of a seal to the running digest. The order of calls
-    /// does not matter.
-    pub(crate) fn series(&mut self, reference: u64, newest: i64) {
-        self.series = self.series.wrapping_add(hash([reference, newest.cast_unsigned()]));
+    /// Ends the running digest at the `Seal` entry at log index `index`, which was applied at `now`.
+    pub(crate) fn seal(&mut self, index: u64, now: Instant) -> PartialDigest {
+        let ended = std::mem::replace(self, Self { done_at: Some(now), ..Self::default() });
+        PartialDigest { index, batches: ended.running, series: 0 }
     }
 
-    /// Completes the digest at a `Seal` entry and starts the next one.
-    pub(crate) fn seal(&mut self, index: u64) {
-        let value = hash([self.running, self.series]);
-        *self = Self { done: Some(SealDigest { index, value }), ..Self::default() };
-    }
-
-    /// Records when the last digest was completed.
-    pub(crate) fn sealed_at(&mut self, now: Instant) {
-        self.done_at = Some(now);
+    /// Records the digest of the last `Seal` entry, after all its series have been added.
+    pub(crate) fn complete(&mut self, digest: &PartialDigest) {
+        let value = hash([digest.batches, digest.series]);
+        self.done = Some(SealDigest { index: digest.index, value });
     }
 
     /// Returns the digest of the last `Seal` entry if it was applied at most `time` ago.

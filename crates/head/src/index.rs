@@ -7,6 +7,7 @@
 //! empty string are therefore applied last, as filters on the series that the other matchers
 //! selected.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Bound;
@@ -16,7 +17,7 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use varve_block::SORT_LABELS;
 use varve_model::{Labels, Matcher};
 
-use crate::dictionary::{Dictionary, Pair, PairId, Pairs};
+use crate::dictionary::{Dictionary, Pair, PairId};
 use crate::hash_index::HashIndex;
 use crate::postings::Postings;
 
@@ -24,6 +25,9 @@ use crate::postings::Postings;
 /// instead of intersecting postings. The ratio is the length of the matcher's postings divided by
 /// the number of candidates.
 const PAIR_CHECK_RATIO: usize = 16;
+/// Number of checked references at which a call of [`Index::purge`] starts no further list. Tests
+/// use a smaller value.
+const PURGE_REFERENCES: usize = if cfg!(test) { 2 } else { 1 << 16 };
 
 /// An inverted index from label pairs to series.
 #[derive(Debug, Default)]
@@ -40,6 +44,10 @@ pub(crate) struct Index {
     all: Postings,
     /// Memory used by label names, values and their map entries, in bytes.
     texts: usize,
+    /// Memory used by the references in `postings`, in bytes.
+    lists: usize,
+    /// The pairs whose postings lists may have references of removed series.
+    unpurged: Vec<PairId>,
 }
 
 impl Index {
@@ -48,7 +56,9 @@ impl Index {
         self.all.push(reference);
         for id in pairs {
             if let Some(postings) = self.postings.get_mut(*id as usize) {
+                self.lists -= postings.memory() - size_of::<Postings>();
                 postings.push(reference);
+                self.lists += postings.memory() - size_of::<Postings>();
             }
         }
     }
@@ -97,33 +107,49 @@ impl Index {
         id
     }
 
-    /// Removes series. `removed` must be sorted by reference.
-    pub(crate) fn remove(&mut self, removed: &[(u64, Pairs)]) {
-        self.all = self.all.without(removed.iter().map(|(r, _)| *r));
-        let mut touched: HashMap<PairId, Vec<u64>> = HashMap::new();
-        for (reference, pairs) in removed {
-            for id in pairs.iter() {
-                touched.entry(*id).or_default().push(*reference);
+    /// Removes the series that has the given pairs, and frees the pairs that no other series has.
+    /// The series' reference stays in the other postings lists until [`Index::purge`] drops it.
+    pub(crate) fn remove(&mut self, pairs: &[PairId]) {
+        self.all.count_removal();
+        for id in pairs {
+            let Some(postings) = self.postings.get_mut(*id as usize) else { continue };
+            let is_first = postings.count_removal();
+            if postings.len() == 0 {
+                self.lists -= std::mem::take(postings).memory() - size_of::<Postings>();
+                self.free_pair(*id);
+            } else if is_first {
+                self.unpurged.push(*id);
             }
         }
-        for (id, removed) in touched {
-            let Some(postings) = self.postings.get_mut(id as usize) else { continue };
-            *postings = postings.without(removed.into_iter());
-            if postings.len() > 0 {
-                continue;
-            }
-            let Some(Pair { name, value }) = self.dictionary.get(id).cloned() else { continue };
-            self.dictionary.set(id, None);
-            self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
-            self.free.push(id);
-            self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
-            let Some(values) = self.names.get_mut(&name) else { continue };
-            values.remove(&value);
-            if values.is_empty() {
-                self.names.remove(&name);
-                self.texts -= text_memory(&name);
+    }
+
+    fn free_pair(&mut self, id: PairId) {
+        let Some(Pair { name, value }) = self.dictionary.get(id).cloned() else { return };
+        self.dictionary.set(id, None);
+        self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
+        self.free.push(id);
+        self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
+        let Some(values) = self.names.get_mut(&name) else { return };
+        values.remove(&value);
+        if values.is_empty() {
+            self.names.remove(&name);
+            self.texts -= text_memory(&name);
+        }
+    }
+
+    /// Drops the references of removed series from a few postings lists. Returns whether lists
+    /// remain.
+    pub(crate) fn purge(&mut self, exists: impl Fn(u64) -> bool) -> bool {
+        let mut checked = self.all.purge(&exists);
+        while checked < PURGE_REFERENCES {
+            let Some(id) = self.unpurged.pop() else { return false };
+            if let Some(postings) = self.postings.get_mut(id as usize) {
+                self.lists -= postings.memory() - size_of::<Postings>();
+                checked += 1 + postings.purge(&exists);
+                self.lists += postings.memory() - size_of::<Postings>();
             }
         }
+        true
     }
 
     /// Returns the dictionary. A clone of it can resolve pairs without the lock.
@@ -172,12 +198,14 @@ impl Index {
     /// which blocks store series, without comparing strings.
     pub(crate) fn ranks(&self) -> Ranks {
         let mut ranks = vec![(0, 0); self.dictionary.len()];
-        let pairs =
-            self.names.iter().flat_map(|(name, values)| values.values().map(move |v| (name, v)));
-        for (rank, (name, id)) in (1u32..).zip(pairs) {
+        let mut rank = 0;
+        for (name, values) in &self.names {
             let sort_position = SORT_LABELS.iter().position(|s| *s == &**name);
-            if let Some(slot) = ranks.get_mut(*id as usize) {
-                *slot = (sort_position.map_or(0, |p| p as u8 + 1), rank);
+            for id in values.values() {
+                rank += 1;
+                if let Some(slot) = ranks.get_mut(*id as usize) {
+                    *slot = (sort_position.map_or(0, |p| p as u8 + 1), rank);
+                }
             }
         }
         Ranks(ranks)
@@ -185,6 +213,8 @@ impl Index {
 
     /// Returns the sorted references of the series that match all matchers. `pairs` looks up the
     /// label pairs of a reference.
+    ///
+    /// The result may include the references of removed series that are not purged yet.
     pub(crate) fn select<'a>(
         &'a self,
         matchers: &[Matcher],
@@ -255,8 +285,7 @@ impl Index {
 
     /// Returns the index's memory usage in bytes, including postings.
     pub(crate) fn memory(&self) -> usize {
-        let lists: usize = self.postings.iter().map(|p| p.memory() - size_of::<Postings>()).sum();
-        self.texts + lists + self.all.memory()
+        self.texts + self.lists + self.all.memory()
     }
 }
 
@@ -288,21 +317,23 @@ fn text_memory(text: &str) -> usize {
 pub(crate) struct Ranks(Vec<(u8, u32)>);
 
 impl Ranks {
-    /// Returns a key that sorts series in the order in which blocks store them.
-    ///
-    /// The key starts with the ranks of the series' `SORT_LABELS` (0 for an absent label), followed
-    /// by the ranks of all its labels.
-    pub(crate) fn key(&self, pairs: &[PairId]) -> Box<[u32]> {
-        let first = SORT_LABELS.len();
-        let mut key = vec![0; first + pairs.len()].into_boxed_slice();
-        for (at, id) in pairs.iter().enumerate() {
-            let (sort_position, rank) = self.0.get(*id as usize).copied().unwrap_or_default();
-            key[first + at] = rank;
-            if let Some(sort_position) = usize::from(sort_position).checked_sub(1) {
-                key[sort_position] = rank;
+    /// Returns the ranks of a series' `SORT_LABELS`, with 0 for an absent label. Blocks store series
+    /// in the order of this key, and then in the order of [`Ranks::compare`].
+    pub(crate) fn key(&self, pairs: &[PairId]) -> [u32; SORT_LABELS.len()] {
+        let mut key = [0; SORT_LABELS.len()];
+        for (sort_position, rank) in pairs.iter().filter_map(|id| self.0.get(*id as usize)) {
+            if let Some(sort_position) = usize::from(*sort_position).checked_sub(1) {
+                key[sort_position] = *rank;
             }
         }
         key
+    }
+
+    /// Compares two series by all their labels.
+    pub(crate) fn compare(&self, a: &[PairId], b: &[PairId]) -> Ordering {
+        let common = a.iter().zip(b).take_while(|(a, b)| a == b).count();
+        let rank = |pairs: &[PairId]| Some(self.0.get(*pairs.get(common)? as usize)?.1);
+        rank(a).cmp(&rank(b))
     }
 }
 
@@ -350,6 +381,8 @@ mod tests {
     use varve_block::block_order;
     use varve_model::MatchOp;
 
+    use crate::dictionary::Pairs;
+
     fn of(pairs: &[(&str, &str)]) -> Labels {
         Labels::from_pairs(pairs.iter().copied()).expect("labels")
     }
@@ -367,7 +400,8 @@ mod tests {
         let empty = index.memory();
         let pairs = add(&mut index, 1, &a);
         let before = add(&mut index, 2, &b);
-        index.remove(&[(1, pairs)]);
+        index.remove(&pairs);
+        while index.purge(|reference| reference != 1) {}
         assert_eq!(index.names("").map(|(name, _)| name).collect::<Vec<_>>(), ["x"]);
         assert_eq!(index.values("x", "").map(|(value, _)| value).collect::<Vec<_>>(), ["2"]);
         assert_eq!(index.select(&[], |_| None), [2]);
@@ -376,7 +410,9 @@ mod tests {
         assert!(pairs.iter().all(|id| *id < 3), "{pairs:?}");
         assert_eq!(index.dictionary().labels(&pairs), a);
         assert!(index.is(&before, &b) && !index.is(&before, &a));
-        index.remove(&[(2, before), (3, pairs)]);
+        index.remove(&before);
+        index.remove(&pairs);
+        while index.purge(|_| false) {}
         assert_eq!((index.texts, index.memory() - empty), (0, 0));
     }
 
@@ -436,7 +472,7 @@ mod tests {
             let ranks = index.ranks();
             for (a, one) in series.iter().zip(&pairs) {
                 for (b, other) in series.iter().zip(&pairs) {
-                    let order = ranks.key(one).cmp(&ranks.key(other));
+                    let order = ranks.key(one).cmp(&ranks.key(other)).then(ranks.compare(one, other));
                     prop_assert_eq!(order, block_order(a, b), "{} {}", a, b);
                 }
             }

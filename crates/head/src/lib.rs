@@ -53,6 +53,7 @@ mod series_map;
 mod skipped;
 mod state;
 mod stats;
+mod sweep;
 mod task;
 mod tenant;
 #[cfg(test)]

@@ -446,7 +446,7 @@ impl Partition {
 
     /// Returns the tenants that have samples or exemplars in a cut, sorted.
     pub fn cut_tenants(&self, cut: &Cut) -> Vec<TenantId> {
-        self.inner.shared.state.read().cut_tenants(cut)
+        cut.tenants(&self.inner.shared.state)
     }
 
     /// Returns a tenant's series in a cut, in the order in which blocks store them. The same cut
@@ -482,10 +482,10 @@ impl Partition {
             {
                 return Ok(());
             }
-            let missing = state.cut_tenants(cut).into_iter().find(|t| !versions.contains_key(t));
-            if let Some(tenant) = missing {
-                return Err(HeadError::NotShipped { window_end, number, tenant });
-            }
+        }
+        if let Some(tenant) = self.cut_tenants(cut).into_iter().find(|t| !versions.contains_key(t))
+        {
+            return Err(HeadError::NotShipped { window_end, number, tenant });
         }
         let at_ms = self.inner.clock.now_ms();
         let entry = ShippedEntry { window_end, number, at_ms, versions };

@@ -1,7 +1,8 @@
 //! Postings lists: sorted series references, delta-encoded as varints.
 //!
 //! The series of one pod are created together, so most deltas take one byte. Adding a reference
-//! appends to the list. Removing references re-encodes it.
+//! appends to the list. A removed series is first only counted. Its reference stays in the list
+//! until [`Postings::purge`] re-encodes the list.
 
 use crate::codec::put_u64;
 
@@ -11,11 +12,14 @@ pub(crate) struct Postings {
     bytes: Vec<u8>,
     last: u64,
     count: u32,
+    /// Number of references whose series have been removed.
+    removed: u32,
 }
 
 impl Postings {
+    /// Returns the number of series, without removed series.
     pub(crate) fn len(&self) -> usize {
-        self.count as usize
+        (self.count - self.removed) as usize
     }
 
     /// Returns the highest reference, or 0 if the list is empty.
@@ -34,7 +38,7 @@ impl Postings {
         self.count += 1;
     }
 
-    /// Returns the references in ascending order.
+    /// Returns the references in ascending order, including references that are not purged yet.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
         let mut rest = self.bytes.iter();
         let mut last = 0u64;
@@ -53,18 +57,28 @@ impl Postings {
         })
     }
 
-    /// Returns a copy without the references in `removed`, which must be sorted.
-    pub(crate) fn without(&self, removed: impl Iterator<Item = u64>) -> Self {
-        let mut out = Self::default();
-        let mut removed = removed.peekable();
-        for reference in self.iter() {
-            while removed.next_if(|g| *g < reference).is_some() {}
-            if removed.peek() != Some(&reference) {
-                out.push(reference);
-            }
+    /// Records that one series of the list was removed. Returns whether this is the first removal
+    /// since the last purge.
+    pub(crate) fn count_removal(&mut self) -> bool {
+        self.removed += 1;
+        self.removed == 1
+    }
+
+    /// Drops the references of removed series. Returns the number of references that were checked.
+    pub(crate) fn purge(&mut self, exists: impl Fn(u64) -> bool) -> usize {
+        if self.removed == 0 {
+            return 0;
         }
-        out.bytes.shrink_to_fit();
-        out
+        let old = std::mem::take(self);
+        if old.len() == 0 {
+            return 0;
+        }
+        self.bytes.reserve_exact(old.bytes.len());
+        old.iter()
+            .filter(|reference| exists(*reference))
+            .for_each(|reference| self.push(reference));
+        self.bytes.shrink_to_fit();
+        old.count as usize
     }
 
     /// Returns the list's memory usage in bytes, including the struct itself.
@@ -83,7 +97,6 @@ mod tests {
         #[test]
         fn postings_behave_like_a_sorted_set(
             present in proptest::collection::btree_set(any::<u64>(), 0..40),
-            others in proptest::collection::btree_set(any::<u64>(), 0..4),
             keep in any::<u64>(),
         ) {
             let mut list = Postings::default();
@@ -91,9 +104,14 @@ mod tests {
             prop_assert_eq!(&list.iter().collect::<BTreeSet<_>>(), &present);
             prop_assert_eq!(list.len(), present.len());
             let removed: BTreeSet<u64> =
-                present.iter().copied().filter(|r| r % 3 == keep % 3).chain(others).collect();
-            let left = list.without(removed.iter().copied());
-            prop_assert_eq!(left.iter().collect::<BTreeSet<_>>(), &present - &removed);
+                present.iter().copied().filter(|r| r % 3 == keep % 3).collect();
+            for _ in &removed {
+                list.count_removal();
+            }
+            prop_assert_eq!(list.len(), present.len() - removed.len());
+            list.purge(|r| !removed.contains(&r));
+            prop_assert_eq!(list.len(), present.len() - removed.len());
+            prop_assert_eq!(list.iter().collect::<BTreeSet<_>>(), &present - &removed);
         }
     }
 }

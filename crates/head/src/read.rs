@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use varve_model::{Exemplar, HashRange, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{
+    Exemplar, HashRange, Labels, Matcher, Metadata, TenantId, TimeRange, window_end,
+};
 
 use crate::Result;
 use crate::buffer::Buffer;
@@ -12,6 +14,7 @@ use crate::exemplars::{self, ExemplarBuffer};
 use crate::kind::Kind;
 use crate::series::Series;
 use crate::state::State;
+use crate::windows::CutVisibility;
 
 /// The result of a head read: the requested values, and the catalog version needed to read any
 /// samples that the head has already dropped.
@@ -49,13 +52,21 @@ impl<T> Default for HeadResult<T> {
 }
 
 /// Returns whether a buffer's time span overlaps `range`.
-pub(crate) fn buffer_overlaps(buffer: &Option<Arc<Buffer>>, range: &TimeRange) -> bool {
+fn buffer_overlaps(buffer: &Option<Arc<Buffer>>, range: &TimeRange) -> bool {
     let span = buffer.as_ref().and_then(|b| b.span());
     span.is_some_and(|(min, max)| range.start < max && min <= range.end)
 }
 
 /// Returns whether a series may have samples in `range`.
 pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> bool {
+    if !state.releasing.is_empty() {
+        // The series may have released chunks that the sweep has not dropped yet.
+        let mut chunks = series.closed(&state.files).chain(series.buffers_before(u64::MAX));
+        return chunks.any(|chunk| {
+            let is_released = state.windows.is_released(chunk.window(), chunk.last_index);
+            chunk.kind != Kind::Exemplar && chunk.overlaps(range) && !is_released
+        });
+    }
     let samples = |(kind, min, max): (Kind, i64, i64)| {
         kind != Kind::Exemplar && range.start < max && min <= range.end
     };
@@ -72,12 +83,17 @@ impl State {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> ExemplarRead {
+        let released = self.windows.in_blocks(tenant, 0);
         let Some(tenant) = self.tenants.get(tenant) else {
-            return ExemplarRead { released_at: 0, range, series: Vec::new() };
+            return ExemplarRead { released_at: 0, released, range, series: Vec::new() };
         };
         let select = |matchers: &Vec<Matcher>| tenant.select(matchers, HashRange::ALL);
         let references: BTreeSet<u64> = selectors.iter().flat_map(select).collect();
-        let is_selected = |c: &Chunk| c.kind == Kind::Exemplar && c.overlaps(&range);
+        let is_selected = |c: &Chunk| {
+            c.kind == Kind::Exemplar
+                && c.overlaps(&range)
+                && !released.has(c.window(), c.last_index)
+        };
         let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
         let series = series
             .map(|s| (s, s.closed(&self.files).filter(is_selected).collect::<Vec<_>>()))
@@ -85,7 +101,8 @@ impl State {
             .map(|(s, chunks)| {
                 (tenant.index.dictionary().labels(&s.pairs), chunks, s.exemplars.clone())
             });
-        ExemplarRead { released_at: tenant.released_at, range, series: series.collect() }
+        let series = series.collect();
+        ExemplarRead { released_at: tenant.released_at, released, range, series }
     }
 
     pub(crate) fn metadata(
@@ -113,6 +130,8 @@ impl State {
 /// A snapshot of undecoded exemplars.
 pub(crate) struct ExemplarRead {
     released_at: u64,
+    /// The released cuts. Buffers may still hold their exemplars.
+    released: CutVisibility,
     range: TimeRange,
     series: Vec<(Labels, Vec<Chunk>, Option<Arc<ExemplarBuffer>>)>,
 }
@@ -122,8 +141,12 @@ impl ExemplarRead {
     pub(crate) fn decode(self) -> Result<HeadResult<SeriesExemplars>> {
         let mut values = Vec::new();
         for (labels, chunks, buffer) in self.series {
-            let mut exemplars: Vec<Exemplar> =
-                buffer.iter().flat_map(|b| b.items.iter().cloned()).collect();
+            let mut exemplars: Vec<Exemplar> = Vec::new();
+            if let Some(buffer) = buffer {
+                let is_kept =
+                    |e: &&Exemplar| !self.released.has(window_end(e.timestamp), buffer.last_index);
+                exemplars.extend(buffer.items.iter().filter(is_kept).cloned());
+            }
             for chunk in &chunks {
                 exemplars.extend(chunk.decode_exemplars(|| labels.clone())?);
             }

@@ -31,13 +31,14 @@ pub(crate) async fn replay(
 ) -> Result<(mpsc::Receiver<LogEvent>, Option<Job>)> {
     let (sender, mut decoded) = mpsc::channel(DECODE_QUEUE_LEN);
     let rest = tokio::spawn(decode(inner.log.subscribe(from.saturating_add(1)), sender));
-    let mut interrupted = None;
+    let mut interrupted: Option<Job> = None;
     while let Some(next) = decoded.recv().await {
         let (position, command) = next?;
         let seals = matches!(command, Command::Seal(_));
         task::apply_command(&inner.shared, position, command)?;
         if seals {
-            interrupted = Some(inner.job());
+            // Sweep now, because the next `Seal` entry is replayed without writing this seal.
+            interrupted.insert(inner.job()).sweep(&inner.shared.state);
         }
     }
     let events = rest.await.ok().flatten().ok_or_else(|| inner.shared.stopped())?;

@@ -1,9 +1,11 @@
 //! Proposes seals and writes them in the background.
 //!
-//! When a replica applies a `Seal` entry, it starts a background task that writes the files and the
-//! manifest and then purges the log. Only one seal is written at a time, and the next `Seal` entry
-//! is not applied until that seal is complete. A replica with a slower disk than the leader
-//! therefore holds the data of at most two seals in memory.
+//! When a replica applies a `Seal` entry, it starts a background task that runs the sweep
+//! ([`crate::sweep`]), writes the files and the manifest, and then purges the log.
+//!
+//! Only one seal is written at a time, and the next `Seal` entry is not applied until that seal is
+//! complete. A replica with a slower disk than the leader therefore holds the data of at most two
+//! seals in memory.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -57,7 +59,7 @@ impl Inner {
         if release.is_empty() && applied == sealed {
             // There is nothing to seal, but readers may have closed obsolete files, and an earlier
             // purge may have failed. Retry both cleanups.
-            blocking(self.shared.partition, move || sealer.sweep()).await?;
+            blocking(self.shared.partition, move || sealer.remove_retired()).await?;
             if self.log.held_bytes() > 0 {
                 self.log.purge(sealed).await?;
             }
@@ -79,11 +81,11 @@ impl Inner {
     /// Creates the job for the `Seal` entry that was just applied.
     pub(crate) fn job(&self) -> Job {
         let mut state = self.shared.state.write();
-        let State { windows, files, .. } = &mut *state;
-        let in_files = |end| files.all().any(|file| file.holds(end));
-        windows.prune(self.clock.now_ms(), millis(self.config.late_cut_interval), in_files);
-        state.digest.sealed_at(self.clock.monotonic());
-        Job::take(&RwLockWriteGuard::downgrade(state))
+        let State { windows, files, releasing, digest, applied, .. } = &mut *state;
+        let has_chunks = |end| releasing.contains(&end) || files.all().any(|file| file.holds(end));
+        windows.prune(self.clock.now_ms(), millis(self.config.late_cut_interval), has_chunks);
+        let digest = digest.seal(*applied, self.clock.monotonic());
+        Job::take(&RwLockWriteGuard::downgrade(state), digest)
     }
 
     /// Starts writing a seal in a background task.

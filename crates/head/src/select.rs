@@ -12,14 +12,13 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use varve_block::{EncodedChunk, EncodedSeries, Estimate};
-use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange, window_end};
 
 use crate::Result;
 use crate::buffer::Buffer;
 use crate::chunk::Chunk;
 use crate::dictionary::{Dictionary, Pairs};
 use crate::kind::Kind;
-use crate::read::buffer_overlaps;
 use crate::read_ahead::ReadAhead;
 use crate::sealed::{Files, Row};
 use crate::series::Series;
@@ -194,12 +193,28 @@ impl Context {
         in_range && !self.in_blocks.has(section.window, section.index)
     }
 
+    /// Returns whether the read includes a buffer whose samples are in a single window.
+    fn includes_buffer(&self, buffer: &Buffer) -> bool {
+        buffer.span().is_some_and(|(min, max)| {
+            let in_range = self.range.start < max && min <= self.range.end;
+            in_range && !self.in_blocks.has(window_end(max), buffer.last_index)
+        })
+    }
+
+    /// Splits a buffer of out-of-order samples by window, and returns the parts that the read
+    /// includes.
+    fn late_parts(&self, late: Option<&Arc<Buffer>>) -> Vec<Arc<Buffer>> {
+        let mut parts = late.map(Buffer::split_windows).unwrap_or_default();
+        parts.retain(|part| self.includes_buffer(part));
+        parts
+    }
+
     /// Returns whether the read includes any data of `series`.
     fn includes(&self, series: &Series) -> bool {
-        buffer_overlaps(&series.open, &self.range)
-            || buffer_overlaps(&series.late, &self.range)
+        series.open.as_ref().is_some_and(|open| self.includes_buffer(open))
             || series.sealed.iter().any(|row| self.includes_row(row))
             || series.unsealed().iter().any(|chunk| self.includes_chunk(chunk))
+            || !self.late_parts(series.late.as_ref()).is_empty()
     }
 }
 
@@ -218,7 +233,7 @@ impl Snapshot {
         for chunk in chunks.filter(|chunk| context.includes_chunk(chunk)) {
             add((chunk.min, chunk.max), chunk.count, chunk.memory());
         }
-        for buffer in [&self.open, &self.late].into_iter().flatten() {
+        for buffer in self.open.iter().chain(&context.late_parts(self.late.as_ref())) {
             if let Some(span) = buffer.span() {
                 let samples = u32::try_from(buffer.len()).unwrap_or(u32::MAX);
                 add(span, samples, buffer.memory());
@@ -241,8 +256,7 @@ impl Snapshot {
         for chunk in sealed.filter_map(|row| context.files.chunk(row)).chain(unsealed.cloned()) {
             out.push(chunk.loaded(read_ahead)?.into_encoded()?);
         }
-        for buffer in [&self.open, &self.late].into_iter().flatten().flat_map(|b| b.split_windows())
-        {
+        for buffer in self.open.iter().chain(&context.late_parts(self.late.as_ref())) {
             out.extend(buffer.floats().clone().into_chunk());
             out.extend(buffer.histograms().and_then(EncodedChunk::from_histograms));
         }
@@ -329,15 +343,12 @@ impl<'a> Selection<'a> {
 }
 
 fn snapshots(tenant: &Tenant, references: &[u64], context: &Context) -> Vec<Snapshot> {
-    let shared = |buffer: &Option<Arc<Buffer>>| {
-        buffer.clone().filter(|_| buffer_overlaps(buffer, &context.range))
-    };
     let snapshot = |series: &Series| Snapshot {
         pairs: Arc::clone(&series.pairs),
         sealed: Arc::clone(&series.sealed),
         chunks: series.chunks.clone(),
-        open: shared(&series.open),
-        late: shared(&series.late),
+        open: series.open.as_ref().filter(|open| context.includes_buffer(open)).cloned(),
+        late: series.late.clone(),
     };
     let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
     series.filter(|one| context.includes(one)).map(snapshot).collect()

@@ -1,14 +1,16 @@
 //! The in-memory state of one series: two sample buffers, unsealed chunks and sealed chunks.
 //!
 //! In-order samples go to the `open` buffer, which covers one window. Out-of-order samples go to
-//! the `late` buffer, which may span several windows. A buffer is closed (converted into chunks)
-//! when it is full, at a window boundary, at a cut and at a seal.
+//! the `late` buffer, which may span several windows. A buffer is converted into chunks when it is
+//! full and at a window boundary. A cut or a seal also closes a buffer, but leaves the conversion
+//! to the next append ([`Series::convert_closed`]).
 //!
 //! A head can hold millions of series, so the struct is kept small: an unused field takes only the
 //! space of a pointer.
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use varve_model::{Exemplar, HashRange, window_end};
 
 use crate::Result;
@@ -19,6 +21,7 @@ use crate::exemplars::ExemplarBuffer;
 use crate::ha_dedup::Writer;
 use crate::kind::Kind;
 use crate::sealed::{Files, Row};
+use crate::windows::Windows;
 
 /// Number of samples at which a buffer is closed and encoded.
 const CHUNK_SAMPLES: usize = 120;
@@ -115,24 +118,32 @@ impl Series {
         self.sealed.iter().filter_map(|row| files.span(row)).chain(unsealed)
     }
 
-    /// Returns the timestamp of the oldest sample, or `None` if the series has no samples.
-    pub(crate) fn oldest(&self, files: &Files) -> Option<i64> {
+    /// Returns the first and last timestamps of each chunk and buffer that holds samples.
+    pub(crate) fn sample_spans<'a>(
+        &'a self,
+        files: &'a Files,
+    ) -> impl Iterator<Item = (i64, i64)> + 'a {
         let closed = self.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
         let buffered = self.open.iter().chain(&self.late).filter_map(|buffer| buffer.span());
-        closed.map(|(_, min, _)| min).chain(buffered.map(|(min, _)| min)).min()
+        closed.map(|(_, min, max)| (min, max)).chain(buffered)
+    }
+
+    /// Returns the timestamp of the oldest sample, or `None` if the series has no samples.
+    pub(crate) fn oldest(&self, files: &Files) -> Option<i64> {
+        self.sample_spans(files).map(|(min, _)| min).min()
     }
 
     /// Adds a sample that is newer than all existing ones.
     pub(crate) fn push(&mut self, time: i64, value: Value, start: i64, index: u64) -> Result<()> {
         let buffer_window = |b: &Arc<Buffer>| b.span().map(|(_, max)| window_end(max));
         if self.open.as_ref().is_some_and(|b| buffer_window(b) != Some(window_end(time))) {
-            self.close_open(true)?;
+            self.close_open()?;
         }
         let open = self.open.get_or_insert_default();
         Arc::make_mut(open).insert(time, value, start, index);
         self.newest = time;
         if open.len() >= CHUNK_SAMPLES {
-            self.close_open(true)?;
+            self.close_open()?;
         }
         Ok(())
     }
@@ -148,7 +159,7 @@ impl Series {
         let late = self.late.get_or_insert_default();
         Arc::make_mut(late).insert(time, value, start, index);
         if late.len() >= CHUNK_SAMPLES {
-            self.close_late(true)?;
+            self.close_late()?;
         }
         Ok(())
     }
@@ -168,19 +179,16 @@ impl Series {
         true
     }
 
-    /// Closes the open buffer into chunks, encoding them immediately if `encode` is set.
-    fn close_open(&mut self, encode: bool) -> Result<()> {
+    fn close_open(&mut self) -> Result<()> {
         match self.open.take() {
-            Some(buffer) => self.close(&buffer, encode),
+            Some(buffer) => self.encode(&buffer),
             None => Ok(()),
         }
     }
 
-    fn close_late(&mut self, encode: bool) -> Result<()> {
+    fn close_late(&mut self) -> Result<()> {
         match self.late.take() {
-            Some(buffer) => {
-                buffer.split_windows().iter().try_for_each(|part| self.close(part, encode))
-            }
+            Some(buffer) => buffer.split_windows().iter().try_for_each(|part| self.encode(part)),
             None => Ok(()),
         }
     }
@@ -191,11 +199,10 @@ impl Series {
         }
     }
 
-    fn close(&mut self, buffer: &Arc<Buffer>, encode: bool) -> Result<()> {
+    /// Adds the samples of `buffer` as encoded chunks.
+    fn encode(&mut self, buffer: &Arc<Buffer>) -> Result<()> {
         for mut chunk in Chunk::close(buffer) {
-            if encode {
-                chunk.data = Data::Encoded(chunk.encode()?);
-            }
+            chunk.data = Data::Encoded(chunk.encode()?);
             self.add(chunk);
         }
         Ok(())
@@ -209,61 +216,68 @@ impl Series {
         chunks.push(chunk);
     }
 
-    /// Closes all buffers into chunks without encoding them.
-    pub(crate) fn close_all(&mut self) -> Result<()> {
-        self.close_exemplars();
-        self.close_open(false)?;
-        self.close_late(false)
+    /// Converts the buffers that a cut or a seal has closed into chunks, without encoding them. This
+    /// must precede every append to the series.
+    pub(crate) fn convert_closed(&mut self, windows: &Windows) {
+        let is_closed =
+            |b: &mut Arc<Buffer>| windows.has_closed(b.last_index, b.span().into_iter());
+        let (open, late) = (self.open.take_if(is_closed), self.late.take_if(is_closed));
+        let exemplars = self.exemplars.take_if(|b| {
+            windows.has_closed(b.last_index, b.items.iter().map(|e| (e.timestamp, e.timestamp)))
+        });
+        if open.is_some() || late.is_some() || exemplars.is_some() {
+            for chunk in to_chunks(exemplars.as_deref(), open.as_ref(), late.as_ref()) {
+                self.add(chunk);
+            }
+        }
     }
 
-    /// Closes the buffers that have data in the window ending at `end`.
-    pub(crate) fn close_window(&mut self, end: i64) -> Result<()> {
-        let holds = |b: &Option<Arc<Buffer>>| {
-            let span = b.as_ref().and_then(|b| b.span());
-            span.is_some_and(|(min, max)| window_end(min) <= end && end <= window_end(max))
-        };
-        if self
-            .exemplars
-            .as_ref()
-            .is_some_and(|b| b.items.iter().any(|e| window_end(e.timestamp) == end))
-        {
-            self.close_exemplars();
-        }
-        if holds(&self.open) {
-            self.close_open(false)?;
-        }
-        if holds(&self.late) {
-            self.close_late(false)?;
-        }
-        Ok(())
+    /// Returns the buffers that last changed before log index `index` as chunks, in the order in
+    /// which [`Self::convert_closed`] would add them.
+    pub(crate) fn buffers_before(&self, index: u64) -> SmallVec<[Chunk; 1]> {
+        to_chunks(
+            self.exemplars.as_deref().filter(|b| b.last_index < index),
+            self.open.as_ref().filter(|b| b.last_index < index),
+            self.late.as_ref().filter(|b| b.last_index < index),
+        )
     }
 
-    /// Drops the chunks for which `should_release(window, last_index)` returns `true`.
-    pub(crate) fn release(&mut self, files: &Files, should_release: impl Fn(i64, u64) -> bool) {
+    /// Drops the samples and exemplars of released cuts.
+    pub(crate) fn release(&mut self, files: &Files, windows: &Windows) {
         let is_released =
-            |row: &Row| files.section(row).is_some_and(|s| should_release(s.window, s.index));
+            |row: &Row| files.section(row).is_some_and(|s| windows.is_released(s.window, s.index));
         if self.sealed.iter().any(is_released) {
-            self.sealed = self.sealed.iter().filter(|row| !is_released(row)).copied().collect();
+            let left = self.sealed.iter().filter(|row| !is_released(row));
+            self.sealed = left.copied().collect::<SmallVec<[Row; 8]>>().as_slice().into();
         }
-        let is_released = |c: &Chunk| should_release(c.window(), c.last_index);
-        if self.unsealed().iter().any(is_released) {
-            let left: Vec<Chunk> =
-                self.unsealed().iter().filter(|c| !is_released(c)).cloned().collect();
-            self.chunks = (!left.is_empty()).then(|| Arc::new(left));
+        let is_released = |c: &Chunk| windows.is_released(c.window(), c.last_index);
+        if self.buffers_before(windows.last_cut).iter().any(is_released) {
+            self.convert_closed(windows);
         }
+        self.drop_chunks(is_released);
     }
 
-    /// Replaces the chunks that a seal has written with their file locations, `rows`.
-    ///
-    /// The replaced chunks are the first `taken` unsealed chunks and the sealed chunks at the
-    /// sorted positions `merged`.
-    pub(crate) fn apply_placement(&mut self, taken: usize, merged: &[u32], rows: &[Row]) {
+    /// Replaces the data that the seal at log index `index` has written with its file locations,
+    /// `rows`. The rows also replace the sealed chunks at the sorted positions `merged`.
+    pub(crate) fn apply_placement(&mut self, index: u64, merged: &[u32], rows: &[Row]) {
         let retained = (0u32..).zip(self.sealed.iter());
         let retained =
             retained.filter(|(i, _)| merged.binary_search(i).is_err()).map(|(_, row)| row);
-        self.sealed = retained.chain(rows).copied().collect();
-        let left = self.unsealed().get(taken..).unwrap_or_default().to_vec();
-        self.chunks = (!left.is_empty()).then(|| Arc::new(left));
+        let sealed: SmallVec<[Row; 8]> = retained.chain(rows).copied().collect();
+        self.sealed = sealed.as_slice().into();
+        self.drop_chunks(|chunk| chunk.last_index < index);
+        self.open.take_if(|b| b.last_index < index);
+        self.late.take_if(|b| b.last_index < index);
+        self.exemplars.take_if(|b| b.last_index < index);
+    }
+
+    /// Drops the unsealed chunks for which `should_drop` returns `true`.
+    fn drop_chunks(&mut self, should_drop: impl Fn(&Chunk) -> bool) {
+        if self.unsealed().iter().any(&should_drop) {
+            let left: Vec<Chunk> =
+                self.unsealed().iter().filter(|c| !should_drop(c)).cloned().collect();
+            self.chunks = (!left.is_empty()).then(|| Arc::new(left));
+        }
     }
 
     /// Returns the buffered value at `time`, if any.
@@ -299,4 +313,23 @@ impl Series {
             + buffer(&self.late)
             + self.exemplars.as_ref().map_or(0, |b| 16 + b.memory())
     }
+}
+
+/// Wraps the contents of a series' buffers in chunks.
+fn to_chunks(
+    exemplars: Option<&ExemplarBuffer>,
+    open: Option<&Arc<Buffer>>,
+    late: Option<&Arc<Buffer>>,
+) -> SmallVec<[Chunk; 1]> {
+    let mut chunks = SmallVec::new();
+    if let Some(exemplars) = exemplars {
+        chunks.extend(Chunk::close_exemplars(exemplars));
+    }
+    if let Some(open) = open {
+        chunks.extend(Chunk::close(open));
+    }
+    if let Some(late) = late {
+        chunks.extend(late.split_windows().iter().flat_map(Chunk::close));
+    }
+    chunks
 }

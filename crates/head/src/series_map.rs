@@ -9,6 +9,10 @@ use hashbrown::HashMap;
 
 use crate::series::Series;
 
+/// Number of pages that a scan of all series processes per lock acquisition. Tests use a smaller
+/// value.
+pub(crate) const PAGES_PER_LOCK: usize = if cfg!(test) { 1 } else { 32 };
+
 /// One tenant's series, by reference.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesMap {
@@ -85,11 +89,6 @@ impl SeriesMap {
         Some(series)
     }
 
-    /// Returns all series in arbitrary order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Series> {
-        self.pages.values().flat_map(|p| &p.series)
-    }
-
     /// Returns all series mutably, in arbitrary order.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Series> {
         self.pages.values_mut().flat_map(|p| &mut p.series)
@@ -140,7 +139,7 @@ mod tests {
             let pages = map.pages();
             let all: Vec<u64> = map.in_pages(&pages).map(references).collect();
             prop_assert_eq!(&all, &model.iter().copied().collect::<Vec<_>>());
-            prop_assert_eq!(map.values().map(references).collect::<BTreeSet<_>>(), model.clone());
+            prop_assert_eq!(map.values_mut().count(), model.len());
             for reference in 0..300 {
                 prop_assert_eq!(map.contains(reference), model.contains(&reference));
                 prop_assert_eq!(map.get_mut(reference).map(|s| s.reference), map.get(reference).map(references));

@@ -2,9 +2,10 @@
 //!
 //! Applying an entry depends only on the state and the entry, so all replicas and replays reach the
 //! same result. A single lock guards the state. It is held exclusively for one entry at a time and
-//! never during a file read.
+//! never during a file read. No entry visits all series: see [`crate::windows`] and
+//! [`crate::sweep`].
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::failpoint;
@@ -16,9 +17,9 @@ use crate::decoded_batches::DecodedBatch;
 use crate::digest::Digest;
 use crate::entry::{BatchesEntry, ConfigEntry, CutEntry, SealEntry, ShippedEntry};
 use crate::ha_dedup::ServerId;
-use crate::kind::Kind;
 use crate::seal::Placement;
 use crate::sealed::Files;
+use crate::sweep::Unswept;
 use crate::tenant::{PreloadedChunks, RefusedSamples, Tenant};
 use crate::windows::{CutState, NOT_IN_CATALOG, ShippedState, Windows};
 use crate::{AppendOutcome, Cut, HeadError, Refusal, RefusalReason, Result};
@@ -41,6 +42,8 @@ pub(crate) struct State {
     /// accepted.
     pub(crate) next_reference: u64,
     pub(crate) windows: Windows,
+    /// The ends of the windows whose released chunks the sweep is still dropping.
+    pub(crate) releasing: Vec<i64>,
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
     /// Memory used by all series after the last seal, in bytes.
     pub(crate) memory_after_seal: usize,
@@ -124,6 +127,7 @@ impl Default for State {
             sealed: 0,
             next_reference: 1,
             windows: Windows::default(),
+            releasing: Vec::new(),
             tenants: BTreeMap::new(),
             memory_after_seal: 0,
             removals: 0,
@@ -184,11 +188,10 @@ impl State {
                 ApplyResult::Batches(outcomes)
             }
             Command::Seal(entry) => {
-                self.apply_seal(&entry)?;
-                self.digest.seal(index);
+                self.apply_seal(index, &entry);
                 ApplyResult::Done
             }
-            Command::Cut(entry) => ApplyResult::Cut(self.apply_cut(term, index, &entry)?),
+            Command::Cut(entry) => ApplyResult::Cut(self.apply_cut(term, index, &entry)),
             Command::Shipped(entry) => {
                 self.apply_shipped(entry);
                 ApplyResult::Done
@@ -217,6 +220,7 @@ impl State {
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
         failpoint!("state.forgets-a-batch", |_| Ok(AppendOutcome::default()));
+        self.sweep_batch(&batch);
         // Check the references again only if a series was removed since they were last checked.
         if removals != Some(self.removals) {
             outcome.unknown = self.unknown(&batch);
@@ -270,9 +274,9 @@ impl State {
             .collect()
     }
 
-    /// Releases the shipped cuts listed in the entry, then closes every buffer.
-    fn apply_seal(&mut self, entry: &SealEntry) -> Result<()> {
-        let mut released = HashSet::new();
+    /// Releases the shipped cuts listed in the entry, closes every buffer and starts the sweep. The
+    /// caller must create the seal's job before it applies another entry.
+    fn apply_seal(&mut self, index: u64, entry: &SealEntry) {
         for (end, number) in &entry.release {
             let Some(cut) = self.windows.find_mut(*end, *number) else { continue };
             let Some(shipped) = cut.shipped.as_mut().filter(|_| !cut.released) else { continue };
@@ -281,7 +285,7 @@ impl State {
                 break;
             }
             cut.released = true;
-            released.insert((*end, *number));
+            self.releasing.push(*end);
             for (id, version) in std::mem::take(&mut shipped.versions) {
                 if let Some(tenant) = self.tenants.get_mut(&id) {
                     tenant.released_at = tenant.released_at.max(version);
@@ -292,37 +296,15 @@ impl State {
                 }
             }
         }
-        let Self { tenants, windows, files, removals, digest, .. } = self;
-        let should_release = |window, index| {
-            let cut = windows.cut_at(window, index);
-            cut.is_some_and(|cut| released.contains(&(window, cut.number)))
-        };
-        for tenant in tenants.values_mut() {
-            tenant.newest_overrides.clear();
-            for series in tenant.series.values_mut() {
-                if !released.is_empty() {
-                    series.update(&mut tenant.memory, |s| s.release(files, should_release));
-                }
-                series.update(&mut tenant.memory, |s| s.close_all())?;
-                let samples = series.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
-                let newest_in_chunks = samples.map(|(_, _, max)| max).max().unwrap_or(i64::MIN);
-                if !series.is_empty() {
-                    digest.series(series.reference, series.newest);
-                    if newest_in_chunks != series.newest {
-                        tenant.newest_overrides.push((series.reference, series.newest));
-                    }
-                }
-            }
-            *removals += tenant.remove_empty();
+        self.windows.last_seal = index;
+        for tenant in self.tenants.values_mut() {
+            tenant.unswept = Unswept::new(self.next_reference);
         }
-        Ok(())
     }
 
-    fn apply_cut(&mut self, term: u64, index: u64, entry: &CutEntry) -> Result<Option<Cut>> {
+    fn apply_cut(&mut self, term: u64, index: u64, entry: &CutEntry) -> Option<Cut> {
         let end = entry.window_end;
-        let Some(window) = self.windows.by_end.get_mut(&end).filter(|w| w.uncut > 0) else {
-            return Ok(None);
-        };
+        let window = self.windows.by_end.get_mut(&end).filter(|w| w.uncut > 0)?;
         let number = entry.number.max(self.windows.last_number.saturating_add(1));
         self.windows.last_number = number;
         let at_ms = entry.at_ms;
@@ -330,12 +312,8 @@ impl State {
         let created = cut.cut(end);
         window.cuts.push(cut);
         window.uncut = 0;
-        for tenant in self.tenants.values_mut() {
-            for series in tenant.series.values_mut() {
-                series.update(&mut tenant.memory, |s| s.close_window(end))?;
-            }
-        }
-        Ok(Some(created))
+        self.windows.last_cut = index;
+        Some(created)
     }
 
     fn apply_shipped(&mut self, entry: ShippedEntry) {
@@ -346,16 +324,16 @@ impl State {
         }
     }
 
-    /// Replaces the in-memory chunks that a seal has written with their file locations, which
-    /// `placement` records.
-    pub(crate) fn apply_placement(&mut self, id: &TenantId, placement: &Placement) {
+    /// Replaces the in-memory data that the seal at log index `index` has written with its file
+    /// locations, which `placement` records.
+    pub(crate) fn apply_placement(&mut self, index: u64, id: &TenantId, placement: &Placement) {
         let Some(tenant) = self.tenants.get_mut(id) else { return };
         for placed in placement.iter() {
             let Some(series) = tenant.series.get_mut(placed.reference) else { continue };
             series.labels_sealed = true;
             tenant.sealed_until = tenant.sealed_until.max(series.newest);
             series.update(&mut tenant.memory, |series| {
-                series.apply_placement(placed.taken, placed.merged, placed.rows);
+                series.apply_placement(index, placed.merged, placed.rows);
             });
         }
     }

@@ -18,7 +18,7 @@ use crate::RefusalReason;
 use crate::Result;
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
-use crate::dictionary::{PairId, Pairs};
+use crate::dictionary::PairId;
 use crate::ha_dedup::{ServerId, Writer};
 use crate::hash_counts::HashCounts;
 use crate::hash_index::HashIndex;
@@ -26,6 +26,7 @@ use crate::index::Index;
 use crate::sealed::Files;
 use crate::series::Series;
 use crate::series_map::SeriesMap;
+use crate::sweep::Unswept;
 use crate::windows::Windows;
 
 /// Timestamps must be strictly between `-MAX_TIME` and `MAX_TIME`, so that their window cannot
@@ -52,10 +53,8 @@ pub(crate) struct Tenant {
     pub(crate) released_at: u64,
     /// The window end and the number of the most recently released cuts, oldest first.
     pub(crate) released_cuts: Vec<(i64, u64)>,
-    /// The series whose newest timestamp could not be derived from their chunks at the last seal,
-    /// for example because the newest chunk was released. Each item is a series reference and that
-    /// timestamp.
-    pub(crate) newest_overrides: Vec<(u64, i64)>,
+    /// The progress of the last seal's sweep.
+    pub(crate) unswept: Unswept,
     /// Newest timestamp in any sealed chunk, or `i64::MIN` if there is none.
     pub(crate) sealed_until: i64,
     /// Memory used by the series, in bytes.
@@ -123,7 +122,7 @@ impl Default for Tenant {
             out_of_order: DEFAULT_OUT_OF_ORDER,
             released_at: 0,
             released_cuts: Vec::new(),
-            newest_overrides: Vec::new(),
+            unswept: Unswept::default(),
             sealed_until: i64::MIN,
             memory: 0,
         }
@@ -189,23 +188,13 @@ impl Tenant {
         series.map_or_else(Labels::empty, |s| self.index.dictionary().labels(&s.pairs))
     }
 
-    /// Removes all empty series and returns their number.
-    pub(crate) fn remove_empty(&mut self) -> u64 {
-        let empty = self.series.values().filter(|s| s.is_empty());
-        let mut removed: Vec<(u64, Pairs)> =
-            empty.map(|s| (s.reference, Arc::clone(&s.pairs))).collect();
-        if removed.is_empty() {
-            return 0;
-        }
-        removed.sort_unstable_by_key(|(r, _)| *r);
-        self.index.remove(&removed);
-        for (reference, _) in &removed {
-            let Some(series) = self.series.remove(*reference) else { continue };
-            self.memory = self.memory.saturating_sub(series.memory());
-            self.hash_counts.remove(series.first_hash());
-            self.by_labels.remove(series.hash, *reference);
-        }
-        removed.len() as u64
+    /// Removes a series. The caller must purge the index afterwards.
+    pub(crate) fn remove(&mut self, reference: u64) {
+        let Some(series) = self.series.remove(reference) else { return };
+        self.index.remove(&series.pairs);
+        self.by_labels.remove(series.hash, reference);
+        self.hash_counts.remove(series.first_hash());
+        self.memory = self.memory.saturating_sub(series.memory());
     }
 
     /// Stores metadata for a metric family, keeping the newest last.
@@ -257,6 +246,7 @@ impl Tenant {
         // An append does not change existing chunks, so their size is not computed.
         let chunks = series.unsealed().len();
         let memory_before = series.memory_after(chunks);
+        series.convert_closed(windows);
         for Sample { time, value, start } in in_order(batch.floats, batch.histograms) {
             let is_float = matches!(value, Value::Float(_));
             let previous = series.newest;

@@ -1,13 +1,16 @@
 //! Tracks the cuts of each window and maps chunks to cuts.
 //!
 //! A cut contains the window's samples that were applied before the cut's log entry and that are in
-//! no earlier cut. A cut converts the window's sample buffers into chunks, so no chunk spans two
-//! cuts. The index of the last log entry that added to a chunk therefore determines its cut, and
+//! no earlier cut. A cut closes the window's sample buffers, so no buffer or chunk spans two cuts.
+//! The index of the last log entry that added to a buffer or chunk therefore determines its cut, and
 //! chunks never need to be modified.
+//!
+//! Cuts and seals close buffers without visiting them. A closed buffer stays in its series until a
+//! seal has written it or the next append converts it into chunks ([`Windows::has_closed`]).
 
 use std::collections::BTreeMap;
 
-use varve_model::TenantId;
+use varve_model::{TenantId, window_end};
 
 use crate::{Cut, ShippedCut};
 
@@ -52,9 +55,35 @@ pub(crate) struct Windows {
     pub(crate) by_end: BTreeMap<i64, Window>,
     /// The highest cut number ever assigned.
     pub(crate) last_number: u64,
+    /// Log index of the last cut that was applied since the partition was opened.
+    pub(crate) last_cut: u64,
+    /// Log index of the last `Seal` entry that was applied since the partition was opened.
+    pub(crate) last_seal: u64,
 }
 
 impl Windows {
+    /// Returns whether a seal or a cut has closed a buffer, so that the buffer must not change.
+    ///
+    /// `last_index` is the last log entry that added to the buffer. `spans` yields the first and
+    /// last timestamps of the buffer's contents.
+    pub(crate) fn has_closed(
+        &self,
+        last_index: u64,
+        mut spans: impl Iterator<Item = (i64, i64)>,
+    ) -> bool {
+        let is_cut = |(min, max)| {
+            let mut windows = self.by_end.range(window_end(min)..=window_end(max));
+            windows.any(|(_, w)| w.cuts.last().is_some_and(|cut| cut.index > last_index))
+        };
+        last_index < self.last_seal || (last_index < self.last_cut && spans.any(is_cut))
+    }
+
+    /// Returns whether a chunk belongs to a released cut, given the end of its window and the index
+    /// of the last log entry that added to it.
+    pub(crate) fn is_released(&self, end: i64, index: u64) -> bool {
+        self.cut_at(end, index).is_some_and(|cut| cut.released)
+    }
+
     /// Returns the first cut of the window ending at `end` whose log index is greater than `index`.
     ///
     /// This is the cut that contains a chunk whose `last_index` is `index`. Returns `None` if such
@@ -65,10 +94,14 @@ impl Windows {
     }
 
     /// Returns a snapshot of which cuts the tenant's catalog contains as blocks at `version`.
-    /// Version 0 has no blocks. The snapshot can be used without the state lock.
+    /// The snapshot can be used without the state lock.
+    ///
+    /// Released cuts count as blocks at every version, because a reader with an older version must
+    /// switch to a newer one. At version 0, no other cut counts as a block.
     pub(crate) fn in_blocks(&self, tenant: &TenantId, version: u64) -> CutVisibility {
-        let cuts =
-            |w: &Window| w.cuts.iter().map(|c| (c.index, c.is_in(tenant, version))).collect();
+        let cuts = |w: &Window| {
+            w.cuts.iter().map(|c| (c.index, c.released || c.is_in(tenant, version))).collect()
+        };
         let windows = self.by_end.iter().filter(|(_, w)| !w.cuts.is_empty());
         CutVisibility(windows.map(|(end, w)| (*end, cuts(w))).collect())
     }
@@ -124,11 +157,11 @@ impl Windows {
     /// Removes the windows that have no data left.
     ///
     /// A window is removed if it has no uncut samples, all its cuts are released and at least
-    /// `age_ms` old, and `in_files` returns `false` for it.
-    pub(crate) fn prune(&mut self, now: i64, age_ms: i64, in_files: impl Fn(i64) -> bool) {
+    /// `age_ms` old, and `has_chunks` returns `false` for it.
+    pub(crate) fn prune(&mut self, now: i64, age_ms: i64, has_chunks: impl Fn(i64) -> bool) {
         self.by_end.retain(|end, w| {
             let old = |c: &CutState| c.released && c.at_ms.saturating_add(age_ms) <= now;
-            w.uncut > 0 || !w.cuts.iter().all(old) || in_files(*end)
+            w.uncut > 0 || !w.cuts.iter().all(old) || has_chunks(*end)
         });
     }
 }

@@ -1,9 +1,7 @@
 //! The record of which HA server wrote a series. Unlike the leader's summaries, the record is part
 //! of the replicated state, so it survives restarts and leader changes.
 
-use crate::series::Series;
-
-/// Number of bits in a [`ServerId`]. A [`Writer`] must fit into the padding of a [`Series`].
+/// Number of bits in a [`ServerId`]. A [`Writer`] must fit into the padding of a series.
 const ID_BITS: u32 = 23;
 /// The bit of an encoded [`Writer`] that is set if the series has had more than one writer.
 const SHARED: u32 = 1 << ID_BITS;
@@ -80,16 +78,11 @@ impl Writer {
 pub(crate) struct WriterRuns(pub(crate) Vec<(u64, Writer)>);
 
 impl WriterRuns {
-    /// Collects the writers of `series`, which must be sorted by reference.
-    pub(crate) fn of<'a>(series: impl Iterator<Item = &'a Series>) -> Self {
-        let (mut runs, mut current) = (Vec::new(), Writer::default());
-        for Series { reference, writer, .. } in series {
-            if *writer != current {
-                runs.push((*reference, *writer));
-                current = *writer;
-            }
+    /// Records the writer of a series. References must be increasing.
+    pub(crate) fn push(&mut self, reference: u64, writer: Writer) {
+        if writer != self.0.last().map(|(_, writer)| *writer).unwrap_or_default() {
+            self.0.push((reference, writer));
         }
-        Self(runs)
     }
 
     /// Returns the writer of a series.

@@ -2,9 +2,9 @@
 //! series (a slice) at a time.
 //!
 //! The job does not need to copy all series up front, because the data to seal cannot change while
-//! the job runs. The `Seal` entry has converted all sample buffers into chunks, and later entries
-//! only add chunks with higher log indexes. Only the next `Seal` entry could remove chunks, and it
-//! waits for this seal to finish.
+//! the job runs. The `Seal` entry has closed all sample buffers, and later entries only add buffers
+//! and chunks with higher log indexes. After the job's sweep, only the next `Seal` entry could
+//! remove chunks, and it waits for this seal to finish.
 //!
 //! Small chunks of the same series and window are merged if they are not in a cut yet. Merging
 //! bounds the memory per series, regardless of how often seals run.
@@ -16,6 +16,7 @@ use varve_model::{Metadata, TenantId};
 
 use crate::chunk::Chunk;
 use crate::dictionary::{Dictionary, Pairs};
+use crate::digest::PartialDigest;
 use crate::ha_dedup::WriterRuns;
 use crate::kind::Kind;
 use crate::sealed::{Files, Row};
@@ -43,9 +44,11 @@ pub(crate) struct Job {
     /// Whether disk space is low. If so, the seal does not merge chunks, and drops the labels of
     /// removed series sooner.
     pub(crate) low_space: bool,
+    /// The digest that the sweep completes, or `None` after the sweep.
+    pub(crate) digest: Option<PartialDigest>,
 }
 
-/// One tenant's part of a seal job.
+/// One tenant's part of a seal job. The sweep fills in `newest`, `writers` and `series`.
 #[derive(Debug)]
 pub(crate) struct TenantJob {
     pub(crate) max_time: i64,
@@ -82,8 +85,6 @@ pub(crate) struct SeriesJob {
     pub(crate) pairs: Pairs,
     /// Whether the series' labels are not yet in any series file.
     pub(crate) new: bool,
-    /// Number of the series' unsealed chunks that this seal writes, counted from the oldest.
-    pub(crate) taken: u32,
     pub(crate) groups: Vec<Group>,
 }
 
@@ -99,22 +100,19 @@ pub(crate) struct Group {
 }
 
 impl Job {
-    /// Creates a job from the current state of the partition. All sample buffers must be closed.
-    pub(crate) fn take(state: &State) -> Self {
+    /// Creates a job from the state of the partition directly after a `Seal` entry.
+    pub(crate) fn take(state: &State, digest: PartialDigest) -> Self {
         let tenant = |(id, tenant): (&TenantId, &Tenant)| {
-            let mut newest = tenant.newest_overrides.clone();
-            newest.sort_unstable();
-            let pages = tenant.series.pages();
             let part = TenantJob {
                 max_time: tenant.max_time,
                 out_of_order: tenant.out_of_order,
                 released_at: tenant.released_at,
                 released_cuts: tenant.released_cuts.clone(),
                 metadata: tenant.metadata.clone(),
-                newest,
-                writers: WriterRuns::of(tenant.series.in_pages(&pages)),
-                pages,
-                series: tenant.series.len() as u64,
+                newest: Vec::new(),
+                writers: WriterRuns::default(),
+                pages: tenant.series.pages(),
+                series: 0,
             };
             (id.clone(), part)
         };
@@ -126,6 +124,7 @@ impl Job {
             tenants: state.tenants.iter().map(tenant).collect(),
             slot: state.files.free(),
             low_space: false,
+            digest: Some(digest),
         }
     }
 
@@ -143,11 +142,10 @@ impl Job {
         for series in tenant.series.in_pages(pages).filter(existed) {
             let (reference, pairs) = (series.reference, Arc::clone(&series.pairs));
             slice.all.push((reference, Arc::clone(&pairs)));
-            let taken = series.unsealed().iter().take_while(|c| c.last_index < self.index).count();
-            let groups = self.groups(series, taken, &state.files, &mut slice.files);
+            let groups = self.groups(series, &state.files, &mut slice.files);
             if !groups.is_empty() {
-                let (new, taken) = (!series.labels_sealed, taken as u32);
-                slice.series.push(SeriesJob { reference, pairs, new, taken, groups });
+                let new = !series.labels_sealed;
+                slice.series.push(SeriesJob { reference, pairs, new, groups });
             }
         }
         slice
@@ -156,21 +154,16 @@ impl Job {
     /// Groups the chunks that the seal must write for a series by kind, window and cut. Adds to
     /// `keep` the IDs of the files that hold the series' other sealed chunks, which are not
     /// rewritten.
-    fn groups(
-        &self,
-        series: &Series,
-        taken: usize,
-        files: &Files,
-        keep: &mut BTreeSet<u64>,
-    ) -> Vec<Group> {
+    fn groups(&self, series: &Series, files: &Files, keep: &mut BTreeSet<u64>) -> Vec<Group> {
         let mut groups: Vec<Group> = Vec::new();
         let cut = |window, index| self.windows.cut_at(window, index).map_or(u64::MAX, |c| c.index);
-        for chunk in &series.unsealed()[..taken] {
+        let unsealed = series.unsealed().iter().filter(|c| c.last_index < self.index).cloned();
+        for chunk in unsealed.chain(series.buffers_before(self.index)) {
             let key = (chunk.kind, chunk.window(), cut(chunk.window(), chunk.last_index));
             match groups.iter_mut().find(|g| g.key == key) {
-                Some(group) => group.new.push(chunk.clone()),
+                Some(group) => group.new.push(chunk),
                 None => {
-                    let new = vec![chunk.clone()];
+                    let new = vec![chunk];
                     groups.push(Group { key, old: Vec::new(), new, merge: false });
                 }
             }

@@ -15,7 +15,6 @@ pub(crate) struct Placement {
 #[derive(Debug)]
 struct SeriesHeader {
     reference: u64,
-    taken: u32,
     merged: u32,
     rows: u32,
 }
@@ -24,8 +23,6 @@ struct SeriesHeader {
 #[derive(Debug)]
 pub(crate) struct SeriesPlacement<'a> {
     pub(crate) reference: u64,
-    /// Number of the series' unsealed chunks that are now in the file, counted from the oldest.
-    pub(crate) taken: usize,
     /// Sorted positions of the previously sealed chunks that were merged into new chunks.
     pub(crate) merged: &'a [u32],
     /// Rows of the newly written chunks.
@@ -34,10 +31,10 @@ pub(crate) struct SeriesPlacement<'a> {
 
 impl Placement {
     /// Starts the record of a series. Add the rows of its new chunks with [`Self::row`].
-    pub(crate) fn series(&mut self, reference: u64, taken: u32, merged: &[u32]) {
+    pub(crate) fn series(&mut self, reference: u64, merged: &[u32]) {
         self.merged.extend_from_slice(merged);
         let merged = merged.len() as u32;
-        self.series.push(SeriesHeader { reference, taken, merged, rows: 0 });
+        self.series.push(SeriesHeader { reference, merged, rows: 0 });
     }
 
     pub(crate) fn row(&mut self, row: Row) {
@@ -54,12 +51,7 @@ impl Placement {
             merged = rest;
             let (r, rest) = rows.split_at(header.rows as usize);
             rows = rest;
-            SeriesPlacement {
-                reference: header.reference,
-                taken: header.taken as usize,
-                merged: m,
-                rows: r,
-            }
+            SeriesPlacement { reference: header.reference, merged: m, rows: r }
         })
     }
 }

@@ -92,6 +92,7 @@ impl Sealer {
     /// old or the new one, and is always complete. If the error occurs before the manifest is
     /// replaced, the new files are removed.
     pub(crate) fn write(&mut self, mut job: Job, state: &RwLock<State>) -> Result<u64> {
+        job.sweep(state);
         job.low_space = self.low_space;
         let id = job.index;
         let new = [self.dir.join(names::chunks(id)), self.dir.join(names::series(id))];
@@ -120,7 +121,7 @@ impl Sealer {
             + slices.series.map_or(0, |file| file.len);
         self.update_state(state, slices, (id, manifest_len));
         // The state held the replaced files open until now, so they could not be deleted earlier.
-        self.sweep();
+        self.remove_retired();
         Ok(bytes)
     }
 
@@ -137,7 +138,7 @@ impl Sealer {
         }
         for (tenant, placement) in slices.placements {
             let mut state = state.write();
-            state.apply_placement(&tenant, &placement);
+            state.apply_placement(index, &tenant, &placement);
             RwLockWriteGuard::unlock_fair(state);
         }
         let mut state = state.write();
@@ -219,7 +220,7 @@ impl Sealer {
     }
 
     /// Deletes the retired files that no reader holds.
-    pub(crate) fn sweep(&mut self) {
+    pub(crate) fn remove_retired(&mut self) {
         let (in_use, free): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.retired).into_iter().partition(|f| Arc::strong_count(f) > 1);
         self.retired = in_use;
@@ -347,7 +348,7 @@ fn put_chunks(
     }
     writer.series(series.reference, chunks.len());
     replaced.sort_unstable();
-    placement.series(series.reference, series.taken, &replaced);
+    placement.series(series.reference, &replaced);
     for (chunk, payload, merged) in &chunks {
         placement.row(writer.chunk(chunk, payload, *merged)?);
     }

@@ -18,3 +18,4 @@ mod random;
 mod replicas;
 mod scenarios;
 mod shared_log;
+mod sweep;

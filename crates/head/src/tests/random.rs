@@ -204,7 +204,7 @@ async fn append(
     assert_eq!(without_details(outcome), without_details(expected));
 }
 
-fn seal(model: &mut Model, clock: &ManualClock) {
+pub(super) fn seal(model: &mut Model, clock: &ManualClock) {
     let shipped_retention =
         i64::try_from(HeadConfig::default().shipped_retention.as_millis()).unwrap();
     model.seal(clock.now_ms(), shipped_retention);

@@ -53,7 +53,7 @@ impl Fixture {
     }
 
     /// Waits until this replica has purged its log up to the last seal of `other`.
-    async fn wait_for_seal_of(&self, other: &Fixture) {
+    pub(super) async fn wait_for_seal_of(&self, other: &Fixture) {
         let sealed = other.partition.stats().sealed;
         timeout(WAIT_TIMEOUT, self.log().purged(sealed))
             .await
@@ -61,12 +61,12 @@ impl Fixture {
     }
 
     /// Returns the digest of the last seal.
-    fn digest(&self) -> SealDigest {
+    pub(super) fn digest(&self) -> SealDigest {
         self.partition.digest(Duration::from_secs(1 << 20)).expect("the replica has sealed")
     }
 
     /// Returns the names and contents of the sealed files.
-    fn files(&self) -> BTreeMap<String, Vec<u8>> {
+    pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let read = |name: &String| read_file(&self.disk, &dir().join(name), 1 << 20).unwrap();
         let names = self.disk.list(&dir()).unwrap();
         names.into_iter().map(|name| (name.clone(), read(&name))).collect()
