@@ -1,6 +1,6 @@
 //! Places partition replicas on ingesters. Placement aims to give each partition the configured
-//! number of replicas, in different zones where possible. It also balances the load while moving as
-//! few partitions as possible.
+//! number of replicas, in different zones where possible. It also balances the number of replicas
+//! per node while moving as few partitions as possible. `series_balance.rs` balances their sizes.
 //!
 //! To move a partition, the controller assigns it a new replica group, and the former group then
 //! ships its data. A partition can therefore move only while more than half of its replicas are up.

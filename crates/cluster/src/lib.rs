@@ -42,6 +42,7 @@ mod reconcile;
 mod replication;
 mod reports;
 mod routes;
+mod series_balance;
 mod serve;
 mod status;
 mod store;

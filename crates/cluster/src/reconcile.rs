@@ -13,6 +13,7 @@ use crate::damage::remove_damaged_replicas;
 use crate::digests::diverged_replicas;
 use crate::growth::spread_tenants;
 use crate::reports::Reports;
+use crate::series_balance::balance_series;
 use crate::table::{INGESTER, MIN_FORMAT, Node};
 
 /// How long a node may be down before its replicas are reassigned to other nodes. After the same
@@ -92,6 +93,12 @@ pub(crate) fn next_table(
         remove_drained_nodes(&mut next, reports, now);
         for (partition, nodes) in moves(table, &hosts) {
             next.host(partition, &nodes);
+            next.moved_ms = now_ms;
+        }
+        if next == *table {
+            let held = reports.live(table, now).flat_map(|(_, report)| &report.replica_report);
+            let series = held.flat_map(|held| &held.series).map(|(id, count)| (*id, *count));
+            balance_series(&mut next, &hosts, &series.collect(), now_ms);
         }
     }
     next.record_redundancy();

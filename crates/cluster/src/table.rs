@@ -71,6 +71,10 @@ pub struct Table {
     /// replicas may hold samples of any tenant.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reach_since: u64,
+    /// The time when the controller last moved a partition or changed a preferred leader, in
+    /// milliseconds since the epoch, or 0 if it is unknown.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub moved_ms: i64,
     /// The time ranges in which samples may have been lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
@@ -247,6 +251,7 @@ impl Table {
             spread: BTreeMap::new(),
             reach: BTreeMap::new(),
             reach_since: 0,
+            moved_ms: 0,
             losses: Vec::new(),
         };
         let hosts = info.roles.contains(INGESTER);

@@ -106,6 +106,12 @@ impl Group {
         }
     }
 
+    /// Changes the preferred leader. If this replica is the leader, it transfers the leadership once
+    /// `replica` is healthy and has caught up.
+    pub fn prefer(&self, replica: u64) {
+        self.member.update(|liveness| liveness.prefer(replica));
+    }
+
     /// Stops the replica. On return, nothing writes to its log.
     pub async fn close(&self) {
         self.stop.cancel();

@@ -192,6 +192,13 @@ impl Liveness {
         }
     }
 
+    /// Makes the replica `id` the preferred leader, if it is in the group.
+    pub(crate) fn prefer(&mut self, id: u64) {
+        if let Some(at) = self.members.iter().position(|member| *member == id) {
+            self.members.swap(0, at);
+        }
+    }
+
     /// Records that the leader has committed an entry of its own term.
     pub(crate) fn establish(&mut self) {
         self.leadership.iter_mut().for_each(|leadership| leadership.is_established = true);

@@ -202,8 +202,22 @@ impl Ingester {
             self.stop.cancel();
             failed
         };
-        let ((), (), failed) = futures::join!(ship, self.seal_loop(&hosted, &done), watch);
+        let prefer = done.run_until_cancelled(self.follow_preferred_leader(&hosted));
+        let ((), (), _, failed) =
+            futures::join!(ship, self.seal_loop(&hosted, &done), prefer, watch);
         failed.map_or(Ok(hosted), |error| Err(IngesterError::Head(error)))
+    }
+
+    /// Passes the preferred leader of each topology version to the replica's Raft group.
+    async fn follow_preferred_leader(&self, hosted: &HostedReplica) {
+        let Some(group) = &hosted.group else { return };
+        self.wait_until(|topology| {
+            if let Some(replicas) = topology.group_of(hosted.replica) {
+                group.prefer(replicas.members[0].replica);
+            }
+            false
+        })
+        .await;
     }
 
     async fn ship_until_unneeded(&self, hosted: &HostedReplica) {

@@ -5,6 +5,7 @@ mod healing;
 mod nodes;
 mod reconcile;
 mod scale;
+mod series_balance;
 mod simulation;
 mod single_writer;
 mod table;

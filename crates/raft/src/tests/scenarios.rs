@@ -67,6 +67,21 @@ fn new_leader_is_elected_within_800_ms_and_the_preferred_one_returns() {
 }
 
 #[test]
+fn idle_leader_transfers_to_a_new_preferred_replica() {
+    with_leader(1, |world, members| async move {
+        sleep(Duration::from_secs(30)).await;
+        for id in members {
+            world.group(id).expect("it runs").prefer(members[2]);
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(world.wait_for_leader().await.0, members[2]);
+        let pause = slowest_write(&world, Duration::from_secs(30)).await;
+        assert!(pause < ms(50), "writes paused for {pause:?}");
+        assert_eq!(world.wait_for_leader().await.0, members[2]);
+    });
+}
+
+#[test]
 fn idle_group_only_renews_its_lease() {
     with_leader(1, |world, [first, ..]| async move {
         world.net.sent.store(0, Ordering::Relaxed);
