@@ -1,6 +1,6 @@
 //! The clients of a simulated cluster: writers, a reader and an administrator.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::service::Routes;
 use varve_bucket::{CacheConfig, FileCache};
-use varve_cluster::{Cluster, Group, Topology};
+use varve_cluster::{Cluster, Group, TenantRanges, Topology};
 use varve_distributor::{GrpcPartitions, Partitions};
 use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_query::{QueryConfig, Reader, Session};
@@ -45,12 +45,22 @@ pub(crate) struct Clients {
     pub(crate) ledger: RefCell<Ledger>,
     /// The distributor's topology.
     pub(crate) topology: RefCell<Arc<Topology>>,
+    /// The tenant's `partitions` limit, or 0 if the cluster table determines the number.
+    pub(crate) partitions_limit: Cell<u32>,
     /// Pending commands. Each is retried until it succeeds.
     pub(crate) commands: RefCell<VecDeque<Command>>,
 }
 
-fn tenant() -> TenantId {
+pub(crate) fn tenant() -> TenantId {
     TenantId::new("tenant").unwrap()
+}
+
+/// Returns a series that belongs to the partition `writer` once the tenant uses all partitions.
+fn series_of(writer: u32) -> Labels {
+    let ranges = TenantRanges::new(tenant().as_str(), PARTITIONS, PARTITIONS);
+    let labels =
+        |id: u32| Labels::from_pairs([("__name__", "x"), ("id", &id.to_string())]).unwrap();
+    (0..u32::MAX).map(labels).find(|one| ranges.partition_of(one.hash64()) == writer).unwrap()
 }
 
 impl Clients {
@@ -60,7 +70,7 @@ impl Clients {
         topology.groups().filter(|g| topology.group(g.partition) != Some(g)).cloned().collect()
     }
 
-    /// Runs the distributor role, with one writer per partition, and executes administrative
+    /// Runs the distributor role, with one writer per final partition, and executes administrative
     /// commands.
     pub(crate) async fn distribute(&self, process: Process) -> turmoil::Result {
         let partitions = GrpcPartitions::new(process.topology.clone(), process.pool, WRITE_TIMEOUT);
@@ -69,27 +79,32 @@ impl Clients {
         Ok(())
     }
 
-    async fn write(&self, partitions: &GrpcPartitions, partition: u32) {
-        let number = partition.to_string();
-        let labels = Labels::from_pairs([("__name__", "x"), ("partition", &number)]).unwrap();
+    async fn write(&self, partitions: &GrpcPartitions, writer: u32) {
+        let labels = series_of(writer);
         loop {
             sleep(REQUEST_INTERVAL).await;
+            let count = match self.partitions_limit.get() {
+                0 => partitions.spread(&tenant()),
+                limit => limit,
+            };
+            let ranges = TenantRanges::new(tenant().as_str(), PARTITIONS, count);
+            let partition = ranges.partition_of(labels.hash64());
             let time = SimClock.now_ms();
             let mut series = BatchSeries::new(SeriesId::New(labels.clone()));
-            series.floats.push(time, f64::from(partition), 0);
+            series.floats.push(time, f64::from(writer), 0);
             let mut batch = WriteBatch::new(tenant());
             batch.series.push(series);
             let (tenant, batch) = (tenant().to_string(), batch.encode());
             let request = AppendRequest { tenant, partition, batch, ..Default::default() };
-            self.ledger.borrow_mut().sent.insert((partition, time));
+            self.ledger.borrow_mut().sent.insert((writer, time));
             let response = timeout(WRITE_TIMEOUT, partitions.append(partition, request)).await;
             let mut ledger = self.ledger.borrow_mut();
             match response {
                 Ok(Ok(response)) if response.refusals.is_empty() => {
-                    ledger.acknowledged.push((partition, time));
+                    ledger.acknowledged.push((writer, time));
                 }
                 failure => {
-                    ledger.record_error(&format!("writer {number}"), &format!("{failure:?}"));
+                    ledger.record_error(&format!("writer {writer}"), &format!("{failure:?}"));
                 }
             }
         }
@@ -144,8 +159,8 @@ async fn read_all(session: &Arc<Session>) -> Result<BTreeSet<Sample>, Error> {
     let mut samples = BTreeSet::new();
     while let Some(batch) = batches.next().await {
         for series in batch.decode()?.series {
-            let partitions = series.floats.values.iter().map(|value| *value as u32);
-            samples.extend(partitions.zip(series.floats.times.iter().copied()));
+            let writers = series.floats.values.iter().map(|value| *value as u32);
+            samples.extend(writers.zip(series.floats.times.iter().copied()));
         }
     }
     Ok(samples)

@@ -19,7 +19,7 @@ use varve_model::ErrorKind;
 use varve_runtime::SimScheduler;
 use varve_testkit::FaultyStore;
 
-use crate::clients::{Clients, Command};
+use crate::clients::{Clients, Command, tenant};
 use crate::clock;
 use crate::ledger::{Ledger, Stats};
 use crate::process::{self, Machine, PARTITIONS};
@@ -30,6 +30,15 @@ const INGESTERS: usize = 5;
 const TICK: Duration = Duration::from_millis(10);
 /// The maximum simulated time for the cluster to recover after all faults have ended.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The reason why the tenant's only partition is split.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Split {
+    /// The ingesters report many series, and the controller changes the cluster table.
+    Growth,
+    /// The tenant's `partitions` limit is raised, which only the distributor knows.
+    Limit,
+}
 
 /// A simulated cluster with its machines, network and clients.
 pub(crate) struct SimCluster {
@@ -45,8 +54,15 @@ pub(crate) struct SimCluster {
 }
 
 impl SimCluster {
-    /// Starts all machines at once and returns when writes and reads succeed.
+    /// Starts all machines at once and returns when writes and reads succeed. The tenant uses all
+    /// partitions.
     pub(crate) fn start(seed: u64) -> Result<Self> {
+        Self::start_with_limit(seed, PARTITIONS)
+    }
+
+    /// Like [`Self::start`], but with the given `partitions` limit. With 0, the tenant has one
+    /// partition until [`Self::split`] is called.
+    pub(crate) fn start_with_limit(seed: u64, partitions_limit: u32) -> Result<Self> {
         SimScheduler::new(seed).enter();
         clock::set_system_time(Duration::ZERO);
         let mut random = StdRng::seed_from_u64(seed);
@@ -54,6 +70,7 @@ impl SimCluster {
         builder.rng_seed(seed).tick_duration(TICK).max_message_latency(4 * TICK);
         let mut sim = builder.tcp_capacity(1 << 16).enable_random_order().build();
         let (bucket, clients) = (Arc::new(InMemory::new()), Rc::<Clients>::default());
+        clients.partitions_limit.set(partitions_limit);
         let mut machines = Vec::new();
         for index in 0..INGESTERS + 2 {
             let machine = Rc::new(Machine {
@@ -65,6 +82,7 @@ impl SimCluster {
                 drained: None.into(),
                 has_started: false.into(),
                 needs_operator: Arc::default(),
+                reports_growth: Arc::default(),
                 retains_wal: random.random_bool(0.7),
                 dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
             });
@@ -112,6 +130,29 @@ impl SimCluster {
         }
         let ticks = self.random.random_range(0..300);
         self.advance(ticks)
+    }
+
+    /// Starts a split, after which the tenant uses all partitions.
+    pub(crate) fn split(&self, reason: Split) {
+        tracing::info!(time = ?self.sim.elapsed(), ?reason, "splitting");
+        match reason {
+            Split::Growth => {
+                self.machines.iter().for_each(|m| m.reports_growth.store(true, Ordering::Relaxed));
+            }
+            Split::Limit => self.clients.partitions_limit.set(PARTITIONS),
+        }
+    }
+
+    /// Splits the tenant's partition while the querier cannot update its cluster table.
+    pub(crate) fn split_while_querier_is_isolated(&mut self, reason: Split) -> Result {
+        let machines = self.machines.clone();
+        let querier = &machines[INGESTERS + 1];
+        querier.store.outage(true);
+        for other in &machines[..=INGESTERS] {
+            self.sim.hold(&*querier.name, &*other.name);
+        }
+        self.split(reason);
+        self.advance(500)
     }
 
     /// Loses the disks of all ingesters and forgets their nodes. Then starts replacements while the
@@ -179,7 +220,7 @@ impl SimCluster {
         Rc::clone(self.machines.iter().find(|machine| host.starts_with(&machine.name)).unwrap())
     }
 
-    /// Ends all faults and waits until a query returns a new sample from every partition.
+    /// Ends all faults and waits until a query returns a new sample from every writer.
     pub(crate) fn recover(&mut self) -> Result<Stats> {
         self.heal();
         let (start, before) = (self.sim.elapsed(), self.ledger().acknowledged.len());
@@ -189,8 +230,8 @@ impl SimCluster {
             self.step()?;
             let ledger = self.ledger();
             let new = ledger.acknowledged.get(before..ledger.checked).unwrap_or_default();
-            let partitions: BTreeSet<u32> = new.iter().map(|(partition, _)| *partition).collect();
-            if partitions.len() == PARTITIONS as usize {
+            let writers: BTreeSet<u32> = new.iter().map(|(writer, _)| *writer).collect();
+            if writers.len() == PARTITIONS as usize {
                 return Ok(ledger.stats);
             }
         }
@@ -199,6 +240,21 @@ impl SimCluster {
             self.ledger().last_errors
         )
         .into())
+    }
+
+    /// Waits until the tenant's reach covers all partitions, and the cluster works afterwards.
+    pub(crate) fn recover_after_split(&mut self) -> Result<Stats> {
+        self.recover()?;
+        let deadline = self.sim.elapsed() + RECOVERY_TIMEOUT;
+        while self.clients.topology.borrow().reach(tenant().as_str()) < PARTITIONS {
+            if self.sim.elapsed() >= deadline {
+                return Err("the tenant's partition was never split".into());
+            }
+            self.replace_damaged_disk();
+            self.restart();
+            self.step()?;
+        }
+        self.recover()
     }
 
     /// Waits until all former replica groups have shipped their data and left the cluster table.

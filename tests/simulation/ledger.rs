@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use varve_query::Coverage;
 
-/// A sample, identified by its partition and its timestamp in milliseconds. Each partition has one
-/// series.
+/// A sample, identified by its writer and its timestamp in milliseconds. Each writer has one series.
 pub(crate) type Sample = (u32, i64);
 
 /// The history that the clients have observed during one schedule.

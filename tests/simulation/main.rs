@@ -12,8 +12,9 @@
 //! is data on lost disks, whose time range the result must report. Writes and reads must resume
 //! after the faults end.
 //!
-//! A *schedule* is the sequence of faults for one seed. `VARVE_CASES` sets the number of schedules,
-//! and `VARVE_SEED` sets the first seed. A failed schedule prints its log.
+//! A *schedule* is the sequence of faults for one seed. It includes a split of the tenant's
+//! partition. `VARVE_CASES` sets the number of schedules, and `VARVE_SEED` sets the first seed.
+//! A failed schedule prints its log.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stderr,
@@ -31,7 +32,7 @@ mod table_store;
 use std::process::Command;
 use std::thread;
 
-use faults::SimCluster;
+use faults::{SimCluster, Split};
 use varve_runtime::{LogFormat, init_tracing};
 use varve_tests::seed;
 
@@ -58,9 +59,14 @@ mod subprocess {
     #[ignore = "started by other tests"]
     fn one_schedule() -> turmoil::Result {
         init_tracing("info,turmoil=warn", LogFormat::Text)?;
-        let mut cluster = SimCluster::start(seed::seed("one_schedule"))?;
-        (0..FAULTS).try_for_each(|_| cluster.inject_fault())?;
-        eprintln!("{:?}", cluster.recover()?);
+        let seed = seed::seed("one_schedule");
+        let mut cluster = SimCluster::start_with_limit(seed, 0)?;
+        // The split happens in the first half, so that many faults affect several partitions.
+        let faults_before_split = (seed / 2) as usize % (FAULTS / 2);
+        (0..faults_before_split).try_for_each(|_| cluster.inject_fault())?;
+        cluster.split(if seed.is_multiple_of(2) { Split::Growth } else { Split::Limit });
+        (faults_before_split..FAULTS).try_for_each(|_| cluster.inject_fault())?;
+        eprintln!("{:?}", cluster.recover_after_split()?);
         cluster.wait_for_former_groups()
     }
 }
@@ -122,5 +128,15 @@ fn querier_discovers_new_groups_after_all_ingesters_are_replaced() -> turmoil::R
         let mut cluster = SimCluster::start(seed)?;
         cluster.replace_ingesters_while_querier_is_isolated()?;
         cluster.recover().map(drop)
+    })
+}
+
+#[test]
+fn querier_that_missed_a_split_returns_all_samples() -> turmoil::Result {
+    [Split::Growth, Split::Limit].into_iter().zip(0..).try_for_each(|(reason, seed)| {
+        let mut cluster = SimCluster::start_with_limit(seed, 0)?;
+        cluster.wait_for_former_groups()?;
+        cluster.split_while_querier_is_isolated(reason)?;
+        cluster.recover_after_split().map(drop)
     })
 }

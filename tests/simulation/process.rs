@@ -23,6 +23,7 @@ use varve_runtime::Shutdown;
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_testkit::FaultyStore;
 
+use crate::clients::tenant;
 use crate::clock::SimClock;
 use crate::table_store::BucketTableStore;
 
@@ -44,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) has_started: Cell<bool>,
     /// Whether the only replica of some samples is damaged, which only an operator can resolve.
     pub(crate) needs_operator: Arc<AtomicBool>,
+    /// Whether the ingester reports that the tenant has enough series for a split.
+    pub(crate) reports_growth: Arc<AtomicBool>,
     /// Whether the WAL retains sealed entries for replicas that need to catch up.
     pub(crate) retains_wal: bool,
     /// The data directory. Only blocks under construction are real files, and all other files are
@@ -185,8 +188,12 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
     cluster.claim_ingester_dir().await;
     machine.has_started.set(true);
     let needs_operator = Arc::clone(&machine.needs_operator);
+    let reports_growth = Arc::clone(&machine.reports_growth);
     cluster.set_replica_report_fn(move || {
-        let (report, topology) = (ingester.held(), topology.borrow());
+        let (mut report, topology) = (ingester.held(), topology.borrow());
+        if reports_growth.load(Ordering::Relaxed) {
+            report.active.insert(tenant().to_string(), 1_000_000);
+        }
         let mut groups = report.damaged.iter().filter_map(|replica| topology.group_of(*replica));
         let is_stuck = groups.any(|group| group.members.len() == 1 && !group.has_shipped);
         needs_operator.store(is_stuck, Ordering::Relaxed);

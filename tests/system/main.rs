@@ -58,6 +58,7 @@ mod self_monitoring;
 mod senders;
 mod slow_clients;
 mod small_disks;
+mod splits;
 mod storage_failures;
 mod storage_maintenance;
 mod tenants;
