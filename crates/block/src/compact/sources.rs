@@ -20,6 +20,9 @@ use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 const READ_BYTES: u64 = 64 << 20;
 /// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
+/// The maximum size in bytes of the files of shared timestamps that stay in memory, for all sources
+/// together. A larger file is fetched repeatedly.
+const VECTOR_BYTES: u64 = 256 << 20;
 
 /// One sample row of a source block.
 pub(super) struct SourceRow {
@@ -56,11 +59,14 @@ struct Source {
 impl Sources {
     /// Starts reading the series whose hash is in `hashes`.
     pub(super) fn open(blocks: &[BlockReader], hashes: RangeInclusive<u64>) -> Self {
-        let bytes = (READ_BYTES / 2 / blocks.len().max(1) as u64).min(BATCH_BYTES);
+        let count = blocks.len().max(1) as u64;
+        let bytes = (READ_BYTES / 2 / count).min(BATCH_BYTES);
         let open = |(number, block): (usize, &BlockReader)| Source {
             id: (number, block.entry().id),
             range: block.entry().range,
-            batches: block.read_sequentially(hashes.clone(), bytes).peekable(),
+            batches: block
+                .read_sequentially(hashes.clone(), bytes, VECTOR_BYTES / count)
+                .peekable(),
             batch: Vec::new().into_iter(),
         };
         Self { open: blocks.iter().enumerate().map(open).collect(), next: Vec::new() }

@@ -14,6 +14,7 @@ mod extras;
 mod pages;
 mod pool;
 mod prune;
+mod retained;
 mod rollups;
 mod rows;
 mod sample_table;

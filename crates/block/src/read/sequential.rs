@@ -7,14 +7,15 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{Exemplar, Labels, TimeRange, window_end};
 
-use super::BlockReader;
 use super::deletions::Deletions;
 use super::extras::exemplar_rows;
+use super::retained::RetainedFiles;
 use super::rollups::RollupReader;
 use super::rows::{LabelProjection, MatchedSeries};
 use super::samples::ChunkReader;
 use super::scan::scan;
 use super::source::Source;
+use super::{BlockReader, Inner};
 use crate::rollup::{EncodedRollup, EncodedWindows, all_parts};
 use crate::schema::{EXEMPLARS, MAX_ROW_SAMPLES, SAMPLES, SERIES};
 use crate::{BlockEntry, BlockError, EncodedChunk, EncodedSeries, Result, block_order};
@@ -40,6 +41,7 @@ impl FullSeries {
 
 /// The state of a sequential read of one block.
 struct SequentialReader {
+    files: Arc<RetainedFiles>,
     matched: BoxStream<'static, Result<Vec<MatchedSeries>>>,
     /// Scanned series whose samples have not been read yet.
     waiting: VecDeque<MatchedSeries>,
@@ -60,16 +62,17 @@ impl BlockReader {
     /// Streams all series whose hash is in `hashes`, in block order.
     ///
     /// Each batch is non-empty and has about `bytes` bytes of encoded samples. The reader holds
-    /// only one batch and the labels of one row group in memory. The stream ends after the first
-    /// error.
+    /// only one batch, the labels of one row group, and files of shared vectors of up to
+    /// `vector_bytes` in memory. The stream ends after the first error.
     pub(crate) fn read_sequentially(
         &self,
         hashes: RangeInclusive<u64>,
         bytes: u64,
+        vector_bytes: u64,
     ) -> BoxStream<'static, Result<Vec<FullSeries>>> {
         let reader = self.clone();
         let open = async move {
-            let state = SequentialReader::open(&reader, hashes, bytes).await?;
+            let state = SequentialReader::open(&reader, hashes, bytes, vector_bytes).await?;
             Ok::<_, BlockError>(stream::try_unfold(state, |mut state| async move {
                 Ok(state.next().await?.map(|batch| (batch, state)))
             }))
@@ -83,8 +86,11 @@ impl SequentialReader {
         reader: &BlockReader,
         hashes: RangeInclusive<u64>,
         batch_bytes: u64,
+        vector_bytes: u64,
     ) -> Result<Self> {
-        let inner = &reader.inner;
+        let Inner { entry, files, pool, .. } = &*reader.inner;
+        let files = Arc::new(RetainedFiles::new(Arc::clone(files), entry, vector_bytes));
+        let inner = &Arc::new(Inner::new(Arc::clone(pool), entry.clone(), files.clone()));
         let (series, chunks) = futures::try_join!(inner.require(SERIES), inner.chunks())?;
         let exemplars = inner.open(EXEMPLARS).await?;
         let rollups = match inner.entry.resolution {
@@ -92,6 +98,7 @@ impl SequentialReader {
             _ => Some(RollupReader::open(inner).await?),
         };
         Ok(Self {
+            files,
             matched: scan(series, &reader.gate, Vec::new(), LabelProjection::All),
             waiting: VecDeque::new(),
             sizes: Sizes::new(&chunks.samples, rollups.is_some())?,
@@ -109,6 +116,7 @@ impl SequentialReader {
     /// Returns the next batch of series that still have data after deletions.
     async fn next(&mut self) -> Result<Option<Vec<FullSeries>>> {
         while let Some(mut batch) = self.read().await? {
+            self.files.end_batch();
             batch.retain(|series| !series.is_empty() || self.deletions.is_empty());
             if !batch.is_empty() {
                 return Ok(Some(batch));
