@@ -55,7 +55,8 @@ impl Catalog {
             listed.iter().any(|other| {
                 let is_same_rollup = block.resolution != 0
                     && other.resolution == block.resolution
-                    && other.range.overlaps(&block.range);
+                    && other.range.overlaps(&block.range)
+                    && other.matches_hashes(block.min_hash, block.max_hash);
                 other.id == block.id || other.sources.contains(&block.id) || is_same_rollup
             })
         };
