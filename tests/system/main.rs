@@ -16,6 +16,7 @@ mod client_compatibility;
 mod cluster;
 mod collector;
 mod compaction;
+mod compaction_fleet;
 mod compare_tool;
 mod configuration;
 mod crash;

@@ -28,7 +28,9 @@ mod rollup;
 mod schema;
 mod write;
 
-pub use compact::{CompactError, CompactSpec, CompactTarget, MAX_SOURCES, compact};
+pub use compact::{
+    CompactError, CompactSpec, CompactTarget, MAX_OUTPUTS_PER_PASS, MAX_SOURCES, compact,
+};
 pub use digests::Digests;
 pub use encoded::{ChunkKind, EncodedChunk, EncodedSeries};
 pub use entry::{BlockEntry, FileEntry};

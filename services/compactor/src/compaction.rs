@@ -1,5 +1,5 @@
-//! Runs one compaction: reads the source blocks, writes new blocks to the local disk, uploads them,
-//! and commits the replacement.
+//! Runs one compaction job. Each pass of the job reads source blocks, writes new blocks to the
+//! local disk and uploads them. One commit then replaces the sources.
 //!
 //! A compaction can be abandoned at any point. Its local files are removed with their temporary
 //! directory, or when the process next starts. Garbage collection deletes blocks that were uploaded
@@ -18,20 +18,14 @@ use varve_block::{
 };
 use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
 use varve_bucket::{Change, paths};
-use varve_disk::{Disk, RealDisk, Space};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::{failpoint, random_bytes};
 
+use crate::Compactor;
 use crate::erase::DeletionImpact;
-use crate::plan::Job;
-use crate::{CompactionSummary, Compactor};
-
-/// Disk space needed per byte of input, including temporary files.
-const DISK_FACTOR: u64 = 2;
-/// One compaction may use at most `1 / DISK_SHARE` of the free disk space. Ingesters on the same
-/// disk may need the rest.
-const DISK_SHARE: u64 = 4;
+use crate::plan::{Job, Pass};
+use crate::tenant_run::TenantRun;
 
 /// The outcome of a compaction.
 pub(crate) enum Outcome {
@@ -73,8 +67,7 @@ pub(crate) fn target_like(block: &BlockEntry) -> CompactTarget {
 type LocalBlocks = (Vec<FinishedBlock>, TempDir);
 
 impl Compactor {
-    /// Runs a compaction and commits its result. `day` is the end time of the day being compacted,
-    /// and is used only for logging.
+    /// Runs a compaction and commits its result.
     ///
     /// Returns whether the catalog changed, either through this compaction or because another
     /// compactor replaced a source block first.
@@ -85,12 +78,11 @@ impl Compactor {
     pub(crate) async fn compact_blocks(
         &self,
         tenant: &TenantId,
-        day: i64,
         job: &Job,
         output: OutputSpec<'_>,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<bool, Error> {
-        let outcome = match self.build_blocks(tenant, day, job, output).await? {
+        let outcome = match self.build_blocks(tenant, job, output).await? {
             Ok(new_blocks) => {
                 self.commit_replacement(
                     tenant,
@@ -100,7 +92,7 @@ impl Compactor {
             }
             Err(outcome) => outcome,
         };
-        Ok(self.record_outcome(outcome, &job.blocks, summary))
+        Ok(self.record_outcome(outcome, &job.blocks, run))
     }
 
     /// Waits for a compaction permit, then builds and uploads the new blocks.
@@ -109,7 +101,6 @@ impl Compactor {
     pub(crate) async fn build_blocks(
         &self,
         tenant: &TenantId,
-        day: i64,
         job: &Job,
         output: OutputSpec<'_>,
     ) -> Result<Result<Vec<BlockEntry>, Outcome>, Error> {
@@ -118,8 +109,9 @@ impl Compactor {
         let (started, sources, bytes) = (Instant::now(), job.blocks.len(), job.size());
         let resolutions = output.targets.iter().map(|target| target.resolution.to_string());
         let resolutions = resolutions.collect::<Vec<_>>().join(", ");
-        self.check_disk_space(bytes)?;
-        tracing::info!(%tenant, day, %resolutions, sources, bytes, "compacting");
+        let (passes, day) = (self.passes(job, &output)?, job.day());
+        let hashes = format!("{:016x}-{:016x}", job.hashes.start(), job.hashes.end());
+        tracing::info!(%tenant, day, %hashes, %resolutions, sources, bytes, passes = passes.len(), "compacting");
         // Refresh the catalog. The new blocks record this catalog version, so that later deletions
         // still apply to them.
         let newest = self.catalog.refresh(tenant).await?;
@@ -131,8 +123,13 @@ impl Compactor {
         if has_rollups && newest_affecting > output.impact.newest_affecting {
             return Ok(Err(Outcome::Postponed));
         }
-        let (blocks, _dir) =
-            match self.write(tenant, job, output, (newest.version(), newest.deletions())).await? {
+        // Set `data_version` to the version of the newest deletion that was applied. Existing
+        // rollups still contain the deleted samples. The higher `data_version` makes those rollups
+        // count as outdated, so that they are rebuilt.
+        let data_version = newest_affecting.unwrap_or_default();
+        let (mut new_blocks, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
+        for pass in &passes {
+            let (blocks, _dir) = match self.write(tenant, job, pass, &output, deletions).await? {
                 Ok(written) => written,
                 Err(CompactError::Source { block, error })
                     if is_permanent(error.kind())
@@ -143,23 +140,20 @@ impl Compactor {
                 }
                 Err(error) => return Err(error.into()),
             };
-        if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
-            return Ok(Err(Outcome::Conflict));
+            if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
+                return Ok(Err(Outcome::Conflict));
+            }
+            self.upload(tenant, &blocks).await?;
+            new_blocks.extend(blocks.into_iter().map(|b| BlockEntry { data_version, ..b.entry }));
         }
-        self.upload(tenant, &blocks).await?;
-        // Set `data_version` to the version of the newest deletion that was applied. Existing
-        // rollups still contain the deleted samples. The higher `data_version` makes those rollups
-        // count as outdated, so that they are rebuilt.
-        let data_version = newest_affecting.unwrap_or_default();
-        let new_blocks = blocks.into_iter().map(|block| BlockEntry { data_version, ..block.entry });
-        let new_blocks: Vec<BlockEntry> = new_blocks.collect();
+        close_gaps(&mut new_blocks, job);
         let written = new_blocks.iter().map(BlockEntry::size).sum();
         self.metrics.bytes_read.inc_by(bytes);
         self.metrics.bytes_written.inc_by(written);
         let seconds = started.elapsed().as_secs_f64();
         self.metrics.compaction_seconds.observe(seconds);
         let blocks = new_blocks.len();
-        tracing::info!(%tenant, day, %resolutions, sources, blocks, written, seconds, "compacted");
+        tracing::info!(%tenant, day, %hashes, %resolutions, sources, blocks, written, seconds, "compacted");
         Ok(Ok(new_blocks))
     }
 
@@ -193,67 +187,57 @@ impl Compactor {
         }
     }
 
-    /// Records the outcome of a compaction of the `old` blocks in the metrics and in `summary`.
+    /// Records the outcome of a compaction of the `old` blocks in the metrics and in `run`.
     /// Returns whether the catalog changed.
     pub(crate) fn record_outcome(
         &self,
         outcome: Outcome,
         old: &[BlockEntry],
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> bool {
         match outcome {
             Outcome::Committed(blocks) => {
                 self.metrics.compactions.with_label_values(&["ok"]).inc();
-                summary.replaced.extend(old.iter().map(|block| block.id));
-                summary.created.extend(blocks);
+                run.summary.replaced.extend(old.iter().map(|block| block.id));
+                run.summary.created.extend(blocks);
             }
             Outcome::Conflict => self.metrics.compactions.with_label_values(&["conflict"]).inc(),
-            Outcome::Quarantined(block) => summary.quarantined.push(block),
+            Outcome::Quarantined(block) => run.summary.quarantined.push(block),
             Outcome::Postponed => {
-                summary.is_postponed = true;
+                run.is_postponed = true;
                 return false;
             }
         }
         true
     }
 
-    /// Fails if compacting `bytes` of input would take too much of the free disk space.
-    fn check_disk_space(&self, bytes: u64) -> Result<(), Error> {
-        let unavailable = |text: String| Err(Error::new(ErrorKind::Unavailable, text));
-        let (need, dir) = (bytes.saturating_mul(DISK_FACTOR), self.scratch.display());
-        match RealDisk.space(&self.scratch) {
-            Ok(space) if need <= space.free / DISK_SHARE => Ok(()),
-            Ok(Space { free, .. }) => unavailable(format!(
-                "failed to compact {bytes} bytes: compaction needs {need} bytes of disk space in \
-                 {dir}, but may use only a quarter of the {free} free bytes"
-            )),
-            Err(error) => unavailable(format!("failed to check free disk space in {dir}: {error}")),
-        }
-    }
-
-    /// Writes the new blocks to the local disk on a blocking thread. The thread stops soon after
-    /// this future is dropped. `deletions` must include all deletions up to `clean_version`.
+    /// Writes the new blocks of one pass to the local disk on a blocking thread. The thread stops
+    /// soon after this future is dropped. `deletions` must include all deletions up to
+    /// `clean_version`.
     pub(crate) async fn write(
         &self,
         tenant: &TenantId,
         job: &Job,
-        OutputSpec { mut targets, filter, .. }: OutputSpec<'_>,
+        pass: &Pass<'_>,
+        output: &OutputSpec<'_>,
         (clean_version, deletions): (u64, &[ListedDeletion]),
     ) -> Result<Result<LocalBlocks, CompactError>, Error> {
         let now_ms = self.clock.now_ms();
         let deletions = || deletions.iter().map(|listed| &listed.deletion);
         let source = |block| self.reader(tenant, block).with_deletions(deletions());
-        let sources: Vec<BlockReader> = job.blocks.iter().map(source).collect();
+        let sources: Vec<BlockReader> = pass.blocks.iter().copied().map(source).collect();
+        let mut targets = output.targets.clone();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
         raw.for_each(|target| target.source_version = clean_version);
         let spec = CompactSpec {
             tenant: tenant.clone(),
             targets,
             clean_version,
-            max_bytes: self.config.max_block_size.0.min(job.part_size()),
+            range: job.range,
+            hashes: pass.hashes.clone(),
             created_ms: now_ms,
             layout: Layout::default(),
-            filter: filter.clone(),
+            filter: output.filter.clone(),
         };
         let new_id = move || {
             let random = u128::from_le_bytes(random_bytes());
@@ -298,6 +282,22 @@ impl Compactor {
         let is_source = |block: &BlockEntry| job.blocks.iter().any(|b| b.id == block.id);
         blocks.retain(|block| block.quarantine_reason.is_none() && is_source(block));
         Ok(blocks)
+    }
+}
+
+/// Widens the hash ranges of new rollups, so that each period covers the job's whole range.
+///
+/// No block is written for a range without series. Queries and the rollup planner could not
+/// distinguish such a gap from a missing rollup.
+fn close_gaps(blocks: &mut [BlockEntry], job: &Job) {
+    blocks.sort_by_key(|block| (block.resolution, block.range, block.min_hash));
+    let periods = blocks.chunk_by_mut(|a, b| (a.resolution, a.range) == (b.resolution, b.range));
+    for period in periods.filter(|period| period[0].resolution != 0) {
+        let mut last = *job.hashes.end();
+        period[0].min_hash = *job.hashes.start();
+        for block in period.iter_mut().rev() {
+            (block.max_hash, last) = (last, block.min_hash.saturating_sub(1));
+        }
     }
 }
 

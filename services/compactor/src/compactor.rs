@@ -20,8 +20,10 @@ use crate::agreement::{PUBLISH_CHECK_INTERVAL, PUBLISH_INTERVAL, Settings};
 use crate::damage::Recheck;
 use crate::health::Findings;
 use crate::metrics::Metrics;
+use crate::ownership::Ownership;
 use crate::tenant_locks::TenantLocks;
-use crate::{Config, RetentionSource};
+use crate::tenant_run::{TenantRun, Trigger};
+use crate::{Config, MembershipFn, RetentionSource};
 
 /// Maintains the blocks in the bucket: compaction, rollups, retention and garbage collection.
 pub struct Compactor {
@@ -35,10 +37,12 @@ pub struct Compactor {
     /// Limits the number of concurrent compactions.
     pub(crate) compactions: Semaphore,
     pub(crate) node: String,
+    pub(crate) ownership: Ownership,
     /// The retention settings of the other compactors and their paths, as of the last run.
     pub(crate) other_settings: Mutex<Vec<(ObjectPath, Settings)>>,
     pub(crate) findings: Mutex<Findings>,
-    /// The error of each block that a compaction could not read, although its checksums are correct.
+    /// The error of each block that a compaction could not read, although its checksums are
+    /// correct.
     pub(crate) failed_once: Mutex<HashMap<Ulid, String>>,
     pub(crate) rechecks: Mutex<HashMap<Ulid, Recheck>>,
 }
@@ -47,6 +51,8 @@ pub struct Compactor {
 pub struct Deps {
     /// A description of this node that is unique and stays the same across restarts.
     pub node: String,
+    /// The place of this compactor among the live compactors.
+    pub membership: MembershipFn,
     /// The catalogs of all tenants.
     pub catalog: Arc<Catalog>,
     /// The source of the current time.
@@ -70,8 +76,6 @@ pub struct CompactionSummary {
     pub quarantined: Vec<QuarantinedBlock>,
     /// The blocks that were removed by retention.
     pub expired: Vec<Ulid>,
-    /// Whether some work must wait until deletions have been applied.
-    pub(crate) is_postponed: bool,
 }
 
 /// An error from [`start`].
@@ -93,7 +97,7 @@ pub enum StartError {
 /// Creates a compactor and clears its scratch directory. Call [`Compactor::run`] to start the
 /// periodic work.
 pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
-    let Deps { node, catalog, clock, retentions, scratch, registry } = deps;
+    let Deps { node, membership, catalog, clock, retentions, scratch, registry } = deps;
     let metrics = Metrics::new(&registry)?;
     let emptied = match std::fs::remove_dir_all(&scratch) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -106,6 +110,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     metrics.last_success.set(clock.now_ms() as f64 / 1000.0);
     Ok(Compactor {
         node,
+        ownership: Ownership::new(membership),
         other_settings: Mutex::default(),
         findings: Mutex::default(),
         failed_once: Mutex::default(),
@@ -122,8 +127,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
 }
 
 impl Compactor {
-    /// Processes all tenants every `compactor.interval` until shutdown. Interrupting a run is safe,
-    /// because the next run finds the remaining work.
+    /// Performs this compactor's share of the work every `compactor.interval` until shutdown.
+    /// Interrupting a run is safe, because the next run finds the remaining work.
     pub fn run(&self, token: ShutdownToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             tokio::select! {
@@ -138,7 +143,7 @@ impl Compactor {
         let watchdog = Watchdog::start("compaction", self.config.interval.0, Duration::ZERO);
         loop {
             tokio::time::sleep(self.config.interval.0).await;
-            match self.compact(None, false).await {
+            match self.compact_share().await {
                 Ok(_) => {
                     watchdog.completed();
                     self.metrics.last_success.set(self.clock.now_ms() as f64 / 1000.0);
@@ -166,7 +171,8 @@ impl Compactor {
         }
     }
 
-    /// Performs all due work for `tenant`, or for all tenants if it is `None`.
+    /// Performs all due work for `tenant`, or for all tenants if it is `None`. This includes the
+    /// jobs of other compactors.
     ///
     /// With `force`, all blocks of each day are compacted, including today's. The result omits
     /// tenants without changes.
@@ -178,6 +184,22 @@ impl Compactor {
         tenant: Option<TenantId>,
         force: bool,
     ) -> BoxFuture<'_, Result<BTreeMap<TenantId, CompactionSummary>, Error>> {
+        self.process(tenant, Trigger::Request { force })
+    }
+
+    /// Performs one periodic run.
+    pub(crate) async fn compact_share(
+        &self,
+    ) -> Result<BTreeMap<TenantId, CompactionSummary>, Error> {
+        self.ownership.start_run();
+        self.process(None, Trigger::Interval).await
+    }
+
+    fn process(
+        &self,
+        tenant: Option<TenantId>,
+        trigger: Trigger,
+    ) -> BoxFuture<'_, Result<BTreeMap<TenantId, CompactionSummary>, Error>> {
         Box::pin(async move {
             self.read_other_settings(self.check_clock().await?).await?;
             self.metrics.disagreement.set(self.disagreement().is_some().into());
@@ -187,7 +209,7 @@ impl Compactor {
                 None => self.catalog.tenants().await?,
             };
             let results = stream::iter(tenants.clone()).map(|tenant| async move {
-                let summary = self.process_tenant(&tenant, force).await;
+                let summary = self.process_tenant(&tenant, trigger).await;
                 self.note_catalog_damage(&tenant, summary.is_err()).await;
                 (tenant, summary)
             });
@@ -218,27 +240,26 @@ impl Compactor {
     async fn process_tenant(
         &self,
         tenant: &TenantId,
-        force: bool,
+        trigger: Trigger,
     ) -> Result<CompactionSummary, Error> {
-        let mut settled_days = self.tenant_locks.lock(tenant).await;
+        let mut days = self.tenant_locks.lock(tenant).await;
+        let mut run = TenantRun::new(trigger);
         self.catalog.recover(tenant).await?;
-        let released = self.release_intact(tenant, force).await;
-        let mut summary = CompactionSummary {
-            expired: self.expire(tenant).await?,
-            ..CompactionSummary::default()
-        };
-        let compacted = self.compact_days(tenant, force, &mut settled_days, &mut summary).await;
-        let mut rolled = self.erase_and_roll_up(tenant, false, &mut summary).await;
-        if summary.is_postponed {
-            let erased = self.erase_and_roll_up(tenant, true, &mut summary).await;
-            let compacted = self.compact_days(tenant, force, &mut settled_days, &mut summary).await;
-            (rolled, summary.is_postponed) = (rolled.and(erased).and(compacted), false);
+        let released = self.release_intact(tenant, run.is_forced()).await;
+        run.summary.expired = self.expire(tenant).await?;
+        let compacted = self.compact_days(tenant, &mut days, &mut run).await;
+        let mut rolled = self.erase_and_roll_up(tenant, false, &mut run).await;
+        if run.is_postponed {
+            let erased = self.erase_and_roll_up(tenant, true, &mut run).await;
+            let compacted = self.compact_days(tenant, &mut days, &mut run).await;
+            rolled = rolled.and(erased).and(compacted);
         }
-        let expired = self.expire_by_resolution(tenant, &mut summary).await;
+        self.report_failed_jobs(tenant, run.failed.take());
+        let expired = self.expire_by_resolution(tenant, &mut run.summary).await;
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
         self.count_quarantined(tenant).await?;
-        self.process_stranded(tenant, report.stranded).await?;
-        released.and(compacted).and(rolled).and(expired).map(|()| summary)
+        self.process_stranded(tenant, report.stranded, &run).await?;
+        released.and(compacted).and(rolled).and(expired).map(|()| run.summary)
     }
 }

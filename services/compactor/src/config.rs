@@ -13,7 +13,7 @@ pub struct Config {
     /// Maximum number of tenants processed concurrently.
     pub tenant_concurrency: usize,
     /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, a
-    /// fixed amount of memory, and disk space for its output.
+    /// fixed amount of memory, and an equal share of the disk space for compaction.
     pub compaction_concurrency: usize,
     /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
     /// ship them first. Blocks that arrive after this delay are merged by a later compaction.
@@ -22,7 +22,8 @@ pub struct Config {
     /// requested during this time are applied together, so that the blocks are rewritten only once.
     pub erase_delay: HumanDuration,
     /// Maximum size of a compacted block. A day with more data is split into several blocks by
-    /// series hash. A higher value produces fewer blocks, but each takes longer to write.
+    /// series hash. A higher value produces fewer blocks, but each takes longer to write. Use the
+    /// same value on all compactors, so that they plan the same jobs.
     pub max_block_size: ByteSize,
     /// Maximum total size of the blocks of all tenants. Above it, the oldest blocks are removed
     /// regardless of retention. Intended for buckets on a local volume, which needs extra space for

@@ -1,13 +1,13 @@
 //! Compacts a tenant's blocks one day at a time.
 //!
-//! Compactors do not coordinate. If several compact the same blocks, the first to commit wins. To
-//! make this rare, each compactor processes days and jobs in random order.
+//! A failed job affects neither other days nor the other jobs of its day. Days are processed in
+//! random order, so that concurrent requests to several compactors rarely run the same job.
 //!
 //! Every compaction drops series that are past their retention. A day that contains such series is
 //! compacted even if it has no blocks to merge.
 //!
 //! A block that is corrupt or has missing files is quarantined, and its day is compacted without
-//! it. After a temporary read error, the day is retried in the next run.
+//! it. After a temporary read error, the job is retried in the next run.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,42 +17,39 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
-use varve_runtime::{random_bytes, random_fraction};
+use varve_runtime::random_bytes;
 
 use crate::compaction::{OutputSpec, is_permanent, target_like};
-use crate::plan::{self, DAY_MS, Job};
-use crate::tenant_locks::SettledDays;
-use crate::{CompactionSummary, Compactor, Retention};
+use crate::plan::{self, DAY_MS, Job, MergePlanner};
+use crate::tenant_locks::{DayState, DayStates};
+use crate::tenant_run::TenantRun;
+use crate::{Compactor, Retention};
 
 impl Compactor {
-    /// Runs all due compactions. A failed day does not affect the others.
+    /// Runs the due compactions that `run` claims.
     ///
     /// # Errors
-    /// Returns the first error after finishing all other days.
+    /// Returns the first error after finishing all other jobs.
     pub(crate) async fn compact_days(
         &self,
         tenant: &TenantId,
-        force: bool,
-        settled: &mut SettledDays,
-        summary: &mut CompactionSummary,
+        states: &mut DayStates,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
         let retention = self.retention(tenant);
-        let days = self.days(&newest, &retention, force);
-        settled.retain(|day, hash| days.get(day) == Some(hash));
+        let days = self.days(&newest, &retention, run.is_forced());
+        states.retain(|day, state| days.get(day) == Some(&state.hash));
         let mut first_error = None;
         for (day, hash) in shuffled(days) {
-            if !force && settled.contains_key(&day) {
+            let state =
+                states.entry(day).or_insert_with(|| DayState { hash, ..Default::default() });
+            if state.is_settled && !run.is_forced() {
                 continue;
             }
             let filter = retention.filter(self.clock.now_ms().saturating_sub(day));
-            match self.compact_day(tenant, day, (&filter, force), summary).await {
-                Ok(()) => drop(settled.insert(day, hash)),
-                Err(error) => {
-                    tracing::warn!(%tenant, day, %error, "failed to compact day, retrying in the next run");
-                    self.metrics.compactions.with_label_values(&["failed"]).inc();
-                    first_error.get_or_insert(error);
-                }
+            if let Err(error) = self.compact_day(tenant, day, &filter, state, run).await {
+                first_error.get_or_insert(error);
             }
         }
         first_error.map_or(Ok(()), Err)
@@ -83,7 +80,7 @@ impl Compactor {
         days.into_iter().map(|(day, (_, hash))| (day, hash.finish())).collect()
     }
 
-    /// Compacts the blocks of one day until no job is due.
+    /// Compacts the blocks of one day until no due job is left for `run`.
     ///
     /// Blocks that are shipped meanwhile wait for the next run. Otherwise, a sender that backfills
     /// the day would delay all other work, including retention and garbage collection.
@@ -91,41 +88,69 @@ impl Compactor {
         &self,
         tenant: &TenantId,
         day: i64,
-        (filter, force): (&SeriesFilter, bool),
-        summary: &mut CompactionSummary,
+        filter: &SeriesFilter,
+        state: &mut DayState,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let mut blocks = self.blocks_of(tenant, day).await?;
         let initial: HashSet<Ulid> = blocks.iter().map(|block| block.id).collect();
+        // The sources of the jobs that have failed or were postponed in this run.
+        let (mut skipped, mut first_error) = (HashSet::new(), None);
         loop {
-            let raw = blocks.iter().filter(|block| block.resolution == 0);
-            let mut jobs = plan::jobs(raw.cloned().collect(), force);
-            if jobs.is_empty() {
-                jobs.extend(self.find_expired_series(tenant, blocks, filter).await?);
+            blocks.retain(|b| (b.level > 0 || initial.contains(&b.id)) && !skipped.contains(&b.id));
+            let planner = MergePlanner { limits: self.limits()?, force: run.is_forced() };
+            let mut jobs = planner.jobs(blocks.iter().filter(|block| block.resolution == 0));
+            // A request runs the jobs of other compactors last, because they may be running
+            // already.
+            let membership = self.ownership.membership();
+            jobs.sort_by_cached_key(|job| membership.distance(tenant, job));
+            let has_merges = !jobs.is_empty();
+            let mut next = jobs.into_iter().find(|job| self.claims(tenant, job, run));
+            if !has_merges {
+                next = self.find_expired_series(tenant, &blocks, filter, state, run).await?;
             }
-            if jobs.is_empty() {
-                return Ok(());
-            }
-            let index = (random_fraction() * jobs.len() as f64) as usize;
-            let job = jobs.swap_remove(index.min(jobs.len() - 1));
+            let Some(job) = next else {
+                if has_merges {
+                    run.await_day(day);
+                }
+                let is_checked = filter.dropped().count() == 0
+                    || blocks.iter().all(|block| state.unexpired.contains(&block.id));
+                state.is_settled = !has_merges && skipped.is_empty() && is_checked;
+                return first_error.map_or(Ok(()), Err);
+            };
             let target = job.blocks.first().map(target_like).unwrap_or_default();
             let output = OutputSpec::new(vec![target], filter);
-            if !self.compact_blocks(tenant, day, &job, output, summary).await? {
-                return Ok(());
+            let result = self.compact_blocks(tenant, &job, output, run).await;
+            if !matches!(result, Ok(true)) {
+                skipped.extend(job.blocks.iter().map(|block| block.id));
+            }
+            if let Err(error) = result {
+                self.note_failure(tenant, &error, run);
+                first_error.get_or_insert(error);
             }
             blocks = self.blocks_of(tenant, day).await?;
-            blocks.retain(|block| block.level > 0 || initial.contains(&block.id));
         }
     }
 
-    /// Returns a job for the first block that contains a series that `filter` drops.
+    /// Returns a job for the first block that `run` claims and that contains a series that `filter`
+    /// drops.
     async fn find_expired_series(
         &self,
         tenant: &TenantId,
-        blocks: Vec<BlockEntry>,
+        blocks: &[BlockEntry],
         filter: &SeriesFilter,
+        state: &mut DayState,
+        run: &TenantRun,
     ) -> Result<Option<Job>, Error> {
+        if filter.dropped().count() == 0 {
+            return Ok(None);
+        }
         for block in blocks {
-            let reader = self.reader(tenant, &block);
+            let job = Job::rewrite(block.clone());
+            if state.unexpired.contains(&block.id) || !self.claims(tenant, &job, run) {
+                continue;
+            }
+            let reader = self.reader(tenant, block);
             for matchers in filter.dropped() {
                 let mut series = reader.series(matchers.to_vec(), 0);
                 while let Some(batch) = series.next().await {
@@ -136,10 +161,11 @@ impl Compactor {
                         Err(error) => return Err(error.into()),
                     };
                     if needs_rewrite {
-                        return Ok(Some(Job { blocks: vec![block], parts: 1 }));
+                        return Ok(Some(job));
                     }
                 }
             }
+            state.unexpired.insert(block.id);
         }
         Ok(None)
     }

@@ -21,7 +21,8 @@ use varve_model::rollup::RollupNeeds;
 use varve_model::{Deletion, Error, ErrorKind, SeriesFilter, TenantId, TimeRange, TimeRanges};
 
 use crate::compaction::{OutputSpec, is_permanent, target_like};
-use crate::plan::{Job, day_end};
+use crate::plan::Job;
+use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor, rollups};
 
 /// Maximum number of blocks that are checked concurrently.
@@ -54,8 +55,8 @@ impl Compactor {
             // Rewrites apply retention, so they need the same safeguards as a run.
             self.read_other_settings(self.check_clock().await?).await?;
             let _lock = self.tenant_locks.lock(tenant).await;
-            let mut summary = CompactionSummary::default();
-            self.erase_and_roll_up(tenant, true, &mut summary).await.map(|()| summary)
+            let mut run = TenantRun::new(Trigger::Request { force: false });
+            self.erase_and_roll_up(tenant, true, &mut run).await.map(|()| run.summary)
         })
     }
 
@@ -68,25 +69,25 @@ impl Compactor {
         &self,
         tenant: &TenantId,
         immediately: bool,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let erased =
-            self.erase_selected(tenant, |block| block.resolution == 0, immediately, summary).await;
+            self.erase_selected(tenant, |block| block.resolution == 0, immediately, run).await;
         let rest =
-            self.erase_selected(tenant, |block| block.resolution != 0, immediately, summary).await;
-        let rolled = self.roll_up(tenant, summary).await;
+            self.erase_selected(tenant, |block| block.resolution != 0, immediately, run).await;
+        let rolled = self.roll_up(tenant, run).await;
         let completed = self.complete_deletions(tenant).await;
         erased.and(rest).and(rolled).and(completed)
     }
 
-    /// Applies deletions to the blocks that match `is_selected`. Unless `immediately` is set, does
-    /// nothing until a rewrite is due.
+    /// Applies deletions to the blocks that match `is_selected` and that `run` claims. Unless
+    /// `immediately` is set, does nothing until a rewrite is due.
     async fn erase_selected(
         &self,
         tenant: &TenantId,
         is_selected: impl Fn(&BlockEntry) -> bool,
         immediately: bool,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let newest = self.catalog.refresh(tenant).await?;
         let mut blocks = affected_blocks(&newest).await?;
@@ -94,6 +95,14 @@ impl Compactor {
         if !immediately && !self.is_due(newest.deletions(), &blocks) {
             return Ok(());
         }
+        blocks.retain(|block| {
+            let job = Job::rewrite(block.clone());
+            let is_claimed = self.claims(tenant, &job, run);
+            if !is_claimed {
+                run.await_day(job.day());
+            }
+            is_claimed
+        });
         let (mut clean, mut dirty, mut first_error) = (Vec::new(), Vec::new(), None);
         let checks = blocks.into_iter().map(|block| async {
             let checked = self.check_deletions(
@@ -121,10 +130,8 @@ impl Compactor {
             }
         }
         for (block, impact) in dirty {
-            let id = block.id;
-            if let Err(error) = self.erase_from(tenant, block, impact, &newest, summary).await {
-                tracing::warn!(%tenant, block = %id, %error, "failed to erase deleted samples, retrying in the next run");
-                self.metrics.compactions.with_label_values(&["failed"]).inc();
+            if let Err(error) = self.erase_from(tenant, block, impact, &newest, run).await {
+                self.note_failure(tenant, &error, run);
                 first_error.get_or_insert(error);
             }
         }
@@ -139,7 +146,7 @@ impl Compactor {
         block: BlockEntry,
         impact: DeletionImpact,
         newest: &Snapshot,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let mut target = target_like(&block);
         if block.resolution != 0 && has_raw(newest, &block).await? {
@@ -148,14 +155,13 @@ impl Compactor {
             target.periods = unaffected_ranges(&block, newest);
             if target.periods.is_empty() {
                 self.catalog.commit(tenant, Change::remove(Cause::Erase, [&block])).await?;
-                summary.replaced.push(block.id);
+                run.summary.replaced.push(block.id);
                 return Ok(());
             }
         }
-        let day = day_end(block.range.end);
-        let (job, all) = (Job { blocks: vec![block], parts: 1 }, SeriesFilter::default());
+        let (job, all) = (Job::rewrite(block), SeriesFilter::default());
         let output = OutputSpec { impact, ..OutputSpec::new(vec![target], &all) };
-        let is_done = self.compact_blocks(tenant, day, &job, output, summary).await?;
+        let is_done = self.compact_blocks(tenant, &job, output, run).await?;
         let superseded = || {
             Error::new(
                 ErrorKind::Unavailable,

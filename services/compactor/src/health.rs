@@ -32,6 +32,14 @@ pub(crate) struct Findings {
     pub(crate) quarantined: BTreeMap<TenantId, usize>,
     /// The number of stranded blocks of each tenant that has any.
     pub(crate) stranded: BTreeMap<TenantId, usize>,
+    /// The jobs that failed in the last run of each tenant that had any.
+    failed_jobs: BTreeMap<TenantId, FailedJobs>,
+}
+
+/// The jobs of one tenant that failed in one run.
+pub(crate) struct FailedJobs {
+    pub(crate) count: u32,
+    pub(crate) first_error: String,
 }
 
 /// Sets a tenant's count of blocks, and returns the total of all tenants.
@@ -63,6 +71,16 @@ impl Compactor {
             let text = format!("this node's clock is {seconds} s ahead of the bucket's clock");
             Err(Error::new(ErrorKind::Unavailable, text))
         })
+    }
+
+    /// Replaces the tenant's failed jobs in the status and the metrics.
+    pub(crate) fn report_failed_jobs(&self, tenant: &TenantId, failed: Option<FailedJobs>) {
+        let all = &mut self.findings.lock().failed_jobs;
+        match failed {
+            Some(failed) => all.insert(tenant.clone(), failed),
+            None => all.remove(tenant),
+        };
+        self.metrics.failed_jobs.set(all.values().map(|failed| i64::from(failed.count)).sum());
     }
 
     /// Returns the problems that the last runs have found.
@@ -104,7 +122,18 @@ impl Compactor {
             impact: "the tenant's queries of history fail, and its samples may not be shipped",
             remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
         });
-        let of_tenants = damaged.chain(quarantined).chain(stranded);
+        let failed = findings.failed_jobs.iter().map(|(tenant, failed)| Problem {
+            summary: format!(
+                "{} compaction job(s) of tenant {tenant} failed on {node}: {}",
+                failed.count, failed.first_error
+            ),
+            impact: "queries read more blocks, and rollups or deletions may be delayed; other jobs \
+                     continue",
+            remedy: "fix the cause of the error, for example by enlarging the node's disk; every \
+                     run retries the jobs"
+                .to_owned(),
+        });
+        let of_tenants = damaged.chain(quarantined).chain(stranded).chain(failed);
         [clock, disagreement].into_iter().flatten().chain(of_tenants).collect()
     }
 }

@@ -12,7 +12,8 @@
 //!
 //! Only the last step deletes objects from the bucket. The other steps take effect through ordinary
 //! catalog commits. Any number of compactors may therefore run concurrently: if two changes
-//! conflict, only one of them is committed.
+//! conflict, only one of them is committed. To avoid such conflicts, the compactors divide the jobs
+//! of steps 2 to 4 among themselves (`ownership`).
 
 mod agreement;
 mod compaction;
@@ -24,12 +25,15 @@ mod erase;
 mod expire;
 mod health;
 mod metrics;
+mod ownership;
 mod plan;
 mod restore;
 mod retention;
 mod rollups;
+mod scratch;
 mod stranded;
 mod tenant_locks;
+mod tenant_run;
 
 #[cfg(test)]
 mod tests;
@@ -37,5 +41,6 @@ mod tests;
 pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
 pub use health::Problem;
+pub use ownership::{Membership, MembershipFn};
 pub use restore::{Restored, restore_expired};
 pub use retention::{Retention, RetentionSource};

@@ -14,6 +14,7 @@ pub(crate) struct Metrics {
     pub(crate) compaction_seconds: Histogram,
     pub(crate) bytes_read: IntCounter,
     pub(crate) bytes_written: IntCounter,
+    pub(crate) failed_jobs: IntGauge,
     pub(crate) quarantined: IntGauge,
     pub(crate) stranded: IntGauge,
     pub(crate) disagreement: IntGauge,
@@ -70,6 +71,11 @@ impl Metrics {
             bytes_written: counter(
                 "varve_compactor_written_bytes_total",
                 "Total size of the blocks written by compactions.",
+            )?,
+            failed_jobs: gauge(
+                registry,
+                "varve_compactor_failed_jobs",
+                "Number of compaction jobs that this compactor could not complete in its last run.",
             )?,
             quarantined: gauge(
                 registry,

@@ -9,6 +9,7 @@ use crate::compaction::{OutputSpec, target_like};
 use crate::erase::is_affected;
 use crate::health::set_count;
 use crate::plan::{Job, day_end};
+use crate::tenant_run::TenantRun;
 
 impl Compactor {
     /// Handles the stranded blocks of a tenant, and reports those that remain.
@@ -19,16 +20,22 @@ impl Compactor {
         &self,
         tenant: &TenantId,
         blocks: Vec<BlockEntry>,
+        run: &TenantRun,
     ) -> Result<(), Error> {
         let mut remaining = 0;
         for block in blocks {
-            remaining += usize::from(self.stays_stranded(tenant, &block).await?);
+            remaining += usize::from(self.stays_stranded(tenant, &block, run).await?);
         }
         self.metrics.stranded.set(set_count(&mut self.findings.lock().stranded, tenant, remaining));
         Ok(())
     }
 
-    async fn stays_stranded(&self, tenant: &TenantId, block: &BlockEntry) -> Result<bool, Error> {
+    async fn stays_stranded(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+        run: &TenantRun,
+    ) -> Result<bool, Error> {
         let (retention, now_ms) = (self.retention(tenant), self.clock.now_ms());
         if retention.longest().is_some_and(|keep| block.max_time <= now_ms.saturating_sub(keep)) {
             self.catalog.discard_stranded(tenant, block).await?;
@@ -41,15 +48,19 @@ impl Compactor {
         for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
             needs_rewrite |= is_affected(&self.reader(tenant, block), &listed.deletion).await?;
         }
-        if !needs_rewrite {
+        let job = Job::rewrite(block.clone());
+        if !needs_rewrite || !self.claims(tenant, &job, run) {
             tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
             return Ok(true);
         }
-        let (job, filter) = (Job { blocks: vec![block.clone()], parts: 1 }, retention.filter(age));
+        let (filter, mut entries) = (retention.filter(age), Vec::new());
         let output = OutputSpec::new(vec![target_like(block)], &filter);
-        let (blocks, _dir) = self.write(tenant, &job, output, (version, &deletions)).await??;
-        self.upload(tenant, &blocks).await?;
-        let entries = blocks.into_iter().map(|block| block.entry).collect();
+        for pass in &self.passes(&job, &output)? {
+            let (blocks, _dir) =
+                self.write(tenant, &job, pass, &output, (version, &deletions)).await??;
+            self.upload(tenant, &blocks).await?;
+            entries.extend(blocks.into_iter().map(|block| block.entry));
+        }
         self.catalog.replace_stranded(tenant, block, entries).await?;
         Ok(false)
     }

@@ -1,23 +1,34 @@
 //! Per-tenant locks, which keep two tasks of this process from compacting the same blocks.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
+use ulid::Ulid;
 use varve_model::TenantId;
 
-/// The days that needed no compaction when they were last checked. Maps the end time of each day to
-/// a hash of its catalog entries. A day is skipped until its hash changes.
-pub(crate) type SettledDays = HashMap<i64, u64>;
+/// What earlier runs have found out about each day, by the day's end time.
+pub(crate) type DayStates = HashMap<i64, DayState>;
 
-/// One lock per tenant, which also guards the tenant's [`SettledDays`].
+/// What earlier runs have found out about one day. The state is dropped when `hash` changes.
 #[derive(Default)]
-pub(crate) struct TenantLocks(Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<SettledDays>>>>);
+pub(crate) struct DayState {
+    /// A hash of the day's catalog entries and its retention filter.
+    pub(crate) hash: u64,
+    /// Whether the day needs no compaction, so that runs skip it.
+    pub(crate) is_settled: bool,
+    /// The blocks that contain no series past their retention.
+    pub(crate) unexpired: HashSet<Ulid>,
+}
+
+/// One lock per tenant, which also guards the tenant's [`DayStates`].
+#[derive(Default)]
+pub(crate) struct TenantLocks(Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<DayStates>>>>);
 
 impl TenantLocks {
     /// Locks the tenant until the guard is dropped.
-    pub(crate) async fn lock(&self, tenant: &TenantId) -> OwnedMutexGuard<SettledDays> {
+    pub(crate) async fn lock(&self, tenant: &TenantId) -> OwnedMutexGuard<DayStates> {
         let mutex = Arc::clone(self.0.lock().entry(tenant.clone()).or_default());
         mutex.lock_owned().await
     }

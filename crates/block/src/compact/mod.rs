@@ -14,6 +14,7 @@ mod outputs;
 mod series;
 mod sources;
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use ulid::Ulid;
@@ -28,12 +29,9 @@ use crate::{BlockReader, FinishedBlock, Layout};
 
 /// The maximum number of source blocks in one compaction.
 pub const MAX_SOURCES: usize = 64;
-/// The maximum number of series hash ranges into which the output is split, for each resolution and
-/// time period.
-const MAX_OUTPUTS: u64 = 64;
 /// The maximum number of blocks written in one pass over the sources. To bound memory usage, a
 /// compaction with more output blocks makes several passes.
-const MAX_OUTPUTS_PER_PASS: usize = 4;
+pub const MAX_OUTPUTS_PER_PASS: usize = 16;
 
 /// The parameters of a compaction. All other properties of the output blocks are derived from the
 /// sources.
@@ -45,9 +43,10 @@ pub struct CompactSpec {
     pub targets: Vec<CompactTarget>,
     /// The catalog version up to which deletion requests are applied to the source blocks.
     pub clean_version: u64,
-    /// The target maximum size of an output block in bytes. Larger inputs are sharded by series
-    /// hash into 2, 4, 8 or more blocks.
-    pub max_bytes: u64,
+    /// The time range of the output blocks. It must contain the time ranges of all sources.
+    pub range: TimeRange,
+    /// The hash ranges of the output blocks, sorted and disjoint. Series outside them are dropped.
+    pub hashes: Vec<RangeInclusive<u64>>,
     /// The current time in milliseconds since the epoch.
     pub created_ms: i64,
     /// The page and row group sizes of the output blocks.
@@ -97,8 +96,10 @@ pub struct CompactTarget {
 /// Memory usage does not grow with the size of the sources. It consists of:
 ///
 /// * 64 MiB of encoded samples, unless a few series are larger than that.
-/// * The footers of each source, and the labels of one row group (at most 262,144 series).
-/// * The `BlockWriter` state of at most four blocks, each below `max_bytes`.
+/// * The footers of each source, the pages that its last batch was read from, and the labels of one
+///   row group (at most 262,144 series).
+/// * The shared timestamps of the sources, up to 256 MiB.
+/// * The `BlockWriter` state of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
 ///
 /// # Errors
 ///
@@ -120,7 +121,7 @@ pub async fn compact(
         }
     }
     let mut blocks = Vec::new();
-    for shards in outputs::plan_shards(sources, spec).chunks(MAX_OUTPUTS_PER_PASS) {
+    for shards in outputs::plan_shards(spec).chunks(MAX_OUTPUTS_PER_PASS) {
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
         let mut merger = SeriesMerger::new(&spec.targets, is_active);
         let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;

@@ -7,10 +7,8 @@ use ulid::Ulid;
 use varve_model::{ErrorKind, Metadata, TimeRange};
 
 use super::series::{CompactSeries, Part};
-use super::{CompactError, CompactSpec, MAX_OUTPUTS};
-use crate::{
-    BlockEntry, BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock, Provenance,
-};
+use super::{CompactError, CompactSpec, CompactTarget};
+use crate::{BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock, Provenance};
 
 /// The output blocks of one pass over the sources.
 pub(super) struct Outputs(Vec<Output>);
@@ -29,50 +27,18 @@ pub(super) struct Shard {
     hashes: RangeInclusive<u64>,
 }
 
-/// Plans the output blocks of all targets.
-pub(super) fn plan_shards(sources: &[BlockReader], spec: &CompactSpec) -> Vec<Shard> {
-    let targets = spec.targets.iter().enumerate();
-    targets
-        .flat_map(|(i, target)| target_shards(sources, i, &target.periods, spec.max_bytes))
-        .collect()
-}
-
-/// Plans the output blocks of one target by splitting its data by time period and by series hash.
-/// Each block has at most about `max_bytes`.
-///
-/// The number of hash ranges is a power of two. If two compactions choose different numbers, each
-/// smaller range is therefore contained in a larger one.
-fn target_shards(
-    sources: &[BlockReader],
-    target: usize,
-    periods: &[TimeRange],
-    max_bytes: u64,
-) -> Vec<Shard> {
-    let entries = || sources.iter().map(BlockReader::entry);
-    let Some((min, max)) =
-        entries().map(|e| e.min_hash).min().zip(entries().map(|e| e.max_hash).max())
-    else {
-        return Vec::new();
-    };
-    let first = entries().map(|e| e.range.start).min().unwrap_or_default();
-    let last = entries().map(|e| e.range.end).max().unwrap_or_default();
-    let mut times = vec![TimeRange::new(first, last)];
-    if !periods.is_empty() {
-        let within = |p: &TimeRange| TimeRange::new(p.start.max(first), p.end.min(last));
-        times = periods.iter().map(within).filter(|time| !time.is_empty()).collect();
+/// Plans the output blocks: one for each target, time period and hash range.
+pub(super) fn plan_shards(spec: &CompactSpec) -> Vec<Shard> {
+    let (mut shards, all) = (Vec::new(), spec.range);
+    for (target, CompactTarget { periods, .. }) in spec.targets.iter().enumerate() {
+        let periods = if periods.is_empty() { std::slice::from_ref(&all) } else { periods };
+        let times =
+            periods.iter().map(|p| TimeRange::new(p.start.max(all.start), p.end.min(all.end)));
+        for time in times.filter(|time| !time.is_empty()) {
+            shards.extend(spec.hashes.iter().cloned().map(|hashes| Shard { target, time, hashes }));
+        }
     }
-    let bytes = entries().map(BlockEntry::size).sum::<u64>() / times.len().max(1) as u64;
-    let width = u128::from(max.saturating_sub(min)) + 1;
-    let max_count = 1 << width.min(u128::from(MAX_OUTPUTS)).ilog2();
-    let count = bytes.div_ceil(max_bytes.max(1)).clamp(1, max_count).next_power_of_two();
-    let start = |i: u64| min + (width * u128::from(i) / u128::from(count)) as u64;
-    let end = |i: u64| if i + 1 == count { max } else { start(i + 1) - 1 };
-    let for_period = |time: TimeRange| {
-        (0..count)
-            .map(move |i| Shard { target, time, hashes: start(i)..=end(i) })
-            .collect::<Vec<_>>()
-    };
-    times.into_iter().flat_map(for_period).collect()
+    shards
 }
 
 impl Outputs {

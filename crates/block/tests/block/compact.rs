@@ -2,20 +2,23 @@
 //! contents.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::TryStreamExt;
 use proptest::prelude::*;
 use ulid::Ulid;
 use varve_block::{
-    BlockReader, BlockSpec, BlockWriter, CompactError, CompactSpec, CompactTarget, EncodedChunk,
-    FinishedBlock, Layout, LocalFiles, block_order, compact, merge::merge_chunks, verify,
+    BlockError, BlockFiles, BlockReader, BlockSpec, BlockWriter, CompactError, CompactSpec,
+    CompactTarget, EncodedChunk, FinishedBlock, Layout, LocalFiles, block_order, compact,
+    merge::merge_chunks, verify,
 };
 use varve_model::rollup::Resolution;
 use varve_model::{
-    Counts, Deletion, ErrorKind, Exemplar, FloatSamples, Histogram, HistogramSamples, Labels,
-    Metadata, ResetHint, TenantId, TimeRange, WINDOW_MS, stale_nan,
+    Counts, Deletion, ErrorKind, Exemplar, FloatSamples, HashRange, Histogram, HistogramSamples,
+    Labels, Metadata, ResetHint, TenantId, TimeRange, WINDOW_MS, stale_nan,
 };
 
 use crate::common::{Input, SMALL, floats, histogram, labels, run};
@@ -110,11 +113,14 @@ impl Fixture {
         max_bytes: u64,
         layout: Layout,
     ) -> Result<Vec<FinishedBlock>, CompactError> {
+        let bytes: u64 = readers.iter().map(|reader| reader.entry().size()).sum();
+        let parts = HashRange::ALL.split(bytes.div_ceil(max_bytes).next_power_of_two().ilog2());
         let spec = CompactSpec {
             tenant: TenantId::anonymous(),
             targets,
             clean_version: 0,
-            max_bytes,
+            range: time_range(readers),
+            hashes: parts.map(|part| part.first()..=part.last()).collect(),
             created_ms: 7,
             layout,
             filter: Default::default(),
@@ -125,6 +131,12 @@ impl Fixture {
         };
         run(compact(readers, &spec, self.dir.path(), new_id))
     }
+}
+
+/// Returns the smallest time range that contains all blocks.
+pub(crate) fn time_range(blocks: &[BlockReader]) -> TimeRange {
+    let ranges = blocks.iter().map(|block| block.entry().range);
+    ranges.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end))).unwrap_or(RANGE)
 }
 
 fn block_dir(block: &FinishedBlock) -> &Path {
@@ -329,6 +341,34 @@ fn compacted_block_is_smaller_than_its_sources() {
     assert_eq!(read(std::slice::from_ref(outputs)), read(&blocks));
 }
 
+/// Local files, and the number of bytes that were read from them.
+struct CountedFiles(LocalFiles, Arc<AtomicU64>);
+
+#[async_trait::async_trait]
+impl BlockFiles for CountedFiles {
+    async fn read(&self, file: &str, range: Range<u64>) -> Result<bytes::Bytes, BlockError> {
+        self.1.fetch_add(range.end - range.start, Ordering::Relaxed);
+        self.0.read(file, range).await
+    }
+}
+
+#[test]
+fn split_into_sixteen_ranges_fetches_each_source_byte_about_once() {
+    // Small row groups force many batches, each of which needs a part of a checksum segment.
+    let layout = Layout { row_group_rows: 32, ..Layout::default() };
+    let (mut fixture, fetched) = (Fixture::new(), Arc::new(AtomicU64::new(0)));
+    let blocks = [0, 1].map(|w| fixture.write(scraped(600, w..w + 1, 1 << 52), layout));
+    let readers = blocks.each_ref().map(|block| {
+        let files = CountedFiles(LocalFiles::new(block_dir(block)), Arc::clone(&fetched));
+        BlockReader::new(block.entry.clone(), Arc::new(files))
+    });
+    let bytes: u64 = blocks.iter().map(|block| block.entry.size()).sum();
+    let outputs = fixture.compact_read(Resolution::Raw, &readers, (bytes / 15, &[]), layout);
+    let (outputs, fetched) = (outputs.expect("compact"), fetched.load(Ordering::Relaxed));
+    assert!(fetched <= bytes * 11 / 10, "fetched {fetched} of {bytes} bytes");
+    assert_eq!((outputs.len(), read(&outputs)), (16, read(&blocks)));
+}
+
 #[test]
 fn compaction_error_identifies_the_unreadable_source_block() {
     let mut fixture = Fixture::new();
@@ -361,7 +401,8 @@ fn compaction_error_identifies_the_unreadable_source_block() {
         tenant: TenantId::anonymous(),
         targets: vec![CompactTarget::default()],
         clean_version: 0,
-        max_bytes: 1,
+        range: RANGE,
+        hashes: vec![0..=u64::MAX],
         created_ms: 0,
         layout: SMALL,
         filter: Default::default(),

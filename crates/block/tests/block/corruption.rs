@@ -227,12 +227,12 @@ fn compact_in(
     resolution: Resolution,
     sources: &[BlockReader],
 ) -> Result<Vec<FinishedBlock>, CompactError> {
-    let (tenant, max_bytes) = (TenantId::anonymous(), u64::MAX);
     let spec = CompactSpec {
-        tenant,
+        tenant: TenantId::anonymous(),
         targets: vec![CompactTarget { resolution, ..Default::default() }],
         clean_version: 0,
-        max_bytes,
+        range: crate::compact::time_range(sources),
+        hashes: vec![0..=u64::MAX],
         created_ms: 0,
         layout: SMALL,
         filter: Default::default(),

@@ -228,9 +228,9 @@ fn building_all_resolutions_at_once_equals_building_each_separately() {
     let range = TimeRange::new(0, DAY);
     let blocks = [0, 500].map(|first| fixture.write_range(range, series(first), SMALL));
     let readers: Vec<BlockReader> = blocks.iter().map(reader).collect();
-    // Choose a size limit that splits each of the three resolutions into two blocks. Writing six
-    // blocks takes more than one pass over the sources.
-    let bytes = blocks.iter().map(|block| block.entry.size()).sum::<u64>() / 2 + 1;
+    // Choose a size limit that splits each of the three resolutions into eight blocks. Writing that
+    // many blocks takes more than one pass over the sources.
+    let bytes = blocks.iter().map(|block| block.entry.size()).sum::<u64>() / 8 + 1;
     let target = |resolution| CompactTarget { resolution, ..Default::default() };
     let all = fixture.make(Resolution::ALL.map(target).to_vec(), &readers, bytes, SMALL);
     let mut separate = Vec::new();
@@ -241,6 +241,6 @@ fn building_all_resolutions_at_once_equals_building_each_separately() {
     let content = |blocks: Vec<FinishedBlock>| -> Vec<_> {
         blocks.into_iter().map(|b| (b.meta.resolution, b.meta.min_hash, b.meta.files)).collect()
     };
-    assert_eq!(separate.len(), 6);
+    assert!(separate.len() > varve_block::MAX_OUTPUTS_PER_PASS);
     assert_eq!(content(all.expect("all")), content(separate));
 }

@@ -1,16 +1,20 @@
 //! Tests for the compaction planner, on fixed block lists and on simulated histories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use proptest::prelude::*;
 use ulid::Ulid;
-use varve_block::FileEntry;
-use varve_model::WINDOW_MS;
+use varve_block::{FileEntry, MAX_SOURCES};
+use varve_model::{TenantId, WINDOW_MS};
 
 use super::*;
+use crate::Membership;
 
-pub(crate) const ALL: HashRange = (0, u64::MAX);
+pub(crate) const ALL: (u64, u64) = (0, u64::MAX);
 const MB: u64 = 1 << 20;
+const GB: u64 = 1 << 30;
+/// The default block size, and the scratch space on an empty volume of 50 GiB.
+const LIMITS: Limits = Limits { max_block_size: 4 * GB, scratch: 35 * GB };
 
 /// Returns a block for two-hour window number `window` of the first day.
 pub(crate) fn block(
@@ -18,7 +22,7 @@ pub(crate) fn block(
     window: i64,
     level: u32,
     size: u64,
-    (min_hash, max_hash): HashRange,
+    (min_hash, max_hash): (u64, u64),
 ) -> BlockEntry {
     let range = TimeRange::window((window + 1) * WINDOW_MS);
     let file = FileEntry { size, footer_len: 0, footer_crc32c: 0 };
@@ -58,10 +62,20 @@ fn blocks(all: &[(u32, u64)]) -> Vec<BlockEntry> {
     (0..).zip(all).map(one).collect()
 }
 
-/// Returns the block IDs and number of parts of each planned job.
+/// Returns range number `index` of `2^bits` equal ranges.
+fn part(bits: u32, index: u32) -> (u64, u64) {
+    let range = HashRange::new(bits, index).unwrap();
+    (range.first(), range.last())
+}
+
+/// Returns the sorted block IDs and the number of parts of each planned job.
 fn planned(blocks: Vec<BlockEntry>, force: bool) -> Vec<(Vec<u64>, u32)> {
-    let ids = |job: &Job| job.blocks.iter().map(|b| b.id.timestamp_ms()).collect();
-    jobs(blocks, force).iter().map(|job| (ids(job), job.parts)).collect()
+    let describe = |job: &Job| {
+        let mut ids: Vec<u64> = job.blocks.iter().map(|b| b.id.timestamp_ms()).collect();
+        ids.sort_unstable();
+        (ids, job.parts)
+    };
+    MergePlanner { limits: LIMITS, force }.jobs(&blocks).iter().map(describe).collect()
 }
 
 #[test]
@@ -105,115 +119,303 @@ fn force_merges_all_blocks() {
 }
 
 #[test]
-fn too_many_sources_are_split_into_even_jobs() {
-    let sizes = |count| {
-        let jobs = jobs(blocks(&vec![(0, 1); count]), false);
-        jobs.iter().map(|job| job.blocks.len()).collect::<Vec<_>>()
-    };
-    assert_eq!(sizes(64), [64]);
-    assert_eq!(sizes(65), [32, 33]);
-    assert_eq!(sizes(200), [50, 50, 50, 50]);
-}
-
-#[test]
 fn late_blocks_are_split_to_match_the_hash_ranges_of_their_day() {
-    let half = u64::MAX / 2;
-    let day = [block(0, 0, 1, 100, (0, half)), block(1, 0, 1, 100, (half + 1, u64::MAX))];
+    let day = [block(0, 0, 1, 3 * GB, part(1, 0)), block(1, 0, 1, 3 * GB, part(1, 1))];
     let with = |late: &[BlockEntry]| [&day[..], late].concat();
     let late = |id, size| block(id, 3, 0, size, ALL);
     assert_eq!(planned(day.to_vec(), true), []);
-    assert_eq!(planned(with(&[late(2, 49)]), false), []);
-    assert_eq!(planned(with(&[late(2, 20), late(3, 20)]), false), [(vec![2, 3], 1)]);
-    assert_eq!(planned(with(&[late(2, 50)]), false), [(vec![2], 2)]);
+    assert_eq!(planned(with(&[late(2, GB)]), false), []);
+    assert_eq!(planned(with(&[late(2, MB), late(3, MB)]), false), [(vec![2, 3], 1)]);
+    assert_eq!(planned(with(&[late(2, 2 * GB)]), false), [(vec![2], 2)]);
     assert_eq!(planned(with(&[late(2, 1)]), true), [(vec![2], 2)]);
     // Each part is then merged with the block of its hash range.
-    let parts = [block(2, 3, 1, 25, (0, half)), block(3, 3, 1, 25, (half + 1, u64::MAX))];
+    let parts = [block(2, 3, 1, GB, part(1, 0)), block(3, 3, 1, GB, part(1, 1))];
     assert_eq!(planned(with(&parts), false), [(vec![0, 2], 1), (vec![1, 3], 1)]);
 }
 
+#[test]
+fn narrow_late_blocks_do_not_rewrite_a_wide_day() {
+    for size in [MB, 3 * GB] {
+        let late = |id| block(id, 0, 0, 1000, part(9, id as u32));
+        let day = vec![block(0, 0, 1, size, ALL), late(1), late(2)];
+        assert_eq!(planned(day, false), [(vec![1, 2], 1)]);
+    }
+}
+
 /// A simulated day on which the planned jobs are executed.
+#[derive(Debug)]
 struct Day {
+    limits: Limits,
+    /// The size of a block's samples after their first compaction, as a percentage.
+    shrink: u64,
     blocks: Vec<BlockEntry>,
     next: u64,
-    written: u64,
+    /// The total size of the shipped blocks.
+    shipped: u64,
+    /// The total size of the sources of all passes.
+    fetched: u64,
 }
 
 impl Day {
+    fn new(limits: Limits, shrink: u64) -> Self {
+        Self { limits, shrink, blocks: Vec::new(), next: 0, shipped: 0, fetched: 0 }
+    }
+
+    fn add(&mut self, window: i64, size: u64, hashes: (u64, u64)) {
+        (self.next, self.shipped) = (self.next + 1, self.shipped + size);
+        self.blocks.push(block(self.next, window, 0, size, hashes));
+    }
+
+    /// Ships one block per window and partition. `hashes` returns the range of a partition.
+    fn ship(&mut self, total: u64, partitions: u32, hashes: impl Fn(u32) -> (u64, u64)) {
+        for (window, partition) in (0..12).flat_map(|w| (0..partitions).map(move |p| (w, p))) {
+            self.add(window, total / 12 / u64::from(partitions), hashes(partition));
+        }
+    }
+
+    fn jobs(&self, force: bool) -> Vec<Job> {
+        let jobs = MergePlanner { limits: self.limits, force }.jobs(&self.blocks);
+        let mut ids = HashSet::new();
+        assert!(jobs.iter().flat_map(|job| &job.blocks).all(|b| ids.insert(b.id)), "{jobs:?}");
+        jobs
+    }
+
     /// Compacts until no job is due.
-    fn settle(&mut self, limit: u64, force: bool) {
+    fn settle(&mut self, force: bool) {
         for round in 0.. {
-            assert!(round < 50, "compaction does not terminate: {:?}", self.blocks);
-            let jobs = jobs(self.blocks.clone(), force);
+            assert!(round < 60, "compaction does not terminate: {:?}", self.blocks);
+            let jobs = self.jobs(force);
             if jobs.is_empty() {
                 return;
             }
-            for job in jobs {
-                self.compact(&job, limit);
+            jobs.iter().for_each(|job| self.compact(job));
+        }
+    }
+
+    /// Lets three compactors work at the same speed. Each plans when it is idle, and commits its
+    /// job later. Returns the bytes that each has read.
+    fn settle_concurrently(&mut self, tenant: &TenantId) -> [u64; 3] {
+        let (mut now, mut work) = (0, [0; 3]);
+        let mut running: [Option<(u64, Job)>; 3] = Default::default();
+        loop {
+            let jobs = self.jobs(false);
+            for (index, slot) in running.iter_mut().enumerate().filter(|(_, slot)| slot.is_none()) {
+                let is_own = |job: &&Job| Membership { index, count: 3 }.distance(tenant, job) == 0;
+                *slot = jobs.iter().find(is_own).map(|job| (now + job.size(), job.clone()));
             }
+            let first = (0..3).filter_map(|index| Some((running[index].as_ref()?.0, index))).min();
+            let Some((end, index)) = first else {
+                assert_eq!(jobs, [], "a job has no owner");
+                return work;
+            };
+            let (_, job) = running[index].take().unwrap();
+            (now, work[index]) = (end, work[index] + job.size());
+            self.compact(&job);
         }
     }
 
-    fn compact(&mut self, job: &Job, limit: u64) {
-        assert!(!job.blocks.is_empty() && job.blocks.len() <= MAX_SOURCES);
-        let (min, max) = (job.blocks[0].min_hash, job.blocks[0].max_hash);
-        assert!(job.blocks.iter().all(|b| (b.min_hash, b.max_hash) == (min, max)));
-        let level = job.blocks.iter().map(|b| b.level + 1).max().unwrap_or(1);
-        self.blocks.retain(|b| !job.blocks.contains(b));
-        let size = size(&job.blocks);
-        self.written += size;
-        let parts = size.div_ceil(limit).next_power_of_two().max(u64::from(job.parts));
-        let width = u64::try_from(width((min, max)) / u128::from(parts) - 1).unwrap();
-        for part in 0..parts {
-            let first = min + part * (width.saturating_add(u64::from(parts > 1)));
-            self.next += 1;
-            let hashes = (first, first + width);
-            self.blocks.push(block(self.next, 0, level, (size / parts).max(1), hashes));
+    fn compact(&mut self, job: &Job) {
+        assert!((1..=MAX_SOURCES).contains(&job.blocks.len()));
+        let ids: HashSet<Ulid> = job.blocks.iter().map(|block| block.id).collect();
+        let before = self.blocks.len();
+        self.blocks.retain(|block| !ids.contains(&block.id));
+        assert_eq!(before - self.blocks.len(), ids.len(), "two compactors ran the same job");
+        let is_within =
+            |b: &BlockEntry| [b.min_hash, b.max_hash].iter().all(|h| job.hashes.contains(h));
+        assert!(job.blocks.iter().all(is_within));
+        let mut written = 0.0;
+        let shrunk = |b: &BlockEntry| {
+            (b.size() * if b.level == 0 { self.shrink } else { 100 }) as f64 / 100.0
+        };
+        for pass in passes(job, 1, self.limits).unwrap() {
+            self.fetched += size(pass.blocks.iter().copied());
+            let level = pass.blocks.iter().map(|block| block.level + 1).max().unwrap();
+            let mut in_pass = 0.0;
+            for (first, last) in pass.hashes.iter().map(|h| (*h.start(), *h.end())) {
+                let share = |b: &&BlockEntry| {
+                    let common = b.max_hash.min(last).saturating_sub(b.min_hash.max(first));
+                    shrunk(b) * common as f64 / (b.max_hash - b.min_hash) as f64
+                };
+                let bytes: f64 = pass.blocks.iter().map(share).sum();
+                in_pass += bytes;
+                if bytes > 0.0 {
+                    self.next += 1;
+                    let new = block(self.next, 0, level, bytes.ceil() as u64, (first, last));
+                    self.blocks.push(BlockEntry { range: job.range, ..new });
+                }
+            }
+            assert!(in_pass as u64 <= self.limits.scratch / 2, "a pass exceeds the disk");
+            written += in_pass;
         }
+        let expected: f64 = job.blocks.iter().map(shrunk).sum();
+        assert!((written / expected - 1.0).abs() < 1e-6, "the passes lose or repeat hashes");
     }
 
-    fn add(&mut self, window: i64, size: u64) {
-        self.next += 1;
-        self.blocks.push(block(self.next, window, 0, size, ALL));
+    /// Returns how many times the most frequently rewritten sample was rewritten.
+    fn rewrites(&self) -> u32 {
+        self.blocks.iter().map(|block| block.level).max().unwrap_or(0)
     }
 }
 
 /// Verifies the documented write amplification for a day of which 1% arrives late.
 #[test]
 fn late_samples_cause_little_write_amplification() {
-    let mut day = Day { blocks: Vec::new(), next: 0, written: 0 };
-    (0..12).for_each(|window| day.add(window, 100 * MB));
-    day.settle(u64::MAX, false);
-    assert_eq!((day.blocks.len(), day.written), (1, 1200 * MB));
+    let mut day = Day::new(LIMITS, 100);
+    day.ship(1200 * MB, 1, |_| ALL);
+    day.settle(false);
+    assert_eq!((day.blocks.len(), day.fetched), (1, 1200 * MB));
     for i in 0..100 {
-        day.add(i % 12, 1200 * MB / 10_000);
-        day.settle(u64::MAX, false);
+        day.add(i % 12, 1200 * MB / 10_000, ALL);
+        day.settle(false);
         assert!(day.blocks.len() <= 6, "{i}: {:?}", day.blocks);
     }
-    assert!(day.written <= 1440 * MB, "{}", day.written);
+    assert!(day.fetched <= 1440 * MB, "{}", day.fetched);
+}
+
+#[test]
+fn one_wide_block_does_not_cause_a_second_rewrite_of_its_day() {
+    for total in [8 * GB, 30 * GB, 72 * GB] {
+        let mut day = Day::new(LIMITS, 80);
+        day.ship(total, 8, |partition| part(3, partition));
+        day.add(5, MB, ALL);
+        day.settle(false);
+        assert!(day.fetched < total + 10 * MB, "{} of {total}", day.fetched);
+        assert_eq!(depth(&day.blocks), 1);
+    }
+}
+
+#[test]
+fn job_is_divided_to_fit_the_disk_or_refused() {
+    let job = Job::new(blocks(&[(0, GB), (0, GB)]), HashRange::ALL);
+    let count = |scratch| passes(&job, 1, Limits { scratch, ..LIMITS }).map(|passes| passes.len());
+    assert_eq!([5 * GB, 3 * GB, 300 * MB].map(count), [Ok(1), Ok(2), Ok(16)]);
+    assert!(matches!(count(200 * MB), Err(PassError::Scratch(needed)) if needed / MB == 256));
+    let crowded = Job::new(blocks(&[(0, 1); 65]), HashRange::ALL);
+    assert_eq!(passes(&crowded, 1, LIMITS).unwrap_err(), PassError::Sources(65));
+}
+
+/// Generates an aligned range of any size, or an unaligned range as earlier builds could write it.
+fn any_hashes() -> impl Strategy<Value = (u64, u64)> {
+    let aligned = |(hash, bits): (u64, u32)| {
+        let range = HashRange::of(hash, bits);
+        (range.first(), range.last())
+    };
+    prop_oneof![
+        6 => (any::<u64>(), 0..4_u32).prop_map(aligned),
+        1 => (any::<u64>(), 4..17_u32).prop_map(aligned),
+        1 => (0..7_u64).prop_map(|i| (u64::MAX / 7 * i, u64::MAX / 7 * (i + 1))),
+    ]
 }
 
 proptest! {
-    /// For any arrival order, compaction terminates with bounded write amplification and few
-    /// blocks.
+    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
+
+    /// For any arrival order and any mix of ranges, compaction terminates with bounded write
+    /// amplification and few blocks.
     #[test]
     fn compaction_terminates_within_bounds(
-        arrivals in prop::collection::vec((0..12_i64, 1..200 * MB, any::<bool>()), 1..200),
-        limit in 50 * MB..2000 * MB,
+        arrivals in prop::collection::vec(
+            (0..12_i64, 0..8_u32, any_hashes(), 0..3_u32, prop::bool::weighted(0.1)),
+            1..120,
+        ),
+        max_block_size in 50 * MB..8000 * MB,
+        scratch in prop::sample::select(vec![3 * GB, 35 * GB]),
+        shrink in 50..=100_u64,
     ) {
-        let mut day = Day { blocks: Vec::new(), next: 0, written: 0 };
-        let mut all = 0;
-        for (window, size, settles) in arrivals {
-            day.add(window, size);
-            all += size;
+        let mut day = Day::new(Limits { max_block_size, scratch }, shrink);
+        for (window, scale, hashes, level, settles) in arrivals {
+            // The size of a block is proportional to its width.
+            let size = (200 * MB) >> (2 * scale + (hashes.1 - hashes.0).leading_zeros());
+            day.add(window, size.max(1000), hashes);
+            day.blocks.last_mut().unwrap().level = level / 2;
             if settles {
-                day.settle(limit, false);
+                day.settle(false);
             }
         }
-        day.settle(limit, false);
-        let bound = (all as f64).log(1.25) * 2.0;
-        prop_assert!(day.written as f64 <= all as f64 * bound, "{} of {all}", day.written);
-        day.settle(limit, true);
-        let bound = (4 * all.div_ceil(limit)).next_power_of_two();
-        prop_assert!(day.blocks.len() as u64 <= bound, "{} of {all}", day.blocks.len());
+        day.settle(false);
+        prop_assert!(day.fetched <= day.shipped * 12, "{} of {}", day.fetched, day.shipped);
+        prop_assert!(depth(&day.blocks) <= 16, "{:?}", day.blocks);
+        day.settle(true);
+        prop_assert_eq!(depth(&day.blocks), 1);
+    }
+
+    #[test]
+    fn small_day_ends_as_one_block(
+        shipped in prop::collection::vec((0..12_i64, MB / 2..MB, any_hashes()), 2..400),
+        scratch in prop::sample::select(vec![10 * MB, 35 * GB]),
+    ) {
+        let mut day = Day::new(Limits { scratch, ..LIMITS }, 100);
+        let fits = scratch > GB;
+        // On a small disk, the day stays divided, and compaction must end all the same.
+        let count = if fits { shipped.len() } else { 40 };
+        shipped.into_iter().take(count).for_each(|(window, size, hashes)| day.add(window, size, hashes));
+        if fits {
+            day.settle(false);
+            prop_assert_eq!(day.blocks.len(), 1);
+            prop_assert!(day.rewrites() <= 3, "{}", day.rewrites());
+        } else {
+            day.blocks.retain(|block| block.max_hash - block.min_hash > u64::MAX / 16);
+            day.settle(false);
+        }
+    }
+
+    /// Three compactors never run the same job, and each does at most half of the work.
+    #[test]
+    fn day_of_aligned_partitions_is_written_once(
+        bits in 2..6_u32,
+        per_partition in 1100 * MB..15 * GB,
+        shrink in 50..=100_u64,
+        tenant in "[a-z]{1,8}",
+    ) {
+        let mut day = Day::new(LIMITS, shrink);
+        day.ship(per_partition << bits, 1 << bits, |partition| part(bits, partition));
+        let work = day.settle_concurrently(&TenantId::new(&tenant).unwrap());
+        prop_assert_eq!((day.rewrites(), day.fetched, depth(&day.blocks)), (1, day.shipped, 1));
+        prop_assert!(work.iter().all(|bytes| *bytes <= day.shipped / 2), "{:?}", work);
+    }
+
+    /// Earlier builds shipped only blocks that cover all hashes.
+    #[test]
+    fn day_of_wide_blocks_is_written_twice(
+        partitions in 6..60_u32,
+        total in 12 * GB..150 * GB,
+        shrink in 70..=100_u64,
+        tenant in "[a-z]{1,8}",
+    ) {
+        let mut day = Day::new(LIMITS, shrink);
+        day.ship(total, partitions, |_| ALL);
+        let work = day.settle_concurrently(&TenantId::new(&tenant).unwrap());
+        prop_assert_eq!((day.rewrites(), depth(&day.blocks)), (2, 1));
+        prop_assert!(day.fetched <= 2 * day.shipped + MB, "{} of {}", day.fetched, day.shipped);
+        prop_assert!(work.iter().all(|bytes| *bytes <= day.fetched / 2), "{:?}", work);
+        prop_assert!(day.blocks.iter().all(|block| block.size() <= LIMITS.max_block_size + MB));
+    }
+
+    /// The days of a period may be split into different hash ranges.
+    #[test]
+    fn joined_rollups_never_overlap(
+        days in prop::collection::vec(0..3_u32, 2..92),
+        per_day in MB..8 * GB,
+    ) {
+        let mut period = Day::new(LIMITS, 100);
+        for (day, bits) in (0..).zip(&days) {
+            (0..1 << bits).for_each(|index| period.add(day, per_day >> bits, part(*bits, index)));
+        }
+        let range = time_range(&period.blocks);
+        for round in 0.. {
+            let Some(job) = join_jobs(&period.blocks, LIMITS.max_block_size).pop() else { break };
+            prop_assert!(round < 50);
+            let is_covered = |b: &&BlockEntry| {
+                b.range.overlaps(&job.range) && b.matches_hashes(*job.hashes.start(), *job.hashes.end())
+            };
+            prop_assert_eq!(period.blocks.iter().filter(is_covered).count(), job.blocks.len());
+            period.blocks.retain(|block| !job.blocks.contains(block));
+            period.blocks.push(BlockEntry {
+                range: job.range,
+                ..block(1000 + round, 0, 1, job.size(), (*job.hashes.start(), *job.hashes.end()))
+            });
+            prop_assert!(depth(&job.blocks) <= MAX_SOURCES);
+        }
+        prop_assert!(!needs_join(&period.blocks) && period.blocks[0].range == range);
     }
 }

@@ -8,13 +8,13 @@
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::Change;
 use varve_bucket::catalog::Cause;
-use varve_model::Error;
 use varve_model::rollup::Resolution;
+use varve_model::{Error, HashRange};
 
-use super::plan::Backfill;
+use super::plan::{Backfill, whole_days};
 use super::{ROLLUPS, RollupPass};
 use crate::compaction::OutputSpec;
-use crate::plan::{Job, day_end};
+use crate::plan::Job;
 
 impl RollupPass<'_> {
     /// Runs all due backfills. Blocks that are shipped meanwhile do not start another backfill, so
@@ -40,6 +40,11 @@ impl RollupPass<'_> {
     /// Runs one backfill and returns whether the catalog changed.
     async fn fill(&mut self, Backfill { raw, rollups, .. }: &Backfill) -> Result<bool, Error> {
         let (compactor, tenant, mut new_blocks) = (self.compactor, self.tenant, Vec::new());
+        let all = Job::new(rollups.iter().chain(raw).cloned().collect(), HashRange::ALL);
+        let is_awaited = |block: &BlockEntry| self.run.awaits(whole_days(block.range));
+        if raw.iter().any(is_awaited) || !self.claims(&all) {
+            return Ok(false);
+        }
         for resolution in ROLLUPS {
             let old = || rollups.iter().filter(|block| block.resolution == resolution.ms());
             // Skip a resolution that has no rollup yet. A rollup built from these raw blocks alone
@@ -47,22 +52,20 @@ impl RollupPass<'_> {
             let Some(source_version) = old().map(|block| block.source_version).min() else {
                 continue;
             };
-            let job = Job { blocks: old().chain(raw).cloned().collect(), parts: 1 };
-            let end = old().map(|block| day_end(block.range.end)).max().unwrap_or_default();
-            let filter = compactor.filter(tenant, end);
+            let job = Job::new(old().chain(raw).cloned().collect(), HashRange::ALL);
+            let filter = compactor.filter(tenant, job.day());
             let target = CompactTarget { resolution, source_version, ..CompactTarget::default() };
             match compactor
-                .build_blocks(tenant, end, &job, OutputSpec::new(vec![target], &filter))
+                .build_blocks(tenant, &job, OutputSpec::new(vec![target], &filter))
                 .await?
             {
                 Ok(blocks) => new_blocks.extend(blocks),
-                Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.summary)),
+                Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.run)),
             }
         }
-        let old: Vec<BlockEntry> = rollups.iter().chain(raw).cloned().collect();
         let outcome = compactor
-            .commit_replacement(tenant, Change::replace(Cause::Rollup, new_blocks, &old))
+            .commit_replacement(tenant, Change::replace(Cause::Rollup, new_blocks, &all.blocks))
             .await?;
-        Ok(compactor.record_outcome(outcome, &old, self.summary))
+        Ok(compactor.record_outcome(outcome, &all.blocks, self.run))
     }
 }

@@ -1,11 +1,14 @@
 //! Builds rollups (downsampled blocks) for days that are old enough, and joins the daily rollups
 //! into blocks of one week and 13 weeks.
 //!
-//! A day is rolled up from all of its raw blocks at once, so rollups of one resolution never
+//! A day is rolled up from all of its raw blocks in one job, so rollups of one resolution never
 //! overlap. Samples that arrive after that are *late*, and queries read them from raw blocks until
 //! the day is rolled up again. This happens once the late samples have been compacted with the rest
 //! of the day, and at the latest before the day's raw samples expire. If the day is part of a
 //! joined rollup, that rollup is split first. The `plan` module decides when each step is due.
+//!
+//! Days and joins are divided among the compactors. A step waits while another compactor has work
+//! to do in its days, because that work would make the result obsolete.
 //!
 //! A rollup's `BlockEntry::source_version` is a catalog version. The rollup includes all raw
 //! samples that were in the catalog at that version. In a joined rollup, this holds for every day.
@@ -21,13 +24,14 @@ use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
-use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
+use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange};
 
 pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
 use crate::compaction::{OutputSpec, target_like};
-use crate::plan::{Job, day_end, day_of, jobs};
-use crate::{CompactionSummary, Compactor, Retention};
+use crate::plan::{DAY_MS, Job, day_of, join_jobs};
+use crate::tenant_run::TenantRun;
+use crate::{Compactor, Retention};
 
 /// The resolutions to which days are rolled up.
 const ROLLUPS: [Resolution; 2] = [Resolution::FiveMinutes, Resolution::Hour];
@@ -37,7 +41,7 @@ struct RollupPass<'a> {
     compactor: &'a Compactor,
     tenant: &'a TenantId,
     retention: Retention,
-    summary: &'a mut CompactionSummary,
+    run: &'a mut TenantRun,
     first_error: Option<Error>,
 }
 
@@ -50,14 +54,13 @@ impl Compactor {
     pub(crate) async fn roll_up(
         &self,
         tenant: &TenantId,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let retention = self.retention(tenant);
         if retention.rollup_age().is_none() {
             return Ok(());
         }
-        let mut round =
-            RollupPass { compactor: self, tenant, retention, summary, first_error: None };
+        let mut round = RollupPass { compactor: self, tenant, retention, run, first_error: None };
         let source_version = round.build_due().await?;
         round.backfill().await?;
         for resolution in ROLLUPS {
@@ -98,14 +101,20 @@ impl RollupPass<'_> {
     /// if all of its days can be rebuilt from raw samples.
     async fn split(&mut self, due: &DueDays) -> Result<(), Error> {
         for block in &due.joined {
+            let range = plan::whole_days(block.range);
+            let days: Vec<i64> = due.days.iter().copied().filter(|d| range.contains(*d)).collect();
+            let job = Job::rewrite(block.clone());
+            if days.is_empty() || !self.claims(&job) {
+                days.into_iter().for_each(|day| self.run.await_day(day));
+                continue;
+            }
             if block.quarantine_reason.is_some() {
                 let change = Change::remove(Cause::Rollup, [block]);
                 self.compactor.catalog.commit(self.tenant, change).await?;
-                self.summary.replaced.push(block.id);
+                self.run.summary.replaced.push(block.id);
                 continue;
             }
             let periods = plan::parts(block.range, &due.days);
-            let job = Job { blocks: vec![block.clone()], parts: 1 };
             self.compact(&job, CompactTarget { periods, ..target_like(block) }).await?;
         }
         Ok(())
@@ -136,9 +145,15 @@ impl RollupPass<'_> {
             return Ok(());
         }
         let filter = self.compactor.filter(tenant, end);
-        let job = Job { blocks: day.readable().cloned().collect(), parts: 1 };
+        // The job covers all hashes even if the raw blocks do not, because queries use only rollups
+        // that cover all series.
+        let job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
+        if self.run.awaits(TimeRange::aligned(end, DAY_MS)) || !self.claims(&job) {
+            self.run.await_day(end);
+            return Ok(());
+        }
         let output = OutputSpec::new(targets, &filter);
-        let outcome = match self.compactor.build_blocks(tenant, end, &job, output).await? {
+        let outcome = match self.compactor.build_blocks(tenant, &job, output).await? {
             Ok(new_blocks) => {
                 let change =
                     Change::replace(Cause::Rollup, new_blocks, &old).requiring(&job.blocks);
@@ -146,20 +161,27 @@ impl RollupPass<'_> {
             }
             Err(outcome) => outcome,
         };
-        self.compactor.record_outcome(outcome, &old, self.summary);
+        self.compactor.record_outcome(outcome, &old, self.run);
         Ok(())
     }
 
     /// Joins the rollups that are due to be joined. Only rollups that include all raw samples up to
     /// catalog version `source_version` are considered.
     async fn join(&mut self, resolution: Resolution, source_version: u64) -> Result<(), Error> {
-        // A join with too many sources for one compaction takes several passes.
+        // A join with too many sources for one compaction takes several rounds.
         let mut has_changed = true;
         while has_changed {
             has_changed = false;
             let (_, days) = self.days(resolution).await?;
-            let joins = days.joins(resolution, Some(source_version)).into_iter();
-            for job in joins.flat_map(|join| jobs(join.blocks, true)) {
+            let mut joins = days.joins(resolution, Some(source_version));
+            joins.retain(|join| !self.run.awaits(join.period));
+            let max_size = self.compactor.config.max_block_size.0;
+            let jobs: Vec<Job> =
+                joins.iter().flat_map(|join| join_jobs(&join.blocks, max_size)).collect();
+            for job in jobs {
+                if !self.claims(&job) {
+                    continue;
+                }
                 let target =
                     CompactTarget { resolution, source_version, ..CompactTarget::default() };
                 let joined = self.compact(&job, target).await;
@@ -169,13 +191,16 @@ impl RollupPass<'_> {
         Ok(())
     }
 
+    fn claims(&self, job: &Job) -> bool {
+        self.compactor.claims(self.tenant, job, self.run)
+    }
+
     /// Compacts the rollups of `job` into `target`. A series is dropped if the last day of the job
     /// is past the series' retention.
     async fn compact(&mut self, job: &Job, target: CompactTarget) -> Result<bool, Error> {
-        let end = job.blocks.iter().map(|block| day_end(block.range.end)).max().unwrap_or_default();
-        let filter = self.compactor.filter(self.tenant, end);
+        let filter = self.compactor.filter(self.tenant, job.day());
         let output = OutputSpec::new(vec![target], &filter);
-        self.compactor.compact_blocks(self.tenant, end, job, output, self.summary).await
+        self.compactor.compact_blocks(self.tenant, job, output, self.run).await
     }
 
     /// Returns the latest catalog snapshot and its days that are old enough for rollups. Days whose
@@ -194,15 +219,14 @@ impl RollupPass<'_> {
     }
 
     /// Converts `result` to an `Option`, so that the pass can continue after an error. Every error
-    /// is logged, and the first one is saved in `first_error`. The next run retries the failed
+    /// is reported, and the first one is saved in `first_error`. The next run retries the failed
     /// work.
     fn ok_or_log<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         let error = match result {
             Ok(summary) => return Some(summary),
             Err(error) => error,
         };
-        tracing::warn!(tenant = %self.tenant, %error, "failed to update rollups, retrying in the next run");
-        self.compactor.metrics.compactions.with_label_values(&["failed"]).inc();
+        self.compactor.note_failure(self.tenant, &error, self.run);
         self.first_error.get_or_insert(error);
         None
     }

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tonic::service::Routes;
 use varve_bucket::{CacheConfig, Catalog, FileCache};
 use varve_cluster::MAX_MESSAGE;
-use varve_compactor::Compactor;
+use varve_compactor::{Compactor, Membership};
 use varve_disk::RealDisk;
 use varve_distributor::{Distributor, GrpcPartitions};
 use varve_federation::Federation;
@@ -198,8 +198,15 @@ fn start_querier(shared: &SharedDeps, stores: Stores) -> Result<Arc<dyn Querier>
 }
 
 fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
+    let cluster = shared.cluster.clone();
+    let membership = move || {
+        let nodes = cluster.live_nodes(Role::Compactor.name());
+        let index = cluster.node().and_then(|own| nodes.keys().position(|node| *node == own));
+        index.map_or(Membership::ALONE, |index| Membership { index, count: nodes.len() })
+    };
     let deps = varve_compactor::Deps {
         node: shared.cluster.stable_name(),
+        membership: Arc::new(membership),
         catalog: Arc::clone(&shared.catalog),
         clock: Arc::clone(&shared.clock),
         retentions: Arc::new(TenantLimits(shared.overrides.clone())),

@@ -89,6 +89,8 @@ pub(super) struct DueDays {
 pub(super) struct Join {
     /// The range from the first to the last day of the rollups.
     days: TimeRange,
+    /// The week or the 13 weeks that contain `days`.
+    pub(super) period: TimeRange,
     pub(super) blocks: Vec<BlockEntry>,
 }
 
@@ -160,14 +162,22 @@ impl Days {
         let days = self.days.iter().filter(|(end, _)| expired.contains(**end));
         let mut days = days.filter(|(_, day)| {
             let is_whole = day.rollups.iter().all(|block| block.quarantine_reason.is_none());
-            is_whole && (1..MAX_SOURCES).contains(&day.rollups.len())
+            // The new rollups must not overlap other days of a join that is only partly done.
+            let is_uniform = |resolution| {
+                let ranges: HashSet<_> =
+                    day.rollups_of(resolution).map(|b| (b.range.start, b.range.end)).collect();
+                ranges.len() <= 1
+            };
+            is_whole
+                && (1..MAX_SOURCES).contains(&day.rollup_depth())
+                && super::ROLLUPS.into_iter().all(is_uniform)
         });
         let (end, first) = days.find(|(_, day)| day.readable().next().is_some())?;
         let same_rollups = days.map(|(_, day)| day).take_while(|day| day.rollups == first.rollups);
         let raw = first.readable().chain(same_rollups.flat_map(Day::readable));
         Some(Backfill {
             day: *end,
-            raw: raw.take(MAX_SOURCES - first.rollups.len()).cloned().collect(),
+            raw: raw.take(MAX_SOURCES - first.rollup_depth()).cloned().collect(),
             rollups: first.rollups.iter().map(|block| BlockEntry::clone(block)).collect(),
         })
     }
@@ -254,7 +264,7 @@ impl Days {
             });
             let touch = |a: &Span, b: &Span| a.days.end == b.days.start && period(a) == period(b);
             for run in ready.chunk_by(touch) {
-                push_worthwhile_joins(run, &mut joins);
+                push_worthwhile_joins(run, period(&run[0]), &mut joins);
             }
             left = rest;
         }
@@ -312,6 +322,10 @@ impl Day {
         samples / self.readable().map(windows).sum::<u64>().max(1)
     }
 
+    fn rollup_depth(&self) -> usize {
+        plan::depth(self.rollups.iter().map(Arc::as_ref))
+    }
+
     fn raw_size(&self) -> u64 {
         self.readable().map(BlockEntry::size).sum()
     }
@@ -335,13 +349,28 @@ impl Day {
             && data_version.max().is_none_or(|data_version| self.includes(resolution, data_version))
     }
 
-    /// Returns whether rollups of `resolution` exist and all of them include the data of version
-    /// `data_version`.
+    /// Returns whether rollups of `resolution` exist for all raw blocks, and all of them include
+    /// the data of version `data_version`.
     fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
         let includes = |block: &Arc<BlockEntry>| {
             block.quarantine_reason.is_none() && block.source_version >= data_version
         };
-        self.rollups_of(resolution).next().is_some() && self.rollups_of(resolution).all(includes)
+        let mut hashes: Vec<(u64, u64)> =
+            self.rollups_of(resolution).map(|block| (block.min_hash, block.max_hash)).collect();
+        hashes.sort_unstable();
+        // A deletion or retention may have removed the rollup of only one hash range.
+        let has_rollups = |raw: &BlockEntry| {
+            let mut next = u128::from(raw.min_hash);
+            for (min, max) in &hashes {
+                if u128::from(*min) <= next {
+                    next = next.max(u128::from(*max) + 1);
+                }
+            }
+            next > u128::from(raw.max_hash)
+        };
+        !hashes.is_empty()
+            && self.rollups_of(resolution).all(includes)
+            && self.readable().all(has_rollups)
     }
 
     /// Returns whether the rollups of `resolution` include the day's large raw blocks. Small blocks
@@ -357,8 +386,8 @@ impl Day {
         // that block's data.
         let is_whole = self.rollups.is_empty()
             || self.raw.iter().all(|block| block.quarantine_reason.is_none());
-        // With more sources than one compaction can read, the day must be compacted first.
-        let is_compacted = self.readable().count() <= MAX_SOURCES;
+        // With more overlapping sources than one pass can read, the day must be compacted first.
+        let is_compacted = plan::depth(self.readable()) <= MAX_SOURCES;
         !self.has_spanning_block
             && is_whole
             && is_compacted
@@ -368,7 +397,7 @@ impl Day {
 
 /// Adds to `joins` the groups of consecutive rollups in `run` that are worth joining. A rollup that
 /// is more than `MAX_SIZE_RATIO` times as large as the others together is not joined with them.
-fn push_worthwhile_joins(run: &[Span], joins: &mut Vec<Join>) {
+fn push_worthwhile_joins(run: &[Span], period: TimeRange, joins: &mut Vec<Join>) {
     let Some((largest, size)) =
         run.iter().map(Span::size).enumerate().max_by_key(|(_, size)| *size)
     else {
@@ -376,16 +405,16 @@ fn push_worthwhile_joins(run: &[Span], joins: &mut Vec<Join>) {
     };
     let others = run.iter().map(Span::size).sum::<u64>() - size;
     if run.len() > 1 && size > others.saturating_mul(MAX_SIZE_RATIO) {
-        push_worthwhile_joins(&run[..largest], joins);
-        push_worthwhile_joins(&run[largest..=largest], joins);
-        push_worthwhile_joins(&run[largest + 1..], joins);
+        push_worthwhile_joins(&run[..largest], period, joins);
+        push_worthwhile_joins(&run[largest..=largest], period, joins);
+        push_worthwhile_joins(&run[largest + 1..], period, joins);
         return;
     }
     let blocks = run.iter().flat_map(|span| &span.blocks).map(|block| BlockEntry::clone(block));
     let blocks: Vec<BlockEntry> = blocks.collect();
-    if !plan::jobs(blocks.clone(), true).is_empty() {
+    if plan::needs_join(&blocks) {
         let days = TimeRange::new(run[0].days.start, run[run.len() - 1].days.end);
-        joins.push(Join { days, blocks });
+        joins.push(Join { days, period, blocks });
     }
 }
 

@@ -135,10 +135,8 @@ impl History {
             if joins.is_empty() {
                 break;
             }
-            for job in joins.into_iter().flat_map(|join| plan::jobs(join.blocks, true)) {
-                let (first, last) = (&job.blocks[0], &job.blocks[job.blocks.len() - 1]);
-                let range = TimeRange::new(first.range.start, last.range.end);
-                let size = job.size();
+            for job in joins.into_iter().flat_map(|join| plan::join_jobs(&join.blocks, u64::MAX)) {
+                let (range, size) = (job.range, job.size());
                 self.rewritten += size;
                 let entry = BlockEntry {
                     range,
@@ -256,6 +254,27 @@ fn day_is_rolled_up_again_when_a_quarter_of_it_is_new() {
     assert_eq!(due(block(0, 0, 1, 30 * LATE, ALL)), 0);
     assert_eq!(due(block(0, 0, 1, 40 * LATE, ALL)), 1);
     assert_eq!(due(BlockEntry { samples: 0, ..block(0, 0, 1, 40 * LATE, ALL) }), 0);
+}
+
+/// Raw samples expire once their day is covered, so a missing hash range would lose data.
+#[test]
+fn day_is_not_covered_while_a_hash_range_has_no_rollup() {
+    let is_covered = |hashes: &[(u64, u64)]| {
+        let mut history = History { today: 3, ..History::default() };
+        history.ship(1, LATE);
+        for hashes in hashes {
+            let (resolution, source_version) = (Resolution::Hour.ms(), history.version);
+            let rollup = BlockEntry { resolution, source_version, ..block(0, 0, 1, 1, *hashes) };
+            history.list(rollup, BTreeSet::new());
+        }
+        let days = history.days();
+        let is_covered = days.get(DAY_MS).unwrap().is_covered(Resolution::Hour, u64::MAX);
+        assert_eq!(days.due(Resolution::Hour).is_empty(), is_covered);
+        is_covered
+    };
+    let (lower, upper) = ((0, u64::MAX / 2), (u64::MAX / 2 + 1, u64::MAX));
+    assert!(is_covered(&[upper, lower]));
+    assert!(!is_covered(&[lower]) && !is_covered(&[upper]));
 }
 
 /// Verifies the documented bound: a 13-week rollup is not rewritten for every late sample.

@@ -1,5 +1,7 @@
 //! Tests for the compactor with real blocks in an in-memory bucket that can inject faults.
 
+mod fleet;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +12,15 @@ use tempfile::TempDir;
 use ulid::Ulid;
 use varve_block::{BlockEntry, BlockSpec, BlockWriter};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, paths};
-use varve_model::{FloatSamples, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS};
+use varve_model::{
+    FloatSamples, HashRange, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS,
+};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, random_bytes};
 use varve_testkit::FaultyStore;
 
 use crate::plan::DAY_MS;
-use crate::{Compactor, Config, Deps, Retention, RetentionSource};
+use crate::{Compactor, Config, Deps, Membership, Retention, RetentionSource};
 
 impl RetentionSource for Retention {
     fn retention(&self, _: &TenantId) -> Retention {
@@ -26,6 +30,10 @@ impl RetentionSource for Retention {
     fn all(&self) -> (Retention, Vec<(TenantId, Retention)>) {
         (self.clone(), Vec::new())
     }
+}
+
+fn up(env: &str) -> Labels {
+    Labels::from_pairs([("__name__", "up"), ("env", env)]).unwrap()
 }
 
 struct Fixture {
@@ -58,8 +66,19 @@ impl Fixture {
     }
 
     fn compactor_with(&self, name: &str, retention: Retention, config: Config) -> Compactor {
+        self.member(name, Membership::ALONE, retention, config)
+    }
+
+    fn member(
+        &self,
+        name: &str,
+        membership: Membership,
+        retention: Retention,
+        config: Config,
+    ) -> Compactor {
         let deps = Deps {
             node: name.to_owned(),
+            membership: Arc::new(move || membership),
             catalog: Arc::new(self.catalog()),
             clock: self.clock.clone(),
             retentions: Arc::new(retention),
@@ -71,6 +90,11 @@ impl Fixture {
 
     /// Ships a block for the window that ends at `window_end`.
     async fn ship(&self, window_end: i64) {
+        self.ship_range(window_end, HashRange::ALL, &["dev", "prod", "test"].map(up)).await;
+    }
+
+    /// Ships the block of a partition, with the sorted `series` that are in its range.
+    async fn ship_range(&self, window_end: i64, hashes: HashRange, series: &[Labels]) {
         let tenant = TenantId::anonymous();
         let id = Ulid::from_parts(self.clock.now_ms() as u64, u128::from_le_bytes(random_bytes()));
         let source_version = self.catalog().refresh(&tenant).await.unwrap().version();
@@ -78,12 +102,15 @@ impl Fixture {
         let spec = BlockSpec { source_version, ..BlockSpec::new(id, tenant.clone(), range) };
         let dir = self.dir.path().join(id.to_string());
         std::fs::create_dir(&dir).unwrap();
-        let mut writer = BlockWriter::create(&dir, BlockSpec { index: 1, ..spec }).unwrap();
+        let mut writer = BlockWriter::create(
+            &dir,
+            BlockSpec { index: 1, min_hash: hashes.first(), max_hash: hashes.last(), ..spec },
+        )
+        .unwrap();
         let mut samples = FloatSamples::default();
         (1..100).for_each(|i| samples.push(window_end - WINDOW_MS + i * 1000, i as f64, 0));
-        for env in ["dev", "prod", "test"] {
-            let up = Labels::from_pairs([("__name__", "up"), ("env", env)]).unwrap();
-            writer.push(&up, samples.clone(), Default::default(), &[]).unwrap();
+        for labels in series.iter().filter(|labels| hashes.contains(labels.hash64())) {
+            writer.push(labels, samples.clone(), Default::default(), &[]).unwrap();
         }
         let block = writer.finish().unwrap();
         let catalog = self.catalog();
@@ -91,7 +118,7 @@ impl Fixture {
             let path = paths::block_file(&tenant, id, name);
             catalog.bucket().put_file(&path, file).await.unwrap();
         }
-        let cut = CutKey { partition: 0, window_end, cut: 0 };
+        let cut = CutKey { partition: hashes.index(), window_end, cut: 0 };
         catalog.commit(&tenant, Change::ship(cut, vec![block.entry])).await.unwrap();
     }
 
