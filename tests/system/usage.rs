@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
@@ -177,6 +177,42 @@ fn reported_usage_matches_written_data() {
             assert!(reported.iter().map(series).eq(remaining.iter().map(series)), "{reported:?}");
         })
     });
+}
+
+#[test]
+fn series_in_two_partitions_are_counted_once() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = |partitions: u32| {
+        format!(
+            "ingester: {{cut_delay: 100000h}}\n\
+             limits: {{inline: {{defaults: {{partitions: {partitions}}}}}}}"
+        )
+    };
+    let mut varve = Varve::new(BINARY, "varve", dir.path());
+    // The first round has disjoint partitions. In the second, half of the series change partition.
+    for (round, partitions) in [(1, 2), (2, 4)] {
+        varve = varve.config(&config(partitions)).started();
+        let point = [(T0 + round * MINUTE, 1.0)];
+        let one = |id: i64| {
+            let name = if id < 70 { "many" } else { "few" };
+            series(&[("__name__", name), ("id", &id.to_string())], &point)
+        };
+        let all: Vec<_> = (0..100).map(one).collect();
+        let response = send(&varve.write_url(), "anonymous", body(all));
+        assert_eq!(response.status / 100, 2, "{}", response.body);
+
+        let round = round.cast_unsigned();
+        let want: [Row; 2] = [("many", 70, 0, 70 * round), ("few", 30, 0, 30 * round)];
+        assert_eq!(rows(&usage(&varve, (0, 1), &[])), want, "round {round}");
+        let stats = http::get(&varve.url("/api/v1/status/tsdb"), &[]).json()["data"].clone();
+        assert_eq!(stats["headStats"]["numSeries"], 100, "round {round}");
+        let want = json!([{"name": "many", "value": 70}, {"name": "few", "value": 30}]);
+        assert_eq!(stats["seriesCountByMetricName"], want, "round {round}");
+        // A series has one chunk in each partition that holds it.
+        let copies = stats["headStats"]["chunkCount"].as_u64().expect("chunkCount is an integer");
+        assert_eq!(copies > 100, round == 2, "{copies} chunks in round {round}");
+        varve.kill();
+    }
 }
 
 #[test]

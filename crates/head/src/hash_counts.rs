@@ -31,6 +31,14 @@ impl HashCounts {
         let counts = &self.0[position(range.first())..=position(range.last())];
         counts.iter().map(|count| u64::from(*count)).sum()
     }
+
+    /// Returns a range that contains all series, or `None` if there are no series.
+    pub(crate) fn covering(&self) -> Option<HashRange> {
+        let hash = |position: usize| (position as u64) << (u64::BITS - BITS);
+        let first = hash(self.0.iter().position(|count| *count > 0)?);
+        let last = hash(self.0.iter().rposition(|count| *count > 0)?);
+        Some(HashRange::covering(first, HashRange::of(last, BITS).last()))
+    }
 }
 
 fn position(hash: u64) -> usize {

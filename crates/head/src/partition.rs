@@ -234,6 +234,12 @@ impl Partition {
         Selection::new(&self.inner.shared.state, tenant, matchers, hashes)
     }
 
+    /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if
+    /// there are no such series.
+    pub fn hash_range(&self, tenant: &TenantId) -> Option<HashRange> {
+        self.inner.shared.state.read().tenants.get(tenant)?.hash_range()
+    }
+
     /// Returns the label sets of the matching series in `hashes` that have samples in `range`. The
     /// iterator yields them in slices, in no particular order.
     pub fn series(

@@ -87,13 +87,20 @@ impl HeadRead {
         estimate
     }
 
-    /// Like [`Self::estimate`], but returns one estimate per series.
-    pub fn usage(&self) -> impl Iterator<Item = (Labels, Estimate)> {
-        self.slice.iter().chain(self.slices.as_slice()).flat_map(|Slice { context, series }| {
-            series.as_slice().iter().map(|one| {
+    /// Like [`Self::estimate`], but returns one estimate per series, with the series' value of label
+    /// `by`. With `with_hashes`, also returns each series' [`Labels::hash64`], which is slower.
+    pub fn usage<'a>(
+        &'a self,
+        by: &'a str,
+        with_hashes: bool,
+    ) -> impl Iterator<Item = (&'a str, Option<u64>, Estimate)> {
+        let slices = self.slice.iter().chain(self.slices.as_slice());
+        slices.flat_map(move |Slice { context, series }| {
+            series.as_slice().iter().map(move |one| {
                 let mut estimate = Estimate::default();
                 one.estimate(context, &mut estimate);
-                (context.dictionary.labels(&one.pairs), estimate)
+                let hash = with_hashes.then(|| context.dictionary.labels(&one.pairs).hash64());
+                (context.dictionary.value(&one.pairs, by), hash, estimate)
             })
         })
     }
@@ -320,21 +327,33 @@ impl<'a> Selection<'a> {
     /// including blocks created by compaction. This prevents reading shipped samples twice while
     /// the head still retains them.
     pub fn snapshot(self, range: TimeRange, version: u64) -> HeadRead {
-        let Self { state, tenant, references, mut released_at } = self;
+        self.read(&self.references, range, version)
+    }
+
+    /// Like [`Selection::snapshot`], but takes the snapshot of a few series at a time, when the
+    /// caller advances the iterator. Returns at least one read.
+    pub fn snapshots(self, range: TimeRange, version: u64) -> impl Iterator<Item = HeadRead> {
+        (0..self.len().max(1)).step_by(SLICE).map(move |first| {
+            self.read(&self.references[first..self.len().min(first + SLICE)], range, version)
+        })
+    }
+
+    fn read(&self, references: &[u64], range: TimeRange, version: u64) -> HeadRead {
+        let mut released_at = self.released_at;
         let mut slices = Vec::with_capacity(references.len().div_ceil(SLICE));
         for references in references.chunks(SLICE) {
-            let state = state.read();
+            let state = self.state.read();
             // The head may have dropped shipped samples since the last slice. Update `released_at`, so
             // that the reader finds them in blocks.
-            let Some(tenant_state) = state.tenants.get(tenant) else { continue };
-            released_at = released_at.max(tenant_state.released_at);
+            let Some(tenant) = state.tenants.get(self.tenant) else { continue };
+            released_at = released_at.max(tenant.released_at);
             let context = Context {
                 range,
-                in_blocks: state.windows.in_blocks(tenant, version),
-                dictionary: tenant_state.index.dictionary().clone(),
+                in_blocks: state.windows.in_blocks(self.tenant, version),
+                dictionary: tenant.index.dictionary().clone(),
                 files: state.files.clone(),
             };
-            let series = snapshots(tenant_state, references, &context);
+            let series = snapshots(tenant, references, &context);
             drop(state);
             slices.push(Slice::new(context, series));
         }

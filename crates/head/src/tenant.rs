@@ -168,6 +168,11 @@ impl Tenant {
         self.hash_counts.get(range)
     }
 
+    /// Returns a hash range that contains all series, or `None` if there are no series.
+    pub(crate) fn hash_range(&self) -> Option<HashRange> {
+        self.hash_counts.covering()
+    }
+
     /// Returns the sorted references of the series in `hashes` that match all matchers.
     pub(crate) fn select(&self, matchers: &[Matcher], hashes: HashRange) -> Vec<u64> {
         if self.series_in(hashes) == 0 {

@@ -1,26 +1,32 @@
 //! Cardinality statistics of a tenant's recent series, merged across partitions.
 //!
-//! Each series belongs to one partition, so series counts are summed. A label value may occur in
-//! several partitions, so counts of distinct values cannot be summed. The maximum over the
-//! partitions is reported instead, which is a lower bound. All statistics are exact if the tenant
-//! writes to a single partition, which is the default.
+//! Series counts are summed if the partitions have disjoint hash ranges. After a split, a series
+//! may be in two partitions. The total and the counts by metric are then computed from the hashes
+//! of the series, and the counts by label pair are upper bounds.
+//!
+//! A label value may occur in several partitions, so counts of distinct values cannot be summed.
+//! The maximum over the partitions is reported instead, which is a lower bound. All statistics are
+//! exact if the tenant writes to a single partition, which is the default.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use varve_model::{Error, TimeRange};
+use varve_model::{Error, HashRange, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
-use varve_wire::v1::{Cardinality, CardinalityRequest, NamedCount};
+use varve_wire::v1::{Cardinality, CardinalityRequest, CardinalityResponse, NamedCount};
 
 use crate::Session;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
+use crate::usage::are_disjoint;
 
 /// Minimum number of entries requested from each partition. Requesting more than the caller's limit
 /// helps to find entries that rank high in total but not in any single partition.
 const MIN_ENTRIES_PER_PARTITION: usize = 1000;
 /// Approximate memory size of one entry in a statistics list, in bytes.
 const ENTRY_BYTES: usize = 96;
+/// Approximate maximum number of series hashes that are compared at a time.
+const HASHES_PER_PASS: u64 = 1 << 21;
 
 impl Session {
     /// Returns cardinality statistics of the recent series, with at most `limit` entries per list.
@@ -30,19 +36,49 @@ impl Session {
     pub async fn cardinality(self: &Arc<Self>, limit: usize) -> Result<Cardinality, Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
         let partition_limit = limit.max(MIN_ENTRIES_PER_PARTITION) as u64;
-        let call: SourceCall<Vec<Cardinality>> = Arc::new(move |Peer { mut client, .. }, scope| {
-            let request = CardinalityRequest { scope: Some(scope), limit: partition_limit };
-            Box::pin(async move {
-                let failed = |s| varve_wire::status::error("cardinality", &s);
-                let response = client.cardinality(request).await.map_err(failed)?.into_inner();
-                Ok(SourceResponse { released_at: 0, value: response.partitions })
-            })
-        });
+        let call: SourceCall<CardinalityResponse> =
+            Arc::new(move |Peer { mut client, .. }, scope| {
+                let request = CardinalityRequest { scope: Some(scope), limit: partition_limit };
+                Box::pin(async move {
+                    let failed = |s| varve_wire::status::error("cardinality", &s);
+                    let response = client.cardinality(request).await.map_err(failed)?.into_inner();
+                    Ok(SourceResponse { released_at: 0, value: response })
+                })
+            });
         let parts = self.query_heads(0, TimeRange::ALL, &call).await?;
-        let parts: Vec<Cardinality> = parts.into_iter().flat_map(|p| p.value).collect();
+        let is_disjoint = are_disjoint(parts.iter().flat_map(|p| &p.value.hash_ranges));
+        let parts: Vec<Cardinality> = parts.into_iter().flat_map(|p| p.value.partitions).collect();
         let entries = parts.iter().map(entries).sum::<usize>();
         let _charge = Reservation::new(&budget, entries * ENTRY_BYTES)?;
-        Ok(merge(parts, limit))
+        let mut merged = merge(parts, limit);
+        if !is_disjoint {
+            self.recount_series(&mut merged, limit).await?;
+        }
+        Ok(merged)
+    }
+
+    /// Replaces the total and the counts by metric with counts of distinct series.
+    async fn recount_series(
+        self: &Arc<Self>,
+        merged: &mut Cardinality,
+        limit: usize,
+    ) -> Result<(), Error> {
+        let budget: Arc<dyn MemoryBudget> = self.budget();
+        let mut charge = Reservation::new(&budget, 0)?;
+        let passes = merged.series.div_ceil(HASHES_PER_PASS).next_power_of_two();
+        let mut metrics: HashMap<String, u64> = HashMap::new();
+        for hashes in HashRange::ALL.split(passes.ilog2()) {
+            for (name, estimate) in self.distinct_head_series(hashes).await?.by_value {
+                if !metrics.contains_key(&name) {
+                    charge.grow(ENTRY_BYTES + name.len())?;
+                }
+                *metrics.entry(name).or_default() += estimate.series;
+            }
+        }
+        merged.series = metrics.values().sum();
+        metrics.remove("");
+        merged.series_by_metric = highest(metrics, limit);
+        Ok(())
     }
 }
 
@@ -74,18 +110,19 @@ fn merge(parts: Vec<Cardinality>, limit: usize) -> Cardinality {
             }
         }
     }
-    let highest = |all: HashMap<String, u64>| {
-        let mut all: Vec<_> =
-            all.into_iter().map(|(name, count)| NamedCount { name, count }).collect();
-        all.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.name.cmp(&b.name)));
-        all.truncate(limit);
-        all
-    };
-    out.series_by_metric = highest(metrics);
-    out.values_by_label = highest(values);
-    out.memory_by_label = highest(memory);
-    out.series_by_pair = highest(pairs);
+    out.series_by_metric = highest(metrics, limit);
+    out.values_by_label = highest(values, limit);
+    out.memory_by_label = highest(memory, limit);
+    out.series_by_pair = highest(pairs, limit);
     out
+}
+
+/// Returns the `limit` entries with the highest counts, highest first.
+fn highest(all: HashMap<String, u64>, limit: usize) -> Vec<NamedCount> {
+    let mut all: Vec<_> = all.into_iter().map(|(name, count)| NamedCount { name, count }).collect();
+    all.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.name.cmp(&b.name)));
+    all.truncate(limit);
+    all
 }
 
 #[cfg(test)]

@@ -1,18 +1,22 @@
 //! Storage usage of series in a time range, grouped by the values of one label.
 //!
-//! Every source returns the hashes of its series, so that a series is counted once even if several
-//! blocks hold it. Sample and byte counts are summed, because each sample is either in a block or
-//! in a head. There is one exception. If a head drops shipped samples during the read, the blocks
-//! are read again at a newer catalog version. Samples that another head has already returned may
-//! then be counted twice.
+//! The ingesters count the series, and the counts are added, if each series is in only one place.
+//! This is the case if no block has to be read and the partitions have disjoint hash ranges.
+//! Otherwise, every source returns the hashes of its series, so that each series is counted once.
+//!
+//! Sample and byte counts are always summed, because each sample is either in a block or in a head.
+//! There is one exception. If a head drops shipped samples during the read, the blocks are read
+//! again at a newer catalog version. Samples that another head has already returned may then be
+//! counted twice.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::TryFutureExt;
+use futures::{FutureExt, TryFutureExt, future};
 use parking_lot::Mutex;
 use varve_block::Estimate;
-use varve_model::{Error, LabelHashSet, Matcher, TimeRange};
+use varve_model::{Error, HashRange, METRIC_NAME, Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, OverBudget, Reservation};
 use varve_wire::{convert, v1};
 
@@ -20,6 +24,8 @@ use crate::Session;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 
+/// Maximum memory per series hash, in bytes, including unused table capacity.
+const BYTES_PER_HASH: usize = 24;
 /// Memory overhead of an entry, in addition to its label value.
 const BYTES_PER_ENTRY: usize = 96;
 
@@ -46,22 +52,40 @@ impl Usage {
     }
 }
 
-/// The hashes of the series that any source has returned.
+/// The response of one source.
+struct SourceUsage {
+    /// The usage, without the series whose hashes the source returned.
+    usage: Usage,
+    /// The hash ranges of the source's partitions.
+    hash_ranges: Vec<v1::HashRange>,
+}
+
+/// The series whose hashes any source has returned.
+///
+/// All sources share this state, and a series is counted when a source first returns it. Reading a
+/// source again therefore does not count its series twice.
 struct SeenSeries {
-    seen: LabelHashSet,
+    hashes: HashSet<u64, foldhash::fast::RandomState>,
     charge: Reservation,
+    /// The number of series by label value.
+    counts: Usage,
 }
 
 impl SeenSeries {
-    /// Adds the hashes and returns how many of them are new.
-    fn add(&mut self, hashes: &[u64]) -> Result<u64, OverBudget> {
-        let before = self.seen.len();
-        for hash in hashes {
-            if self.seen.insert(&hash.to_le_bytes()) {
-                self.charge.grow(LabelHashSet::BYTES_PER_ENTRY)?;
-            }
+    fn new(budget: &Arc<dyn MemoryBudget>) -> Result<Arc<Mutex<Self>>, OverBudget> {
+        let (charge, counts) = (Reservation::new(budget, 0)?, Usage::new(budget)?);
+        Ok(Arc::new(Mutex::new(Self { hashes: HashSet::default(), charge, counts })))
+    }
+
+    /// Counts the new series among `hashes` for the label value `value`.
+    fn add(&mut self, value: &str, mut hashes: Vec<u64>) -> Result<(), OverBudget> {
+        hashes.retain(|hash| !self.hashes.contains(hash));
+        if hashes.is_empty() {
+            return Ok(());
         }
-        Ok((self.seen.len() - before) as u64)
+        self.charge.grow(hashes.len() * BYTES_PER_HASH)?;
+        let series = hashes.into_iter().filter(|hash| self.hashes.insert(*hash)).count() as u64;
+        self.counts.add(value.to_owned(), Estimate { series, ..Estimate::default() })
     }
 }
 
@@ -78,52 +102,100 @@ impl Session {
         by: &str,
     ) -> Result<Usage, Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
-        let series =
-            SeenSeries { seen: LabelHashSet::default(), charge: Reservation::new(&budget, 0)? };
-        // Series are counted in shared state, when a source first returns them. Reading the blocks
-        // again therefore does not count them twice.
-        let counted = Arc::new(Mutex::new((series, Usage::new(&budget)?)));
-        let call = usage_call(matchers, by, &budget, &counted);
-        let parts = self.gather(range, matchers, call).await?;
-        let mut all = Usage::new(&budget)?;
-        std::mem::swap(&mut all, &mut counted.lock().1);
-        for part in parts {
-            for (value, estimate) in part.by_value {
-                all.add(value, estimate)?;
-            }
+        let seen = SeenSeries::new(&budget)?;
+        let call = |count_only| usage_call((matchers, by, count_only), &budget, &seen);
+        let parts = match self.count_in_heads(matchers, range, call(true)).await? {
+            Some(parts) => parts,
+            None => self.gather(range, matchers, call(false)).await?,
+        };
+        let mut all = std::mem::replace(&mut seen.lock().counts, Usage::new(&budget)?);
+        for (value, estimate) in parts.into_iter().flat_map(|part| part.usage.by_value) {
+            all.add(value, estimate)?;
         }
         Ok(all)
     }
+
+    /// Sends `count` to the ingesters. Returns `None` if a series may be in several places.
+    async fn count_in_heads(
+        self: &Arc<Self>,
+        matchers: &[Matcher],
+        range: TimeRange,
+        count: SourceCall<SourceUsage>,
+    ) -> Result<Option<Vec<SourceUsage>>, Error> {
+        let has_blocks = Arc::new(AtomicBool::new(false));
+        let is_abandoned = Arc::clone(&has_blocks);
+        let call: SourceCall<Option<SourceUsage>> = Arc::new(move |peer, scope| {
+            // The counts are useless once a block has to be read, so no further source is called.
+            is_abandoned.fetch_or(!scope.blocks.is_empty(), Ordering::Relaxed);
+            if is_abandoned.load(Ordering::Relaxed) {
+                return future::ok(SourceResponse { released_at: 0, value: None }).boxed();
+            }
+            let wrap = |SourceResponse { released_at, value }| SourceResponse {
+                released_at,
+                value: Some(value),
+            };
+            count(peer, scope).map_ok(wrap).boxed()
+        });
+        let parts: Vec<SourceUsage> =
+            self.gather(range, matchers, call).await?.into_iter().flatten().collect();
+        let is_exact = !has_blocks.load(Ordering::Relaxed)
+            && are_disjoint(parts.iter().flat_map(|part| &part.hash_ranges));
+        Ok(is_exact.then_some(parts))
+    }
+
+    /// Returns the number of distinct series in `hashes` that the heads hold, by metric name.
+    pub(crate) async fn distinct_head_series(
+        self: &Arc<Self>,
+        hashes: HashRange,
+    ) -> Result<Usage, Error> {
+        let budget: Arc<dyn MemoryBudget> = self.budget();
+        let seen = SeenSeries::new(&budget)?;
+        let usage = usage_call((&[], METRIC_NAME, false), &budget, &seen);
+        let call: SourceCall<SourceUsage> = Arc::new(move |peer, scope| {
+            usage(peer, v1::Scope { hash_range: convert::hash_range(hashes), ..scope })
+        });
+        self.query_heads(0, TimeRange::ALL, &call).await?;
+        let counts = std::mem::replace(&mut seen.lock().counts, Usage::new(&budget)?);
+        Ok(counts)
+    }
 }
 
-/// Returns the call that requests sample and byte counts. It adds the series counts to `counted`.
+/// Returns whether no two of the ranges have a hash in common. An invalid range counts as the range
+/// of all hashes.
+pub(crate) fn are_disjoint<'a>(ranges: impl Iterator<Item = &'a v1::HashRange>) -> bool {
+    let read = |range: &v1::HashRange| convert::read_hash_range(Some(*range)).unwrap_or_default();
+    let mut ranges: Vec<HashRange> = ranges.map(read).collect();
+    ranges.sort_unstable();
+    ranges.is_sorted_by(|a, b| a.last() < b.first())
+}
+
+/// Returns the call that requests the usage of a source. The call adds series hashes to `seen`.
 fn usage_call(
-    matchers: &[Matcher],
-    by: &str,
+    (matchers, by, count_only): (&[Matcher], &str, bool),
     budget: &Arc<dyn MemoryBudget>,
-    counted: &Arc<Mutex<(SeenSeries, Usage)>>,
-) -> SourceCall<Usage> {
+    seen: &Arc<Mutex<SeenSeries>>,
+) -> SourceCall<SourceUsage> {
     let (matchers, by) = (convert::matchers(matchers), by.to_owned());
-    let (budget, counted) = (Arc::clone(budget), Arc::clone(counted));
+    let (budget, seen) = (Arc::clone(budget), Arc::clone(seen));
     Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
         let (scope, matchers, by) = (Some(scope), matchers.clone(), by.clone());
-        let request = v1::UsageRequest { scope, matchers, by };
-        let (budget, counted) = (Arc::clone(&budget), Arc::clone(&counted));
+        let request = v1::UsageRequest { scope, matchers, by, count_only };
+        let (budget, seen) = (Arc::clone(&budget), Arc::clone(&seen));
         Box::pin(async move {
             let failed = |s| varve_wire::status::error("usage", &s);
             let response = call_timeout.wait(client.usage(request).map_err(failed)).await?;
             let (mut frames, mut released_at) = (response.into_inner(), 0);
-            let mut found = Usage::new(&budget)?;
+            let mut found = SourceUsage { usage: Usage::new(&budget)?, hash_ranges: Vec::new() };
             while let Some(frame) = call_timeout.wait(frames.message().map_err(failed)).await? {
                 released_at = released_at.max(frame.header.map_or(0, |h| h.released_at));
+                found.hash_ranges.extend(frame.hash_ranges);
                 let size =
                     |v: &v1::ValueUsage| BYTES_PER_ENTRY + v.value.len() + 8 * v.series.len();
                 let _held = Reservation::new(&budget, frame.values.iter().map(size).sum())?;
-                for v1::ValueUsage { value, series, samples, bytes } in frame.values {
-                    let (known, by_value) = &mut *counted.lock();
-                    let series = known.add(&series)?;
-                    by_value.add(value.clone(), Estimate { series, ..Estimate::default() })?;
-                    found.add(value, Estimate { series: 0, samples, bytes })?;
+                for v1::ValueUsage { value, series, samples, bytes, counted_series } in frame.values
+                {
+                    seen.lock().add(&value, series)?;
+                    found.usage.add(value, Estimate { series: counted_series, samples, bytes })?;
                 }
             }
             Ok(SourceResponse { released_at, value: found })

@@ -1,45 +1,64 @@
 //! Builds the frames of a `Store.Usage` response, which reports stored data by label value.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use varve_block::Estimate;
-use varve_model::Labels;
 use varve_wire::v1;
 
 /// Approximate maximum size of one frame, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
+/// Approximate size of the counts of one label value, in bytes.
+const VALUE_BYTES: usize = 24;
 
-/// Groups the estimates of `all` series by the value of label `by`, and splits the result into
-/// frames. Always returns at least one frame.
-pub fn frames(
-    by: &str,
-    released_at: u64,
-    all: impl IntoIterator<Item = (Labels, Estimate)>,
-) -> Vec<v1::UsageFrame> {
-    let (mut frames, mut bytes) = (vec![BTreeMap::new()], 0);
-    for (labels, estimate) in all {
-        if bytes >= FRAME_BYTES {
-            frames.push(BTreeMap::new());
-            bytes = 0;
+/// A builder that sums the usage of series by label value, in frames of bounded size.
+#[derive(Default)]
+pub struct UsageFrames {
+    full: Vec<v1::UsageFrame>,
+    /// The contents of the next frame. The `value` field of each entry is empty.
+    values: HashMap<String, v1::ValueUsage, foldhash::fast::RandomState>,
+    bytes: usize,
+}
+
+impl UsageFrames {
+    /// Adds a series that has the label value `value`. A series without a hash is only counted.
+    pub fn add(&mut self, value: &str, hash: Option<u64>, estimate: Estimate) {
+        if self.bytes >= FRAME_BYTES {
+            let frame = self.next_frame();
+            self.full.push(frame);
         }
-        let (value, last) = (labels.get(by), frames.len() - 1);
-        if !frames[last].contains_key(value) {
-            bytes += value.len();
-            frames[last].insert(value.to_owned(), v1::ValueUsage::default());
+        let usage = match self.values.get_mut(value) {
+            Some(usage) => usage,
+            None => {
+                self.bytes += value.len() + VALUE_BYTES;
+                self.values.entry(value.to_owned()).or_default()
+            }
+        };
+        match hash {
+            Some(hash) => {
+                usage.series.push(hash);
+                self.bytes += size_of::<u64>();
+            }
+            None => usage.counted_series += 1,
         }
-        if let Some(usage) = frames[last].get_mut(value) {
-            usage.series.push(labels.hash64());
-            usage.samples += estimate.samples;
-            usage.bytes += estimate.bytes;
-        }
-        bytes += size_of::<u64>();
+        usage.samples += estimate.samples;
+        usage.bytes += estimate.bytes;
     }
-    let frame = |values: BTreeMap<String, v1::ValueUsage>| v1::UsageFrame {
-        header: Some(v1::SelectHeader { released_at }),
-        values: values
-            .into_iter()
-            .map(|(value, usage)| v1::ValueUsage { value, ..usage })
-            .collect(),
-    };
-    frames.into_iter().map(frame).collect()
+
+    /// Removes and returns the frames that are full.
+    pub fn take_full(&mut self) -> Vec<v1::UsageFrame> {
+        std::mem::take(&mut self.full)
+    }
+
+    /// Removes and returns all frames, at least one.
+    pub fn take_all(&mut self) -> Vec<v1::UsageFrame> {
+        let mut frames = self.take_full();
+        frames.push(self.next_frame());
+        frames
+    }
+
+    fn next_frame(&mut self) -> v1::UsageFrame {
+        self.bytes = 0;
+        let values = self.values.drain().map(|(value, usage)| v1::ValueUsage { value, ..usage });
+        v1::UsageFrame { values: values.collect(), ..v1::UsageFrame::default() }
+    }
 }

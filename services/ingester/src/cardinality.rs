@@ -1,7 +1,7 @@
 //! Handles cardinality requests for a tenant's recent series, with one result per partition.
 
 use varve_store_rpc::stream::at_most;
-use varve_wire::v1;
+use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::Result;
@@ -17,7 +17,9 @@ impl Ingester {
         blocking("cardinality request", move || {
             let partitions = scope.partitions.iter();
             let partitions = partitions.map(|p| p.cardinality(&scope.tenant, limit)).collect();
-            Ok(v1::CardinalityResponse { partitions })
+            let ranges = scope.partitions.iter().filter_map(|p| p.hash_range(&scope.tenant));
+            let hash_ranges = ranges.map(|r| convert::hash_range(r).unwrap_or_default()).collect();
+            Ok(v1::CardinalityResponse { partitions, hash_ranges })
         })
         .await
     }

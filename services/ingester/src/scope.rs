@@ -25,7 +25,7 @@ pub(crate) struct Scope {
     /// Maximum number of series that a select may match. 0 means no limit.
     pub max_series: u64,
     /// The catalog version whose blocks the reader reads in addition to the heads.
-    catalog_version: u64,
+    pub catalog_version: u64,
 }
 
 /// The permission to hold a snapshot of recent series, and the memory reserved for it.

@@ -1,16 +1,19 @@
 //! Reports the storage usage of recent series, grouped by the values of a label.
+//!
+//! The partitions are read one after the other, a few series at a time. A request therefore holds
+//! only the references of one partition's matching series.
 
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use varve_head::Partition;
+use varve_model::Matcher;
 use varve_store_rpc::stream::BlockingSender;
-use varve_store_rpc::usage::frames;
+use varve_store_rpc::usage::UsageFrames;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::Result;
-
-/// Number of series processed at a time.
-const SERIES_PER_GROUP: usize = 4096;
+use crate::scope::Scope;
 
 impl Ingester {
     pub(crate) async fn run_usage(
@@ -19,22 +22,46 @@ impl Ingester {
     ) -> Result<ReceiverStream<Result<v1::UsageFrame, Status>>> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers = convert::read_matchers(&request.matchers)?;
-        // A usage request takes a snapshot of the head like a select, so it counts toward the
-        // select concurrency limit.
-        let mut permit = self.permit(&scope, "usage request").await?;
+        // A usage request scans the head like a select, so it counts toward the select concurrency
+        // limit.
+        let permit = self.permit(&scope, "usage request").await?;
         let (outlet, receive) = BlockingSender::new();
         drop(varve_runtime::spawn_blocking(move || {
-            let reads = match scope.select(&matchers, &mut permit) {
-                Ok(reads) => reads,
-                Err(error) => return outlet.send_all([Err(error.into())]),
-            };
-            let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
-            // Always send one frame, so that the reader gets `released_at` even if nothing matches.
-            let first = frames(&request.by, released_at, []);
-            let groups = reads.into_iter().flat_map(|read| read.split(SERIES_PER_GROUP));
-            let rest = groups.flat_map(|group| frames(&request.by, released_at, group.usage()));
-            outlet.send_all(first.into_iter().chain(rest).map(Ok));
+            let _permit = permit;
+            let partitions = scope.partitions.iter();
+            let frames = partitions.flat_map(|one| frames(one, &scope, &matchers, &request));
+            outlet.send_all(frames.map(Ok));
         }));
         Ok(receive)
     }
+}
+
+/// Returns the frames of one partition. The last frame has the header and the hash range.
+fn frames<'a>(
+    partition: &'a Partition,
+    scope: &'a Scope,
+    matchers: &[Matcher],
+    request: &'a v1::UsageRequest,
+) -> impl Iterator<Item = v1::UsageFrame> + use<'a> {
+    let selection = partition.find(&scope.tenant, matchers, scope.hash_range);
+    // The range is read between the selection and the snapshots, so it contains every counted series.
+    let hash_range = partition.hash_range(&scope.tenant).filter(|_| !selection.is_empty());
+    let hash_range = hash_range.map(|range| convert::hash_range(range).unwrap_or_default());
+    let reads = selection.snapshots(scope.range, scope.catalog_version);
+    let (mut frames, mut released_at) = (UsageFrames::default(), 0);
+    reads.map(Some).chain([None]).flat_map(move |read| {
+        let Some(read) = read else {
+            let mut rest = frames.take_all();
+            if let Some(last) = rest.last_mut() {
+                last.header = Some(v1::SelectHeader { released_at });
+                last.hash_ranges.extend(hash_range);
+            }
+            return rest;
+        };
+        released_at = read.released_at.max(released_at);
+        for (value, hash, estimate) in read.usage(&request.by, !request.count_only) {
+            frames.add(value, hash, estimate);
+        }
+        frames.take_full()
+    })
 }

@@ -3,7 +3,7 @@
 use futures::TryStreamExt;
 use tonic::Status;
 use varve_store_rpc::stream::Frames;
-use varve_store_rpc::usage::frames;
+use varve_store_rpc::usage::UsageFrames;
 use varve_wire::v1;
 
 use crate::Gateway;
@@ -24,7 +24,11 @@ impl Gateway {
             async move {
                 let mut batches = reader.usage(matchers, times).map_err(failed);
                 while let Some(batch) = batches.try_next().await? {
-                    for frame in frames(&by, 0, batch) {
+                    let mut frames = UsageFrames::default();
+                    for (labels, estimate) in batch {
+                        frames.add(labels.get(&by), Some(labels.hash64()), estimate);
+                    }
+                    for frame in frames.take_all() {
                         put(&send, frame).await?;
                     }
                 }
