@@ -1,5 +1,5 @@
 //! Measures append latency while a large head seals, cuts, releases shipped samples, and serves a
-//! select of all series.
+//! select of all series. Also measures the duration of a restart and the memory per series.
 //!
 //! `cargo bench -p varve-benches --bench head -- --series 1000000` fills one partition. It then
 //! sends a small append every few milliseconds during each operation, and prints the latencies.
@@ -44,21 +44,32 @@ async fn main() {
     let series = arguments.nth(1).map_or(100_000, |n| n.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let mut fixture = Fixture::new(dir.path(), series).await;
-    println!("{series} series, {} MiB\n", resident_bytes() >> 20);
+    let slowest = fixture.scrape(1).await.as_millis();
+    println!("{series} series, {} bytes per series.", resident_bytes() / series);
+    println!("The slowest append of new series took {slowest} ms.\n");
     println!("| Operation | Duration (ms) | Appends | p50 (ms) | p99 (ms) | Max (ms) |");
     println!("|---|---|---|---|---|---|");
     fixture.scrape(4).await;
+    let (mut fixture, from_log) = fixture.restart(dir.path()).await;
     fixture.probe("idle", tokio::time::sleep(Duration::from_secs(3))).await;
     fixture.seal("first seal").await;
     for _ in 0..4 {
         fixture.scrape(4).await;
         fixture.seal("seal").await;
     }
+    let (mut fixture, from_seal) = fixture.restart(dir.path()).await;
     fixture.scrape(4).await;
     let partition = Arc::clone(&fixture.partition);
     let end = partition.uncut().first().unwrap().window_end;
     fixture.probe("cut", async { partition.cut(end, true).await.unwrap().unwrap() }).await;
     let cut = partition.unfinished_cuts()[0];
+    fixture
+        .probe("reading the cut", async {
+            let partition = Arc::clone(&partition);
+            let read = move || partition.cut_series(&cut, &tenant()).unwrap().count();
+            tokio::task::spawn_blocking(read).await.unwrap()
+        })
+        .await;
     let versions = BTreeMap::from([(tenant(), 1)]);
     partition.shipped(&cut, versions).await.unwrap();
     let before = resident_bytes();
@@ -73,6 +84,7 @@ async fn main() {
     fixture.clock.advance(Duration::from_secs(3600));
     fixture.seal("seal that releases all series").await;
     println!("\nA snapshot uses {snapshot} bytes per series.");
+    println!("A restart takes {from_log:.2?} from the WAL and {from_seal:.2?} from sealed files.");
 }
 
 impl Fixture {
@@ -85,24 +97,34 @@ impl Fixture {
         let (log, head) = (log.unwrap().partition(0), HeadConfig::default());
         let clocks: Arc<dyn Clock> = clock.clone();
         let partition = Partition::open(dir.join("head"), disk, log, head, clocks, metrics);
-        let mut fixture = Self { partition: partition.await.unwrap(), clock, series, scrapes: 0 };
-        fixture.scrape(1).await;
-        fixture
+        Self { partition: partition.await.unwrap(), clock, series, scrapes: 0 }
     }
 
-    /// Appends `times` samples to every series.
-    async fn scrape(&mut self, times: u64) {
+    /// Closes and reopens the partition. Also returns the time that opening took.
+    async fn restart(self, dir: &std::path::Path) -> (Self, Duration) {
+        let Self { partition, series, scrapes, .. } = self;
+        partition.close().await;
+        drop(partition);
+        let started = Instant::now();
+        (Self { scrapes, ..Self::new(dir, series).await }, started.elapsed())
+    }
+
+    /// Appends `times` samples to every series. Returns the duration of the slowest append.
+    async fn scrape(&mut self, times: u64) -> Duration {
+        let mut slowest = Duration::ZERO;
         for _ in 0..times {
             let time = START_MS + 1 + self.scrapes * STEP_MS;
             for first in (1..=self.series).step_by(FILL_BATCH_SERIES as usize) {
                 let references = first..=self.series.min(first + FILL_BATCH_SERIES - 1);
                 let batch = batch(references, time, self.scrapes == 0);
-                let limits = AppendLimits::default();
-                let outcome = self.partition.append(batch.encode(), limits).await.unwrap();
+                let (batch, started) = (batch.encode(), Instant::now());
+                let outcome = self.partition.append(batch, AppendLimits::default()).await.unwrap();
+                slowest = slowest.max(started.elapsed());
                 assert!(outcome.unknown.is_empty() && outcome.refusals.is_empty());
             }
             self.scrapes += 1;
         }
+        slowest
     }
 
     async fn seal(&self, operation: &str) {
