@@ -7,9 +7,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use varve_model::Error;
 use varve_model::rollup::Resolution;
 
 use crate::ast::Span;
+use crate::codec::{Codec, enum_codec, struct_codec};
 
 /// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,6 +39,29 @@ enum AnnotationDetail {
     None,
     Monotonicity(Monotonicity),
     Overlaps(u64),
+}
+
+enum_codec!(Severity { Warning, Info });
+struct_codec!(Annotation { severity, text, span, emitted_by, detail });
+struct_codec!(Monotonicity { min_time, max_time, min_bucket, max_bucket, max_diff, count });
+
+impl Codec for AnnotationDetail {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let details = match self {
+            Self::None => (None, None),
+            Self::Monotonicity(monotonicity) => (Some(*monotonicity), None),
+            Self::Overlaps(count) => (None, Some(*count)),
+        };
+        details.encode(out);
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<Self, Error> {
+        Ok(match <(Option<Monotonicity>, Option<u64>)>::decode(input)? {
+            (Some(monotonicity), _) => Self::Monotonicity(monotonicity),
+            (None, Some(count)) => Self::Overlaps(count),
+            (None, None) => Self::None,
+        })
+    }
 }
 
 /// A summary of the corrections made to classic histograms whose cumulative bucket counts decreased
@@ -310,6 +335,11 @@ impl Annotation {
     fn evaluation_order(&self) -> (u32, Reverse<u32>) {
         let expr = self.emitted_by.unwrap_or(self.span);
         (expr.end, Reverse(expr.start))
+    }
+
+    /// Returns whether the annotation contains a count that is accumulated across steps.
+    pub(crate) fn has_count(&self) -> bool {
+        self.detail != AnnotationDetail::None
     }
 
     /// Returns the severity of the annotation.

@@ -5,20 +5,24 @@
 //! series source, the memory budget, and a cancellation token that enforces the query timeout.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::Poll;
 
+use bytes::Bytes;
 use futures::future::{self, Either};
 use futures::task::AtomicWaker;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind};
 
 use crate::ast::Span;
-use crate::eval::Workers;
+use crate::eval::{Environment, Workers, shard};
 use crate::explain::PlanNode;
 use crate::parse;
-use crate::source::{MemoryBudget, Selection, SeriesSource, Subexpr};
+use crate::source::{
+    MemoryBudget, Reservation, Selection, SeriesSource, ShardOutput, Sharder, Subexpr,
+};
 use crate::value::{QueryOutput, ReadEstimate};
 
 /// Options for parsing and evaluating queries.
@@ -104,6 +108,9 @@ pub struct Query {
     pub analyze: bool,
     /// The subexpression to evaluate instead of the whole query, if any.
     pub subexpr: Option<Subexpr>,
+    /// Whether the statistics of a query that is split by day must count each series once, which
+    /// requires an additional read. Otherwise, a series may be counted once for each piece.
+    pub exact_series_count: bool,
 }
 
 /// Limits on the series and samples that a query may read. Both are counted in the same way as in
@@ -191,6 +198,14 @@ impl Cancel {
         .await
     }
 
+    /// Runs `work` until it finishes, or until the query is canceled or times out.
+    async fn guard<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        match future::select(pin!(work), pin!(self.canceled())).await {
+            Either::Left((output, _)) => output,
+            Either::Right((error, _)) => Err(error),
+        }
+    }
+
     /// Returns a `Canceled` or `Timeout` error if the query has been canceled or has timed out.
     pub fn check(&self) -> Result<(), Error> {
         match self.0.reason.load(Ordering::Acquire) {
@@ -241,6 +256,58 @@ impl Engine {
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
     ) -> Result<QueryOutput, Error> {
+        self.evaluate(query, (source, None), budget, cancel).await
+    }
+
+    /// Evaluates a query like [`Self::run`], and divides it into shards if `sharder` finds it large.
+    ///
+    /// `source` must return the stored series of all hash ranges, with unchanged labels.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::run`], and any error returned by `sharder`.
+    pub async fn run_sharded(
+        &self,
+        query: &Query,
+        source: Arc<dyn SeriesSource>,
+        sharder: Arc<dyn Sharder>,
+        budget: Arc<dyn MemoryBudget>,
+        cancel: Cancel,
+    ) -> Result<QueryOutput, Error> {
+        let sharder = query.subexpr.is_none().then_some(sharder);
+        self.evaluate(query, (source, sharder), budget, cancel).await
+    }
+
+    /// Evaluates the request of a [`ShardTask`](crate::source::ShardTask), without sharding it
+    /// further. `source` must return only the series in the task's hash range.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::run`], or `Unavailable` if the request comes from an
+    /// engine with a different version or different options.
+    pub async fn run_shard(
+        &self,
+        request: Bytes,
+        source: Arc<dyn SeriesSource>,
+        budget: Arc<dyn MemoryBudget>,
+        cancel: Cancel,
+    ) -> Result<ShardOutput, Error> {
+        cancel.check()?;
+        let mut request = &request[..];
+        let query = shard::decode_query(&self.options, &mut request)?;
+        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
+        let options = self.options_of(&query);
+        let env = Environment { options: &options, workers: &self.workers, source, budget, cancel };
+        let data = env.cancel.guard(Box::pin(shard::run(&env, (&query, &expr), request))).await?;
+        let reserved = Reservation::new(&env.budget, data.len())?;
+        Ok(ShardOutput { data: data.into_boxed_slice().into(), reserved })
+    }
+
+    async fn evaluate(
+        &self,
+        query: &Query,
+        (source, sharder): (Arc<dyn SeriesSource>, Option<Arc<dyn Sharder>>),
+        budget: Arc<dyn MemoryBudget>,
+        cancel: Cancel,
+    ) -> Result<QueryOutput, Error> {
         cancel.check()?;
         let expr = parse::parse_expr(&query.text, &self.options.parse)?;
         let expr = match query.subexpr {
@@ -251,14 +318,9 @@ impl Engine {
                 Error::new(ErrorKind::NotFound, text)
             })?,
         };
-        let token = cancel.clone();
         let options = self.options_of(query);
-        let engine = (&*options, &*self.workers);
-        let work = crate::eval::run(engine, query, &expr, source, budget, cancel);
-        match future::select(Box::pin(work), Box::pin(token.canceled())).await {
-            Either::Left((output, _)) => output,
-            Either::Right((error, _)) => Err(error),
-        }
+        let env = Environment { options: &options, workers: &self.workers, source, budget, cancel };
+        env.cancel.guard(Box::pin(crate::eval::run(&env, query, &expr, sharder))).await
     }
 
     /// Returns the matchers and time range that each selector of a query will read, or an empty

@@ -5,6 +5,7 @@
 
 pub mod annotations;
 pub mod ast;
+mod codec;
 pub mod engine;
 mod eval;
 pub mod explain;

@@ -2,19 +2,20 @@
 //! cancellation token and annotations.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use smallvec::SmallVec;
 use varve_model::rollup::{Resolution, Resolutions, Windows};
 use varve_model::{Error, ErrorKind, Series};
 
+use super::attempt::Restart;
 use super::common::{CommonResults, SideEffects};
 use super::memory::MemoryAccounts;
 use super::profile::NodeProfile;
 use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
-use super::stream::DUPLICATE_LABELS;
+use super::shard::{Coordinator, Shard};
 use super::workers::Workers;
 use crate::annotations::{Annotation, Annotations, Severity};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
@@ -22,6 +23,15 @@ use crate::explain::Cost;
 use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{MemoryBudget, Rollups, SelectRequest, Selection, SeriesSource};
 use crate::value::QueryStats;
+
+/// The resources that all attempts to evaluate a query share.
+pub(crate) struct Environment<'a> {
+    pub(crate) options: &'a EngineOptions,
+    pub(crate) workers: &'a Workers,
+    pub(crate) source: Arc<dyn SeriesSource>,
+    pub(crate) budget: Arc<dyn MemoryBudget>,
+    pub(crate) cancel: Cancel,
+}
 
 /// The evaluation context of a query, or of a common subexpression within it.
 #[derive(Clone)]
@@ -51,9 +61,12 @@ pub(crate) struct Context<'a> {
     /// Whether range functions buffer all of their output, so that series with equal labels can be
     /// merged.
     pub(crate) buffer_ranges: bool,
-    /// Whether unbuffered range functions produced series with equal labels, so that the query must
-    /// restart with buffering.
-    needs_buffering: Arc<AtomicBool>,
+    /// The reason for which the evaluation was aborted, if the query must restart.
+    restart: Arc<Mutex<Option<Restart>>>,
+    /// The state for dividing aggregations into shards, if the query may be sharded.
+    pub(super) coordinator: Arc<OnceLock<Coordinator>>,
+    /// The state of the shard, if this context evaluates one hash range of an aggregation.
+    pub(super) shard: Option<&'a Shard<'a>>,
     /// One profile per plan node, if the query enabled `analyze`.
     profiles: Option<Arc<[NodeProfile]>>,
     /// The annotations and sample counts recorded for each enclosing common subexpression,
@@ -122,13 +135,11 @@ impl<'a> Context<'a> {
     /// Creates the context for a query. `buffer_ranges` selects whether range functions buffer all
     /// of their output.
     pub(crate) fn new(
-        (options, workers): (&'a EngineOptions, &'a Workers),
-        source: Arc<dyn SeriesSource>,
-        budget: Arc<dyn MemoryBudget>,
-        cancel: Cancel,
+        env: &Environment<'a>,
         (query, plan): (&Query, &Plan),
         buffer_ranges: bool,
     ) -> Self {
+        let Environment { options, workers, source, budget, cancel } = env;
         let common_subexprs = plan.common_subexprs(&query.text);
         let root = Self {
             options,
@@ -136,9 +147,9 @@ impl<'a> Context<'a> {
             // Delayed name removal disables delegation, because the results of other clusters would
             // have to keep their metric names until the end of the query.
             can_delegate: source.has_delegates() && !options.delayed_name_removal,
-            source,
-            memory: MemoryAccounts::new(budget, &query.text, plan),
-            cancel,
+            source: Arc::clone(source),
+            memory: MemoryAccounts::new(Arc::clone(budget), &query.text, plan),
+            cancel: cancel.clone(),
             common_results: Arc::new(CommonResults::new(&common_subexprs.sizes)),
             annotations: Arc::default(),
             remote_annotations: Arc::default(),
@@ -149,7 +160,9 @@ impl<'a> Context<'a> {
             shared_reads: Arc::new(shared_reads(plan)),
             unordered_selectors: Arc::new(plan.unordered_selectors(&common_subexprs)),
             buffer_ranges,
-            needs_buffering: Arc::default(),
+            restart: Arc::default(),
+            coordinator: Arc::default(),
+            shard: None,
             profiles: query
                 .analyze
                 .then(|| plan.nodes.iter().map(|_| NodeProfile::default()).collect()),
@@ -174,6 +187,13 @@ impl<'a> Context<'a> {
     /// subexpressions to other clusters nor reuses the results of common subexpressions.
     pub(super) fn with_source(&self, source: Arc<dyn SeriesSource>) -> Self {
         Self { source, can_delegate: false, common_contexts: HashMap::new(), ..self.clone() }
+    }
+
+    /// Converts this context to the context of a shard. A shard evaluates only one selector, so it
+    /// shares neither reads nor results.
+    pub(super) fn for_shard(self, shard: &'a Shard<'a>) -> Self {
+        let (shared_reads, common_contexts) = Default::default();
+        Self { shard: Some(shard), shared_reads, common_contexts, ..self }
     }
 
     /// Returns a context for a speculative evaluation, whose result may be discarded.
@@ -222,19 +242,22 @@ impl<'a> Context<'a> {
         own
     }
 
-    /// Returns an error that aborts the evaluation and makes it restart with the output of range
-    /// functions buffered.
-    ///
-    /// The restart is needed when a series has the same labels as a series that was already
-    /// emitted. With buffering, the two series can be merged.
-    pub(crate) fn restart_with_buffering(&self) -> Error {
-        self.needs_buffering.store(true, Ordering::Relaxed);
-        Error::execution(DUPLICATE_LABELS)
+    /// Returns an error that aborts the evaluation and makes the query restart. If there are several
+    /// reasons, the first applies.
+    pub(crate) fn restart(&self, reason: Restart) -> Error {
+        locked(&self.restart).get_or_insert(reason);
+        Error::new(ErrorKind::Internal, "query evaluation was aborted for a restart")
     }
 
-    /// Returns whether the evaluation was aborted by [`Self::restart_with_buffering`].
-    pub(crate) fn needs_buffering(&self) -> bool {
-        self.needs_buffering.load(Ordering::Relaxed)
+    /// Takes the reason that was passed to [`Self::restart`], if any.
+    pub(super) fn take_restart(&self) -> Option<Restart> {
+        locked(&self.restart).take()
+    }
+
+    /// Returns whether an error of this evaluation is defined by PromQL, rather than caused by a
+    /// limit or a failure.
+    pub(super) fn is_promql_error(&self, error: &Error) -> bool {
+        error.kind == ErrorKind::Execution && !self.memory.is_exhausted()
     }
 
     /// If the plan node is a common subexpression, returns its ID and the context in which to
@@ -259,6 +282,11 @@ impl<'a> Context<'a> {
     /// Returns the profile of a plan node, if the query enabled `analyze`.
     pub(crate) fn profile(&self, node_id: NodeId) -> Option<&NodeProfile> {
         self.profiles.as_ref().map(|profiles| &profiles[node_id])
+    }
+
+    /// Returns the profiles of all plan nodes, or none unless the query enabled `analyze`.
+    pub(super) fn profiles(&self) -> &[NodeProfile] {
+        self.profiles.as_deref().unwrap_or_default()
     }
 
     /// Builds the storage request for a selector. Selectors that can share a read get the same
@@ -350,16 +378,35 @@ impl<'a> Context<'a> {
 
     /// Returns the query statistics. Call this only once, after the evaluation has finished.
     pub(crate) fn stats(&self, plan: &Plan) -> QueryStats {
-        let Counts { touched, read, series } =
-            self.sample_stats.total(&plan.scopes, self.counts_all_reads());
+        let Counts { touched, read, series } = self.total_counts(plan);
         QueryStats {
             samples: touched.iter().sum(),
             samples_per_step: touched,
             samples_read: read.iter().sum(),
             samples_read_per_step: read,
             series,
-            peak_samples: self.counters.peak.load(Ordering::Relaxed),
+            peak_samples: self.peak_samples(),
         }
+    }
+
+    /// Takes the sample counts, attributed to the steps of the query.
+    pub(super) fn total_counts(&self, plan: &Plan) -> Counts {
+        self.sample_stats.total(&plan.scopes, self.counts_all_reads())
+    }
+
+    /// Takes the sample counts of each grid.
+    pub(super) fn take_counts(&self) -> Vec<Counts> {
+        self.sample_stats.take()
+    }
+
+    /// Returns the highest number of samples that the query or one of its shards held in memory.
+    pub(super) fn peak_samples(&self) -> u64 {
+        self.counters.peak.load(Ordering::Relaxed)
+    }
+
+    /// Records the highest number of samples that a shard held in memory.
+    pub(super) fn record_peak_samples(&self, samples: u64) {
+        self.counters.peak.fetch_max(samples, Ordering::Relaxed);
     }
 
     /// Reserves `bytes` of memory and counts `samples` against the sample limit.
@@ -376,6 +423,7 @@ impl<'a> Context<'a> {
         self.counters.peak.fetch_max(now, Ordering::Relaxed);
         let limit = self.options.max_samples;
         if limit > 0 && now > limit {
+            self.memory.exhaust();
             return Err(Error {
                 kind: ErrorKind::Execution,
                 message:

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures::future::{join, join_all};
 use futures::stream::{StreamExt, once};
-use varve_model::{Error, Labels, Matcher, Series};
+use varve_model::{Error, Labels, Matcher};
 
 use super::aggregate::{aggregate, aggregate_results};
 use super::collect_vector;
@@ -24,7 +24,7 @@ use super::context::Context;
 use super::row::{Batch, Row, is_absent};
 use super::stream::BatchStream;
 use crate::ast::AggregateOp;
-use crate::plan::{Aggregation, Grid, Input, Node, Op, RangeFrom};
+use crate::plan::{Aggregation, Input, Node, Op, RangeFrom};
 use crate::source::{DelegateResult, Delegates, Subexpr};
 
 /// A substring of every annotation about incompatible histogram buckets.
@@ -76,19 +76,7 @@ fn find_selectors<'a>(input: Input<'a>, selectors: &mut Vec<&'a [Matcher]>) -> b
 /// Returns whether the aggregation can be computed from partial results over disjoint sets of
 /// series.
 fn is_splittable(a: &Aggregation) -> bool {
-    let is_number = a.param.as_ref().is_none_or(is_number);
-    let can_split = matches!(
-        a.op,
-        AggregateOp::Sum
-            | AggregateOp::Avg
-            | AggregateOp::Count
-            | AggregateOp::Group
-            | AggregateOp::Min
-            | AggregateOp::Max
-            | AggregateOp::Topk
-            | AggregateOp::Bottomk
-    );
-    can_split && is_number && is_per_series(&a.arg)
+    a.is_mergeable() && a.param.as_ref().is_none_or(is_number) && is_per_series(&a.arg)
 }
 
 fn is_number(node: &Node) -> bool {
@@ -240,27 +228,7 @@ fn is_context_independent(result: &DelegateResult) -> bool {
 fn result_rows(ctx: &Context<'_>, node: &Node, result: DelegateResult) -> Vec<Row> {
     let DelegateResult { series, warnings, infos } = result;
     ctx.add_remote_annotations(warnings, infos);
-    series.into_iter().map(|one| row(&node.grid, one)).collect()
-}
-
-fn row(grid: &Grid, series: Series) -> Row {
-    let Series { labels, floats, histograms } = series;
-    let mut row = Row::empty(labels, grid.steps);
-    let step = |time: i64| {
-        let step = usize::try_from(time.saturating_sub(grid.start) / grid.step).ok()?;
-        (step < grid.steps && grid.time(step) == time).then_some(step)
-    };
-    for (time, value) in floats.times.iter().zip(&floats.values) {
-        if let Some(step) = step(*time) {
-            row.floats[step] = *value;
-        }
-    }
-    for (time, value) in histograms.times.iter().zip(histograms.values) {
-        if let Some(step) = step(*time) {
-            row.set_histogram(step, value);
-        }
-    }
-    row
+    series.into_iter().map(|one| Row::of_series(&node.grid, one)).collect()
 }
 
 #[cfg(test)]

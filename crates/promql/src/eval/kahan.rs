@@ -2,12 +2,16 @@
 
 pub(crate) use varve_model::Sum;
 
+use crate::codec::{Codec, struct_codec};
+
 /// An accumulator that consumes one number at a time.
-pub(crate) trait Accumulator: Copy + Send + Sync {
+pub(crate) trait Accumulator: Codec + Copy + Send + Sync {
     /// Creates an accumulator from its first number.
     fn new(first: f64) -> Self;
     /// Adds a number.
     fn add(&mut self, v: f64);
+    /// Adds the numbers of another accumulator. No sum of finite numbers may overflow.
+    fn merge(&mut self, other: Self);
     /// Returns the accumulated result.
     fn value(self) -> f64;
 }
@@ -20,6 +24,11 @@ impl Accumulator for Sum {
     #[inline]
     fn add(&mut self, v: f64) {
         self.add(v);
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.add(other.sum);
+        self.c += other.c;
     }
 
     fn value(self) -> f64 {
@@ -35,6 +44,8 @@ pub(crate) struct Mean {
     count: f64,
     incremental: bool,
 }
+
+struct_codec!(Mean { sum, count, incremental });
 
 impl Accumulator for Mean {
     fn new(first: f64) -> Self {
@@ -57,6 +68,13 @@ impl Accumulator for Mean {
         let q = (n - 1.0) / n;
         self.sum = Sum { sum: q * self.sum.sum, c: q * self.sum.c };
         self.sum.add(v / n);
+    }
+
+    fn merge(&mut self, other: Self) {
+        // Without an overflow, a mean is incremental only if it is infinite or NaN. It can then be
+        // treated as a sum.
+        self.sum.merge(other.sum);
+        self.count += other.count;
     }
 
     fn value(self) -> f64 {

@@ -6,6 +6,7 @@
 //! such as the set operators and `topk`, work step by step.
 
 mod aggregate;
+mod attempt;
 mod binary;
 mod common;
 mod context;
@@ -33,6 +34,7 @@ mod row;
 mod sample_stats;
 mod scalar;
 mod select;
+pub(crate) mod shard;
 mod smooth;
 mod stream;
 pub(crate) mod trig;
@@ -43,7 +45,9 @@ use varve_model::Error;
 
 use futures::{StreamExt, TryStreamExt};
 
+use self::attempt::Strategy;
 use self::context::Context;
+pub(crate) use self::context::Environment;
 pub(crate) use self::cost::estimate;
 use self::explain::{Estimates, PlanExplainer};
 use self::functions::{absent, date as date_functions, histograms, labels, map, sort};
@@ -53,63 +57,39 @@ use self::stream::{BatchStream, collect_batch, merge_duplicates};
 pub(crate) use self::workers::Workers;
 use crate::annotations::Severity;
 use crate::ast::{Expr, ValueType};
-use crate::engine::{Cancel, EngineOptions, Query};
+use crate::engine::{EngineOptions, Query};
 use crate::explain::PlanNode;
 use crate::plan::{Input, Node, Op};
-use crate::source::{MemoryBudget, SeriesSource};
+use crate::source::{SeriesSource, Sharder};
 use crate::value::QueryOutput;
 
-/// Evaluates a parsed query.
+/// Evaluates a parsed query. Large queries are divided into shards if there is a `sharder`.
 pub(crate) async fn run(
-    (options, workers): (&EngineOptions, &Workers),
+    env: &Environment<'_>,
     query: &Query,
     expr: &Expr,
-    source: Arc<dyn SeriesSource>,
-    budget: Arc<dyn MemoryBudget>,
-    cancel: Cancel,
+    sharder: Option<Arc<dyn Sharder>>,
 ) -> Result<QueryOutput, Error> {
-    let plan = crate::plan::plan(options, query, expr)?;
+    let plan = crate::plan::plan(env.options, query, expr)?;
     let estimates = match query.analyze {
-        true => Some(Estimates::fetch(&plan, &source).await?),
+        true => Some(Estimates::fetch(&plan, &env.source).await?),
         false => None,
     };
-    // Dropping metric names rarely makes label sets equal. Start without buffering the output of
-    // range functions, and restart with buffering if duplicates appear.
-    let mut buffer_ranges = false;
-    loop {
-        let (source, budget) = (Arc::clone(&source), Arc::clone(&budget));
-        let planned = (query, &plan);
-        let ctx = Context::new(
-            (options, workers),
-            source,
-            budget,
-            cancel.clone(),
-            planned,
-            buffer_ranges,
-        );
-        prefetch::start(&ctx, &plan);
-        let value = match result::value(&ctx, query, &plan.root).await {
-            Err(_) if ctx.needs_buffering() => {
-                buffer_ranges = true;
-                continue;
-            }
-            value => value?,
-        };
-        let annotations = ctx.take_annotations();
-        let render = |severity| {
-            ctx.merge_remote_annotations(annotations.render(&query.text, severity), severity)
-        };
-        let text = &query.text;
-        let build_plan =
-            |estimates: &Estimates| PlanExplainer::new((text, &plan), estimates, Some(&ctx)).root();
-        return Ok(QueryOutput {
-            value,
-            plan: estimates.as_ref().map(build_plan),
-            warnings: render(Severity::Warning),
-            infos: render(Severity::Info),
-            stats: ctx.stats(&plan),
-        });
-    }
+    let strategy = Strategy { sharder, split: true, ..Strategy::default() };
+    let (value, ctx) = attempt::evaluate(env, (query, expr, &plan), strategy).await?;
+    let annotations = ctx.take_annotations();
+    let text = &query.text;
+    let render =
+        |severity| ctx.merge_remote_annotations(annotations.render(text, severity), severity);
+    let build_plan =
+        |estimates: &Estimates| PlanExplainer::new((text, &plan), estimates, Some(&ctx)).root();
+    Ok(QueryOutput {
+        value,
+        plan: estimates.as_ref().map(build_plan),
+        warnings: render(Severity::Warning),
+        infos: render(Severity::Info),
+        stats: ctx.stats(&plan),
+    })
 }
 
 /// Plans a parsed query and estimates the cost of each plan node.
@@ -134,7 +114,7 @@ pub(crate) fn vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a
         Some(common) => common::rows(ctx, node, common),
         None => deduplicated(ctx, node),
     };
-    let batches = batches.map_ok(assign_memory).boxed();
+    let batches = shard::check_labels(ctx, node, batches).map_ok(assign_memory).boxed();
     let Some(profile) = ctx.profile(node.id) else { return batches };
     // Selectors and `info` record their series and samples when they read them.
     let counts_output = node.selector().is_none() && !matches!(node.op, Op::Info(_));
@@ -196,8 +176,10 @@ fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
         Op::HistogramFraction(lower, upper, arg) => {
             histograms::fraction(ctx, node, lower, upper, arg)
         }
+        // A shard checks the labels of every operator, so it does not evaluate chains at once.
         Op::VectorScalar(b)
-            if !matches!(b.vector.op, Op::VectorScalar(_) | Op::VectorBinary(_)) =>
+            if ctx.shard.is_some()
+                || !matches!(b.vector.op, Op::VectorScalar(_) | Op::VectorBinary(_)) =>
         {
             binary::with_scalar(ctx, node, b)
         }
@@ -257,8 +239,12 @@ async fn single_batch<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch,
             sort::by_label(ctx, node, arg, labels, *descending).await
         }
         Op::Info(call) => info::info(ctx, node, call).await,
+        Op::VectorBinary(b) if ctx.shard.is_some() => shard::join(ctx, node, b).await,
         Op::VectorBinary(_) | Op::VectorScalar(_) => binary::chain(ctx, node).await,
-        Op::Aggregate(a) => aggregate::aggregate(ctx, node, a, a.op).await,
+        Op::Aggregate(a) => match shard::aggregate(ctx, node).await? {
+            Some(merged) => Ok(merged),
+            None => aggregate::aggregate(ctx, node, a, a.op).await,
+        },
         _ => Err(Error::invalid("expected an instant vector")),
     }
 }

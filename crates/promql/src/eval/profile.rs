@@ -16,6 +16,8 @@ pub(crate) struct NodeProfile {
     series: AtomicU64,
     samples: AtomicU64,
     nanos: AtomicU64,
+    /// The highest peak memory usage in any shard, in bytes.
+    shard_memory: AtomicU64,
     resolutions: Mutex<Resolutions>,
     /// The storage requests and bytes of the node's selects.
     pub(crate) reads: Arc<ReadStats>,
@@ -40,6 +42,20 @@ impl NodeProfile {
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
+    /// Adds the cost that a shard measured. If the shard does not have its own series, as in a query
+    /// that is split by day, the highest series count is kept.
+    pub(crate) fn add_shard(&self, cost: &Cost, has_own_series: bool) {
+        match has_own_series {
+            true => self.series.fetch_add(cost.series, Ordering::Relaxed),
+            false => self.series.fetch_max(cost.series, Ordering::Relaxed),
+        };
+        self.samples.fetch_add(cost.samples, Ordering::Relaxed);
+        self.shard_memory.fetch_max(cost.memory, Ordering::Relaxed);
+        self.reads.add(cost.requests, cost.bytes);
+        self.read(cost.resolutions);
+        self.add_time(Duration::try_from_secs_f64(cost.seconds).unwrap_or_default());
+    }
+
     /// Wraps a stream to record the time spent producing its items, excluding the consumer's time.
     pub(crate) fn watch<'a, T: Send + 'a>(
         &'a self,
@@ -61,7 +77,7 @@ impl NodeProfile {
             samples: of(&self.samples),
             bytes: self.reads.bytes(),
             requests: self.reads.requests(),
-            memory: memory as u64,
+            memory: of(&self.shard_memory).max(memory as u64),
             resolutions: *self.resolutions.lock().unwrap_or_else(PoisonError::into_inner),
             seconds: of(&self.nanos) as f64 / 1e9,
         }

@@ -92,7 +92,8 @@ fn sample(row: &Row, time_ms: i64) -> Option<InstantSample> {
     Some(InstantSample { labels: row.labels.clone(), time_ms, value })
 }
 
-fn series(grid: Grid, row: Row) -> Series {
+/// Converts a row to a series with one sample for each step that has a value.
+pub(super) fn series(grid: Grid, row: Row) -> Series {
     let present = row.floats.iter().filter(|v| !is_absent(**v)).count();
     let mut floats = FloatSamples {
         times: Vec::with_capacity(present),
@@ -157,7 +158,8 @@ fn merge(into: &mut Series, other: &Series) -> Result<(), Error> {
     Ok(())
 }
 
-async fn matrix(ctx: &Context<'_>, mut all: Vec<Series>) -> Result<QueryValue, Error> {
+/// Returns the series that have samples, sorted by labels.
+pub(super) async fn matrix(ctx: &Context<'_>, mut all: Vec<Series>) -> Result<QueryValue, Error> {
     all.retain(|s| !s.is_empty());
     let order = |a: &Series, b: &Series| a.labels.cmp(&b.labels);
     Ok(QueryValue::Matrix(sorted(all, order, || ready(ctx.check())).await?))

@@ -7,9 +7,11 @@
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use varve_model::{Histogram, Labels, is_metadata_label, is_stale, stale_nan};
+use varve_model::{Error, Histogram, Labels, Series, is_metadata_label, is_stale, stale_nan};
 
 use super::context::MemoryGuard;
+use crate::codec::{Codec, decode_steps, encode_steps, malformed};
+use crate::plan::Grid;
 
 /// The float values of a series, one per step.
 pub(crate) type Floats = SmallVec<[f64; 4]>;
@@ -31,6 +33,8 @@ pub(crate) fn is_absent(v: f64) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) labels: Labels,
+    /// The labels of the stored series that the row was derived from. Only set in shards.
+    pub(crate) origin: Option<Labels>,
     /// Whether the metric name is to be dropped at the end of the query.
     pub(crate) drop_name: bool,
     /// The float at each step. A step with a histogram or without a sample holds the `absent`
@@ -52,7 +56,64 @@ impl Row {
     /// Creates a row without samples.
     pub(crate) fn empty(labels: Labels, steps: usize) -> Self {
         let floats = SmallVec::from_elem(absent(), steps);
-        Self { labels, drop_name: false, floats, histograms: None }
+        Self { labels, origin: None, drop_name: false, floats, histograms: None }
+    }
+
+    /// Creates a row from the samples of a series that are at the steps of `grid`.
+    pub(crate) fn of_series(grid: &Grid, series: Series) -> Self {
+        let Series { labels, floats, histograms } = series;
+        let mut row = Self::empty(labels, grid.steps);
+        let step = |time: i64| {
+            let step = usize::try_from(time.saturating_sub(grid.start) / grid.step).ok()?;
+            (step < grid.steps && grid.time(step) == time).then_some(step)
+        };
+        for (time, value) in floats.times.iter().zip(&floats.values) {
+            if let Some(step) = step(*time) {
+                row.floats[step] = *value;
+            }
+        }
+        for (time, value) in histograms.times.iter().zip(histograms.values) {
+            if let Some(step) = step(*time) {
+                row.set_histogram(step, value);
+            }
+        }
+        row
+    }
+
+    /// Returns the labels of the stored series if they are known, or else the row's own labels.
+    pub(crate) fn origin(&self) -> &Labels {
+        self.origin.as_ref().unwrap_or(&self.labels)
+    }
+
+    /// Appends the encoding of the row to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.labels.encode(out);
+        self.origin.encode(out);
+        self.drop_name.encode(out);
+        encode_steps(&self.floats, out);
+        let histograms = self.histograms.as_deref().unwrap_or_default();
+        histograms.iter().flatten().count().encode(out);
+        for (step, h) in histograms.iter().enumerate() {
+            if let Some(h) = h {
+                step.encode(out);
+                Histogram::encode(h, out);
+            }
+        }
+    }
+
+    /// Decodes a row with the given number of steps.
+    pub(crate) fn decode(input: &mut &[u8], steps: usize) -> Result<Self, Error> {
+        let mut row = Self::empty(Labels::decode(input)?, steps);
+        (row.origin, row.drop_name) = <(Option<Labels>, bool)>::decode(input)?;
+        decode_steps(input, &mut row.floats)?;
+        for _ in 0..usize::decode(input)? {
+            let (step, h) = <(usize, Histogram)>::decode(input)?;
+            if step >= steps {
+                return Err(malformed());
+            }
+            row.set_histogram(step, Arc::new(h));
+        }
+        Ok(row)
     }
 
     /// Returns the sample at a step.
@@ -134,7 +195,8 @@ impl Row {
                 before = Some(h);
             }
         }
-        size_of::<Self>() + self.labels.memory() + floats + histograms
+        let origin = self.origin.as_ref().map_or(0, Labels::memory);
+        size_of::<Self>() + self.labels.memory() + origin + floats + histograms
     }
 }
 

@@ -123,15 +123,20 @@ impl SampleStats {
         Ok(())
     }
 
-    /// Returns the counts of all grids, attributed to the steps of the query's own grid.
-    ///
-    /// If `gaps` is true, samples that a subquery reads between two range windows are counted too.
-    pub(crate) fn total(&self, scopes: &[Scope], gaps: bool) -> Counts {
+    /// Takes the counts of each grid. They are empty for a grid whose nodes read nothing.
+    pub(crate) fn take(&self) -> Vec<Counts> {
         let take = |m: &Mutex<(Counts, Option<MemoryGuard>)>| {
             let mut locked = m.lock().unwrap_or_else(PoisonError::into_inner);
             std::mem::take(&mut locked.0)
         };
-        let mut all: Vec<Counts> = self.0.iter().map(take).collect();
+        self.0.iter().map(take).collect()
+    }
+
+    /// Returns the counts of all grids, attributed to the steps of the query's own grid.
+    ///
+    /// If `gaps` is true, samples that a subquery reads between two range windows are counted too.
+    pub(crate) fn total(&self, scopes: &[Scope], gaps: bool) -> Counts {
+        let mut all = self.take();
         let series = all.iter().map(|counts| counts.series).sum();
         for i in (1..all.len()).rev() {
             let (scope, child) = (scopes[i], std::mem::take(&mut all[i]));

@@ -92,6 +92,9 @@ pub(crate) fn rows<'a>(
                 rows.push(row);
             }
         }
+        if ctx.shard.is_some() {
+            rows.iter_mut().for_each(|row| row.origin = Some(row.labels.clone()));
+        }
         ctx.count(node.scope, &counts)?;
         ctx.batch(rows)
     })

@@ -1,12 +1,27 @@
 //! Traversal of the inputs of plan nodes.
 
-use super::{Node, Op, RangeFrom, RangeSource, Select};
+use super::{Node, Op, Plan, RangeFrom, RangeSource, Select};
 
 /// An input of a plan node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Input<'a> {
     Node(&'a Node),
     Range(&'a RangeSource),
+}
+
+impl Plan {
+    /// Returns the nodes in query order. A chain of binary operators counts as one node.
+    pub(crate) fn operators(&self) -> Vec<&Node> {
+        let (mut all, mut pending) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = pending.pop() {
+            all.push(node);
+            pending.extend(node.inputs().into_iter().rev().filter_map(|input| match input {
+                Input::Node(node) => Some(node),
+                Input::Range(source) => source.subquery(),
+            }));
+        }
+        all
+    }
 }
 
 impl Node {

@@ -15,6 +15,7 @@ mod invariant;
 mod leaves;
 mod rollups;
 mod scope;
+mod shardable;
 mod time;
 mod unordered;
 
@@ -24,6 +25,7 @@ pub(crate) use inputs::Input;
 pub(crate) use leaves::{Leaf, SampleUsage};
 pub(crate) use rollups::RollupAccess;
 pub(crate) use scope::{Kind as ScopeKind, Scope};
+pub(crate) use shardable::Shardable;
 
 use std::sync::Arc;
 

@@ -7,21 +7,15 @@
 use std::collections::HashSet;
 
 use super::common::CommonSubexprs;
-use super::{Input, NodeId, Occurrence, Op, Plan};
+use super::{NodeId, Occurrence, Op, Plan};
 use crate::ast::AggregateOp;
 
 impl Plan {
     /// Returns the selectors whose series may arrive in any order. Common subexpressions are
     /// excluded, because other nodes use their rows too.
     pub(crate) fn unordered_selectors(&self, common: &CommonSubexprs) -> HashSet<NodeId> {
-        let (mut unordered_selectors, mut inputs) = (HashSet::new(), vec![Input::Node(&self.root)]);
-        while let Some(input) = inputs.pop() {
-            let node = match input {
-                Input::Node(node) => Some(node),
-                Input::Range(source) => source.subquery(),
-            };
-            let Some(node) = node else { continue };
-            inputs.extend(node.inputs());
+        let mut unordered_selectors = HashSet::new();
+        for node in self.operators() {
             if let Op::Aggregate(a) = &node.op
                 && matches!(a.op, AggregateOp::Count | AggregateOp::Group)
                 // The annotations of a smoothed selector depend on the order of its series.

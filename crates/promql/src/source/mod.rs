@@ -4,6 +4,7 @@
 
 mod delegates;
 mod rollups;
+mod shards;
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use varve_model::{Error, ErrorKind, Matcher, Series, TimeRange};
 
 pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
 pub use self::rollups::{Ranges, Rollups};
+pub(crate) use self::shards::DAY_MS;
+pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
 
 /// The samples that a selector needs.
 ///
@@ -72,6 +75,12 @@ impl ReadStats {
     /// Records the number of encoded bytes received.
     pub fn record_bytes(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Records the requests and bytes of a shard.
+    pub(crate) fn add(&self, requests: u64, bytes: u64) {
+        self.requests.fetch_add(requests, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns the number of requests recorded.

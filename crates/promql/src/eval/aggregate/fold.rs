@@ -7,6 +7,7 @@ use super::super::context::Context;
 use super::super::row::{Row, absent, is_absent};
 use crate::annotations::Annotation;
 use crate::ast::Span;
+use crate::codec::{decode_steps, encode_steps};
 use crate::number::NAN;
 
 /// An aggregation that consumes one row (one series at all steps) at a time.
@@ -26,6 +27,37 @@ pub(super) trait Fold: Sync {
     /// Returns the approximate size of a group's state, in bytes.
     fn memory(steps: usize) -> usize {
         steps * 32
+    }
+}
+
+/// A fold whose states for disjoint sets of series can be merged.
+pub(super) trait Mergeable: Fold {
+    /// Appends the encoding of a group's state to `out`.
+    fn encode(&self, state: Self::State, out: &mut Vec<u8>);
+
+    /// Decodes the state of a group and merges it into `state`. Returns false if the merged state
+    /// may differ from the state that the series would produce in their stored order.
+    fn merge(&self, state: &mut Self::State, input: &mut &[u8]) -> Result<bool, Error>;
+}
+
+/// A fold whose state is one number per step.
+pub(super) trait NumberFold: Fold<State = Vec<f64>> {
+    /// Returns the number for the union of two sets of series.
+    fn combine(&self, a: f64, b: f64) -> f64;
+}
+
+impl<F: NumberFold> Mergeable for F {
+    fn encode(&self, state: Vec<f64>, out: &mut Vec<u8>) {
+        encode_steps(&state, out);
+    }
+
+    fn merge(&self, state: &mut Vec<f64>, input: &mut &[u8]) -> Result<bool, Error> {
+        let mut other = vec![0.0; state.len()];
+        decode_steps(input, &mut other)?;
+        for (a, b) in state.iter_mut().zip(other).filter(|(_, b)| !is_absent(*b)) {
+            *a = self.combine(*a, b);
+        }
+        Ok(true)
     }
 }
 
@@ -59,10 +91,21 @@ impl<'a, F: Fold> Folds<'a, F> {
 
     /// Adds a row to a group. `group` must be an existing index or the next unused one.
     pub(super) fn add(&mut self, group: usize, row: &Row) -> Result<(), Error> {
+        self.state(group);
+        self.fold.add(&self.scope, &mut self.states[group], row)
+    }
+
+    /// Returns the state of a group. `group` must be an existing index or the next unused one.
+    pub(super) fn state(&mut self, group: usize) -> &mut F::State {
         if group == self.states.len() {
             self.states.push(self.fold.start(self.scope.steps));
         }
-        self.fold.add(&self.scope, &mut self.states[group], row)
+        &mut self.states[group]
+    }
+
+    /// Returns the states of all groups.
+    pub(super) fn into_states(self) -> Vec<F::State> {
+        self.states
     }
 
     /// Returns one result row per group.
@@ -104,6 +147,12 @@ impl Fold for Count {
     }
 }
 
+impl NumberFold for Count {
+    fn combine(&self, a: f64, b: f64) -> f64 {
+        a + b
+    }
+}
+
 /// The `group` aggregation.
 pub(super) struct Present;
 
@@ -129,6 +178,12 @@ impl Fold for Present {
     }
 }
 
+impl NumberFold for Present {
+    fn combine(&self, _: f64, present: f64) -> f64 {
+        present
+    }
+}
+
 /// The `min` and `max` aggregations. The result is only NaN if all values are NaN.
 pub(super) struct Extreme {
     pub(super) max: bool,
@@ -146,12 +201,7 @@ impl Fold for Extreme {
             scope.ignored(if self.max { "max" } else { "min" });
         }
         for (best, v) in state.iter_mut().zip(&row.floats).filter(|(_, v)| !is_absent(**v)) {
-            // Before the first value, `best` holds the marker for "no sample", which is a NaN. The
-            // `is_nan` check therefore also accepts the first value.
-            let better = if self.max { *best < *v } else { *best > *v };
-            if better || best.is_nan() {
-                *best = *v;
-            }
+            *best = self.combine(*best, *v);
         }
         Ok(())
     }
@@ -159,6 +209,15 @@ impl Fold for Extreme {
     fn finish(&self, _: &Scope<'_>, state: Vec<f64>, row: &mut Row) -> Result<(), Error> {
         row.floats.copy_from_slice(&state);
         Ok(())
+    }
+}
+
+impl NumberFold for Extreme {
+    fn combine(&self, best: f64, v: f64) -> f64 {
+        // Before the first value, `best` holds the marker for "no sample", which is a NaN. The
+        // `is_nan` check therefore also accepts the first value.
+        let better = if self.max { best < v } else { best > v };
+        if better || best.is_nan() { v } else { best }
     }
 }
 

@@ -6,6 +6,7 @@ use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 
 use super::super::context::Context;
 use super::super::row::Row;
+use crate::codec::struct_codec;
 use crate::order::sorted;
 use crate::plan::Aggregation;
 
@@ -18,7 +19,8 @@ pub(super) struct Groups<'a> {
     groups: Vec<Group>,
 }
 
-struct Group {
+/// An aggregation group.
+pub(super) struct Group {
     labels: Labels,
     /// The last step at which the group has a sample.
     last: Option<usize>,
@@ -27,6 +29,8 @@ struct Group {
     drop_name: bool,
 }
 
+struct_codec!(Group { labels, last, drop_name });
+
 impl<'a> Groups<'a> {
     pub(super) fn new(aggregation: &'a Aggregation) -> Self {
         Self { aggregation, index: LabelMap::default(), key_buffer: Vec::new(), groups: Vec::new() }
@@ -34,25 +38,39 @@ impl<'a> Groups<'a> {
 
     /// Returns the index of a row's group, and whether the group was newly created.
     pub(super) fn of(&mut self, row: &Row) -> (usize, bool) {
+        let last = (0..row.floats.len()).rev().find(|s| row.has(*s));
+        self.add(&row.labels, last, row.drop_name)
+    }
+
+    /// Adds a group of a shard. Returns its index, and whether the group was newly created.
+    pub(super) fn merge(&mut self, group: &Group) -> (usize, bool) {
+        self.add(&group.labels, group.last, group.drop_name)
+    }
+
+    fn add(&mut self, labels: &Labels, last: Option<usize>, drop_name: bool) -> (usize, bool) {
         self.key_buffer.clear();
-        group_labels_into(self.aggregation, &row.labels, &mut self.key_buffer);
+        group_labels_into(self.aggregation, labels, &mut self.key_buffer);
         let next = self.groups.len();
         let at = match self.index.get(self.key_buffer.as_slice()) {
             Some(at) => *at,
             None => {
-                let labels = group_labels(self.aggregation, &row.labels);
+                let labels = group_labels(self.aggregation, labels);
                 self.index.insert(labels.clone(), next);
                 self.groups.push(Group { labels, last: None, drop_name: false });
                 next
             }
         };
         let group = &mut self.groups[at];
-        let last = (0..row.floats.len()).rev().find(|s| row.has(*s));
         if last >= group.last {
-            group.drop_name = row.drop_name || last == group.last && group.drop_name;
+            group.drop_name = drop_name || last == group.last && group.drop_name;
             group.last = last;
         }
         (at, at == next)
+    }
+
+    /// Iterates over the groups in the order of their indexes.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter()
     }
 
     /// Returns the number of groups.
@@ -81,6 +99,11 @@ impl MinLabels {
             Some(_) => {}
             None => self.0.push(series.clone()),
         }
+    }
+
+    /// Returns the smallest label set of each group.
+    pub(super) fn into_labels(self) -> Vec<Labels> {
+        self.0
     }
 
     /// Sorts the result rows by the smallest label set of their group.

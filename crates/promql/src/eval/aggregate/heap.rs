@@ -30,19 +30,21 @@ impl TopK {
         a.is_nan() || if self.top { a < b } else { a > b }
     }
 
-    /// Adds a value if it is among the best `k` so far.
-    pub(super) fn push(&mut self, value: f64, row: usize) {
+    /// Adds a value if it is among the best `k` so far. Returns whether it was added.
+    pub(super) fn push(&mut self, value: f64, row: usize) -> bool {
         if self.entries.len() < self.k {
             self.entries.push((value, row));
             self.sift_up(self.entries.len() - 1);
-            return;
+            return true;
         }
         let worst = self.entries[0].0;
         let better = if self.top { worst < value } else { worst > value };
-        if better || worst.is_nan() && !value.is_nan() {
+        let replaces_worst = better || worst.is_nan() && !value.is_nan();
+        if replaces_worst {
             self.entries[0] = (value, row);
             self.sift_down(0);
         }
+        replaces_worst
     }
 
     fn sift_up(&mut self, mut at: usize) {
@@ -105,7 +107,9 @@ mod tests {
 
     fn best(values: &[f64], k: usize, top: bool) -> Vec<usize> {
         let mut best = TopK::new(k, top);
-        values.iter().enumerate().for_each(|(i, v)| best.push(*v, i));
+        for (i, v) in values.iter().enumerate() {
+            best.push(*v, i);
+        }
         best.into_sorted()
     }
 

@@ -5,16 +5,18 @@ mod count_values;
 mod fold;
 mod groups;
 mod heap;
+pub(super) mod partial;
 mod quantile;
 mod select;
 mod sum;
 
 use futures::StreamExt;
-use varve_model::Error;
+use varve_model::{Error, Labels};
 
 use self::fold::{Fold, Folds};
 use self::groups::{Groups, MinLabels};
-use super::context::Context;
+use self::select::Keep;
+use super::context::{Context, MemoryGuard};
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
@@ -58,7 +60,7 @@ pub(crate) async fn aggregate_results(
         AggregateOp::Group => fold_rows(ctx, node, a, &fold::Present, &rows),
         AggregateOp::Min => fold_rows(ctx, node, a, &fold::Extreme { max: false }, &rows),
         AggregateOp::Max => fold_rows(ctx, node, a, &fold::Extreme { max: true }, &rows),
-        _ => select::select_from_rows(ctx, node, a, ctx.batch(rows)?).await,
+        _ => select::select_from_rows(ctx, node, a, ctx.batch(rows)?, Keep::Result).await,
     }
 }
 
@@ -85,28 +87,78 @@ async fn fold<F: Fold>(
     a: &Aggregation,
     fold: &F,
 ) -> Result<Batch, Error> {
-    let steps = node.grid.steps;
-    let mut groups = Groups::new(a);
-    let mut folds = Folds::new(ctx, fold, steps, a.arg.span);
-    let mut guard = ctx.reserve(0, 0)?;
-    let mut min_labels = ctx.unordered_selectors.contains(&a.arg.id).then(MinLabels::default);
-    let mut stream = super::vector(ctx, &a.arg);
-    while let Some(batch) = stream.next().await {
-        let batch = batch?;
-        for row in &batch.rows {
-            ctx.check()?;
-            let (group, new) = groups.of(row);
-            if new {
-                guard.merge(ctx.reserve(F::memory(steps) + row.labels.memory(), 0)?);
-                guard.assign(node.id);
-            }
-            min_labels.iter_mut().for_each(|min_labels| min_labels.record(group, &row.labels));
-            folds.add(group, row)?;
-        }
+    let mut all =
+        Accumulation::new(ctx, (node, a), fold, ctx.unordered_selectors.contains(&a.arg.id))?;
+    all.add_input().await?;
+    all.finish().await
+}
+
+/// The groups of a fold and their states.
+struct Accumulation<'a, F: Fold> {
+    ctx: &'a Context<'a>,
+    node: &'a Node,
+    arg: &'a Node,
+    groups: Groups<'a>,
+    folds: Folds<'a, F>,
+    min_labels: Option<MinLabels>,
+    guard: MemoryGuard,
+}
+
+impl<'a, F: Fold> Accumulation<'a, F> {
+    /// Creates an accumulation without groups. If `is_unordered` is true, the input may arrive in
+    /// any order, and the groups are sorted by their first stored series.
+    fn new(
+        ctx: &'a Context<'a>,
+        (node, a): (&'a Node, &'a Aggregation),
+        fold: &'a F,
+        is_unordered: bool,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            ctx,
+            node,
+            arg: &a.arg,
+            groups: Groups::new(a),
+            folds: Folds::new(ctx, fold, node.grid.steps, a.arg.span),
+            min_labels: is_unordered.then(MinLabels::default),
+            guard: ctx.reserve(0, 0)?,
+        })
     }
-    let rows = folds.finish(groups.into_labels())?;
-    match min_labels {
-        Some(min_labels) => ctx.batch(min_labels.sort(ctx, rows).await?),
-        None => ctx.batch(rows),
+
+    /// Evaluates the aggregated expression and adds its rows.
+    async fn add_input(&mut self) -> Result<(), Error> {
+        let mut stream = super::vector(self.ctx, self.arg);
+        while let Some(batch) = stream.next().await {
+            let batch = batch?;
+            for row in &batch.rows {
+                let (group, is_new) = self.groups.of(row);
+                self.record(group, is_new, row.origin())?;
+                self.folds.add(group, row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a series belongs to a group, and reserves memory if the group is new.
+    fn record(&mut self, group: usize, is_new: bool, series: &Labels) -> Result<(), Error> {
+        self.ctx.check()?;
+        if is_new {
+            let bytes = F::memory(self.node.grid.steps) + series.memory();
+            self.guard.merge(self.ctx.reserve(bytes, 0)?);
+            self.guard.assign(self.node.id);
+        }
+        if let Some(min_labels) = &mut self.min_labels {
+            min_labels.record(group, series);
+        }
+        Ok(())
+    }
+
+    /// Returns one row per group.
+    async fn finish(self) -> Result<Batch, Error> {
+        let Self { ctx, groups, folds, min_labels, guard: _guard, .. } = self;
+        let rows = folds.finish(groups.into_labels())?;
+        match min_labels {
+            Some(min_labels) => ctx.batch(min_labels.sort(ctx, rows).await?),
+            None => ctx.batch(rows),
+        }
     }
 }

@@ -12,6 +12,22 @@ use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
 use varve_model::Error;
 
+/// Maximum number of displaced values that are kept as candidates, per group and step.
+const MAX_DISPLACED: usize = 32;
+
+/// The samples that `topk` and `bottomk` return.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keep {
+    /// The `k` best samples.
+    Result,
+    /// The samples that can affect the result once further series are added.
+    ///
+    /// A value that entered the heap changes how later ties are broken, even if it was displaced.
+    /// Displaced values are therefore kept too, unless there are more than [`MAX_DISPLACED`].
+    /// One sample of each group's first series is kept, because it decides the order of the groups.
+    Candidates,
+}
+
 /// Evaluates `topk`, `bottomk`, `limitk` or `limit_ratio` and returns the selected series. In an
 /// instant query, the highest-ranked series of each group comes first.
 pub(super) async fn aggregate(
@@ -23,7 +39,7 @@ pub(super) async fn aggregate(
     // Evaluate the parameter first, so that its errors take precedence.
     let params = scalar(ctx, param).await?;
     let all = collect_batch(ctx, super::super::vector(ctx, &a.arg)).await?;
-    choose(ctx, node, a, (param, &params), all)
+    choose(ctx, node, a, (param, &params), all, Keep::Result)
 }
 
 fn parameter(a: &Aggregation) -> Result<&Node, Error> {
@@ -38,10 +54,11 @@ pub(super) async fn select_from_rows(
     node: &Node,
     a: &Aggregation,
     all: Batch,
+    keep: Keep,
 ) -> Result<Batch, Error> {
     let param = parameter(a)?;
     let params = scalar(ctx, param).await?;
-    choose(ctx, node, a, (param, &params), all)
+    choose(ctx, node, a, (param, &params), all, keep)
 }
 
 fn choose(
@@ -50,6 +67,7 @@ fn choose(
     a: &Aggregation,
     (param, params): (&Node, &Scalars),
     Batch { rows, guard }: Batch,
+    keep: Keep,
 ) -> Result<Batch, Error> {
     let ratio = a.op == AggregateOp::LimitRatio;
     if ratio {
@@ -80,6 +98,12 @@ fn choose(
     }
     let mut selected = SelectedRows { order: Vec::new(), out: rows.iter().map(|_| None).collect() };
     for members in &members {
+        if keep == Keep::Candidates
+            && let Some(&first) = members.first()
+            && let Some(step) = (0..node.grid.steps).find(|step| rows[first].has(*step))
+        {
+            selected.keep(&rows, first, step);
+        }
         for step in 0..node.grid.steps {
             ctx.check()?;
             let param = params.at(step);
@@ -93,7 +117,7 @@ fn choose(
                 ),
                 _ if param < 1.0 => continue,
                 AggregateOp::Limitk => in_heap_order(&rows, step, present.take(k)),
-                op => best(ctx, node, &rows, members, op == AggregateOp::Topk, step, k),
+                op => best(ctx, node, &rows, members, op == AggregateOp::Topk, step, (k, keep)),
             };
             chosen.into_iter().for_each(|i| selected.keep(&rows, i, step));
         }
@@ -115,6 +139,7 @@ impl SelectedRows {
             self.order.push(i);
             let mut row = Row::empty(source.labels.clone(), source.floats.len());
             row.drop_name = source.drop_name;
+            row.origin.clone_from(&source.origin);
             row
         });
         row.set(step, source.cell(step));
@@ -159,7 +184,7 @@ pub(super) fn outliers(values: &[f64], min: f64, max: f64) -> Vec<f64> {
     [nan, high, low].into_iter().flatten().collect()
 }
 
-/// Returns the `k` members with the largest (or smallest) values, best first.
+/// Returns the `k` members with the largest (or smallest) values, best first, or the candidates.
 fn best(
     ctx: &Context<'_>,
     node: &Node,
@@ -167,17 +192,22 @@ fn best(
     members: &[usize],
     top: bool,
     step: usize,
-    k: usize,
+    (k, keep): (usize, Keep),
 ) -> Vec<usize> {
     if members.iter().any(|i| rows[*i].has_histogram(step)) {
         let name = if top { "topk" } else { "bottomk" };
         ctx.annotate(Annotation::histogram_ignored_in_aggregation(name, node.span));
     }
-    let mut best = TopK::new(k, top);
+    let (mut best, mut entered) = (TopK::new(k, top), Vec::new());
     for i in members.iter().filter(|i| !is_absent(rows[**i].floats[step])) {
-        best.push(rows[*i].floats[step], *i);
+        if best.push(rows[*i].floats[step], *i) && keep == Keep::Candidates {
+            entered.push(*i);
+        }
     }
-    best.into_sorted()
+    match keep == Keep::Candidates && entered.len() <= k + MAX_DISPLACED {
+        true => entered,
+        false => best.into_sorted(),
+    }
 }
 
 /// Returns the given rows in the order in which Prometheus returns them.

@@ -7,8 +7,14 @@ use varve_model::Error;
 use super::super::histogram::aggregate::Total as Histograms;
 use super::super::kahan::{Accumulator, Mean, Sum};
 use super::super::row::{Row, is_absent};
-use super::fold::{Fold, Scope};
+use super::fold::{Fold, Mergeable, Scope};
 use crate::annotations::Annotation;
+use crate::codec::Codec;
+use crate::eval::attempt::Restart;
+
+/// Largest magnitude that a shard adds up. A sum of larger finite values may overflow, and whether
+/// it does depends on their order.
+const MAX_SHARDED_VALUE: f64 = 1e290;
 
 /// The implementation of `sum` and `avg`. `R` is the accumulator type for floats. If `mean` is
 /// true, histograms are averaged instead of summed.
@@ -41,6 +47,11 @@ impl<R: Accumulator> Fold for Total<R> {
     }
 
     fn add(&self, scope: &Scope<'_>, state: &mut State<R>, row: &Row) -> Result<(), Error> {
+        let is_shard = scope.ctx.shard.is_some();
+        let is_huge = |v: &f64| (MAX_SHARDED_VALUE..f64::INFINITY).contains(&v.abs());
+        if is_shard && row.floats.iter().any(is_huge) {
+            return Err(scope.ctx.restart(Restart::Unsharded(None)));
+        }
         let State { floats, histograms: totals } = state;
         // Once a step has incompatible histograms, all further samples of that step are ignored.
         let failed = |step: usize| {
@@ -66,8 +77,9 @@ impl<R: Accumulator> Fold for Total<R> {
             match total {
                 None => {
                     let mut new = Histograms::new(h, self.mean);
-                    // Histograms are not summed if the step already has a float.
-                    if float.is_some() {
+                    // Histograms are not summed if the step already has a float. A shard sums them
+                    // anyway, because they may precede the float in the order of all series.
+                    if float.is_some() && !is_shard {
                         new.fail();
                     }
                     *total = Some(Box::new(new));
@@ -110,5 +122,37 @@ impl<R: Accumulator> Fold for Total<R> {
             }
         }
         Ok(())
+    }
+}
+
+impl<R: Accumulator> Mergeable for Total<R> {
+    fn encode(&self, state: State<R>, out: &mut Vec<u8>) {
+        (state.floats, state.histograms).encode(out);
+    }
+
+    fn merge(&self, state: &mut State<R>, input: &mut &[u8]) -> Result<bool, Error> {
+        let (floats, histograms) = Codec::decode(input)?;
+        let other: State<R> = State { floats, histograms };
+        merge_steps(&mut state.floats, other.floats, R::merge);
+        if let Some(histograms) = other.histograms {
+            let totals = state.histograms.get_or_insert_default();
+            totals.resize_with(state.floats.len(), || None);
+            merge_steps(totals, histograms, |total, other| total.merge(&other));
+        }
+        let mut steps = state.histograms.iter().flatten().zip(&state.floats);
+        Ok(steps.all(|(total, float)| {
+            total.as_ref().is_none_or(|total| !total.depends_on_order(float.is_some()))
+        }))
+    }
+}
+
+/// Merges the accumulator of each step in `from` into the accumulator of the same step in `into`.
+fn merge_steps<T>(into: &mut [Option<T>], from: Vec<Option<T>>, merge: impl Fn(&mut T, T)) {
+    for (into, from) in into.iter_mut().zip(from) {
+        match (into, from) {
+            (Some(into), Some(from)) => merge(into, from),
+            (into @ None, from) => *into = from,
+            (Some(_), None) => {}
+        }
     }
 }

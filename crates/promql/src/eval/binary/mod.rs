@@ -136,7 +136,7 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
 }
 
 /// Applies an operator to two evaluated vectors.
-fn apply_vectors(
+pub(super) fn apply_vectors(
     ctx: &Context<'_>,
     node: &Node,
     b: &VectorBinary,
@@ -151,7 +151,7 @@ fn apply_vectors(
 }
 
 /// Returns the labels that a series is matched on.
-fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
+pub(super) fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
     let named = |name: &str| matching.labels.iter().any(|l| l == name);
     match matching.on {
         true => labels.filter(named),

@@ -11,6 +11,7 @@ use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 use super::cell::{Note, Outcome, apply};
 use super::signature;
 use crate::ast::Cardinality;
+use crate::eval::attempt::Restart;
 use crate::eval::context::Context;
 use crate::eval::row::{Cell, Row};
 use crate::eval::stream::merge_duplicates;
@@ -98,6 +99,10 @@ pub(super) fn combine(
     if let Some((_, _, message)) = combine.failure {
         return Err(Error::execution(message));
     }
+    // Only the last series of a step causes an annotation, and a shard does not know that series.
+    if ctx.shard.is_some() && combine.notes.iter().any(Option::is_some) {
+        return Err(ctx.restart(Restart::Unsharded(None)));
+    }
     for (_, note) in combine.notes.into_iter().flatten() {
         ctx.annotate(note.annotation(b.op, node.span));
     }
@@ -161,6 +166,7 @@ impl VectorJoin<'_> {
             let track = !one_to_one && group.many.len() > 1 && has_duplicate_labels(pair);
             let mut row = Row::empty(pair.labels.clone(), steps);
             row.drop_name = self.b.return_bool;
+            row.origin = pair.many.and_then(|many| self.many[many].origin.clone());
             for step in 0..steps {
                 let Some((many, one)) = self.cells(group, pair, step, &done) else { continue };
                 let (l, r) = if self.swapped { (one, many) } else { (many, one) };

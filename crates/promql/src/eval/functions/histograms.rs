@@ -30,6 +30,7 @@ pub(crate) fn map<'a>(ctx: &'a Context<'a>, func: HistogramMap, arg: &'a Node) -
             ctx.check()?;
             let Some(histograms) = &row.histograms else { continue };
             let mut mapped = Row::empty(row.labels.clone(), row.floats.len());
+            mapped.origin.clone_from(&row.origin);
             for (step, h) in histograms.iter().enumerate() {
                 if let Some(h) = h {
                     mapped.floats[step] = match func {

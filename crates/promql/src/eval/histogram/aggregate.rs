@@ -10,6 +10,7 @@ use varve_model::{Histogram, ResetHint};
 use super::{FloatHistogram, IncompatibleSchemas};
 use crate::annotations::{Annotation, HistogramOperation};
 use crate::ast::Span;
+use crate::codec::struct_codec;
 
 /// A running sum or average of histograms.
 pub(crate) struct Total {
@@ -22,7 +23,22 @@ pub(crate) struct Total {
     reconciled: bool,
     reset_seen: bool,
     no_reset_seen: bool,
+    has_mixed_schemas: bool,
+    has_mixed_thresholds: bool,
 }
+
+struct_codec!(Total {
+    value,
+    average,
+    count,
+    incremental,
+    failed,
+    reconciled,
+    reset_seen,
+    no_reset_seen,
+    has_mixed_schemas,
+    has_mixed_thresholds
+});
 
 impl Total {
     /// Creates a running sum or average that starts with the histogram `h`.
@@ -36,6 +52,8 @@ impl Total {
             reconciled: false,
             reset_seen: false,
             no_reset_seen: false,
+            has_mixed_schemas: false,
+            has_mixed_thresholds: false,
         };
         total.record_hint(h);
         total
@@ -72,9 +90,45 @@ impl Total {
         }
         self.count += 1.0;
         self.record_hint(h);
+        self.record_layout(h.schema, h.zero_threshold);
         if let Err(IncompatibleSchemas) = self.try_add(FloatHistogram::of(h)) {
             self.failed = true;
         }
+    }
+
+    fn record_layout(&mut self, schema: i32, zero_threshold: f64) {
+        self.has_mixed_schemas |= schema != self.value.schema;
+        self.has_mixed_thresholds |= zero_threshold != self.value.zero_threshold;
+    }
+
+    /// Adds the histograms of another running sum or average. The result is valid only if
+    /// [`Self::depends_on_order`] then returns false.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.record_layout(other.value.schema, other.value.zero_threshold);
+        match self.value.add_compensated(&other.value) {
+            Ok(flags) => self.reconciled |= flags.reconciled,
+            Err(IncompatibleSchemas) => self.failed = true,
+        }
+        self.count += other.count;
+        self.incremental |= other.incremental;
+        self.failed |= other.failed;
+        self.reconciled |= other.reconciled;
+        self.reset_seen |= other.reset_seen;
+        self.no_reset_seen |= other.no_reset_seen;
+        self.has_mixed_schemas |= other.has_mixed_schemas;
+        self.has_mixed_thresholds |= other.has_mixed_thresholds;
+    }
+
+    /// Returns whether the result or its annotations may depend on the order of the inputs, apart
+    /// from rounding. `has_floats` is true if the inputs also include floats.
+    pub(crate) fn depends_on_order(&self, has_floats: bool) -> bool {
+        // A zero bucket grows to a bucket boundary of the schema that the sum has at that moment.
+        let has_uncertain_zero_bucket = self.has_mixed_schemas && self.has_mixed_thresholds;
+        self.failed
+            || self.incremental
+            || self.value.has_overflow()
+            || has_uncertain_zero_bucket
+            || (self.reconciled && has_floats)
     }
 
     /// Increases the count that an average is divided by. This is needed if some of the added

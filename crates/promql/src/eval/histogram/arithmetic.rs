@@ -98,7 +98,11 @@ impl FloatHistogram {
                 let bounds = common_bounds(&self.bounds, &other.bounds);
                 let mut all = merge_to_bounds(&self.positive, &self.bounds, &bounds);
                 for (at, v) in remap(&other.positive, &other.bounds, &bounds) {
-                    all[at].add(if mode == Mode::Subtract { -v.sum } else { v.sum });
+                    match mode {
+                        Mode::Add => all[at].add(v.sum),
+                        Mode::Subtract => all[at].add(-v.sum),
+                        Mode::Compensated => mode.apply(&mut all[at], v),
+                    }
                 }
                 let populated = |s: &Sum| s.sum != 0.0 || s.c != 0.0;
                 let numbered = (0..).zip(all).filter(|(_, s)| populated(s));

@@ -7,6 +7,7 @@ use varve_model::{
     spans_from_indices,
 };
 
+use crate::codec::struct_codec;
 use crate::eval::kahan::Sum;
 
 /// Pairs of bucket index and count, sorted by index. May include empty buckets.
@@ -25,6 +26,18 @@ pub(crate) struct FloatHistogram {
     pub(crate) positive: Buckets,
     pub(crate) negative: Buckets,
 }
+
+struct_codec!(FloatHistogram {
+    schema,
+    zero_threshold,
+    zero,
+    count,
+    sum,
+    hint,
+    bounds,
+    positive,
+    negative
+});
 
 impl FloatHistogram {
     /// Converts a histogram sample for use in arithmetic.

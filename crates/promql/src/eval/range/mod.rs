@@ -30,6 +30,7 @@ pub(crate) use rollup::OmittedCounts;
 pub(crate) use source::{RangeSeries, series};
 pub(crate) use window::{Floats, Histograms, Window, WindowCursor};
 
+use super::attempt::Restart;
 use super::context::{Context, MemoryGuard};
 use super::functions::map::merged;
 use super::row::{Row, without_name};
@@ -153,7 +154,7 @@ fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, stream: BatchStream<'a>) -> Batc
         match batch.rows.iter().all(|row| seen.insert(row.labels.clone())) {
             true => Ok(batch),
             false if grid.steps == 1 => Err(Error::execution(DUPLICATE_LABELS)),
-            false => Err(ctx.restart_with_buffering()),
+            false => Err(ctx.restart(Restart::Buffered)),
         }
     });
     checked.boxed()
@@ -184,6 +185,7 @@ fn row(
     };
     let mut row = Row::empty(labels, grid.steps);
     row.drop_name = drop_name;
+    row.origin = ctx.shard.map(|_| s.origin.as_ref().unwrap_or(&s.labels).clone());
     let prepared = rate::Resets::of(ctx, call.func, s);
     let param = |i: usize, step: usize| params.get(i).map_or(NAN, |p| p.at(step));
     if let Some(windows) = &s.windows {

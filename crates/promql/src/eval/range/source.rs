@@ -22,6 +22,8 @@ use crate::source::{DecodedBatch, Reservation, SeriesBatch};
 #[derive(Debug)]
 pub(crate) struct RangeSeries {
     pub(crate) labels: Labels,
+    /// The labels of the stored series, for the result of a subquery in a shard.
+    pub(crate) origin: Option<Labels>,
     /// Whether an inner expression has already marked the metric name for removal.
     pub(crate) drop_name: bool,
     pub(crate) floats: FloatSamples,
@@ -40,7 +42,8 @@ impl RangeSeries {
         drop_name: bool,
         (floats, histograms): (FloatSamples, HistogramSamples),
     ) -> Self {
-        Self { labels, drop_name, floats, histograms, windows: None, splits: Splits::default() }
+        let splits = Splits::default();
+        Self { labels, origin: None, drop_name, floats, histograms, windows: None, splits }
     }
 
     /// Returns the memory used by the series, in bytes.
@@ -259,7 +262,8 @@ fn of_row(grid: Grid, row: Row) -> RangeSeries {
             histograms.push(grid.time(step), without_reset_hint(h), 0);
         }
     }
-    RangeSeries::new(row.labels, row.drop_name, (floats, histograms))
+    let series = RangeSeries::new(row.labels, row.drop_name, (floats, histograms));
+    RangeSeries { origin: row.origin, ..series }
 }
 
 /// Clears the counter reset hint of a histogram produced by a subquery. The hint refers to the

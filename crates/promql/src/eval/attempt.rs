@@ -1,0 +1,96 @@
+//! Runs a plan, and restarts it with a more cautious strategy if the data requires one.
+//!
+//! The first attempt assumes the common case: label sets stay distinct, and partial results can be
+//! merged exactly. An operator that finds otherwise aborts the attempt with a [`Restart`].
+
+use std::sync::Arc;
+
+use varve_model::Error;
+
+use super::context::{Context, Environment};
+use super::shard::{Coordinator, Days};
+use super::{prefetch, result};
+use crate::ast::Expr;
+use crate::engine::Query;
+use crate::plan::Plan;
+use crate::source::Sharder;
+use crate::value::QueryValue;
+
+/// The way in which one attempt evaluates a query.
+#[derive(Clone, Default)]
+pub(super) struct Strategy {
+    /// The scheduler of shards, or `None` to evaluate the query in one piece.
+    pub(super) sharder: Option<Arc<dyn Sharder>>,
+    /// Whether a range query may be split by day.
+    pub(super) split: bool,
+    /// Whether all shards return the hashes of their label sets.
+    pub(super) hash_labels: bool,
+    /// Whether range functions buffer all of their output.
+    pub(super) buffer_ranges: bool,
+}
+
+/// The change of strategy that an aborted attempt requires.
+#[derive(Debug)]
+pub(crate) enum Restart {
+    /// A range function produced a series with the same labels as a series that it had already
+    /// emitted. With buffering, the two series can be merged.
+    Buffered,
+    /// Series in different shards may have equal labels, and some shards returned no hashes.
+    WithLabelHashes,
+    /// An annotation contains a count that cannot be computed from the counts of single days.
+    Unsplit,
+    /// The shards cannot produce the exact result or error. The value is the error that they
+    /// found, if any.
+    Unsharded(Option<Error>),
+}
+
+/// Evaluates a query. Also returns the context, which holds its annotations and statistics.
+pub(super) async fn evaluate<'a>(
+    env: &Environment<'a>,
+    (query, expr, plan): (&Query, &Expr, &Plan),
+    mut strategy: Strategy,
+) -> Result<(QueryValue, Context<'a>), Error> {
+    let mut shard_error = None;
+    loop {
+        let ctx = Context::new(env, (query, plan), strategy.buffer_ranges);
+        let error = match attempt(env, &ctx, (query, expr, plan), &strategy).await {
+            Ok(value) => return Ok((value, ctx)),
+            Err(error) => error,
+        };
+        match ctx.take_restart() {
+            Some(Restart::Buffered) => strategy.buffer_ranges = true,
+            Some(Restart::WithLabelHashes) => strategy.hash_labels = true,
+            Some(Restart::Unsplit) => strategy.split = false,
+            Some(Restart::Unsharded(error)) => (strategy.sharder, shard_error) = (None, error),
+            // If the query is too large for one piece, the shard's error is the more useful one.
+            None => return Err(shard_error.filter(|_| ctx.memory.is_exhausted()).unwrap_or(error)),
+        }
+    }
+}
+
+async fn attempt(
+    env: &Environment<'_>,
+    ctx: &Context<'_>,
+    (query, expr, plan): (&Query, &Expr, &Plan),
+    strategy: &Strategy,
+) -> Result<QueryValue, Error> {
+    if let Some(sharder) = &strategy.sharder {
+        let mut is_small = false;
+        if strategy.split
+            && let Some(days) = Days::of(ctx, (query, expr, plan), sharder)
+        {
+            let leaves = plan.leaves().into_iter();
+            let requests = leaves.map(|leaf| ctx.request(leaf.node_id, leaf.selection)).collect();
+            let shards = sharder.plan(requests).await?;
+            is_small = shards.is_none();
+            if let Some(split) = shards.and_then(|shards| days.split(shards)) {
+                return split.evaluate(env, ctx).await;
+            }
+        }
+        if !is_small {
+            Coordinator::install(ctx, (query, plan), sharder, strategy.hash_labels).await?;
+        }
+    }
+    prefetch::start(ctx, plan);
+    result::value(ctx, query, &plan.root).await
+}

@@ -1,0 +1,279 @@
+//! Splits a long range query into pieces of whole days.
+//!
+//! Each piece is an ordinary range query. Except for the first piece, it starts one step early and
+//! that step is discarded. Its remaining steps then have the same values and sample counts as in the
+//! whole query, because only the first step of a query is treated specially.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::future::{BoxFuture, FutureExt, try_join_all};
+use varve_model::{Column, Error, HashRange, LabelMap, METRIC_NAME, Series};
+
+use super::report::Report;
+use super::{dispatch, encode_query};
+use crate::annotations::Annotation;
+use crate::ast::{BinaryOp, Expr};
+use crate::codec::{Codec, malformed};
+use crate::engine::Query;
+use crate::eval::attempt::{self, Restart, Strategy};
+use crate::eval::context::{Context, Environment, MemoryGuard};
+use crate::eval::result;
+use crate::eval::row::Row;
+use crate::eval::sample_stats::Counts;
+use crate::plan::{Grid, NodeId, Op, Plan, ScopeKind, plan};
+use crate::source::{DAY_MS, ShardPlan, ShardTask, Sharder};
+use crate::value::QueryValue;
+
+/// The days of a range query that can be split.
+pub(crate) struct Days<'a> {
+    query: &'a Query,
+    expr: &'a Expr,
+    plan: &'a Plan,
+    sharder: &'a Arc<dyn Sharder>,
+    /// The index of the first step of each day that has steps.
+    starts: Vec<usize>,
+    /// Minimum number of days in a piece.
+    min_days: usize,
+}
+
+/// A range query that is divided into at least two pieces.
+pub(crate) struct Split<'a> {
+    days: Days<'a>,
+    /// The steps of each piece.
+    pieces: Vec<Range<usize>>,
+    shards: ShardPlan,
+}
+
+impl<'a> Days<'a> {
+    /// Returns the days of a query, or `None` if it is short or cannot be split.
+    pub(crate) fn of(
+        ctx: &Context<'_>,
+        (query, expr, plan): (&'a Query, &'a Expr, &'a Plan),
+        sharder: &'a Arc<dyn Sharder>,
+    ) -> Option<Self> {
+        let (grid, day) = (plan.root.grid, sharder.split_interval_ms().max(1));
+        let length = grid.last().saturating_sub(grid.start);
+        if length <= day || !expr.is_stepwise() || !has_independent_steps(ctx, plan) {
+            return None;
+        }
+        // Consecutive pieces read overlapping time ranges. The overlap is at most half of a piece.
+        let ranges = plan.leaves().into_iter().map(|leaf| leaf.selection.range);
+        let longest = ranges.map(|range| range.end.saturating_sub(range.start)).max()?;
+        let overlap = longest.saturating_sub(length).saturating_add(grid.step);
+        let min_days = usize::try_from(overlap.saturating_mul(2) / DAY_MS).ok()?.saturating_add(1);
+        // Days are left-open, like blocks. The first piece needs two steps to be a range query.
+        let day_of = |step: usize| grid.time(step).saturating_sub(1).div_euclid(day);
+        let later = (2..grid.steps).filter(|step| day_of(*step) != day_of(step - 1));
+        let starts: Vec<usize> = [0].into_iter().chain(later).collect();
+        (starts.len() > min_days).then_some(Self { query, expr, plan, sharder, starts, min_days })
+    }
+
+    /// Groups the days into about as many pieces as `shards` requests. Returns `None` if there is
+    /// only one piece.
+    pub(crate) fn split(self, shards: ShardPlan) -> Option<Split<'a>> {
+        let days_per_piece = (self.starts.len() / shards.shards.max(1)).max(self.min_days);
+        let starts = self.starts.iter().copied().step_by(days_per_piece);
+        let ends = starts.clone().skip(1).chain([self.plan.root.grid.steps]);
+        let pieces: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+        (pieces.len() > 1).then_some(Split { days: self, pieces, shards })
+    }
+
+    /// Returns the query that evaluates the given steps and the step before them.
+    fn query_for(&self, steps: &Range<usize>) -> Query {
+        let grid = self.plan.root.grid;
+        let (start_ms, end_ms) =
+            (grid.time(steps.start.saturating_sub(1)), grid.time(steps.end - 1));
+        Query { start_ms, end_ms, ..self.query.clone() }
+    }
+}
+
+/// Returns whether no operator of a stepwise expression looks at all steps at once.
+fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
+    // If only some series of a group are marked for name removal, the last step decides.
+    let is_delayed = ctx.options.delayed_name_removal;
+    let is_independent = |op: &Op| match op {
+        // The parameter is validated by its extremes over all steps.
+        Op::Aggregate(a) => a.param.iter().all(|p| matches!(p.op, Op::Number(_) | Op::String(_))),
+        Op::LabelReplace(call) => !is_delayed || call.dst != METRIC_NAME,
+        Op::LabelJoin(call) => !is_delayed || call.dst != METRIC_NAME,
+        _ => true,
+    };
+    let has_or = plan.nodes.iter().any(|node| node.operator == BinaryOp::Or.as_str());
+    // A subquery must have several steps in every piece, or it would become an instant query.
+    let has_dense_subqueries = plan.scopes.iter().all(|scope| match scope.kind {
+        ScopeKind::Subquery { range, .. } => range / 2 >= scope.grid.step,
+        ScopeKind::Query | ScopeKind::Once => true,
+    });
+    has_dense_subqueries
+        && !(is_delayed && has_or)
+        && plan.operators().into_iter().all(|node| is_independent(&node.op))
+}
+
+impl Split<'_> {
+    /// Evaluates the pieces and concatenates their results.
+    pub(crate) async fn evaluate(
+        self,
+        env: &Environment<'_>,
+        ctx: &Context<'_>,
+    ) -> Result<QueryValue, Error> {
+        let Days { query, plan, .. } = self.days;
+        let guard = ctx.reserve(0, 0)?;
+        let mut all = Concatenation { plan, series: LabelMap::default(), series_read: 0, guard };
+        match self.shards.shards > self.pieces.len() && !plan.shardable().is_empty() {
+            true => self.shard_each_piece(env, ctx, &mut all).await?,
+            false => self.dispatch_pieces(ctx, &mut all).await?,
+        }
+        // A series was counted once for each piece that read it.
+        let Concatenation { series, mut series_read, guard: _guard, .. } = all;
+        if query.exact_series_count || (1..series_read).contains(&query.limits.series) {
+            let leaves = plan.leaves().into_iter();
+            let counts: Vec<_> = leaves.map(|leaf| ctx.source.count(leaf.selection)).collect();
+            series_read = try_join_all(counts).await?.into_iter().sum();
+        }
+        ctx.count(0, &Counts { series: series_read, ..Counts::new(plan.root.grid.steps) })?;
+        result::matrix(ctx, series.into_values().collect()).await
+    }
+
+    /// Coordinates the pieces one after another, and shards their aggregations by hash range.
+    async fn shard_each_piece(
+        &self,
+        env: &Environment<'_>,
+        ctx: &Context<'_>,
+        all: &mut Concatenation<'_>,
+    ) -> Result<(), Error> {
+        for steps in &self.pieces {
+            let (query, sharder) = (self.days.query_for(steps), Arc::clone(self.days.sharder));
+            let strategy = Strategy { sharder: Some(sharder), ..Strategy::default() };
+            let (series, effects) = evaluate_piece(env, &query, self.days.expr, strategy).await?;
+            all.add_effects(ctx, steps, effects)?;
+            for one in series {
+                all.add_series(ctx, steps, &one)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs each piece as one shard.
+    async fn dispatch_pieces(
+        &self,
+        ctx: &Context<'_>,
+        all: &mut Concatenation<'_>,
+    ) -> Result<(), Error> {
+        let (mut tasks, mut grids) = (Vec::new(), Vec::new());
+        for steps in &self.pieces {
+            let query = self.days.query_for(steps);
+            let plan = plan(ctx.options, &query, self.days.expr)?;
+            let selections = plan.leaves().into_iter().map(|leaf| leaf.selection).collect();
+            let mut request = encode_query(ctx.options, &query);
+            None::<NodeId>.encode(&mut request);
+            tasks.push(ShardTask { range: HashRange::ALL, selections, request: request.into() });
+            grids.push(plan.root.grid);
+        }
+        let tasks = (tasks, self.shards.concurrency);
+        let mut outputs = dispatch(ctx, self.days.plan.root.id, self.days.sharder, tasks);
+        for (steps, grid) in self.pieces.iter().zip(grids) {
+            let output = outputs.next().await.ok_or_else(malformed)??;
+            let mut input = &output.data[..];
+            all.add_effects(ctx, steps, Codec::decode(&mut input)?)?;
+            for _ in 0..usize::decode(&mut input)? {
+                let row = Row::decode(&mut input, grid.steps)?;
+                all.add_series(ctx, steps, &result::series(grid, row))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The report and the sample counts of a piece.
+type Effects = (Report, Counts);
+
+/// Evaluates a piece in this process.
+fn evaluate_piece<'a>(
+    env: &'a Environment<'a>,
+    query: &'a Query,
+    expr: &'a Expr,
+    strategy: Strategy,
+) -> BoxFuture<'a, Result<(Vec<Series>, Effects), Error>> {
+    async move {
+        let plan = plan(env.options, query, expr)?;
+        let (value, ctx) = attempt::evaluate(env, (query, expr, &plan), strategy).await?;
+        let QueryValue::Matrix(series) = value else { return Err(malformed()) };
+        Ok((series, (Report::take(&ctx, &plan), ctx.total_counts(&plan))))
+    }
+    .boxed()
+}
+
+/// Evaluates a piece for a coordinator and returns the encoded output.
+pub(super) async fn encode(
+    env: &Environment<'_>,
+    query: &Query,
+    expr: &Expr,
+) -> Result<Vec<u8>, Error> {
+    let (series, effects) = evaluate_piece(env, query, expr, Strategy::default()).await?;
+    let grid = Grid::range(query.start_ms, query.end_ms, query.step_ms);
+    let mut out = Vec::new();
+    (effects, series.len()).encode(&mut out);
+    for one in series {
+        env.cancel.check()?;
+        Row::of_series(&grid, one).encode(&mut out);
+    }
+    Ok(out)
+}
+
+/// The result of the pieces so far.
+struct Concatenation<'a> {
+    plan: &'a Plan,
+    series: LabelMap<Series>,
+    /// The sum of the numbers of series that the pieces read.
+    series_read: u64,
+    guard: MemoryGuard,
+}
+
+impl Concatenation<'_> {
+    /// Adds the side effects of the piece with the given steps to the query.
+    fn add_effects(
+        &mut self,
+        ctx: &Context<'_>,
+        steps: &Range<usize>,
+        (report, piece): Effects,
+    ) -> Result<(), Error> {
+        if report.annotations.iter().any(Annotation::has_count) {
+            return Err(ctx.restart(Restart::Unsplit));
+        }
+        report.add_to(ctx, false);
+        self.series_read += piece.series;
+        let mut counts = Counts::new(self.plan.root.grid.steps);
+        for (to, from) in [(&mut counts.touched, &piece.touched), (&mut counts.read, &piece.read)] {
+            let extra_steps = from.len().checked_sub(steps.len()).ok_or_else(malformed)?;
+            to[steps.clone()].copy_from_slice(&from[extra_steps..]);
+        }
+        ctx.count(0, &counts)
+    }
+
+    /// Appends the samples that a series has at the given steps.
+    fn add_series(
+        &mut self,
+        ctx: &Context<'_>,
+        steps: &Range<usize>,
+        piece: &Series,
+    ) -> Result<(), Error> {
+        fn append<C: Column>(to: &mut C, from: &C, start_ms: i64) {
+            let times = from.times();
+            to.append(from, times.partition_point(|time| *time < start_ms)..times.len());
+        }
+        ctx.check()?;
+        let is_new = !self.series.contains_key(&piece.labels);
+        let bytes = piece.memory() - if is_new { 0 } else { piece.labels.memory() };
+        let mut guard = ctx.reserve(bytes, piece.len() as u64)?;
+        guard.assign(self.plan.root.id);
+        self.guard.merge(guard);
+        let new = || Series { labels: piece.labels.clone(), ..Series::default() };
+        let series = self.series.entry(piece.labels.clone()).or_insert_with(new);
+        let start_ms = self.plan.root.grid.time(steps.start);
+        append(&mut series.floats, &piece.floats, start_ms);
+        append(&mut series.histograms, &piece.histograms, start_ms);
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! Evaluates one shard for a coordinator.
+//!
+//! The output for an aggregation starts with a flag that is true if the shard has a partial result.
+//! The report, the sample counts, the label summaries and the partial result follow. Otherwise, the
+//! flag is followed by the message of the PromQL error, if there is one.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+use futures::StreamExt;
+use varve_model::Error;
+
+use super::label_check::LabelCheck;
+use super::report::Report;
+use super::{days, operand};
+use crate::ast::{Cardinality, Expr};
+use crate::codec::{Codec, decode_bytes, malformed};
+use crate::engine::Query;
+use crate::eval::aggregate::partial;
+use crate::eval::attempt::Restart;
+use crate::eval::binary::apply_vectors;
+use crate::eval::collect_vector;
+use crate::eval::context::{Context, Environment};
+use crate::eval::row::Batch;
+use crate::eval::stream::BatchStream;
+use crate::plan::{Node, NodeId, Op, VectorBinary, plan};
+
+/// The state of a shard of an aggregation while it is evaluated.
+pub(crate) struct Shard<'a> {
+    /// The encoded "one" side of each join, by its plan node.
+    operands: &'a HashMap<NodeId, &'a [u8]>,
+    labels: Mutex<LabelCheck>,
+}
+
+/// Evaluates a shard and returns its encoded output. `request` holds the bytes after the query.
+pub(crate) async fn run(
+    env: &Environment<'_>,
+    (query, expr): (&Query, &Expr),
+    mut request: &[u8],
+) -> Result<Vec<u8>, Error> {
+    let Some(node_id) = Option::<NodeId>::decode(&mut request)? else {
+        return days::encode(env, query, expr).await;
+    };
+    let hash_labels = bool::decode(&mut request)?;
+    let mut operands = HashMap::new();
+    while !request.is_empty() {
+        operands.insert(NodeId::decode(&mut request)?, decode_bytes(&mut request)?);
+    }
+    let plan = plan(env.options, query, expr)?;
+    let target = plan.shardable().into_iter().find(|target| target.node.id == node_id);
+    let target = target.ok_or_else(malformed)?;
+    let (mut out, mut buffer_ranges) = (Vec::new(), false);
+    loop {
+        let shard = Shard { operands: &operands, labels: Mutex::default() };
+        let ctx = Context::new(env, (query, &plan), buffer_ranges).for_shard(&shard);
+        let error = match partial::encode(&ctx, target.node, target.aggregation).await {
+            Ok(partial) => {
+                true.encode(&mut out);
+                (Report::take(&ctx, &plan), ctx.take_counts()).encode(&mut out);
+                let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
+                std::mem::take(&mut *labels).encode(hash_labels, &mut out);
+                out.extend(partial);
+                return Ok(out);
+            }
+            Err(error) => error,
+        };
+        let message = match ctx.take_restart() {
+            Some(Restart::Buffered) => {
+                buffer_ranges = true;
+                continue;
+            }
+            Some(_) => None,
+            None if ctx.is_promql_error(&error) => Some(error.message),
+            None => return Err(error),
+        };
+        (false, message).encode(&mut out);
+        return Ok(out);
+    }
+}
+
+/// Passes the batches of a node through, and records their labels if this is a shard.
+pub(crate) fn check_labels<'a>(
+    ctx: &'a Context<'a>,
+    node: &'a Node,
+    batches: BatchStream<'a>,
+) -> BatchStream<'a> {
+    let Some(shard) = ctx.shard.filter(|_| !matches!(node.op, Op::Select(_))) else {
+        return batches;
+    };
+    let record = move |batch: Result<Batch, Error>| {
+        let batch = batch?;
+        let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
+        labels.record(ctx, node.id, &batch.rows)?;
+        Ok(batch)
+    };
+    batches.map(record).boxed()
+}
+
+/// Joins the series of a shard with the operand that the coordinator sent.
+pub(crate) async fn join(
+    ctx: &Context<'_>,
+    node: &Node,
+    join: &VectorBinary,
+) -> Result<Batch, Error> {
+    let (many, one) = join.sides();
+    let encoded = ctx.shard.and_then(|shard| shard.operands.get(&one.id)).ok_or_else(malformed)?;
+    let many = collect_vector(ctx, many).await?;
+    let one = operand::decode(ctx, join, &many.rows, encoded)?;
+    match join.matching.card {
+        Cardinality::OneToMany => apply_vectors(ctx, node, join, one, many),
+        _ => apply_vectors(ctx, node, join, many, one),
+    }
+}

@@ -1,0 +1,150 @@
+//! Detects series that have equal labels after an operator, but are in different shards.
+//!
+//! PromQL merges such series or fails, so the shards alone would produce a wrong result. For
+//! example, `rate({__name__=~"a|b"}[5m])` drops the only label in which two series may differ.
+//!
+//! Usually all series have lost the same labels and values, such as one metric name. Their stored
+//! labels can then be restored from their current labels, so the current labels are distinct, and a
+//! shard only describes that change. If the changes differ, shards also return a hash of each label
+//! set.
+
+use std::collections::BTreeMap;
+
+use varve_model::{Error, Labels};
+
+use crate::codec::{Codec, struct_codec};
+use crate::eval::attempt::Restart;
+use crate::eval::context::{Context, MemoryGuard};
+use crate::eval::row::Row;
+use crate::eval::stream::DUPLICATE_LABELS;
+use crate::plan::NodeId;
+
+/// The name and the stored value of each label that differs from the stored series.
+type Change = Vec<(String, String)>;
+
+/// A summary of the label sets that one plan node produced.
+#[derive(Default)]
+struct Summary {
+    /// The first two distinct changes.
+    changes: Vec<Change>,
+    hashes: Vec<u64>,
+    /// Whether `hashes` lacks some of the label sets.
+    is_partial: bool,
+}
+
+struct_codec!(Summary { changes, hashes, is_partial });
+
+/// The label sets that the plan nodes produced in one or more shards.
+#[derive(Default)]
+pub(super) struct LabelCheck {
+    nodes: BTreeMap<NodeId, Summary>,
+    guard: Option<MemoryGuard>,
+}
+
+impl Summary {
+    fn is_uniform(&self) -> bool {
+        self.changes.len() < 2
+    }
+}
+
+impl LabelCheck {
+    /// Records rows that a plan node produced in a shard.
+    pub(super) fn record(
+        &mut self,
+        ctx: &Context<'_>,
+        node_id: NodeId,
+        rows: &[Row],
+    ) -> Result<(), Error> {
+        self.reserve(ctx, rows.len())?;
+        let summary = self.nodes.entry(node_id).or_default();
+        let mut change = Vec::new();
+        for row in rows {
+            ctx.check()?;
+            summary.hashes.push(row.labels.hash64());
+            if summary.is_uniform() {
+                find_change(row.origin(), &row.labels, &mut change);
+                let is_known = |known: &Change| {
+                    known.iter().map(|(name, value)| (&**name, &**value)).eq(change.iter().copied())
+                };
+                if !summary.changes.iter().any(is_known) {
+                    let owned = change.iter().map(|&(name, value)| (name.into(), value.into()));
+                    summary.changes.push(owned.collect());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Encodes the summaries of a shard. Hashes are omitted for uniform changes, unless
+    /// `with_hashes` is set.
+    pub(super) fn encode(self, with_hashes: bool, out: &mut Vec<u8>) {
+        let mut nodes: Vec<(NodeId, Summary)> = self.nodes.into_iter().collect();
+        for (_, summary) in &mut nodes {
+            if summary.is_uniform() && !with_hashes {
+                summary.is_partial = !summary.hashes.is_empty();
+                summary.hashes.clear();
+            }
+            summary.hashes.sort_unstable();
+            summary.hashes.dedup();
+        }
+        nodes.encode(out);
+    }
+
+    /// Adds the encoded summaries of a shard.
+    pub(super) fn merge(&mut self, ctx: &Context<'_>, input: &mut &[u8]) -> Result<(), Error> {
+        for (node_id, other) in Vec::<(NodeId, Summary)>::decode(input)? {
+            self.reserve(ctx, other.hashes.len())?;
+            let summary = self.nodes.entry(node_id).or_default();
+            summary.hashes.extend(other.hashes);
+            summary.is_partial |= other.is_partial;
+            for change in other.changes {
+                if summary.is_uniform() && !summary.changes.contains(&change) {
+                    summary.changes.push(change);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Restarts the query unless the label sets of all merged shards are known to be distinct.
+    /// `has_one_step` is true if all series have their samples at the same step.
+    pub(super) fn verify(self, ctx: &Context<'_>, has_one_step: bool) -> Result<(), Error> {
+        for mut summary in self.nodes.into_values().filter(|summary| !summary.is_uniform()) {
+            ctx.check()?;
+            summary.hashes.sort_unstable();
+            if summary.hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+                let error = has_one_step.then(|| Error::execution(DUPLICATE_LABELS));
+                return Err(ctx.restart(Restart::Unsharded(error)));
+            }
+            if summary.is_partial {
+                return Err(ctx.restart(Restart::WithLabelHashes));
+            }
+        }
+        Ok(())
+    }
+
+    fn reserve(&mut self, ctx: &Context<'_>, hashes: usize) -> Result<(), Error> {
+        let more = ctx.reserve(hashes * size_of::<u64>(), 0)?;
+        match &mut self.guard {
+            Some(guard) => guard.merge(more),
+            None => self.guard = Some(more),
+        }
+        Ok(())
+    }
+}
+
+/// Sets `change` to the names and stored values of the labels that differ between the two sets. The
+/// stored value of an added label is empty.
+fn find_change<'a>(stored: &'a Labels, current: &'a Labels, change: &mut Vec<(&'a str, &'a str)>) {
+    change.clear();
+    let mut current = current.iter().peekable();
+    for (name, value) in stored {
+        while let Some((added, _)) = current.next_if(|(other, _)| *other < name) {
+            change.push((added, ""));
+        }
+        if current.next_if(|(other, _)| *other == name) != Some((name, value)) {
+            change.push((name, value));
+        }
+    }
+    change.extend(current.map(|(added, _)| (added, "")));
+}

@@ -1,0 +1,80 @@
+//! Evaluation of large queries in shards, which other processes can run.
+//!
+//! A long range query is split by day ([`days`]). An aggregation is divided by series hash: the
+//! [`coordinator`] merges the partial results that each [`executor`] returns. Both kinds of shards
+//! plan the whole query text, so their plan nodes and annotation positions equal the coordinator's.
+//!
+//! A request consists of the engine's fingerprint, the query, and the plan node of the aggregation,
+//! if any. For an aggregation, a flag that requests label hashes and the operands of joins follow.
+
+mod coordinator;
+mod days;
+mod executor;
+mod label_check;
+mod operand;
+mod report;
+
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream, StreamExt};
+use varve_model::{Error, ErrorKind};
+
+pub(super) use self::coordinator::{Coordinator, aggregate};
+pub(super) use self::days::Days;
+pub(crate) use self::executor::run;
+pub(super) use self::executor::{Shard, check_labels, join};
+use super::context::Context;
+use crate::codec::{Codec, struct_codec};
+use crate::engine::{EngineOptions, Query, ReadLimits};
+use crate::plan::NodeId;
+use crate::source::{ShardOutput, ShardTask, Sharder};
+
+/// Version of the encoding and of the plan's node numbering. Increase it when either changes.
+const PROTOCOL_VERSION: u32 = 1;
+
+struct_codec!(ReadLimits { series, samples });
+struct_codec!(Query {
+    text, start_ms, end_ms, step_ms, lookback_ms, start_timestamps, max_source_resolution, limits,
+    analyze;
+    skip subexpr, exact_series_count
+});
+
+/// Returns a string that is equal for two engines if one can evaluate shards for the other.
+fn fingerprint(options: &EngineOptions) -> String {
+    format!("{PROTOCOL_VERSION} {} {}", options.language_fingerprint(), options.query_cost)
+}
+
+/// Encodes the start of a request. The query includes the coordinator's default options.
+fn encode_query(options: &EngineOptions, query: &Query) -> Vec<u8> {
+    let query = Query {
+        lookback_ms: query.lookback_ms.or(Some(options.lookback_ms)),
+        start_timestamps: Some(options.start_timestamps),
+        ..query.clone()
+    };
+    let mut out = Vec::new();
+    (fingerprint(options), query).encode(&mut out);
+    out
+}
+
+/// Decodes the query at the start of a request.
+pub(crate) fn decode_query(options: &EngineOptions, request: &mut &[u8]) -> Result<Query, Error> {
+    if String::decode(request)? != fingerprint(options) {
+        let message = "failed to evaluate a query shard: this process has a different version or \
+                       different PromQL features than the process that received the query";
+        return Err(Error::new(ErrorKind::Unavailable, message));
+    }
+    Query::decode(request)
+}
+
+/// Runs tasks, at most `concurrency` at a time, and returns their outputs in the order of the tasks.
+/// The memory of the outputs is attributed to the plan node `node_id`.
+fn dispatch(
+    ctx: &Context<'_>,
+    node_id: NodeId,
+    sharder: &Arc<dyn Sharder>,
+    (tasks, concurrency): (Vec<ShardTask>, usize),
+) -> BoxStream<'static, Result<ShardOutput, Error>> {
+    let (sharder, budget) = (Arc::clone(sharder), ctx.memory.budget_for(node_id));
+    let outputs = stream::iter(tasks).map(move |task| sharder.evaluate(task, Arc::clone(&budget)));
+    outputs.buffered(concurrency.max(1)).boxed()
+}
