@@ -1,6 +1,6 @@
 //! Runs Prometheus' PromQL test scripts, and Varve's own, against five backends:
 //!
-//! - in-memory series,
+//! - in-memory series, also divided into shards,
 //! - downsampled data (rollups), for the queries that can use it,
 //! - an ingester's head,
 //! - blocks in a bucket, and
@@ -23,6 +23,18 @@ use crate::BINARY;
 #[test]
 fn promql_scripts_pass_on_in_memory_series() {
     check(&mut Memory::new(), "memory");
+}
+
+#[test]
+fn promql_scripts_pass_on_in_memory_shards() {
+    for shards in [1, 2, 16] {
+        check(&mut Memory::sharded(shards, i64::MAX), &format!("{shards} shards in memory"));
+    }
+}
+
+#[test]
+fn promql_scripts_pass_on_in_memory_time_splits() {
+    check(&mut Memory::sharded(4, 60_000), "split by minute in memory");
 }
 
 #[test]

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use futures::executor::block_on;
-use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::future::{BoxFuture, FutureExt, ready};
+use futures::stream::{BoxStream, StreamExt};
 use varve_model::rollup::Windows;
-use varve_model::{Counts, Error, Histogram, ResetHint, Series};
+use varve_model::{Counts, Error, HashRange, Histogram, ResetHint, Series};
 use varve_promql::engine::{Cancel, Engine, Query};
 use varve_promql::source::{
     DecodedBatch, Estimate, MemoryBudget, OverBudget, Reservation, SelectRequest, Selection,
-    SeriesBatch, SeriesSource,
+    SeriesBatch, SeriesSource, ShardOutput, ShardPlan, ShardTask, Sharder,
 };
 
 use super::rollup::read_with_rollups;
@@ -44,6 +43,21 @@ impl MemoryBudget for Unlimited {
 pub struct Memory {
     engine: Engine,
     store: Store,
+    sharding: Option<Sharding>,
+}
+
+/// The way in which a backend divides every query.
+#[derive(Clone, Copy)]
+struct Sharding {
+    shards: usize,
+    split_interval_ms: i64,
+}
+
+/// A sharder that evaluates all shards over the same store.
+struct ForcedShards {
+    engine: Engine,
+    store: Store,
+    sharding: Sharding,
 }
 
 /// An in-memory series source.
@@ -52,13 +66,21 @@ struct Store {
     series: Arc<Vec<Series>>,
     /// Whether to return downsampled data (rollups) instead of raw samples where the query permits.
     rolled_up: bool,
+    /// The hashes of the series to return.
+    range: HashRange,
     budget: Arc<Unlimited>,
 }
 
 impl Memory {
     /// Creates an empty backend that serves raw samples.
     pub fn new() -> Self {
-        Self { engine: Engine::new(super::options()), store: Store::default() }
+        Self { engine: Engine::new(super::options()), store: Store::default(), sharding: None }
+    }
+
+    /// Creates an empty backend that divides every query into `shards` shards where possible. Range
+    /// queries are split at multiples of `split_interval_ms`.
+    pub fn sharded(shards: usize, split_interval_ms: i64) -> Self {
+        Self { sharding: Some(Sharding { shards, split_interval_ms }), ..Self::new() }
     }
 
     /// Creates an empty backend that returns downsampled data (rollups) instead of raw samples
@@ -83,11 +105,23 @@ impl Backend for Memory {
     fn load(&mut self, series: Vec<Series>) {
         let all = Arc::make_mut(&mut self.store.series);
         series.into_iter().for_each(|s| append(all, s));
+        if self.sharding.is_some() {
+            // Shards restore the label order of real storage.
+            all.sort_by(|a, b| a.labels.cmp(&b.labels));
+        }
     }
 
     fn evaluate(&mut self, query: &Query) -> Result<QueryResult, String> {
         let (source, budget) = (Arc::new(self.store.clone()), Arc::clone(&self.store.budget));
-        let result = block_on(self.engine.run(query, source, budget, Cancel::default()));
+        let (engine, cancel) = (&self.engine, Cancel::default());
+        let result = match self.sharding {
+            None => block_on(engine.run(query, source, budget, cancel)),
+            Some(sharding) => {
+                let store = self.store.clone();
+                let sharder = Arc::new(ForcedShards { engine: engine.clone(), store, sharding });
+                block_on(engine.run_sharded(query, source, sharder, budget, cancel))
+            }
+        };
         let result = result.map(QueryResult::from).map_err(|e| e.to_string());
         assert_eq!(
             self.store.budget.in_use(),
@@ -96,6 +130,26 @@ impl Backend for Memory {
             query.text
         );
         result
+    }
+}
+
+impl Sharder for ForcedShards {
+    fn plan(&self, _: Vec<SelectRequest>) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
+        ready(Ok(Some(ShardPlan { shards: self.sharding.shards, concurrency: 2 }))).boxed()
+    }
+
+    fn evaluate(
+        &self,
+        task: ShardTask,
+        budget: Arc<dyn MemoryBudget>,
+    ) -> BoxFuture<'static, Result<ShardOutput, Error>> {
+        let source = Arc::new(Store { range: task.range, ..self.store.clone() });
+        let (engine, cancel) = (self.engine.clone(), Cancel::default());
+        async move { engine.run_shard(task.request, source, budget, cancel).await }.boxed()
+    }
+
+    fn split_interval_ms(&self) -> i64 {
+        self.sharding.split_interval_ms
     }
 }
 
@@ -192,6 +246,7 @@ impl SeriesSource for Store {
         let budget = Arc::clone(&request.budget);
         let selected: Vec<(Series, Windows)> = series
             .iter()
+            .filter(|s| self.range.contains(s.labels.hash64()))
             .filter(|s| {
                 request.selection.matchers.iter().all(|m| m.matches(s.labels.get(m.name())))
             })

@@ -8,4 +8,5 @@ mod histograms;
 mod limits;
 mod name_removal;
 mod rollups;
+mod sharding;
 mod store;
