@@ -60,7 +60,7 @@ const EXPENSIVE_QUERY: &str =
 fn query_over_memory_budget_fails_alone_and_reports_largest_plan_node() {
     let _guard = exclusive_machine();
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = "querier: {reads: {max_memory_per_query: 6MiB}}\n";
+    let config = "querier: {reads: {max_memory_per_query: 6MiB}, sharding: {enabled: false}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     fill(&varve, &["a"]);
     let stop = AtomicBool::new(false);

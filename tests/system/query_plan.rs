@@ -43,7 +43,7 @@ fn explain_estimates_match_analyze_measurements() {
 fn later_selectors_are_prefetched_within_a_memory_limit() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     // The prefetch limit is a sixteenth of `max_memory_per_query`, which is 64 KiB here.
-    let config = "querier: {reads: {max_memory_per_query: 1MiB}}\n";
+    let config = "querier: {reads: {max_memory_per_query: 1MiB}, sharding: {enabled: false}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     let client = Client::new("anonymous", std::time::Duration::from_secs(60));
     for (metric, series, bytes) in [("small", 2, 10), ("large", 60, 2000)] {

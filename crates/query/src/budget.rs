@@ -134,6 +134,37 @@ impl MemoryBudget for QueryBudget {
     }
 }
 
+/// A limit on the memory of optional reads, such as prefetches.
+pub(crate) struct Cap(Arc<Account>);
+
+impl Cap {
+    pub(crate) fn new(limit: u64) -> Self {
+        Self(Account::new("query", "querier.reads.max_memory_per_query", limit))
+    }
+
+    /// Returns a budget that reserves from `whole`. All such budgets share the limit.
+    pub(crate) fn apply(&self, whole: Arc<dyn MemoryBudget>) -> Arc<dyn MemoryBudget> {
+        Arc::new(CappedBudget { whole, part: Arc::clone(&self.0) })
+    }
+}
+
+struct CappedBudget {
+    whole: Arc<dyn MemoryBudget>,
+    part: Arc<Account>,
+}
+
+impl MemoryBudget for CappedBudget {
+    fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
+        self.part.reserve(bytes)?;
+        self.whole.reserve(bytes).inspect_err(|_| self.part.release(bytes))
+    }
+
+    fn release(&self, bytes: usize) {
+        self.part.release(bytes);
+        self.whole.release(bytes);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@
 //! the sources at the start of the read, and the stream is aborted if a source fails.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 
 use serde::Serialize;
 use varve_block::BlockEntry;
@@ -38,6 +38,8 @@ pub struct Coverage {
     pub resolutions: Resolutions,
     /// Number of steps served from the results cache, if any.
     pub cached_steps: Option<u64>,
+    /// Number of shards that were evaluated, or 0 if the query ran in one piece.
+    pub shards: u64,
     /// Number of times that the read was repeated with a newer catalog version, because a head had
     /// already dropped samples that the pinned version did not contain.
     pub repins: u64,
@@ -125,6 +127,7 @@ impl Coverage {
             blocks: self.blocks,
             resolutions: self.resolutions.iter().map(|r| r.to_string()).collect(),
             cached_steps: self.cached_steps,
+            shards: NonZeroU64::new(self.shards),
             repins: self.repins,
             quarantined_blocks: self.quarantined.len(),
             lost,
@@ -149,6 +152,8 @@ struct Header<'a> {
     resolutions: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cached_steps: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shards: Option<NonZeroU64>,
     repins: u64,
     quarantined_blocks: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -205,6 +210,7 @@ mod tests {
                 without_bucket: true,
                 blocks: u64::MAX,
                 cached_steps: Some(u64::MAX),
+                shards: u64::MAX,
                 repins: u64::MAX,
                 quarantined: (0..1000).map(|i| (i.to_string(), name.clone())).collect(),
                 lost: (0..1000).map(loss).collect(),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, Matcher, TimeRange};
 use varve_promql::source::Rollups;
@@ -79,11 +79,10 @@ impl Session {
         // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
         let heads = self.query_heads(snapshot.version(), range, &call);
-        let blocks = async { self.query_planned(planned?, &call).await };
+        let blocks = async { self.query_planned(planned?, &call).await }.map(Ok);
         // Poll the block reads first, so that their requests are sent before an in-process head
         // read occupies this thread.
-        let (mut blocks, heads) = futures::join!(blocks, heads);
-        let heads = heads?;
+        let (mut blocks, heads) = futures::try_join!(blocks, heads)?;
 
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);
         let released_at = released_at.max(self.released_by_expired_groups().await?);
@@ -124,7 +123,9 @@ impl Session {
         let call_timeout = CallTimeout(self.reader.config.call_timeout.0);
         let response = call(Peer { client, in_process, call_timeout }, scope).await;
         let response = response.map_err(|e| Error::new(e.kind, format!("{name}: {e}")));
-        let outcome = if response.is_ok() { "ok" } else { "error" };
+        // An ingester that refuses a probe as too large has not failed.
+        let has_failed = response.as_ref().is_err_and(|e| e.kind != ErrorKind::TooLarge);
+        let outcome = if has_failed { "error" } else { "ok" };
         self.reader.metrics.calls.with_label_values(&[kind, outcome]).inc();
         response
     }
@@ -140,6 +141,7 @@ impl Session {
     }
 
     pub(crate) fn scope(&self, range: TimeRange) -> v1::Scope {
-        convert::scope(&self.tenant, range)
+        let hash_range = convert::hash_range(self.hash_range());
+        v1::Scope { hash_range, ..convert::scope(&self.tenant, range) }
     }
 }

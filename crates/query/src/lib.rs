@@ -10,7 +10,7 @@
 //! A [`Reader`] holds the state that all requests of a process share. A [`Session`] serves one
 //! request of one tenant and is the PromQL engine's source of series. The [`seam`] module ensures
 //! that no sample is missed while it moves from a head to a block. The response formats are defined
-//! in `varve_store_rpc`.
+//! in `varve_store_rpc`. The [`ShardService`] divides large queries among the queriers.
 
 pub mod seam;
 
@@ -34,6 +34,7 @@ mod resolution_plan;
 mod select;
 mod select_result;
 mod session;
+mod shards;
 mod shared_reads;
 mod source;
 mod stores;
@@ -48,6 +49,8 @@ pub use coverage::Coverage;
 pub use labels::ResultSender;
 pub use metrics::Metrics;
 pub use session::{Reader, Session};
+pub use shards::{ShardService, ShardingConfig};
+pub use source::SessionSource;
 pub use usage::Usage;
 
 #[cfg(test)]

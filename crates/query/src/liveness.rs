@@ -59,7 +59,7 @@ impl Reader {
     }
 
     /// Returns once a process fails a liveness probe.
-    async fn wait_until_dead(&self, address: &Address) {
+    pub(crate) async fn wait_until_dead(&self, address: &Address) {
         sleep(PROBE_INTERVAL).await;
         while self.is_alive(address).await {
             sleep(PROBE_INTERVAL).await;

@@ -17,6 +17,10 @@ pub struct Metrics {
     pub memory: IntGauge,
     /// Time until the last source of a select responded, in seconds.
     pub gather_seconds: Histogram,
+    /// Shards that this process has evaluated.
+    pub shards: IntCounter,
+    /// Shards that were sent to another querier, by reason (`failed`, `slow`).
+    pub shard_retries: IntCounterVec,
 }
 
 impl Metrics {
@@ -58,7 +62,21 @@ impl Metrics {
                 )
                 .buckets(prometheus::exponential_buckets(0.001, 2.5, 12)?),
             )?,
+            shards: IntCounter::new(
+                "varve_query_shards_total",
+                "Number of query shards that this process has evaluated.",
+            )?,
+            shard_retries: IntCounterVec::new(
+                Opts::new(
+                    "varve_query_shard_retries_total",
+                    "Number of query shards that were sent to a further querier, by reason (failed \
+                     or slow).",
+                ),
+                &["reason"],
+            )?,
         };
+        registry.register(Box::new(metrics.shards.clone()))?;
+        registry.register(Box::new(metrics.shard_retries.clone()))?;
         registry.register(Box::new(metrics.calls.clone()))?;
         registry.register(Box::new(metrics.repins.clone()))?;
         registry.register(Box::new(metrics.series.clone()))?;

@@ -20,9 +20,18 @@ const MAX_ATTEMPTS: usize = 3;
 
 /// The memory budget and the read statistics to which a select is charged.
 #[derive(Clone)]
-struct Account {
-    budget: Arc<dyn MemoryBudget>,
-    reads: Arc<ReadStats>,
+pub(crate) struct Account {
+    pub(crate) budget: Arc<dyn MemoryBudget>,
+    pub(crate) reads: Arc<ReadStats>,
+    /// Maximum number of series that may match in one ingester. 0 means no limit.
+    pub(crate) max_series: u64,
+}
+
+impl Account {
+    /// Creates an account that has its own statistics and no limit on series.
+    pub(crate) fn new(budget: Arc<dyn MemoryBudget>) -> Self {
+        Self { budget, reads: Arc::default(), max_series: 0 }
+    }
 }
 
 impl Session {
@@ -40,7 +49,7 @@ impl Session {
         range: TimeRange,
         renamed: Option<LabelRewriter>,
     ) -> Result<(usize, BoxStream<'static, SeriesBatch>), Error> {
-        let account = Account { budget: self.budget(), reads: Arc::default() };
+        let account = Account::new(self.budget());
         let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
         let mut all = SelectResponses::default();
         for matchers in selectors {
@@ -61,11 +70,9 @@ impl Session {
         self: &Arc<Self>,
         selection: &Selection,
         order: Order,
-        budget: &Arc<dyn MemoryBudget>,
-        reads: &Arc<ReadStats>,
+        account: &Account,
     ) -> Result<SelectResult, Error> {
-        let account = Account { budget: Arc::clone(budget), reads: Arc::clone(reads) };
-        let responses = self.fetch(selection, &account).await?;
+        let (responses, budget) = (self.fetch(selection, account).await?, &account.budget);
         SelectResult::new(responses, selection.range, Extent::Windows, order, budget).await
     }
 
@@ -131,9 +138,9 @@ fn select_call(
             matchers: matchers.clone(),
             hashes: hashes.clone(),
             newest_only,
-            max_series: 0,
+            max_series: account.max_series,
         };
-        let Account { budget, reads } = account.clone();
+        let Account { budget, reads, .. } = account.clone();
         Box::pin(async move {
             reads.record_request();
             let call_timeout = peer.call_timeout;

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use varve_bucket::catalog::{LastKnown, LatestSnapshot, RefreshAhead};
 use varve_bucket::{Catalog, Snapshot};
-use varve_cluster::{Pool, Topology};
-use varve_model::{Error, ErrorKind, TenantId};
+use varve_cluster::{Pool, RoleMembers, RoleMembersFn, Topology};
+use varve_model::{Error, ErrorKind, HashRange, TenantId};
 use varve_store_rpc::in_process::InProcessSource;
 
 use crate::budget::{Budgets, QueryBudget};
@@ -29,6 +29,8 @@ pub struct Reader {
     pub(crate) in_process: Option<Arc<dyn InProcessSource>>,
     /// The addresses of failed store-gateways, which have the lowest priority.
     pub(crate) deprioritized: Arc<Mutex<BTreeSet<String>>>,
+    /// Returns the live queriers, which evaluate shards.
+    pub(crate) queriers: RoleMembersFn,
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
@@ -55,6 +57,7 @@ impl Reader {
             metrics,
             in_process,
             deprioritized,
+            queriers: Arc::new(RoleMembers::default),
             last_known,
             ahead,
             budgets,
@@ -66,6 +69,12 @@ impl Reader {
     #[must_use]
     pub fn with_in_process(self, in_process: Arc<dyn InProcessSource>) -> Self {
         Self { in_process: Some(in_process), ..self }
+    }
+
+    /// Makes the reader send shards to `queriers`. Otherwise all shards run in this process.
+    #[must_use]
+    pub fn with_queriers(self, queriers: RoleMembersFn) -> Self {
+        Self { queriers, ..self }
     }
 
     /// Makes the reader save the last known catalog versions in `dir`, and use them while the
@@ -83,6 +92,7 @@ impl Reader {
             reader: self.clone(),
             tenant,
             budget,
+            shard: None,
             started: Instant::now(),
             pinned: tokio::sync::Mutex::default(),
             leaders: tokio::sync::Mutex::default(),
@@ -108,6 +118,8 @@ pub struct Session {
     pub(crate) reader: Reader,
     pub(crate) tenant: TenantId,
     pub(crate) budget: Arc<QueryBudget>,
+    /// The series that selects and estimates are restricted to, if the session reads a shard.
+    pub(crate) shard: Option<HashRange>,
     started: Instant,
     pinned: tokio::sync::Mutex<Option<Arc<Snapshot>>>,
     pub(crate) leaders: tokio::sync::Mutex<Option<Arc<Leaders>>>,
@@ -128,6 +140,34 @@ impl Session {
     /// Returns the coverage of the reads so far.
     pub fn coverage(&self) -> Coverage {
         self.coverage.lock().clone()
+    }
+
+    /// Returns a session for the series in `hash_range`. It starts with this session's catalog
+    /// version and leaders, and shares its memory budget, but has its own coverage.
+    pub(crate) async fn restricted(&self, hash_range: HashRange) -> Arc<Self> {
+        let pinned = self.pinned.lock().await.clone();
+        let leaders = self.leaders.lock().await.clone();
+        let coverage = Coverage {
+            catalog_version: pinned.as_ref().map_or(0, |snapshot| snapshot.version()),
+            without_bucket: self.coverage.lock().without_bucket,
+            ..Coverage::default()
+        };
+        Arc::new(Self {
+            topology: Arc::clone(&self.topology),
+            reader: self.reader.clone(),
+            tenant: self.tenant.clone(),
+            budget: self.budget(),
+            shard: Some(hash_range),
+            started: self.started,
+            pinned: pinned.into(),
+            leaders: leaders.into(),
+            coverage: coverage.into(),
+        })
+    }
+
+    /// Returns the hash range of the series that the session reads.
+    pub(crate) fn hash_range(&self) -> HashRange {
+        self.shard.unwrap_or_default()
     }
 
     pub(crate) fn update_coverage(&self, update: impl FnOnce(&mut Coverage)) {
@@ -179,6 +219,12 @@ impl Session {
             return Ok(0);
         }
         Ok(catalog.newest(&self.tenant).await.map_err(error::catalog)?.version())
+    }
+
+    /// Pins the newest version, which must not be older than `version`.
+    pub(crate) async fn pin_at_least(&self, version: u64) -> Result<(), Error> {
+        self.pin().await?;
+        self.repin(version).await.map(drop)
     }
 
     /// Pins `version` or a later one.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, Shared};
 use varve_model::{Matcher, TimeRange};
-use varve_promql::source::{MemoryBudget, Rollups, Selection};
+use varve_promql::source::{Rollups, Selection};
 
 use crate::Session;
+use crate::select::Account;
 use crate::select_result::Order;
 use crate::source::ReadResult;
 
@@ -58,21 +59,31 @@ impl SharedRead {
         &mut self,
         session: &Arc<Session>,
     ) -> (BoxFuture<'static, ReadResult>, bool) {
+        self.left -= 1;
+        (self.start(session, Account::new(session.budget())), self.left == 0)
+    }
+
+    /// Returns the read's result. If the read has not started yet, it is charged to `account`.
+    pub(crate) fn start(
+        &mut self,
+        session: &Arc<Session>,
+        account: Account,
+    ) -> BoxFuture<'static, ReadResult> {
         let gathered = self.gathered.get_or_insert_with(|| {
             let (matchers, rollups) = (Arc::clone(&self.matchers), Rollups::default());
             let selection = Selection::new(matchers, self.range, rollups);
             let session = Arc::clone(session);
             let read = async move {
-                let budget: Arc<dyn MemoryBudget> = session.budget();
-                session
-                    .select_encoded(&selection, Order::Labels, &budget, &Arc::default())
-                    .await
-                    .map(Arc::new)
+                session.select_encoded(&selection, Order::Labels, &account).await.map(Arc::new)
             };
             read.boxed().shared()
         });
-        self.left -= 1;
-        (gathered.clone().boxed(), self.left == 0)
+        gathered.clone().boxed()
+    }
+
+    /// Discards a failed result, so that the next select starts the read again.
+    pub(crate) fn reset(&mut self) {
+        self.gathered = None;
     }
 }
 

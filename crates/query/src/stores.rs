@@ -1,8 +1,8 @@
 //! Queries the store-gateways, reading each block once.
 //!
 //! Any gateway can read any block. Rendezvous hashing only picks the gateway that is most likely to
-//! have the block cached. If that gateway fails, the next one in order is tried
-//! ([`liveness`](crate::liveness)).
+//! have the block cached. A shard prefers the gateway in its own process. If a gateway fails, the
+//! next one in order is tried ([`liveness`](crate::liveness)).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +13,25 @@ use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
 use varve_model::rollup::{Resolution, Resolutions};
-use varve_model::{Deletion, Error, ErrorKind, Matcher, TimeRange, TimeRanges};
+use varve_model::{
+    Deletion, Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange, TimeRanges,
+};
 use varve_promql::source::Rollups;
 use varve_wire::{convert, v1};
 
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
+
+/// Length of a day, in milliseconds.
+const DAY_MS: i64 = 86_400_000;
+
+/// Returns the rendezvous key for the series of one day whose hash range starts at `first_hash`.
+/// Blocks and shards use the same key, so that a shard tends to run where its blocks are cached.
+pub(crate) fn placement_key(tenant: &TenantId, first_hash: u64, time_ms: i64) -> Vec<u8> {
+    let day = time_ms.saturating_sub(1).div_euclid(DAY_MS);
+    [tenant.as_str().as_bytes(), &first_hash.to_be_bytes(), &day.to_be_bytes()].concat()
+}
 
 /// The blocks that may hold data for a request, and how to read them.
 pub(crate) struct BlockPlan {
@@ -40,10 +52,12 @@ impl BlockPlan {
         mut blocks: Vec<BlockEntry>,
         deletions: Vec<Deletion>,
         raw_horizon: i64,
-        (range, matchers): (TimeRange, &[Matcher]),
+        (range, matchers, hash_range): (TimeRange, &[Matcher], HashRange),
         allowed: &Rollups,
     ) -> Self {
+        // Choose the resolutions from the blocks of all hash ranges, so that all shards agree.
         let resolutions = ResolutionPlan::new(&blocks, &deletions, raw_horizon, range, allowed);
+        blocks.retain(|block| block.matches_hashes(hash_range.first(), hash_range.last()));
         // Clear each block's list of source blocks. Gateways do not need it, and it would dominate
         // the request size for blocks that span weeks.
         blocks.iter_mut().for_each(|block| block.sources.clear());
@@ -70,6 +84,11 @@ impl BlockPlan {
     /// Returns the indexes of the blocks to read.
     fn selected(&self) -> impl Iterator<Item = usize> {
         (0..self.blocks.len()).filter(|at| self.times.get(*at).is_none_or(|t| !t.is_empty()))
+    }
+
+    /// Returns the timestamp of the newest sample in the blocks to read.
+    pub(crate) fn max_time(&self) -> Option<i64> {
+        self.selected().map(|at| self.blocks[at].max_time).max()
     }
 
     /// Returns the resolutions of the blocks to read.
@@ -106,7 +125,8 @@ impl Session {
         let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
         let deletions = deletions.filter(|d| d.may_match(matchers)).cloned().collect();
         let horizon = snapshot.raw_horizon();
-        let plan = BlockPlan::new(blocks, deletions, horizon, (range, matchers), allowed);
+        let selected = (range, matchers, self.hash_range());
+        let plan = BlockPlan::new(blocks, deletions, horizon, selected, allowed);
         // Report only the quarantined blocks whose data is really missing. Raw samples can
         // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
         // block.
@@ -143,6 +163,8 @@ impl Session {
         let gateways = self.topology.store_gateways();
         let names: Vec<String> = gateways.iter().map(Address::to_string).collect();
         let deprioritized = self.reader.deprioritized.lock().clone();
+        let own = gateways.iter().position(|gateway| self.reader.pool.is_own(gateway));
+        let preferred = own.filter(|_| self.shard.is_some()).map(|at| &names[at]);
 
         let mut left: Vec<usize> = plan.selected().collect();
         let mut parts = Vec::new();
@@ -153,9 +175,8 @@ impl Session {
             }
             let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
             for block in left.drain(..) {
-                let id = plan.blocks[block].id.to_bytes();
-                let mut order = rendezvous(&id, &names);
-                order.sort_by_key(|name| deprioritized.contains(*name));
+                let mut order = rendezvous(&self.gateway_key(&plan.blocks[block]), &names);
+                order.sort_by_key(|name| (deprioritized.contains(*name), Some(*name) != preferred));
                 let choice = order[preference];
                 let at = names.iter().position(|n| n == choice).unwrap_or(0);
                 groups.entry(at).or_default().push(block);
@@ -184,6 +205,14 @@ impl Session {
         match failed.filter(|_| !left.is_empty()) {
             Some(e) => Err(e),
             None => Ok(FanOutResult { parts, heads: 0, blocks: plan }),
+        }
+    }
+
+    /// Returns the rendezvous key that selects the store-gateway of a block.
+    fn gateway_key(&self, block: &BlockEntry) -> Vec<u8> {
+        match (block.min_hash, block.max_hash) {
+            (0, u64::MAX) => block.id.to_bytes().to_vec(),
+            (first, _) => placement_key(&self.tenant, first, block.range.end),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use varve_query::QueryConfig;
+use varve_query::{QueryConfig, ShardingConfig};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
 use crate::Features;
@@ -21,6 +21,7 @@ pub struct Config {
     pub timeout: HumanDuration,
     /// Maximum number of queries evaluated concurrently. Other queries are queued fairly per
     /// tenant. The default is lower, down to 2, in processes with less than about 1.5GiB of memory.
+    /// The shards of large queries have a separate queue with the same limit.
     pub max_concurrent: usize,
     /// Maximum number of running and queued queries per tenant. Additional queries fail with 503.
     pub max_outstanding_per_tenant: usize,
@@ -48,6 +49,8 @@ pub struct Config {
     pub query_log_file: Option<PathBuf>,
     /// Memory limits and timeouts for reading from ingesters and store-gateways.
     pub reads: QueryConfig,
+    /// Division of large queries into shards.
+    pub sharding: ShardingConfig,
 }
 
 /// Returns the default of `max_concurrent`. It scales with memory, because each query uses some
@@ -74,6 +77,7 @@ impl Default for Config {
             remote_read_frame_size: ByteSize(1 << 20),
             query_log_file: None,
             reads: QueryConfig::default(),
+            sharding: ShardingConfig::default(),
         }
     }
 }

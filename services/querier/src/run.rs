@@ -7,7 +7,7 @@ use futures::FutureExt;
 use varve_federation::{Execution, Union};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Cancel, Query};
-use varve_promql::source::{MemoryBudget, SeriesSource};
+use varve_promql::source::{MemoryBudget, SeriesSource, Sharder};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
 use varve_service::{Caller, ClusterOptions, QueryResponse, Stats};
@@ -84,6 +84,8 @@ impl Service {
         (limit, options): (Duration, &RequestOptions),
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let stats = options.stats;
+        let exact_series_count = stats != Stats::None || self.log.is_some();
+        let query = Query { exact_series_count, ..query };
         let started = Instant::now();
         let mut waited = Duration::ZERO;
         let work = async {
@@ -91,12 +93,19 @@ impl Service {
             waited = started.elapsed();
             let execution = self.others.as_ref().map(|_| Execution::new(&query, &self.engine));
             let evaluate = |query| {
-                let mut source = sources.source(execution.as_ref());
+                let remaining = limit.saturating_sub(started.elapsed());
+                // Shards read the stored label sets, so a source that adds labels has no shards.
+                let local = sources.only_local().filter(|_| self.label.is_none());
+                let sharder =
+                    local.as_ref().and_then(|local| self.shards.sharder(local, remaining));
+                let mut source: Arc<dyn SeriesSource> = match local {
+                    Some(local) => local,
+                    None => sources.source(execution.as_ref()),
+                };
                 if let Some(label) = &self.label {
                     source = Arc::new(Union::new(vec![(label.clone(), source)]));
                 }
-                let remaining = limit.saturating_sub(started.elapsed());
-                self.evaluate(sources.session(), source, query, remaining)
+                self.evaluate(sources.session(), (source, sharder), query, remaining)
             };
             match self.cache_for(&query).filter(|_| options.is_cacheable) {
                 Some(cache) => {
@@ -143,7 +152,7 @@ impl Service {
     async fn evaluate(
         &self,
         session: &Arc<Session>,
-        source: Arc<dyn SeriesSource>,
+        (source, sharder): (Arc<dyn SeriesSource>, Option<Arc<dyn Sharder>>),
         query: Query,
         limit: Duration,
     ) -> Result<QueryOutput, Error> {
@@ -155,7 +164,10 @@ impl Service {
         let token = cancel.clone();
         let evaluation = varve_runtime::spawn_on_own_thread(async move || {
             running.inc();
-            let result = engine.run(&query, source, budget, token).await;
+            let result = match sharder {
+                Some(sharder) => engine.run_sharded(&query, source, sharder, budget, token).await,
+                None => engine.run(&query, source, budget, token).await,
+            };
             running.dec();
             result
         });

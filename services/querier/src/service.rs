@@ -8,7 +8,7 @@ use varve_bucket::Bucket;
 use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
-use varve_query::Reader;
+use varve_query::{Reader, ShardService};
 use varve_runtime::{Clock, FairPermit, FairSemaphore, ShutdownToken, TooManyOutstanding};
 
 use crate::cache::ResultsCache;
@@ -24,6 +24,7 @@ pub struct Service {
     pub(crate) limits: Arc<dyn CostLimits>,
     pub(crate) engine: Engine,
     pub(crate) reader: Reader,
+    pub(crate) shards: Arc<ShardService>,
     pub(crate) cache: Option<Arc<ResultsCache>>,
     pub(crate) concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Metrics,
@@ -86,11 +87,14 @@ pub fn start(
             .map_err(|source| StartError::Log { path: path.clone(), source })
     };
     let log = config.query_log_file.as_ref().map(open).transpose()?;
+    let sharding = config.sharding.clone();
+    let shards = ShardService::new(sharding, reader.clone(), engine.clone(), config.max_concurrent);
     let own = Service {
         config,
         limits,
         engine,
         reader,
+        shards: Arc::new(shards),
         cache,
         concurrency,
         metrics,
@@ -105,6 +109,11 @@ pub fn start(
 }
 
 impl Service {
+    /// Returns the service that evaluates query shards.
+    pub fn shards(&self) -> &ShardService {
+        &self.shards
+    }
+
     /// Stores the selectors of this querier's queries in the bucket until shutdown.
     pub async fn record_queries(&self, token: ShutdownToken) {
         self.last_queried.run(token).await;

@@ -11,7 +11,7 @@ use varve_federation::{
 use varve_model::{Error, Labels, Matcher, TenantId, TimeRange};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SeriesSource};
-use varve_query::Session;
+use varve_query::{Session, SessionSource};
 use varve_service::{Batches, ClusterOptions, QueryResponse, SeriesQuery};
 
 use crate::Service;
@@ -30,7 +30,14 @@ struct Source {
     /// The request to the federated clusters, if any.
     others: Option<Arc<Request>>,
     /// A local source that is shared by several queries.
-    shared: Option<Arc<dyn SeriesSource>>,
+    shared: Option<Arc<SessionSource>>,
+}
+
+impl Source {
+    /// Returns the tenant's series in the local cluster.
+    fn local(&self) -> Arc<SessionSource> {
+        self.shared.clone().unwrap_or_else(|| self.session.source_for(Vec::new()))
+    }
 }
 
 /// Wraps a result from one local session in a response with that session's coverage and warnings.
@@ -108,11 +115,19 @@ impl Sources {
         &self.0[0].session
     }
 
+    /// Returns the local series if the request reads one tenant and no other cluster.
+    pub(crate) fn only_local(&self) -> Option<Arc<SessionSource>> {
+        match &self.0[..] {
+            [one] if one.others.is_none() => Some(one.local()),
+            _ => None,
+        }
+    }
+
     /// Returns the union of all series. If `query` is given, other clusters may evaluate parts of
     /// it.
     pub(crate) fn source(&self, query: Option<&Execution>) -> Arc<dyn SeriesSource> {
         let of = |one: &Source| {
-            let own = one.shared.clone().unwrap_or_else(|| one.session.source());
+            let own: Arc<dyn SeriesSource> = one.local();
             match &one.others {
                 Some(others) => others.source(own, query),
                 None => own,

@@ -237,6 +237,7 @@ impl Config {
         self.store_gateway.validate()?;
         self.ingester.validate()?;
         self.compactor.validate()?;
+        self.querier.sharding.validate()?;
         self.federation.validate()?;
         self.ruler.validate()?;
         Ok(())

@@ -20,7 +20,7 @@ use varve_wire::v1::store_server::StoreServer;
 
 use super::admin::ProcessAdmin;
 use super::limits::TenantLimits;
-use super::ruler::RulerServices;
+use super::ruler::{RulerServices, members};
 use super::store::Stores;
 use super::{STAGE_CACHES, STAGE_ROLES, SharedDeps};
 use crate::cli::Failure;
@@ -100,7 +100,8 @@ pub(super) async fn start(
         let _ = role.set(Arc::clone(writer) as Arc<dyn Writer>);
     }
     if let Some((role, querier)) = querier.as_ref().zip(own_querier.as_ref()) {
-        let _ = role.set(Arc::clone(querier));
+        routes.add_service(querier.shards().grpc());
+        let _ = role.set(Arc::clone(querier) as Arc<dyn Querier>);
     }
     if let (Some(role), Some(writer), Some(querier)) = (rules, own_writer, own_querier) {
         let services = RulerServices::new(shared, writer, querier)?;
@@ -176,7 +177,10 @@ fn distributor(shared: &SharedDeps, own: Option<Ingester>) -> Result<Arc<Distrib
     Ok(varve_distributor::start(shared.config.distributor.clone(), deps)?)
 }
 
-fn start_querier(shared: &SharedDeps, stores: Stores) -> Result<Arc<dyn Querier>, Failure> {
+fn start_querier(
+    shared: &SharedDeps,
+    stores: Stores,
+) -> Result<Arc<varve_querier::Service>, Failure> {
     let reader = Reader::new(
         shared.config.querier.reads.clone(),
         shared.topology.clone(),
@@ -185,6 +189,7 @@ fn start_querier(shared: &SharedDeps, stores: Stores) -> Result<Arc<dyn Querier>
         varve_query::Metrics::new(&shared.registry)?,
     )
     .with_last_known(shared.config.data_dir.join("catalog"))
+    .with_queriers(members(shared, Role::Querier))
     .with_in_process(Arc::new(stores));
     let (config, clock) = (shared.config.querier.clone(), Arc::clone(&shared.clock));
     let limits = Arc::new(TenantLimits(shared.overrides.clone()));

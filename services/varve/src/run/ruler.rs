@@ -121,7 +121,7 @@ impl BuiltinGroup for SenderAlerts {
     }
 }
 
-fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
+pub(super) fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
     let cluster = shared.cluster.clone();
     Arc::new(move || RoleMembers {
         local_node: cluster.node().unwrap_or(0),

@@ -1,8 +1,9 @@
 //! Implements the engine's [`SeriesSource`] for a session. Identical selectors in a query share one
 //! read, and the series of later selectors are prefetched while earlier ones are evaluated.
 
+mod probe;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::{BoxFuture, FutureExt, Shared};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -10,10 +11,14 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use varve_model::Error;
 use varve_promql::source::{
-    Estimate, MemoryBudget, OverBudget, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    Estimate, MemoryBudget, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
 
+use self::probe::Probes;
+pub(crate) use self::probe::SERIES_BYTES;
 use crate::Session;
+use crate::budget::Cap;
+use crate::select::Account;
 use crate::select_result::{Order, SelectResult};
 use crate::shared_reads::SharedRead;
 
@@ -32,18 +37,21 @@ impl Session {
 
     /// Returns a series source for several queries that will make the given selects. Selects of the
     /// same series share one read, even across queries.
-    pub fn source_for(self: &Arc<Self>, selections: Vec<Selection>) -> Arc<dyn SeriesSource> {
+    pub fn source_for(self: &Arc<Self>, selections: Vec<Selection>) -> Arc<SessionSource> {
         let cross_query = Mutex::new(SharedRead::of(selections));
-        Arc::new(Source { session: Arc::clone(self), shared: Mutex::default(), cross_query })
+        let (session, probes) = (Arc::clone(self), Probes::new(self));
+        Arc::new(SessionSource { session, shared: Mutex::default(), cross_query, probes })
     }
 }
 
-struct Source {
-    session: Arc<Session>,
+/// The engine's source for the series of one session.
+pub struct SessionSource {
+    pub(crate) session: Arc<Session>,
     /// Reads that several selectors share, or that were prefetched for a later selector.
     shared: Mutex<Vec<PendingRead>>,
     /// Reads that several queries share.
     cross_query: Mutex<Vec<SharedRead>>,
+    probes: Probes,
 }
 
 /// A read whose result is kept for selects that have not been made yet.
@@ -69,17 +77,27 @@ impl PendingRead {
     }
 }
 
-impl Source {
+impl SessionSource {
     /// Returns a new, unshared read for `request`.
     fn read(
         &self,
         request: &SelectRequest,
         budget: Arc<dyn MemoryBudget>,
     ) -> impl Future<Output = ReadResult> + Send + use<> {
-        let (selection, reads) = (request.selection.clone(), Arc::clone(&request.reads));
-        let session = Arc::clone(&self.session);
+        self.limited_read(request, budget, 0)
+    }
+
+    /// Like [`Self::read`], but fails if more than `max_series` series match in one ingester.
+    fn limited_read(
+        &self,
+        request: &SelectRequest,
+        budget: Arc<dyn MemoryBudget>,
+        max_series: u64,
+    ) -> impl Future<Output = ReadResult> + Send + use<> {
+        let (session, selection) = (Arc::clone(&self.session), request.selection.clone());
+        let account = Account { budget, reads: Arc::clone(&request.reads), max_series };
         let order = if request.in_any_order { Order::Any } else { Order::Labels };
-        async move { session.select_encoded(&selection, order, &budget, &reads).await.map(Arc::new) }
+        async move { session.select_encoded(&selection, order, &account).await.map(Arc::new) }
     }
 
     /// Returns the read for a select, sharing it with other selects where possible.
@@ -129,7 +147,7 @@ impl Source {
     }
 }
 
-impl SeriesSource for Source {
+impl SeriesSource for SessionSource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
         let gathered = self.gathered(&request);
         let limit = self.session.reader.config.batch_samples;
@@ -150,14 +168,10 @@ impl SeriesSource for Source {
             return;
         }
         let limit = self.session.reader.config.max_memory_per_query.0 / PREFETCH_BUDGET_DIVISOR;
-        let bounded = PrefetchBudget {
-            whole: Arc::clone(&request.budget),
-            limit: usize::try_from(limit).unwrap_or(usize::MAX),
-            used: AtomicUsize::new(0),
-        };
+        let bounded = Cap::new(limit).apply(Arc::clone(&request.budget));
         // Dropping the `JoinSet` cancels the prefetch.
         let mut early = JoinSet::new();
-        early.spawn(self.read(&request, Arc::new(bounded)));
+        early.spawn(self.read(&request, bounded));
         let late = self.read(&request, Arc::clone(&request.budget));
         let read = async move {
             match early.join_next().await {
@@ -177,40 +191,5 @@ impl SeriesSource for Source {
     fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
         let session = Arc::clone(&self.session);
         async move { session.estimate(&selection).await }.boxed()
-    }
-}
-
-/// The part of a query's memory budget that a prefetch may use.
-struct PrefetchBudget {
-    whole: Arc<dyn MemoryBudget>,
-    limit: usize,
-    used: AtomicUsize,
-}
-
-impl MemoryBudget for PrefetchBudget {
-    fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        let used = self.used.fetch_add(bytes, Ordering::Relaxed);
-        let taken = if used.saturating_add(bytes) > self.limit {
-            let (scope, setting) = ("query", "querier.reads.max_memory_per_query");
-            Err(OverBudget {
-                scope,
-                limit: self.limit,
-                used,
-                requested: bytes,
-                setting,
-                largest: None,
-            })
-        } else {
-            self.whole.reserve(bytes)
-        };
-        if taken.is_err() {
-            self.used.fetch_sub(bytes, Ordering::Relaxed);
-        }
-        taken
-    }
-
-    fn release(&self, bytes: usize) {
-        self.used.fetch_sub(bytes, Ordering::Relaxed);
-        self.whole.release(bytes);
     }
 }

@@ -1,0 +1,94 @@
+//! Probes: reads with a size limit, which show whether a query is small enough to run in one piece.
+//!
+//! An estimate would add a round trip to every query. A probe instead performs the real read, and
+//! keeps the result for the engine's select. Only a query that exceeds the limit repeats work.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt, try_join_all};
+use parking_lot::Mutex;
+use varve_model::{Error, ErrorKind, Matcher};
+use varve_promql::source::SelectRequest;
+
+use super::{PendingRead, ReadResult, SessionSource};
+use crate::Session;
+use crate::budget::Cap;
+use crate::select::Account;
+
+/// Approximate memory that a select needs for a series with few samples, in bytes.
+pub(crate) const SERIES_BYTES: u64 = 700;
+/// Divisor applied to the query's memory limit to get the memory limit of all its probes.
+const PROBES_BUDGET_DIVISOR: u64 = 4;
+
+/// The state that the probes of one source share.
+pub(super) struct Probes {
+    cap: Cap,
+    /// The selectors that have exceeded a limit. They are not probed again for other time ranges.
+    large: Mutex<Vec<Arc<[Matcher]>>>,
+}
+
+impl Probes {
+    pub(super) fn new(session: &Session) -> Self {
+        let limit = session.reader.config.max_memory_per_query.0 / PROBES_BUDGET_DIVISOR;
+        Self { cap: Cap::new(limit), large: Mutex::default() }
+    }
+}
+
+impl SessionSource {
+    /// Returns whether the data of all `requests` fits in `limit` bytes. If so, the following
+    /// selects do not read it again.
+    ///
+    /// # Errors
+    /// Fails if a source fails.
+    pub(crate) async fn probe(
+        &self,
+        requests: &[SelectRequest],
+        limit: u64,
+    ) -> Result<bool, Error> {
+        let large = &self.probes.large;
+        if requests.iter().any(|one| large.lock().contains(&one.selection.matchers)) {
+            return Ok(false);
+        }
+        // pin the version before querying any head.
+        self.session.pin().await?;
+        let ingesters = self.session.leaders().await?.len().max(1) as u64;
+        let (cap, max_series) = (Cap::new(limit), (limit / SERIES_BYTES / ingesters).max(1));
+        let reads: Vec<_> =
+            requests.iter().map(|one| self.start_probe(one, &cap, max_series)).collect();
+        let Err(error) = try_join_all(reads).await else { return Ok(true) };
+        // Drop the unfinished reads, because they hold memory and the ingesters' read permits.
+        for request in requests {
+            self.shared.lock().retain(|read| !read.is_for(request));
+            let mut all = self.cross_query.lock();
+            all.iter_mut().filter(|read| read.serves(&request.selection)).for_each(|r| r.reset());
+        }
+        if !matches!(error.kind, ErrorKind::Execution | ErrorKind::TooLarge) {
+            return Err(error);
+        }
+        large.lock().extend(requests.iter().map(|one| Arc::clone(&one.selection.matchers)));
+        Ok(false)
+    }
+
+    /// Returns the read that will serve `request`. The limits apply unless it has already started.
+    fn start_probe(
+        &self,
+        request: &SelectRequest,
+        cap: &Cap,
+        max_series: u64,
+    ) -> BoxFuture<'static, ReadResult> {
+        let mut cross_query = self.cross_query.lock();
+        if let Some(read) = cross_query.iter_mut().find(|read| read.serves(&request.selection)) {
+            let account = Account { max_series, ..Account::new(cap.apply(self.session.budget())) };
+            return read.start(&self.session, account);
+        }
+        let mut shared = self.shared.lock();
+        if let Some(pending) = shared.iter().find(|read| read.is_for(request)) {
+            return pending.gathered.clone().boxed();
+        }
+        let budget = cap.apply(self.probes.cap.apply(Arc::clone(&request.budget)));
+        let pending = PendingRead::new(request, self.limited_read(request, budget, max_series));
+        let read = pending.gathered.clone().boxed();
+        shared.push(pending);
+        read
+    }
+}
