@@ -57,6 +57,7 @@ mod rules;
 mod seam;
 mod self_monitoring;
 mod senders;
+mod sharding;
 mod slow_clients;
 mod small_disks;
 mod splits;

@@ -85,7 +85,7 @@ impl<'a> Targets<'a> {
 }
 
 /// The Varve features that correspond to the oracle's `-all-features` flag.
-const FEATURES: &str = "[promql-experimental-functions, promql-unquoted-utf8-names, promql-binop-fill-modifiers, promql-delayed-name-removal, use-start-timestamps]";
+pub const FEATURES: &str = "[promql-experimental-functions, promql-unquoted-utf8-names, promql-binop-fill-modifiers, promql-delayed-name-removal, use-start-timestamps]";
 
 /// Local Varve and oracle processes for the data of one seed.
 pub struct ServerPair<'a> {
@@ -101,11 +101,22 @@ impl<'a> ServerPair<'a> {
     /// Starts both servers in `dir`, without writing any data. `features` enables all experimental
     /// PromQL features. Returns `None` if Go is not installed.
     pub fn start(binary: &str, dir: &'a Path, data: &'a Data, features: bool) -> Option<Self> {
+        Self::start_sharded(binary, dir, data, features, "{}")
+    }
+
+    /// Like [`Self::start`], with `sharding` as the YAML value of `querier.sharding`.
+    pub fn start_sharded(
+        binary: &str,
+        dir: &'a Path,
+        data: &'a Data,
+        features: bool,
+        sharding: &str,
+    ) -> Option<Self> {
         let options = OracleOptions { all_features: features, ..OracleOptions::default() };
         let oracle = Oracle::start(dir, &options)?;
         let features = if features { format!(", features: {FEATURES}") } else { String::new() };
         let config = format!(
-            "ingester: {{shipped_retention: 0, seal_interval: 1s}}\nquerier: {{max_concurrent: 100{features}}}\n"
+            "ingester: {{shipped_retention: 0, seal_interval: 1s}}\nquerier: {{max_concurrent: 100, sharding: {sharding}{features}}}\n"
         );
         let varve = Varve::new(binary, "varve", dir).config(&config).started();
         Some(Self { dir, data, options, varve, oracle, perturbed_oracles: Mutex::default() })
@@ -114,6 +125,11 @@ impl<'a> ServerPair<'a> {
     /// Returns Varve's endpoints.
     pub fn ours(&self) -> Server {
         Server { url: self.varve.url(""), write_path: "/api/v1/write".to_owned() }
+    }
+
+    /// Returns the Varve process.
+    pub fn varve(&self) -> &Varve {
+        &self.varve
     }
 
     /// Returns the oracle's endpoints.

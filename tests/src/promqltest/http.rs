@@ -4,6 +4,7 @@
 //! The API returns neither the schema nor the reset hint of a histogram, so these fields are not
 //! compared.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -20,6 +21,8 @@ use crate::varve::Varve;
 /// A backend that uses a running Varve process.
 pub struct Http {
     url: String,
+    /// The processes that receive the queries, in round-robin order.
+    query_urls: VecDeque<String>,
     client: Client,
     tenants: usize,
 }
@@ -27,7 +30,14 @@ pub struct Http {
 impl Http {
     /// Creates a backend that starts with the tenant `script-0`.
     pub fn new(varve: &Varve) -> Self {
-        Self { url: varve.url(""), client: tenant_client(0), tenants: 0 }
+        let query_urls = [varve.url("")].into();
+        Self { url: varve.url(""), query_urls, client: tenant_client(0), tenants: 0 }
+    }
+
+    /// Adds a process of the same cluster that receives a share of the queries.
+    pub fn with_querier(mut self, varve: &Varve) -> Self {
+        self.query_urls.push_back(varve.url(""));
+        self
     }
 }
 
@@ -53,10 +63,12 @@ impl Backend for Http {
         let seconds = |ms: i64| (ms as f64 / 1000.0).to_string();
         let (start, end) = (seconds(query.start_ms), seconds(query.end_ms));
         let step = seconds(query.step_ms);
+        self.query_urls.rotate_left(1);
+        let url = &self.query_urls[0];
         let response = match query.step_ms {
             0 => {
                 let params = [("query", query.text.as_str()), ("time", &start)];
-                self.client.get(&format!("{}/api/v1/query", self.url), &params)
+                self.client.get(&format!("{url}/api/v1/query"), &params)
             }
             _ => {
                 let params = [
@@ -65,7 +77,7 @@ impl Backend for Http {
                     ("end", &end),
                     ("step", &step),
                 ];
-                self.client.get(&format!("{}/api/v1/query_range", self.url), &params)
+                self.client.get(&format!("{url}/api/v1/query_range"), &params)
             }
         };
         parse_response(&response)
