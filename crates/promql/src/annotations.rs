@@ -326,7 +326,11 @@ impl Annotation {
     /// Returns the annotation with its spans shifted by `by` bytes.
     pub(crate) fn shifted(self, by: i64) -> Self {
         let to = |at: u32| u32::try_from(i64::from(at).saturating_add(by)).unwrap_or(at);
-        let span = |Span { start, end }| Span { start: to(start), end: to(end) };
+        // The empty span of a subquery does not refer to a position in the query.
+        let span = |span: Span| match span == Span::default() {
+            true => span,
+            false => Span { start: to(span.start), end: to(span.end) },
+        };
         Self { span: span(self.span), emitted_by: self.emitted_by.map(span), ..self }
     }
 

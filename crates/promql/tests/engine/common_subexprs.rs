@@ -151,3 +151,9 @@ fn large_results_are_not_cached() {
     assert_eq!((read, read_separate), (4, 4));
     assert!(shared.value == separate.value);
 }
+
+#[test]
+fn annotation_of_a_repeated_subquery_points_to_the_start_of_the_query() {
+    let (output, _) = run(&Query::instant("rate(m[5m:1m]) + rate(m[5m:1m])", 1_200_000));
+    assert!(output.infos.len() == 1 && output.infos[0].ends_with("(1:1)"), "{:?}", output.infos);
+}
