@@ -178,6 +178,13 @@ groups:
         annotations:
           summary: "The bucket has shipped blocks that no catalog lists."
           description: "{{ $labels.job }} has {{ $value }} blocks whose samples queries do not return."
+      - alert: VarveCompactionJobsFailing
+        expr: varve_compactor_failed_jobs > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A compactor cannot complete some of its jobs."
+          description: "{{ $value }} compaction jobs failed in the last run of {{ $labels.instance }}."
       - alert: VarveCommitsLost
         expr: sum by (job) (increase(varve_ingester_lost_commits_total[1h])) > 0
         labels: {severity: critical}
