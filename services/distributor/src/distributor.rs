@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use varve_runtime::{Clock, FairSemaphore, MemoryBudget, RateLimitedLog};
 use varve_wire::remote_write::Fingerprints;
 
 use crate::cache::ReferenceCache;
+use crate::health::CacheHealth;
 use crate::rate::RateLimiter;
 use crate::senders::Senders;
 use crate::{Config, Metrics, Overrides, Partitions};
@@ -37,6 +39,7 @@ pub struct Distributor {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) fingerprints: Fingerprints,
     pub(crate) references: ReferenceCache,
+    pub(crate) cache_health: Mutex<CacheHealth>,
     pub(crate) senders: Senders,
     pub(crate) rates: RateLimiter,
     pub(crate) inflight: Arc<MemoryBudget>,
@@ -64,6 +67,7 @@ impl Distributor {
                 deps.clock.monotonic(),
                 metrics.cache.clone(),
             ),
+            cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
             senders: Senders::default(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),
             // `max_inflight_bytes` already bounds the number of waiting requests.

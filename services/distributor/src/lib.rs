@@ -15,6 +15,7 @@ mod distributor;
 mod error;
 mod forward;
 mod grpc;
+mod health;
 mod limits;
 mod metrics;
 mod partitions;

@@ -7,6 +7,7 @@ use varve_wire::remote_write::Protocol;
 
 use crate::Reason;
 use crate::cache::CacheMetrics;
+use crate::health::CacheCounts;
 use crate::refusal::Refusals;
 
 /// The distributor's metrics.
@@ -155,6 +156,12 @@ impl Metrics {
     pub(crate) fn lookups(&self, [misses, hits]: [u64; 2]) {
         self.references.with_label_values(&["miss"]).inc_by(misses);
         self.references.with_label_values(&["hit"]).inc_by(hits);
+    }
+
+    pub(crate) fn cache_counts(&self) -> CacheCounts {
+        let [misses, hits] =
+            ["miss", "hit"].map(|result| self.references.with_label_values(&[result]).get());
+        CacheCounts { hits, misses, rejections: self.cache.rejections.get() }
     }
 
     pub(crate) fn dropped(&self, samples: u64) {

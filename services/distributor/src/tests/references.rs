@@ -54,6 +54,20 @@ async fn full_cache_is_reported_and_recovers_when_series_become_idle() {
 }
 
 #[tokio::test]
+async fn cache_that_stays_too_small_is_a_cluster_problem() {
+    let size = varve_runtime::config::ByteSize(16 << 10);
+    let config = Config { reference_cache_size: size, ..config() };
+    let harness = harness_with(1, LimitsPatch::default(), config);
+    let mut reported = Vec::new();
+    for (t, series) in (NOW..).zip([600, 600, 0, 600, 600, 600, 600, 1]) {
+        harness.send(Protocol::V2, &request(series, t)).await;
+        harness.clock.advance(Duration::from_secs(600));
+        reported.push(harness.distributor.problem("node 1").is_some());
+    }
+    assert_eq!(reported, [false, false, false, false, false, true, true, false]);
+}
+
+#[tokio::test]
 async fn series_are_shared_by_protocols_but_not_by_tenants() {
     let harness = harness(LimitsPatch::default());
     harness.send(Protocol::V1, &request(5, NOW)).await;

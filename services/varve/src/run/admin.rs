@@ -12,7 +12,7 @@ use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
 use varve_compactor::{Compactor, Problem};
-use varve_distributor::Overrides;
+use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_runtime::Shutdown;
@@ -43,6 +43,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) catalog: OnceLock<Arc<Catalog>>,
     /// Set once the compactor has started, if this process has that role.
     pub(crate) compactor: OnceLock<Arc<Compactor>>,
+    /// Set once the distributor has started, if this process runs one.
+    pub(crate) distributor: OnceLock<Arc<Distributor>>,
     /// Set once the ruler has started, if this process has that role.
     pub(crate) ruler: OnceLock<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
@@ -185,7 +187,9 @@ impl ProcessAdmin {
         let disk_problems = ingester
             .into_iter()
             .flat_map(|(ingester, cluster)| ingester.problems(&cluster.label()));
-        let own = [failure, self.stale_address_problem(), bucket];
+        let distributor = self.distributor.get().zip(self.cluster.get());
+        let cache = distributor.and_then(|(distributor, c)| distributor.problem(&c.label()));
+        let own = [failure, self.stale_address_problem(), bucket, cache];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
         let compactor = compactor.map(|Problem { summary, impact, remedy }| ClusterProblem {
             summary,

@@ -113,6 +113,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
         ready: AtomicBool::new(false),
         catalog: OnceLock::new(),
         compactor: OnceLock::new(),
+        distributor: OnceLock::new(),
         ruler: OnceLock::new(),
         ingester: OnceLock::new(),
         shutdown: shutdown.clone(),

@@ -89,7 +89,9 @@ pub(super) async fn start(
     // The ruler runs its queries and writes its results in-process, so it needs both a querier and
     // a distributor.
     let own_writer = if writer.is_some() || rules.is_some() {
-        Some(distributor(shared, ingester.clone())?)
+        let distributor = distributor(shared, ingester.clone())?;
+        let _ = admin.distributor.set(Arc::clone(&distributor));
+        Some(distributor)
     } else {
         None
     };
