@@ -97,15 +97,15 @@ impl Clients {
             let (tenant, batch) = (tenant().to_string(), batch.encode());
             let request = AppendRequest { tenant, partition, batch, ..Default::default() };
             self.ledger.borrow_mut().sent.insert((writer, time));
-            let response = timeout(WRITE_TIMEOUT, partitions.append(partition, request)).await;
+            // Every other writer sends its batch twice, so that the copies share a call and often a
+            // log entry. The acknowledgment of either copy must make the sample durable.
+            let appends = partitions.append_all(vec![request; 1 + writer as usize % 2]);
+            let responses = join_all(appends.into_iter().map(|a| timeout(WRITE_TIMEOUT, a))).await;
             let mut ledger = self.ledger.borrow_mut();
-            match response {
-                Ok(Ok(response)) if response.refusals.is_empty() => {
-                    ledger.acknowledged.push((writer, time));
-                }
-                failure => {
-                    ledger.record_error(&format!("writer {writer}"), &format!("{failure:?}"));
-                }
+            if responses.iter().any(|r| matches!(r, Ok(Ok(r)) if r.refusals.is_empty())) {
+                ledger.acknowledged.push((writer, time));
+            } else {
+                ledger.record_error(&format!("writer {writer}"), &format!("{:?}", responses[0]));
             }
         }
     }
