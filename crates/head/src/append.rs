@@ -4,22 +4,29 @@
 //! Limits and HA deduplication are handled before a batch is written to the log. They are not
 //! checked again when the log entry is applied.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use varve_model::{HashRange, Labels, TenantId};
+use varve_model::{HashRange, Labels, TenantId, TimeRange};
 use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
-use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId};
+use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples, times};
 use crate::partition::Inner;
 use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
 use crate::tenant::DEFAULT_OUT_OF_ORDER;
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
+
+/// Factor by which moved series may exceed the series limit. New series can use up the limit of a
+/// head before the moved series arrive.
+const MOVED_SERIES_LIMIT_FACTOR: u64 = 2;
+/// Maximum time between the samples of a moved series in its earlier head and in this head, in
+/// milliseconds.
+const MOVED_SERIES_GAP_MS: i64 = 10 * 60_000;
 
 /// Per-tenant count of new series that are proposed but not yet applied.
 pub(crate) type SeriesReservations = Arc<Mutex<HashMap<TenantId, u64>>>;
@@ -62,15 +69,24 @@ struct BatchCheck {
     reservation: Reservation,
 }
 
-/// Appends a batch. `sender` is set if the batch comes from a server of an HA pair.
+/// Appends a batch. `sender` is set if the batch comes from a server of an HA pair. Series that
+/// `earlier` finds in an earlier head may exceed the series limit.
 pub(crate) async fn append(
     inner: &Arc<Inner>,
+    earlier: Option<&dyn ShippedSamples>,
     sender: Option<HaSender<'_>>,
     bytes: Bytes,
     limits: AppendLimits,
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
-    let mut checked = check(inner, &batch, &limits);
+    let mut checked = check(inner, &batch, &limits, &HashSet::new());
+    if let Some(earlier) = earlier.filter(|_| !checked.skipped.is_empty()) {
+        let moved = earlier.find_moved(refused_series(&batch, &checked.skipped)).await;
+        if !moved.is_empty() {
+            drop(checked);
+            checked = check(inner, &batch, &limits, &moved);
+        }
+    }
     if !checked.unknown.is_empty() {
         return Ok(AppendOutcome { unknown: checked.unknown, ..AppendOutcome::default() });
     }
@@ -112,6 +128,26 @@ pub(crate) async fn append(
     Ok(outcome)
 }
 
+/// Returns the request for the series that the series limit has refused.
+fn refused_series(batch: &WriteBatch, skipped: &SkippedSeries) -> ShippedQuery {
+    let (mut series, mut first, mut last) = (HashSet::new(), i64::MAX, i64::MIN);
+    for (position, sent) in batch.series.iter().enumerate() {
+        if let (SeriesId::New(labels), Some(_)) = (&sent.id, skipped.get(position)) {
+            series.insert(labels);
+            times(sent).for_each(|time| (first, last) = (first.min(time), last.max(time)));
+        }
+    }
+    ShippedQuery {
+        tenant: batch.tenant.clone(),
+        series: series.into_iter().cloned().collect(),
+        range: TimeRange::new(
+            first.min(last).saturating_sub(MOVED_SERIES_GAP_MS),
+            last.saturating_add(MOVED_SERIES_GAP_MS),
+        ),
+        released_at: 0,
+    }
+}
+
 /// Records in `outcome` the series that were refused because of the series limit. `refused` holds
 /// each such series' position in the batch and its sample count.
 fn refuse(
@@ -138,7 +174,12 @@ fn refuse(
     inner.shared.metrics.refused.with_label_values(&[reason.as_str()]).inc_by(count);
 }
 
-fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck {
+fn check(
+    inner: &Inner,
+    batch: &WriteBatch,
+    limits: &AppendLimits,
+    moved: &HashSet<Labels>,
+) -> BatchCheck {
     let state = inner.shared.state.read();
     let tenant = state.tenants.get(&batch.tenant);
     let unknown = state.unknown(batch);
@@ -151,7 +192,7 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck
     let held = tenant.zip(range).map_or(0, |(tenant, range)| tenant.series_in(range));
     let mut series = held.saturating_add(in_flight);
     let before = series;
-    let mut new: std::collections::HashSet<&Labels> = std::collections::HashSet::new();
+    let mut new: HashSet<&Labels> = HashSet::new();
     let mut skipped = SkippedSeries::default();
     if unknown.is_empty() {
         for (i, one) in batch.series.iter().enumerate() {
@@ -159,7 +200,8 @@ fn check(inner: &Inner, batch: &WriteBatch, limits: &AppendLimits) -> BatchCheck
             if tenant.is_some_and(|t| t.find(labels).is_some()) || new.contains(labels) {
                 continue;
             }
-            if limits.max_series > 0 && series >= limits.max_series {
+            let factor = if moved.contains(labels) { MOVED_SERIES_LIMIT_FACTOR } else { 1 };
+            if limits.max_series > 0 && series >= limits.max_series.saturating_mul(factor) {
                 skipped.insert(i, SkipReason::Refused);
             } else {
                 new.insert(labels);

@@ -23,7 +23,7 @@ use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{CutEntry, ShippedEntry};
 use crate::group_commit::GroupCommit;
-use crate::ha_dedup::{HaDeduplicator, HaSender};
+use crate::ha_dedup::{HaDeduplicator, HaSender, ShippedSamples};
 use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
@@ -134,10 +134,24 @@ impl Partition {
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
     /// entries.
     pub async fn append(&self, batch: Bytes, limits: AppendLimits) -> Result<AppendOutcome> {
-        append::append(&self.inner, None, batch, limits).await
+        append::append(&self.inner, None, None, batch, limits).await
     }
 
-    /// Appends a batch from a server of an HA pair.
+    /// Appends a batch whose series may have moved here from an earlier head. The series limit is
+    /// twice as high for such series, so that new series do not displace them.
+    ///
+    /// # Errors
+    /// The same as [`Partition::append`].
+    pub async fn append_after(
+        &self,
+        earlier: &dyn ShippedSamples,
+        batch: Bytes,
+        limits: AppendLimits,
+    ) -> Result<AppendOutcome> {
+        append::append(&self.inner, Some(earlier), None, batch, limits).await
+    }
+
+    /// Appends a batch from a server of an HA pair, like [`Partition::append_after`].
     ///
     /// Samples that another server of the tenant has already sent count as accepted but are not
     /// stored again. [`varve_block::ha`] defines which samples are duplicates.
@@ -151,7 +165,7 @@ impl Partition {
         batch: Bytes,
         limits: AppendLimits,
     ) -> Result<AppendOutcome> {
-        append::append(&self.inner, Some(sender), batch, limits).await
+        append::append(&self.inner, Some(sender.shipped), Some(sender), batch, limits).await
     }
 
     /// Permanently stops the partition from accepting batches, on all replicas. The change is

@@ -62,7 +62,7 @@ impl Ingester {
         let shipped = EarlierSamples::new(self, &hosted, &request.tenant);
         let task = tokio::spawn(async move {
             let outcome = match request.ha_server {
-                0 => partition.append(request.batch, limits).await,
+                0 => partition.append_after(&shipped, request.batch, limits).await,
                 server => {
                     let sender = HaSender { server, shipped: &shipped };
                     partition.append_ha(sender, request.batch, limits).await

@@ -1,5 +1,6 @@
 //! Reads the samples that other heads stored before a series moved to its current head, so that HA
-//! deduplication continues across splits and partition moves.
+//! deduplication continues across splits and partition moves, and the series limit does not refuse
+//! moved series.
 //!
 //! The *earlier heads* of a replica are the former groups of its partition, and the groups of the
 //! partitions from which its hash range was split.

@@ -5,7 +5,7 @@
 //! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
 //! batch is appended anyway: a duplicate is better than a lost sample.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,9 @@ pub(crate) const MAX_READ_BYTES: usize = 32 << 20;
 const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
 /// Time read after the requested range, so that the head learns the newest shipped timestamp.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
+/// Time after a split or move during which series that exceed the series limit are looked up in the
+/// earlier heads, in milliseconds. Every active series is written at least once in this time.
+const MOVED_SERIES_PERIOD_MS: i64 = 10 * 60_000;
 
 pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -73,6 +76,17 @@ impl ShippedSamples for EarlierSamples {
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
         self.read_all(query).boxed()
     }
+
+    fn find_moved(&self, query: ShippedQuery) -> BoxFuture<'_, HashSet<Labels>> {
+        Box::pin(async move {
+            let end = self.earlier_heads_until.saturating_add(MOVED_SERIES_PERIOD_MS);
+            if self.ingester.clock.now_ms() > end {
+                return HashSet::new();
+            }
+            let found = self.read_heads(&query, query.range).await;
+            found.into_iter().flatten().map(|series| series.labels).collect()
+        })
+    }
 }
 
 impl EarlierSamples {
@@ -87,24 +101,30 @@ impl EarlierSamples {
             query.range.start.saturating_sub(READ_BEFORE_MS),
             query.range.end.saturating_add(READ_AFTER_MS),
         );
-        let groups = self.ingester.earlier_groups(&self.hosted, tenant.as_str());
-        let read_heads = async {
-            if groups.is_empty() {
-                return Some(Vec::new());
-            }
-            let read = async {
-                let _permit = limits.heads.permits.acquire().await?;
-                self.ingester.read_heads(&groups, &query, range).await
-            };
-            self.read_or_skip(&limits.heads, tenant, read).await
-        };
         let read_blocks =
             self.read_or_skip(&limits.blocks, tenant, self.read_blocks(&query, range));
-        let (in_heads, in_blocks) = join(read_heads, read_blocks).await;
+        let (in_heads, in_blocks) = join(self.read_heads(&query, range), read_blocks).await;
         if in_heads.is_none() || in_blocks.is_none() {
             self.ingester.metrics.unchecked_ha_batches.inc();
         }
         in_heads.into_iter().chain(in_blocks).flatten().collect()
+    }
+
+    async fn read_heads(
+        &self,
+        query: &ShippedQuery,
+        range: TimeRange,
+    ) -> Option<Vec<EncodedSeries>> {
+        let groups = self.ingester.earlier_groups(&self.hosted, query.tenant.as_str());
+        if groups.is_empty() {
+            return Some(Vec::new());
+        }
+        let limits = &self.ingester.shipped_reads.heads;
+        let read = async {
+            let _permit = limits.permits.acquire().await?;
+            self.ingester.read_heads(&groups, query, range).await
+        };
+        self.read_or_skip(limits, &query.tenant, read).await
     }
 
     /// Runs `read` with a timeout. Returns `None` if this read or a recent read has failed.
@@ -126,7 +146,7 @@ impl EarlierSamples {
         let mut failed = failed.lock();
         failed.retain(|_, failure| is_recent(failure));
         if failed.insert(tenant.clone(), Instant::now()).is_none() {
-            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples for HA deduplication; duplicates may be stored");
+            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored, and moved series may be refused if the tenant is at max_series");
         }
         None
     }

@@ -20,6 +20,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::shipped::ShippedChunks;
+pub(crate) use self::shipped::times;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
 pub(crate) use self::writer::{ServerId, Writer, WriterRuns};

@@ -3,7 +3,7 @@
 //! This happens if a server lags so far that the head has released the time of its samples, or if
 //! the series has moved to this head since then.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -37,6 +37,12 @@ pub trait ShippedSamples: Sync {
     /// newest chunks. A series may appear more than once. The result is incomplete if blocks cannot
     /// be read in time.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
+
+    /// Returns the requested series that have recently moved here from an earlier head. The result
+    /// is incomplete if that head cannot be read in time.
+    fn find_moved(&self, _query: ShippedQuery) -> BoxFuture<'_, HashSet<Labels>> {
+        Box::pin(async { HashSet::new() })
+    }
 }
 
 /// A request for shipped samples.
@@ -127,7 +133,8 @@ pub(super) fn by_hash(shipped: Vec<EncodedSeries>) -> ShippedChunks {
     chunks
 }
 
-fn times(series: &BatchSeries) -> impl Iterator<Item = i64> + '_ {
+/// Returns the timestamps of a series' float and histogram samples.
+pub(crate) fn times(series: &BatchSeries) -> impl Iterator<Item = i64> + '_ {
     series.floats.iter().map(|s| s.time).chain(series.histograms.iter().map(|s| s.time))
 }
 

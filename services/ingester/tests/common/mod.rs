@@ -179,6 +179,19 @@ impl RunningIngester {
         ha_server: u64,
         content: &Content,
     ) -> Result<u64, Status> {
+        let response = self.append_limited(partition, ha_server, 0, content).await?;
+        assert_eq!(response.refusals, []);
+        Ok(response.samples)
+    }
+
+    /// Appends samples with a series limit. An `ha_server` of 0 means that there is no HA pair.
+    pub async fn append_limited(
+        &self,
+        partition: u32,
+        ha_server: u64,
+        max_series: u64,
+        content: &Content,
+    ) -> Result<v1::AppendResponse, Status> {
         let mut batch = WriteBatch::new(tenant());
         for (name, samples) in content {
             let labels =
@@ -192,7 +205,7 @@ impl RunningIngester {
         let request = v1::AppendRequest {
             partition,
             batch: batch.encode(),
-            max_series: 0,
+            max_series,
             out_of_order_window_ms: WINDOW_MS,
             tenant: tenant().to_string(),
             ha_server,
@@ -202,8 +215,7 @@ impl RunningIngester {
         if response.not_leader.is_some() {
             return Err(Status::aborted("not the leader"));
         }
-        assert_eq!(response.refusals, []);
-        Ok(response.samples)
+        Ok(response)
     }
 
     pub async fn ship(&self) -> Result<Vec<String>, Status> {

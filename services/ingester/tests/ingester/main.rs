@@ -6,6 +6,7 @@
 mod common;
 mod ha_backlog;
 mod moves;
+mod series_limit;
 mod service;
 mod simulation;
 
