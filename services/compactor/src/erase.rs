@@ -14,13 +14,13 @@
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use varve_block::{BlockEntry, BlockError, BlockReader};
+use varve_block::{BlockEntry, BlockError, BlockReader, CompactTarget};
 use varve_bucket::catalog::{Cause, ListedDeletion, MAX_DELETIONS};
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::RollupNeeds;
 use varve_model::{Deletion, Error, ErrorKind, SeriesFilter, TenantId, TimeRange, TimeRanges};
 
-use crate::compaction::{OutputSpec, is_permanent, target_like};
+use crate::compaction::{Outcome, OutputSpec, is_permanent, target_like};
 use crate::plan::Job;
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor, rollups};
@@ -29,6 +29,8 @@ use crate::{CompactionSummary, Compactor, rollups};
 const CHECK_CONCURRENCY: usize = 4;
 /// Maximum number of blocks that one commit marks as free of deleted samples.
 const MAX_CLEAN_PER_COMMIT: usize = 256;
+/// Maximum number of attempts to remove days from a rollup while its raw blocks are being replaced.
+const MAX_COMMIT_ATTEMPTS: usize = 8;
 
 /// The result of checking a set of blocks against the pending deletions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -130,7 +132,7 @@ impl Compactor {
             }
         }
         for (block, impact) in dirty {
-            if let Err(error) = self.erase_from(tenant, block, impact, &newest, run).await {
+            if let Err(error) = self.erase_from(tenant, block, impact, run).await {
                 self.note_failure(tenant, &error, run);
                 first_error.get_or_insert(error);
             }
@@ -145,23 +147,29 @@ impl Compactor {
         tenant: &TenantId,
         block: BlockEntry,
         impact: DeletionImpact,
-        newest: &Snapshot,
         run: &mut TenantRun,
     ) -> Result<(), Error> {
-        let mut target = target_like(&block);
-        if block.resolution != 0 && has_raw(newest, &block).await? {
+        let newest = self.catalog.refresh(tenant).await?;
+        let (job, all) = (Job::rewrite(block.clone()), SeriesFilter::default());
+        let output = |target| OutputSpec { impact, ..OutputSpec::new(vec![target], &all) };
+        let is_done = if block.resolution != 0 && has_raw(&newest, &block).await? {
             // Rebuilding from raw samples is more exact than dropping windows from the rollup.
             // Remove the affected days from the rollup, so that they are rolled up again.
-            target.periods = unaffected_ranges(&block, newest);
-            if target.periods.is_empty() {
-                self.catalog.commit(tenant, Change::remove(Cause::Erase, [&block])).await?;
-                run.summary.replaced.push(block.id);
-                return Ok(());
-            }
-        }
-        let (job, all) = (Job::rewrite(block), SeriesFilter::default());
-        let output = OutputSpec { impact, ..OutputSpec::new(vec![target], &all) };
-        let is_done = self.compact_blocks(tenant, &job, output, run).await?;
+            let periods = unaffected_ranges(&block, &newest);
+            let rest = if periods.is_empty() {
+                Ok(Vec::new())
+            } else {
+                let target = CompactTarget { periods, ..target_like(&block) };
+                self.build_blocks(tenant, &job, output(target)).await?
+            };
+            let outcome = match rest {
+                Ok(rest) => self.remove_days(tenant, &block, rest, newest.raw_horizon()).await?,
+                Err(outcome) => outcome,
+            };
+            self.record_outcome(outcome, &job.blocks, run)
+        } else {
+            self.compact_blocks(tenant, &job, output(target_like(&block)), run).await?
+        };
         let superseded = || {
             Error::new(
                 ErrorKind::Unavailable,
@@ -169,6 +177,43 @@ impl Compactor {
             )
         };
         is_done.then_some(()).ok_or_else(superseded)
+    }
+
+    /// Replaces `rollup` with `rest`, which lacks days that must be rolled up again. `raw_horizon` is
+    /// the raw horizon that was used to select these days.
+    ///
+    /// # Errors
+    /// Fails if another compactor has removed raw samples since then, because the rollup may be the
+    /// only remaining copy of their days.
+    async fn remove_days(
+        &self,
+        tenant: &TenantId,
+        rollup: &BlockEntry,
+        rest: Vec<BlockEntry>,
+        raw_horizon: i64,
+    ) -> Result<Outcome, Error> {
+        for _ in 0..MAX_COMMIT_ATTEMPTS {
+            let newest = self.catalog.refresh(tenant).await?;
+            let listed = newest.blocks(rollup.range).await?;
+            if !listed.iter().any(|block| block.id == rollup.id) {
+                return Ok(Outcome::Conflict);
+            }
+            if newest.raw_horizon() > raw_horizon.max(rollup.range.start) {
+                break;
+            }
+            let raw = listed.iter().filter(|block| block.resolution == 0);
+            let change = Change::replace(Cause::Erase, rest.clone(), [rollup]).requiring(raw);
+            let outcome = self.commit_replacement(tenant, change).await?;
+            if !matches!(outcome, Outcome::Conflict) {
+                return Ok(outcome);
+            }
+        }
+        let text = format!(
+            "failed to erase deleted samples from rollup {}: another compactor has changed its raw \
+             blocks",
+            rollup.id
+        );
+        Err(Error::new(ErrorKind::Unavailable, text))
     }
 
     /// Returns whether it is time to rewrite `blocks` just to apply deletions. This is the case if

@@ -1,7 +1,7 @@
 //! Removes whole blocks from the catalog: blocks past the tenant's retention, and the oldest blocks
 //! when `compactor.max_bucket_size` is exceeded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
@@ -18,8 +18,15 @@ struct Candidate<'a> {
     size: u64,
     listed: BlockKey,
     range: TimeRange,
-    is_raw: bool,
+    resolution: i64,
     tenant: &'a TenantId,
+}
+
+impl<'a> Candidate<'a> {
+    /// Returns a key that is the same for all hash ranges of one period.
+    fn period(&self) -> (&'a TenantId, i64, i64) {
+        (self.tenant, self.resolution, self.range.end)
+    }
 }
 
 impl Compactor {
@@ -58,7 +65,7 @@ impl Compactor {
                     size: block.size(),
                     listed: BlockKey::from(&block),
                     range: block.range,
-                    is_raw: block.resolution == 0,
+                    resolution: block.resolution,
                     tenant,
                 });
             }
@@ -71,7 +78,10 @@ impl Compactor {
         };
         let count =
             all.iter().map(is_over_limit).take_while(|is_over_limit| *is_over_limit).count();
-        let (oldest, rest) = all.split_at(count);
+        // Remove whole periods. Otherwise queries would aggregate only some of their series.
+        let periods: HashSet<_> = all[..count].iter().map(Candidate::period).collect();
+        let (oldest, rest): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|block| periods.contains(&block.period()));
         for tenant in tenants {
             let is_of_tenant = |block: &&Candidate<'_>| block.tenant == tenant;
             let blocks: Vec<BlockKey> =
@@ -82,12 +92,12 @@ impl Compactor {
             let ids: Vec<Ulid> = blocks.iter().map(|block| block.id).collect();
             // If the removed raw blocks have rollups, record that raw samples have expired up to
             // the end of the last affected day. Queries then use the rollups for that whole day.
-            let rollups = rest.iter().filter(is_of_tenant).filter(|block| !block.is_raw);
+            let rollups = rest.iter().filter(is_of_tenant).filter(|block| block.resolution != 0);
             let rollups: TimeRanges = rollups.map(|block| block.range).collect();
             let raw = oldest
                 .iter()
                 .filter(is_of_tenant)
-                .filter(|b| b.is_raw && rollups.overlaps(b.range));
+                .filter(|b| b.resolution == 0 && rollups.overlaps(b.range));
             let raw_horizon = raw.map(|block| day_end(block.range.end)).max();
             let change = Change { raw_horizon, ..Change::remove(Cause::Retention, blocks) };
             self.catalog.commit(tenant, change).await?;

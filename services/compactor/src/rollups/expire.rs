@@ -82,11 +82,13 @@ impl Compactor {
         };
         let newest = self.catalog.refresh(tenant).await?;
         let blocks = newest.blocks(TimeRange::new(i64::MIN, ago(shortest_retention))).await?;
-        let is_hour = |b: &&BlockEntry| {
-            b.resolution == Resolution::Hour.ms() && b.quarantine_reason.is_none()
+        let hour_ranges = |is_quarantined: bool| -> TimeRanges {
+            let hours = blocks.iter().filter(|b| b.resolution == Resolution::Hour.ms());
+            let hours = hours.filter(|b| b.quarantine_reason.is_some() == is_quarantined);
+            hours.map(|b| whole_days(b.range)).collect()
         };
-        let hours: TimeRanges =
-            blocks.iter().filter(is_hour).map(|b| whole_days(b.range)).collect();
+        // A time range is covered only if the rollups of all its hash ranges are readable.
+        let hours = hour_ranges(false).without(&hour_ranges(true));
         let hours_from = retention.of_rollups(Resolution::Hour).map_or(i64::MIN, ago);
         // The time range that has no raw samples and must be covered by 1-hour rollups.
         let needed = TimeRanges::from(TimeRange::new(hours_from, newest.raw_horizon()));

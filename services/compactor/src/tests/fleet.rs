@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ownership::TAKEOVER_RUNS;
+use crate::plan::Job;
 
 const SERIES: u64 = 200;
 
@@ -47,6 +48,10 @@ impl Fixture {
 
 fn rollups() -> Retention {
     Retention { rollups_after: DAY_MS / 4, ..Retention::default() }
+}
+
+fn without_merges() -> Config {
+    Config { compaction_delay: HumanDuration::from_secs(100 * 86_400), ..Config::default() }
 }
 
 fn count(compactor: &Compactor, outcome: &str) -> u64 {
@@ -119,10 +124,7 @@ async fn day_with_more_than_64_blocks_and_a_gap_gets_complete_rollups() {
         fixture.ship_range(WINDOW_MS, hashes, &series).await;
     }
     let shipped = fixture.blocks().await.iter().map(|block| block.series).sum();
-    // Keep the raw blocks from being merged.
-    let compaction_delay = HumanDuration::from_secs(86_400);
-    let config = Config { compaction_delay, ..Config::default() };
-    let compactor = fixture.compactor_with("one", rollups(), config);
+    let compactor = fixture.compactor_with("one", rollups(), without_merges());
     compactor.compact(None, false).await.unwrap();
     assert_eq!(fixture.of_resolution(0).await.len(), 66);
     fixture.assert_rollups(shipped).await;
@@ -145,4 +147,67 @@ async fn failed_job_is_reported_and_blocks_neither_other_jobs_nor_rollups() {
     compactor.compact(None, false).await.unwrap();
     assert_eq!(fixture.of_resolution(0).await.len(), 4);
     assert_eq!((compactor.problems(), compactor.metrics.failed_jobs.get()), (Vec::new(), 0));
+}
+
+/// The owner of a rollup removes it in order to apply a deletion, and relies on the raw samples.
+#[tokio::test]
+async fn rollup_survives_deletion_while_another_compactor_expires_its_raw_samples() {
+    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+    fixture.ship_day(0, 1, HashRange::ALL.split(1)).await;
+    let retention = Retention { raw: 3 * DAY_MS, ..rollups() };
+    let other = fixture.compactor_with("other", retention.clone(), without_merges());
+    other.compact(None, false).await.unwrap();
+    fixture.clock.advance(Duration::from_secs(4 * 86_400));
+    fixture.delete("007", TimeRange::ALL).await;
+
+    let job = Job::rewrite(fixture.of_resolution(300_000).await.remove(0));
+    let mut members = (0..8).map(|index| Membership { index, count: 8 });
+    let membership = members.find(|member| member.distance(&tenant, &job) == 0).unwrap();
+    let config = Config { erase_delay: HumanDuration::default(), ..without_merges() };
+    let owner = fixture.member("owner", membership, retention, config);
+    let mut gate = fixture.store.hold_call("put anonymous/catalog/0000");
+    let erasing = tokio::spawn(async move { drop(owner.compact_share().await) });
+    gate.arrived().await;
+    other.compact(None, false).await.unwrap();
+    assert_eq!(fixture.of_resolution(0).await, []);
+    gate.open();
+    erasing.await.unwrap();
+
+    other.erase(&tenant).await.unwrap();
+    assert_eq!(fixture.deletions().await, 0);
+    assert_eq!(fixture.blocks().await.len(), 2);
+    fixture.assert_rollups(SERIES - 1).await;
+}
+
+#[tokio::test]
+async fn five_minute_rollups_stay_while_an_hour_rollup_of_one_range_is_quarantined() {
+    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+    fixture.ship_day(0, 2, HashRange::ALL.split(2)).await;
+    let (raw, five_minutes, hour) = (3 * DAY_MS, 6 * DAY_MS, 30 * DAY_MS);
+    let retention = Retention { raw, five_minutes, hour, ..rollups() };
+    let compactor = fixture.compactor_with("one", retention, fixture.config_for(3).await);
+    fixture.clock.advance(Duration::from_secs(4 * 86_400));
+    compactor.compact(None, false).await.unwrap();
+    let hours = fixture.of_resolution(3_600_000).await;
+    assert!(hours.len() > 1 && fixture.of_resolution(0).await.is_empty(), "{hours:?}");
+
+    let file = paths::block_file(&tenant, hours[0].id, "series.parquet");
+    fixture.catalog().bucket().delete(&file).await.unwrap();
+    fixture.catalog().quarantine(&tenant, &hours[0], "a file is missing").await.unwrap();
+    fixture.clock.advance(Duration::from_secs(3 * 86_400));
+    compactor.compact(None, false).await.unwrap();
+    let kept = fixture.of_resolution(300_000).await;
+    assert_eq!(kept.iter().map(|block| block.series).sum::<u64>(), SERIES);
+}
+
+#[tokio::test]
+async fn max_bucket_size_removes_all_hash_ranges_of_a_period_together() {
+    let fixture = Fixture::new();
+    fixture.ship_day(0, 2, HashRange::ALL.split(2)).await;
+    let blocks = fixture.of_resolution(0).await;
+    let max_bucket_size = ByteSize(blocks.iter().map(BlockEntry::size).sum::<u64>() - 1);
+    let config = Config { max_bucket_size, ..without_merges() };
+    let compactor = fixture.compactor_with("one", Retention::default(), config);
+    compactor.compact(None, false).await.unwrap();
+    assert_eq!(fixture.of_resolution(0).await, blocks[4..]);
 }
