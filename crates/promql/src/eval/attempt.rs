@@ -39,8 +39,8 @@ pub(crate) enum Restart {
     WithLabelHashes,
     /// An annotation contains a count that cannot be computed from the counts of single days.
     Unsplit,
-    /// The shards cannot produce the exact result or error. The value is the error that they
-    /// found, if any.
+    /// The shards cannot produce the exact result or error. The value is the PromQL error or the
+    /// exceeded memory limit that they reported, if any.
     Unsharded(Option<Error>),
 }
 
@@ -63,7 +63,10 @@ pub(super) async fn evaluate<'a>(
             Some(Restart::Unsplit) => strategy.split = false,
             Some(Restart::Unsharded(error)) => (strategy.sharder, shard_error) = (None, error),
             // If the query is too large for one piece, the shard's error is the more useful one.
-            None => return Err(shard_error.filter(|_| ctx.memory.is_exhausted()).unwrap_or(error)),
+            None if ctx.memory.is_exhausted() || error.kind.is_retryable() => {
+                return Err(shard_error.unwrap_or(error));
+            }
+            None => return Err(error),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{BoxStream, StreamExt};
-use varve_model::{Error, HashRange};
+use varve_model::{Error, ErrorKind, HashRange};
 
 use super::label_check::LabelCheck;
 use super::report::Report;
@@ -124,8 +124,7 @@ impl Coordinator {
         labels: &'a mut LabelCheck,
     ) -> BoxStream<'a, Result<ShardOutput, Error>> {
         let partial = move |output: Result<ShardOutput, Error>| {
-            // A limit that a shard exceeded would also be exceeded without shards.
-            let ShardOutput { data, reserved } = output.inspect_err(|_| ctx.memory.exhaust())?;
+            let ShardOutput { data, reserved } = output?;
             let mut input = &data[..];
             if !bool::decode(&mut input)? {
                 let error = Option::<String>::decode(&mut input)?.map(Error::execution);
@@ -170,8 +169,9 @@ pub(crate) fn aggregate<'a>(
         let Some(shards) = shards else { return Ok(None) };
         match coordinator.evaluate(ctx, &target, shards).await {
             // The query may have several errors, and only an evaluation in query order finds the
-            // error that Prometheus reports.
-            Err(error) if ctx.is_promql_error(&error) => {
+            // error that Prometheus reports. One piece may also need less memory, because each
+            // concurrent shard can hold the state of all groups.
+            Err(error) if error.kind == ErrorKind::Execution => {
                 Err(ctx.restart(Restart::Unsharded(Some(error))))
             }
             result => result.map(Some),

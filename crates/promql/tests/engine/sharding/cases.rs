@@ -148,6 +148,19 @@ fn duplicate_series_are_reported_if_the_query_fits_only_in_shards() {
 }
 
 #[test]
+fn query_that_fits_in_one_piece_succeeds_if_its_shards_need_more_memory() {
+    // Each shard has almost all groups, so the merged state and a shard's state are equally large.
+    let all = (0..400).map(|i| format!("m{{group=\"{}\", i=\"{i}\"}} {i}", i % 50));
+    let mut fleet = fleet(&all.collect::<Vec<_>>()).with_shards(2);
+    let query = Query::range("sum by (group) (m)", 0, 4 * MINUTE, 1000);
+    // The margin covers the batches in flight, whose number varies between runs.
+    let limit = fleet.with_shards(0).run(&query).peak_memory * 5 / 4;
+    assert!(fleet.run(&query).peak_memory > limit);
+    fleet.memory_limit = limit;
+    assert!(check(&fleet, &query).result.is_ok());
+}
+
+#[test]
 fn range_query_is_split_only_if_its_steps_are_independent() {
     let fleet = kubernetes().with_shards(6).with_split_interval(10 * MINUTE);
     for (text, pieces) in [
