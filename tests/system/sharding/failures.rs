@@ -33,6 +33,7 @@ fn shards_of_an_unhealthy_querier_are_evaluated_elsewhere() {
     [&*a, &*b, &*c].iter().for_each(|varve| varve.set_failpoints("query.before-shard=return"));
     let failed = query(a, "sum(load)", &[("partial_response", "true")]);
     assert!(failed.status == 503 && failed.body.contains("evaluate shard"), "{}", failed.body);
+    assert!(failed.body.contains("failpoint query.before-shard"), "{}", failed.body);
     [&*a, &*c].iter().for_each(|varve| varve.set_failpoints("query.before-shard=off"));
 
     b.set_failpoints("query.before-shard=pause");

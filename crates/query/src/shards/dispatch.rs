@@ -56,6 +56,7 @@ impl ShardedQuery {
             .boxed()
         };
         attempts.extend(untried.next().map(start));
+        let mut local_error = None;
         loop {
             let may_hedge = attempts.len() == 1 && untried.len() > 0;
             let finished = tokio::select! {
@@ -83,10 +84,15 @@ impl ShardedQuery {
                 (querier, Err(error)) => (querier, error),
             };
             self.placement.record_failure(&querier);
+            if querier == Address::Local {
+                local_error = Some(error.clone());
+            }
             if let Some(next) = untried.next() {
                 retries.with_label_values(&["failed"]).inc();
                 attempts.push(start(next));
             } else if attempts.is_empty() {
+                // Another querier may have been skipped, so its error may not name the cause.
+                let error = local_error.unwrap_or(error);
                 let text = format!("failed to evaluate shard {}: {error}", task.range);
                 return Err(Error::new(error.kind, text));
             }
