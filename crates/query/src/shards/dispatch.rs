@@ -123,6 +123,11 @@ impl ShardedQuery {
         let create = || Arc::new(Semaphore::new(self.service.slots_per_querier()));
         let slots = Arc::clone(self.slots.lock().entry(querier.clone()).or_insert_with(create));
         let _slot = slots.acquire().await;
+        // Each call encodes its own copy of the request, which can contain the operand of a join.
+        let copied = if *querier == Address::Local { 0 } else { task.request.len() };
+        let permits = copied.min(self.service.max_inflight_request_bytes());
+        let _permits = self.request_bytes.acquire_many(permits as u32).await;
+        let _copy = Reservation::new(budget, copied)?;
         let unavailable =
             |cause| Error::new(ErrorKind::Unavailable, format!("querier {querier} {cause}"));
         if self.placement.has_failed(querier) {

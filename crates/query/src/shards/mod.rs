@@ -81,6 +81,7 @@ impl ShardService {
             stored_until: AtomicI64::new(i64::MIN),
             leaders: Mutex::default(),
             slots: Mutex::default(),
+            request_bytes: Semaphore::new(self.max_inflight_request_bytes()),
             slowest: Mutex::default(),
         };
         Some(Arc::new(QuerySharder(Arc::new(query))))
@@ -100,6 +101,8 @@ struct ShardedQuery {
     leaders: Mutex<Arc<Leaders>>,
     /// The limit on the query's concurrent shards, for each querier.
     slots: Mutex<HashMap<Address, Arc<Semaphore>>>,
+    /// The limit on the total size of the requests that are in flight to other processes.
+    request_bytes: Semaphore,
     /// The longest time that a successful shard has taken.
     slowest: Mutex<Option<Duration>>,
 }

@@ -14,6 +14,8 @@ use crate::source::SERIES_BYTES;
 
 /// Divisor applied to the query's memory limit to get the maximum size of a shard.
 const SHARD_BUDGET_DIVISOR: u64 = 8;
+/// Divisor applied to the query's memory limit to get the maximum size of its requests in flight.
+const REQUESTS_BUDGET_DIVISOR: u64 = 4;
 /// Divisor applied to the shard size to get the size from which several queriers share a query.
 const DISTRIBUTION_THRESHOLD_DIVISOR: u64 = 4;
 /// Divisor applied to the shard size to get the smallest size that is worth a call.
@@ -31,6 +33,13 @@ impl ShardService {
     fn shard_size(&self) -> u64 {
         let limit = self.reader.config.max_memory_per_query.0 / SHARD_BUDGET_DIVISOR;
         self.config.shard_size.0.min(limit).max(1)
+    }
+
+    /// Returns the maximum total size of one query's requests in flight, in bytes. A larger request
+    /// is sent alone.
+    pub(super) fn max_inflight_request_bytes(&self) -> usize {
+        let limit = self.reader.config.max_memory_per_query.0 / REQUESTS_BUDGET_DIVISOR;
+        limit.clamp(1, u32::MAX.into()) as usize
     }
 
     /// Returns the number of shards of one query that one querier evaluates at a time. Each shard
