@@ -129,6 +129,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "setup_cpu_seconds": setup.as_secs_f64(),
         "request_seconds_p50": quantile(0.5),
         "request_seconds_p99": quantile(0.99),
+        "request_seconds_max": quantile(1.0),
         "first_ms": first_ms,
     });
     writeln!(io::stdout(), "{line}")?;
