@@ -468,7 +468,7 @@ pub trait Querier: Send + Sync {
     ///
     /// With several partitions, series counts are summed, but each partition contributes only its
     /// top 1,000 names. Counts of distinct values and label pairs are the maximum over the
-    /// partitions.
+    /// partitions. After a split, a moved series counts once in the total and for its metric name.
     async fn cardinality(
         &self,
         tenant: TenantId,

@@ -98,7 +98,7 @@ pub struct CompactTarget {
 /// * 64 MiB of encoded samples, unless a few series are larger than that.
 /// * The footers of each source, the pages that its last batch was read from, and the labels of one
 ///   row group (at most 262,144 series).
-/// * The shared timestamps of the sources, up to 256 MiB.
+/// * The shared timestamps of the sources, up to 256 MiB per kind of file.
 /// * The `BlockWriter` state of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
 ///
 /// # Errors
