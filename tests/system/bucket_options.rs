@@ -147,6 +147,12 @@ fn read_only_bucket_is_reported_as_one_problem() {
     let mut all = [("a", writer_roles), ("b", writer_roles), ("c", "distributor,querier")].map(new);
     all.iter_mut().for_each(Varve::launch);
     all.iter_mut().for_each(Varve::wait_until_ready);
+    // A pending change of the cluster table would fail too, and replace the expected error.
+    wait_for("both ingesters host partitions", WAIT_TIMEOUT, || {
+        let status = varve_tests::varve::status(&all[2])?;
+        let hosts = status.nodes.iter().filter(|node| !node.partitions.is_empty());
+        (hosts.count() == 2 && status.moving == 0).then_some(())
+    });
     let status = || all[2].cluster(&["status"]).unwrap_or_default();
     let reports_bucket = || status().contains("gs://away");
     wait_for("no bucket problem is reported", WAIT_TIMEOUT, || (!reports_bucket()).then_some(()));
