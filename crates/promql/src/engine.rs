@@ -109,7 +109,7 @@ pub struct Query {
     /// The subexpression to evaluate instead of the whole query, if any.
     pub subexpr: Option<Subexpr>,
     /// Whether the statistics of a query that is split by day must count each series once, which
-    /// requires an additional read. Otherwise, a series may be counted once for each piece.
+    /// requires an additional read. Otherwise, a series may be counted once for each day.
     pub exact_series_count: bool,
 }
 

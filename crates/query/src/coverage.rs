@@ -38,7 +38,7 @@ pub struct Coverage {
     pub resolutions: Resolutions,
     /// Number of steps served from the results cache, if any.
     pub cached_steps: Option<u64>,
-    /// Number of shards that were evaluated, or 0 if the query ran in one piece.
+    /// Number of shards that were evaluated, or 0 if the query was not sharded.
     pub shards: u64,
     /// Number of times that the read was repeated with a newer catalog version, because a head had
     /// already dropped samples that the pinned version did not contain.

@@ -8,10 +8,10 @@ use tokio::sync::OwnedMutexGuard;
 use ulid::Ulid;
 use varve_model::TenantId;
 
-/// What earlier runs have found out about each day, by the day's end time.
+/// The results of earlier runs for each day, by the day's end time.
 pub(crate) type DayStates = HashMap<i64, DayState>;
 
-/// What earlier runs have found out about one day. The state is dropped when `hash` changes.
+/// The results of earlier runs for one day. The state is dropped when `hash` changes.
 #[derive(Default)]
 pub(crate) struct DayState {
     /// A hash of the day's catalog entries and its retention filter.

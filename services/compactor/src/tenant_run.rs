@@ -8,7 +8,7 @@ use crate::health::FailedJobs;
 use crate::plan::Job;
 use crate::{CompactionSummary, Compactor};
 
-/// What started a run, which determines the jobs that it executes.
+/// The cause of a run, which determines the jobs that the run executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
     /// `compactor.interval` has passed. The run executes this compactor's share of the jobs.

@@ -19,7 +19,7 @@ use crate::value::QueryValue;
 /// The way in which one attempt evaluates a query.
 #[derive(Clone, Default)]
 pub(super) struct Strategy {
-    /// The scheduler of shards, or `None` to evaluate the query in one piece.
+    /// The scheduler of shards, or `None` to evaluate the query without shards.
     pub(super) sharder: Option<Arc<dyn Sharder>>,
     /// Whether a range query may be split by day.
     pub(super) split: bool,
@@ -62,7 +62,7 @@ pub(super) async fn evaluate<'a>(
             Some(Restart::WithLabelHashes) => strategy.hash_labels = true,
             Some(Restart::Unsplit) => strategy.split = false,
             Some(Restart::Unsharded(error)) => (strategy.sharder, shard_error) = (None, error),
-            // If the query is too large for one piece, the shard's error is the more useful one.
+            // If the query is too large without shards, the shard's error is the more useful one.
             None if ctx.memory.is_exhausted() || error.kind.is_retryable() => {
                 return Err(shard_error.unwrap_or(error));
             }

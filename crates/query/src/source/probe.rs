@@ -1,4 +1,4 @@
-//! Probes: reads with a size limit, which show whether a query is small enough to run in one piece.
+//! Probes: reads with a size limit, which show whether a query needs shards.
 //!
 //! An estimate would add a round trip to every query. A probe instead performs the real read, and
 //! keeps the result for the engine's select. Only a query that exceeds the limit repeats work.

@@ -169,8 +169,8 @@ pub(crate) fn aggregate<'a>(
         let Some(shards) = shards else { return Ok(None) };
         match coordinator.evaluate(ctx, &target, shards).await {
             // The query may have several errors, and only an evaluation in query order finds the
-            // error that Prometheus reports. One piece may also need less memory, because each
-            // concurrent shard can hold the state of all groups.
+            // error that Prometheus reports. An unsharded query may also need less memory, because
+            // each concurrent shard can hold the state of all groups.
             Err(error) if error.kind == ErrorKind::Execution => {
                 Err(ctx.restart(Restart::Unsharded(Some(error))))
             }

@@ -1,8 +1,8 @@
-//! Splits a long range query into pieces of whole days.
+//! Splits a long range query into fragments of whole days.
 //!
-//! Each piece is an ordinary range query. Except for the first piece, it starts one step early and
-//! that step is discarded. Its remaining steps then have the same values and sample counts as in the
-//! whole query, because only the first step of a query is treated specially.
+//! Each fragment is an ordinary range query. Except for the first fragment, it starts one step
+//! early and that step is discarded. Its remaining steps then have the same values and sample
+//! counts as in the whole query, because only the first step of a query is treated specially.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,15 +34,15 @@ pub(crate) struct Days<'a> {
     sharder: &'a Arc<dyn Sharder>,
     /// The index of the first step of each day that has steps.
     starts: Vec<usize>,
-    /// Minimum number of days in a piece.
+    /// Minimum number of days in a fragment.
     min_days: usize,
 }
 
-/// A range query that is divided into at least two pieces.
+/// A range query that is divided into at least two fragments.
 pub(crate) struct Split<'a> {
     days: Days<'a>,
-    /// The steps of each piece.
-    pieces: Vec<Range<usize>>,
+    /// The steps of each fragment.
+    fragments: Vec<Range<usize>>,
     shards: ShardPlan,
 }
 
@@ -58,26 +58,27 @@ impl<'a> Days<'a> {
         if length <= day || !expr.is_stepwise() || !has_independent_steps(ctx, plan) {
             return None;
         }
-        // Consecutive pieces read overlapping time ranges. The overlap is at most half of a piece.
+        // Consecutive fragments read overlapping time ranges. The overlap is at most half of a
+        // fragment.
         let ranges = plan.leaves().into_iter().map(|leaf| leaf.selection.range);
         let longest = ranges.map(|range| range.end.saturating_sub(range.start)).max()?;
         let overlap = longest.saturating_sub(length).saturating_add(grid.step);
         let min_days = usize::try_from(overlap.saturating_mul(2) / DAY_MS).ok()?.saturating_add(1);
-        // Days are left-open, like blocks. The first piece needs two steps to be a range query.
+        // Days are left-open, like blocks. The first fragment needs two steps to be a range query.
         let day_of = |step: usize| grid.time(step).saturating_sub(1).div_euclid(day);
         let later = (2..grid.steps).filter(|step| day_of(*step) != day_of(step - 1));
         let starts: Vec<usize> = [0].into_iter().chain(later).collect();
         (starts.len() > min_days).then_some(Self { query, expr, plan, sharder, starts, min_days })
     }
 
-    /// Groups the days into about as many pieces as `shards` requests. Returns `None` if there is
-    /// only one piece.
+    /// Groups the days into about as many fragments as `shards` requests. Returns `None` if there
+    /// is only one fragment.
     pub(crate) fn split(self, shards: ShardPlan) -> Option<Split<'a>> {
-        let days_per_piece = (self.starts.len() / shards.shards.max(1)).max(self.min_days);
-        let starts = self.starts.iter().copied().step_by(days_per_piece);
+        let days_per_fragment = (self.starts.len() / shards.shards.max(1)).max(self.min_days);
+        let starts = self.starts.iter().copied().step_by(days_per_fragment);
         let ends = starts.clone().skip(1).chain([self.plan.root.grid.steps]);
-        let pieces: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
-        (pieces.len() > 1).then_some(Split { days: self, pieces, shards })
+        let fragments: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+        (fragments.len() > 1).then_some(Split { days: self, fragments, shards })
     }
 
     /// Returns the query that evaluates the given steps and the step before them.
@@ -89,7 +90,7 @@ impl<'a> Days<'a> {
     }
 }
 
-/// Returns whether no operator of a stepwise expression looks at all steps at once.
+/// Returns whether no operator of a stepwise expression depends on all steps at once.
 fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
     // If only some series of a group are marked for name removal, the last step decides.
     let is_delayed = ctx.options.delayed_name_removal;
@@ -101,7 +102,7 @@ fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
         _ => true,
     };
     let has_or = plan.nodes.iter().any(|node| node.operator == BinaryOp::Or.as_str());
-    // A subquery must have several steps in every piece, or it would become an instant query.
+    // A subquery must have several steps in every fragment, or it would become an instant query.
     let has_dense_subqueries = plan.scopes.iter().all(|scope| match scope.kind {
         ScopeKind::Subquery { range, .. } => range / 2 >= scope.grid.step,
         ScopeKind::Query | ScopeKind::Once => true,
@@ -112,7 +113,7 @@ fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
 }
 
 impl Split<'_> {
-    /// Evaluates the pieces and concatenates their results.
+    /// Evaluates the fragments and concatenates their results.
     pub(crate) async fn evaluate(
         self,
         env: &Environment<'_>,
@@ -121,11 +122,11 @@ impl Split<'_> {
         let Days { query, plan, .. } = self.days;
         let guard = ctx.reserve(0, 0)?;
         let mut all = Concatenation { plan, series: LabelMap::default(), series_read: 0, guard };
-        match self.shards.shards > self.pieces.len() && !plan.shardable().is_empty() {
-            true => self.shard_each_piece(env, ctx, &mut all).await?,
-            false => self.dispatch_pieces(ctx, &mut all).await?,
+        match self.shards.shards > self.fragments.len() && !plan.shardable().is_empty() {
+            true => self.shard_each_fragment(env, ctx, &mut all).await?,
+            false => self.dispatch_fragments(ctx, &mut all).await?,
         }
-        // A series was counted once for each piece that read it.
+        // A series was counted once for each fragment that read it.
         let Concatenation { series, mut series_read, guard: _guard, .. } = all;
         if query.exact_series_count || (1..series_read).contains(&query.limits.series) {
             let leaves = plan.leaves().into_iter();
@@ -136,17 +137,18 @@ impl Split<'_> {
         result::matrix(ctx, series.into_values().collect()).await
     }
 
-    /// Coordinates the pieces one after another, and shards their aggregations by hash range.
-    async fn shard_each_piece(
+    /// Coordinates the fragments one after another, and shards their aggregations by hash range.
+    async fn shard_each_fragment(
         &self,
         env: &Environment<'_>,
         ctx: &Context<'_>,
         all: &mut Concatenation<'_>,
     ) -> Result<(), Error> {
-        for steps in &self.pieces {
+        for steps in &self.fragments {
             let (query, sharder) = (self.days.query_for(steps), Arc::clone(self.days.sharder));
             let strategy = Strategy { sharder: Some(sharder), ..Strategy::default() };
-            let (series, effects) = evaluate_piece(env, &query, self.days.expr, strategy).await?;
+            let (series, effects) =
+                evaluate_fragment(env, &query, self.days.expr, strategy).await?;
             all.add_effects(ctx, steps, effects)?;
             for one in series {
                 all.add_series(ctx, steps, &one)?;
@@ -155,14 +157,14 @@ impl Split<'_> {
         Ok(())
     }
 
-    /// Runs each piece as one shard.
-    async fn dispatch_pieces(
+    /// Runs each fragment as one shard.
+    async fn dispatch_fragments(
         &self,
         ctx: &Context<'_>,
         all: &mut Concatenation<'_>,
     ) -> Result<(), Error> {
         let (mut tasks, mut grids) = (Vec::new(), Vec::new());
-        for steps in &self.pieces {
+        for steps in &self.fragments {
             let query = self.days.query_for(steps);
             let plan = plan(ctx.options, &query, self.days.expr)?;
             let selections = plan.leaves().into_iter().map(|leaf| leaf.selection).collect();
@@ -173,7 +175,7 @@ impl Split<'_> {
         }
         let tasks = (tasks, self.shards.concurrency);
         let mut outputs = dispatch(ctx, self.days.plan.root.id, self.days.sharder, tasks);
-        for (steps, grid) in self.pieces.iter().zip(grids) {
+        for (steps, grid) in self.fragments.iter().zip(grids) {
             let output = outputs.next().await.ok_or_else(malformed)??;
             let mut input = &output.data[..];
             all.add_effects(ctx, steps, Codec::decode(&mut input)?)?;
@@ -186,11 +188,11 @@ impl Split<'_> {
     }
 }
 
-/// The report and the sample counts of a piece.
+/// The report and the sample counts of a fragment.
 type Effects = (Report, Counts);
 
-/// Evaluates a piece in this process.
-fn evaluate_piece<'a>(
+/// Evaluates a fragment in this process.
+fn evaluate_fragment<'a>(
     env: &'a Environment<'a>,
     query: &'a Query,
     expr: &'a Expr,
@@ -205,13 +207,13 @@ fn evaluate_piece<'a>(
     .boxed()
 }
 
-/// Evaluates a piece for a coordinator and returns the encoded output.
+/// Evaluates a fragment for a coordinator and returns the encoded output.
 pub(super) async fn encode(
     env: &Environment<'_>,
     query: &Query,
     expr: &Expr,
 ) -> Result<Vec<u8>, Error> {
-    let (series, effects) = evaluate_piece(env, query, expr, Strategy::default()).await?;
+    let (series, effects) = evaluate_fragment(env, query, expr, Strategy::default()).await?;
     let grid = Grid::range(query.start_ms, query.end_ms, query.step_ms);
     let mut out = Vec::new();
     (effects, series.len()).encode(&mut out);
@@ -222,30 +224,32 @@ pub(super) async fn encode(
     Ok(out)
 }
 
-/// The result of the pieces so far.
+/// The result of the fragments so far.
 struct Concatenation<'a> {
     plan: &'a Plan,
     series: LabelMap<Series>,
-    /// The sum of the numbers of series that the pieces read.
+    /// The sum of the numbers of series that the fragments read.
     series_read: u64,
     guard: MemoryGuard,
 }
 
 impl Concatenation<'_> {
-    /// Adds the side effects of the piece with the given steps to the query.
+    /// Adds the side effects of the fragment with the given steps to the query.
     fn add_effects(
         &mut self,
         ctx: &Context<'_>,
         steps: &Range<usize>,
-        (report, piece): Effects,
+        (report, fragment): Effects,
     ) -> Result<(), Error> {
         if report.annotations.iter().any(Annotation::has_count) {
             return Err(ctx.restart(Restart::Unsplit));
         }
         report.add_to(ctx, false);
-        self.series_read += piece.series;
+        self.series_read += fragment.series;
         let mut counts = Counts::new(self.plan.root.grid.steps);
-        for (to, from) in [(&mut counts.touched, &piece.touched), (&mut counts.read, &piece.read)] {
+        for (to, from) in
+            [(&mut counts.touched, &fragment.touched), (&mut counts.read, &fragment.read)]
+        {
             let extra_steps = from.len().checked_sub(steps.len()).ok_or_else(malformed)?;
             to[steps.clone()].copy_from_slice(&from[extra_steps..]);
         }
@@ -257,23 +261,23 @@ impl Concatenation<'_> {
         &mut self,
         ctx: &Context<'_>,
         steps: &Range<usize>,
-        piece: &Series,
+        fragment: &Series,
     ) -> Result<(), Error> {
         fn append<C: Column>(to: &mut C, from: &C, start_ms: i64) {
             let times = from.times();
             to.append(from, times.partition_point(|time| *time < start_ms)..times.len());
         }
         ctx.check()?;
-        let is_new = !self.series.contains_key(&piece.labels);
-        let bytes = piece.memory() - if is_new { 0 } else { piece.labels.memory() };
-        let mut guard = ctx.reserve(bytes, piece.len() as u64)?;
+        let is_new = !self.series.contains_key(&fragment.labels);
+        let bytes = fragment.memory() - if is_new { 0 } else { fragment.labels.memory() };
+        let mut guard = ctx.reserve(bytes, fragment.len() as u64)?;
         guard.assign(self.plan.root.id);
         self.guard.merge(guard);
-        let new = || Series { labels: piece.labels.clone(), ..Series::default() };
-        let series = self.series.entry(piece.labels.clone()).or_insert_with(new);
+        let new = || Series { labels: fragment.labels.clone(), ..Series::default() };
+        let series = self.series.entry(fragment.labels.clone()).or_insert_with(new);
         let start_ms = self.plan.root.grid.time(steps.start);
-        append(&mut series.floats, &piece.floats, start_ms);
-        append(&mut series.histograms, &piece.histograms, start_ms);
+        append(&mut series.floats, &fragment.floats, start_ms);
+        append(&mut series.histograms, &fragment.histograms, start_ms);
         Ok(())
     }
 }

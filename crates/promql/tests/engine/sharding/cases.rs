@@ -148,7 +148,7 @@ fn duplicate_series_are_reported_if_the_query_fits_only_in_shards() {
 }
 
 #[test]
-fn query_that_fits_in_one_piece_succeeds_if_its_shards_need_more_memory() {
+fn query_that_fits_unsharded_succeeds_if_its_shards_need_more_memory() {
     // Each shard has almost all groups, so the merged state and a shard's state are equally large.
     let all = (0..400).map(|i| format!("m{{group=\"{}\", i=\"{i}\"}} {i}", i % 50));
     let mut fleet = fleet(&all.collect::<Vec<_>>()).with_shards(2);
@@ -163,7 +163,7 @@ fn query_that_fits_in_one_piece_succeeds_if_its_shards_need_more_memory() {
 #[test]
 fn range_query_is_split_only_if_its_steps_are_independent() {
     let fleet = kubernetes().with_shards(6).with_split_interval(10 * MINUTE);
-    for (text, pieces) in [
+    for (text, fragments) in [
         ("quantile(0.5, cpu_total) / on () group_left () count(owner)", 6),
         ("scalar(owner{pod=\"p1\"}) + time()", 6),
         ("sort(native)", 6),
@@ -173,7 +173,7 @@ fn range_query_is_split_only_if_its_steps_are_independent() {
         ("quantile(time() / 600, cpu_total)", 0),
         ("rate(cpu_total[7d])", 0),
     ] {
-        assert_eq!(check(&fleet, &range(text)).tasks, vec![HashRange::ALL; pieces], "{text}");
+        assert_eq!(check(&fleet, &range(text)).tasks, vec![HashRange::ALL; fragments], "{text}");
     }
     let run = check(&fleet.with_shards(8), &range("sum(cpu_total)"));
     assert_eq!((run.tasks.len(), run.read_by_coordinator.len()), (6 * 8, 0));
@@ -246,6 +246,6 @@ fn memory_of_a_sharded_aggregation_does_not_grow_with_its_input() {
         run.peak_memory
     };
     let (whole, sharded, larger) = (peak(500, 0), peak(500, 8), peak(2000, 32));
-    assert!(sharded < whole / 20, "{sharded} bytes in shards, {whole} bytes in one piece");
+    assert!(sharded < whole / 20, "{sharded} bytes in shards, {whole} bytes without shards");
     assert!(larger < sharded * 3 / 2, "{larger} bytes for four times the series, {sharded} before");
 }

@@ -1,4 +1,4 @@
-//! Compares the result of a sharded query with the result of the same query in one piece.
+//! Compares the result of a sharded query with the result of the same query without shards.
 
 use varve_model::{Counts, Error, Histogram, Labels};
 use varve_promql::engine::Query;
@@ -88,7 +88,7 @@ pub(super) fn difference(
 pub(super) fn check(fleet: &Fleet, query: &Query) -> Run {
     let query = Query { exact_series_count: true, ..query.clone() };
     let (expected, actual) = (fleet.with_shards(0).run(&query), fleet.run(&query));
-    // A join in one piece orders its result by match group.
+    // An unsharded join orders its result by match group.
     let is_ordered = !query.text.contains("group_");
     if let Some(difference) = difference(&expected.result, &actual.result, is_ordered) {
         panic!("{} with {} shards: {difference}", query.text, fleet.shards);

@@ -1,4 +1,4 @@
-//! An in-memory stand-in for a set of queriers, which divides every query into a fixed number of
+//! An in-memory fake of a set of queriers, which divides every query into a fixed number of
 //! shards.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -134,7 +134,7 @@ fn fleet(descriptions: &[String], delayed_name_removal: bool) -> Fleet {
     Fleet::new(&engine(delayed_name_removal), series(&descriptions))
 }
 
-/// Returns whether the result can depend on ties that a join in one piece breaks by match group.
+/// Returns whether the result can depend on ties that an unsharded join breaks by match group.
 fn has_ties_after_join(text: &str) -> bool {
     text.contains("group_") && (text.starts_with("topk") || text.starts_with("bottomk"))
 }
