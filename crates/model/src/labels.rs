@@ -12,6 +12,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 /// The name of the label that holds the metric name.
 pub const METRIC_NAME: &str = "__name__";
 
@@ -364,6 +366,20 @@ impl fmt::Display for Labels {
             write!(f, "={value:?}")?;
         }
         f.write_str("}")
+    }
+}
+
+/// Serializes the bytes from [`Labels::as_bytes`].
+impl Serialize for Labels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.as_bytes())
+    }
+}
+
+/// Validates the bytes with [`Labels::from_bytes`]. The format must support borrowed bytes.
+impl<'de> Deserialize<'de> for Labels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::from_bytes(<&[u8]>::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 

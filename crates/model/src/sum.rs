@@ -1,9 +1,11 @@
 //! Compensated floating-point summation.
 
+use serde::{Deserialize, Serialize};
+
 /// A running sum using Kahan summation with Neumaier's improvement.
 ///
 /// It follows Prometheus' `util/kahansum`, so the results are bit-identical.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Sum {
     /// The uncompensated sum.
     pub sum: f64,

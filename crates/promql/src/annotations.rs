@@ -7,14 +7,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use varve_model::Error;
+use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolution;
 
 use crate::ast::Span;
-use crate::codec::{Codec, enum_codec, struct_codec};
 
 /// The severity of an annotation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Severity {
     /// The result is probably wrong.
     Warning,
@@ -23,7 +22,7 @@ pub enum Severity {
 }
 
 /// A warning or info annotation.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Annotation {
     severity: Severity,
     text: String,
@@ -34,39 +33,16 @@ pub struct Annotation {
 }
 
 /// Details that an annotation accumulates across all steps.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum AnnotationDetail {
     None,
     Monotonicity(Monotonicity),
     Overlaps(u64),
 }
 
-enum_codec!(Severity { Warning, Info });
-struct_codec!(Annotation { severity, text, span, emitted_by, detail });
-struct_codec!(Monotonicity { min_time, max_time, min_bucket, max_bucket, max_diff, count });
-
-impl Codec for AnnotationDetail {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let details = match self {
-            Self::None => (None, None),
-            Self::Monotonicity(monotonicity) => (Some(*monotonicity), None),
-            Self::Overlaps(count) => (None, Some(*count)),
-        };
-        details.encode(out);
-    }
-
-    fn decode(input: &mut &[u8]) -> Result<Self, Error> {
-        Ok(match <(Option<Monotonicity>, Option<u64>)>::decode(input)? {
-            (Some(monotonicity), _) => Self::Monotonicity(monotonicity),
-            (None, Some(count)) => Self::Overlaps(count),
-            (None, None) => Self::None,
-        })
-    }
-}
-
 /// A summary of the corrections made to classic histograms whose cumulative bucket counts decreased
 /// from one bucket to the next.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Monotonicity {
     /// Time of the first correction, in milliseconds since the epoch.
     pub min_time: i64,

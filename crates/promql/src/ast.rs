@@ -4,12 +4,13 @@
 //! positions. Nothing is evaluated at this stage. Duration expressions are resolved by the planner,
 //! which knows the start, end and step of the query.
 
+use serde::{Deserialize, Serialize};
 use varve_model::Matcher;
 
 use crate::names::Names;
 
 /// A byte range `[start, end)` in the query text.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Span {
     /// Offset of the first byte.
     pub start: u32,

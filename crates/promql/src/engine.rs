@@ -13,6 +13,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures::future::{self, Either};
 use futures::task::AtomicWaker;
+use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind};
 
@@ -84,7 +85,7 @@ impl EngineOptions {
 }
 
 /// An instant or range query.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Query {
     /// The PromQL expression.
     pub text: String,
@@ -107,15 +108,17 @@ pub struct Query {
     /// Whether to profile each plan node and return the costs in [`QueryOutput::plan`].
     pub analyze: bool,
     /// The subexpression to evaluate instead of the whole query, if any.
+    #[serde(skip)]
     pub subexpr: Option<Subexpr>,
     /// Whether the statistics of a query that is split by day must count each series once, which
     /// requires an additional read. Otherwise, a series may be counted once for each day.
+    #[serde(skip)]
     pub exact_series_count: bool,
 }
 
 /// Limits on the series and samples that a query may read. Both are counted in the same way as in
 /// `QueryStats`. 0 means no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadLimits {
     /// Maximum number of series, summed over all selectors.
     pub series: u64,

@@ -1,5 +1,6 @@
 //! The query plan as shown to users, with the estimated and measured cost of each node.
 
+use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolutions;
 
 use crate::ast::Span;
@@ -33,7 +34,7 @@ pub struct PlanNode {
 }
 
 /// The cost of a plan node.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cost {
     /// Number of series. For a selector, these are the series read. For other nodes, these are the
     /// series produced. The estimated value is an upper bound.

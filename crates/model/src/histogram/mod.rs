@@ -4,6 +4,8 @@
 //! bucket. Integer counts are absolute. The delta encoding of the wire formats is applied only when
 //! encoding and decoding.
 
+use serde::{Deserialize, Serialize};
+
 mod buckets;
 mod compare;
 
@@ -20,7 +22,7 @@ pub const MAX_EXPONENTIAL_SCHEMA: i32 = 8;
 pub const MAX_ACCEPTED_SCHEMA: i32 = 52;
 
 /// A run of consecutive populated buckets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Span {
     /// The gap after the previous span or, for the first span, the index of its first bucket. Only
     /// the first span may have a negative offset.
@@ -30,7 +32,7 @@ pub struct Span {
 }
 
 /// A hint about whether a counter reset occurred before a histogram sample.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ResetHint {
     /// A reset must be detected by comparing with the previous sample.
@@ -45,7 +47,7 @@ pub enum ResetHint {
 }
 
 /// The counts of a histogram, as integers or floats depending on how they were sent.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Counts {
     /// Absolute integer counts.
     Int {
@@ -72,7 +74,7 @@ pub enum Counts {
 }
 
 /// A native histogram.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Histogram {
     /// The bucket schema. For schemas −4 to 8, the bucket bounds are powers of 2^(2^−schema). For
     /// schema −53, `custom_bounds` specifies the bounds.

@@ -2,11 +2,15 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::RollupNeeds;
 use crate::TimeRange;
 
 /// The time resolution of stored data. Finer resolutions sort first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub enum Resolution {
     /// Raw samples.
     #[default]
@@ -53,7 +57,7 @@ impl Resolution {
 }
 
 /// A set of resolutions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolutions(u8);
 
 impl Resolutions {

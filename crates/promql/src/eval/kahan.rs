@@ -2,10 +2,11 @@
 
 pub(crate) use varve_model::Sum;
 
-use crate::codec::{Codec, struct_codec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// An accumulator that consumes one number at a time.
-pub(crate) trait Accumulator: Codec + Copy + Send + Sync {
+pub(crate) trait Accumulator: Serialize + DeserializeOwned + Copy + Send + Sync {
     /// Creates an accumulator from its first number.
     fn new(first: f64) -> Self;
     /// Adds a number.
@@ -38,14 +39,12 @@ impl Accumulator for Sum {
 
 /// A running mean. It uses a sum and a count until the sum overflows, and then switches to an
 /// incremental mean.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Mean {
     sum: Sum,
     count: f64,
     incremental: bool,
 }
-
-struct_codec!(Mean { sum, count, incremental });
 
 impl Accumulator for Mean {
     fn new(first: f64) -> Self {

@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use serde::{Deserialize, Serialize};
 use varve_model::{Counts as Buckets, Error, Histogram};
 
 use super::context::{Context, MemoryGuard};
@@ -12,7 +13,7 @@ use super::row::{Row, is_absent};
 use crate::plan::{Grid, Scope, ScopeId, ScopeKind};
 
 /// The sample counts for each step of one grid (a sequence of evaluation times).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Counts {
     /// Number of samples that each step uses.
     pub(crate) touched: Vec<u64>,

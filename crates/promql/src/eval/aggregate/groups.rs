@@ -2,11 +2,11 @@
 
 use std::future::ready;
 
+use serde::{Deserialize, Serialize};
 use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 
 use super::super::context::Context;
 use super::super::row::Row;
-use crate::codec::struct_codec;
 use crate::order::sorted;
 use crate::plan::Aggregation;
 
@@ -20,6 +20,7 @@ pub(super) struct Groups<'a> {
 }
 
 /// An aggregation group.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Group {
     labels: Labels,
     /// The last step at which the group has a sample.
@@ -28,8 +29,6 @@ pub(super) struct Group {
     /// name is marked in any series that has a sample at the step `last`.
     drop_name: bool,
 }
-
-struct_codec!(Group { labels, last, drop_name });
 
 impl<'a> Groups<'a> {
     pub(super) fn new(aggregation: &'a Aggregation) -> Self {

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use varve_model::{Histogram, ResetHint};
 
 use super::{FloatHistogram, IncompatibleSchemas};
 use crate::annotations::{Annotation, HistogramOperation};
 use crate::ast::Span;
-use crate::codec::struct_codec;
 
 /// A running sum or average of histograms.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Total {
     value: FloatHistogram,
     average: bool,
@@ -26,19 +27,6 @@ pub(crate) struct Total {
     has_mixed_schemas: bool,
     has_mixed_thresholds: bool,
 }
-
-struct_codec!(Total {
-    value,
-    average,
-    count,
-    incremental,
-    failed,
-    reconciled,
-    reset_seen,
-    no_reset_seen,
-    has_mixed_schemas,
-    has_mixed_thresholds
-});
 
 impl Total {
     /// Creates a running sum or average that starts with the histogram `h`.

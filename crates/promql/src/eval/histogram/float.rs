@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use varve_model::{
     CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, Span, bucket_indices, coarser_bucket,
     spans_from_indices,
 };
 
-use crate::codec::struct_codec;
 use crate::eval::kahan::Sum;
 
 /// Pairs of bucket index and count, sorted by index. May include empty buckets.
 pub(crate) type Buckets = Vec<(i32, Sum)>;
 
 /// A histogram whose counts and sum are floats with Kahan compensation terms.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct FloatHistogram {
     pub(crate) schema: i32,
     pub(crate) zero_threshold: f64,
@@ -22,22 +22,11 @@ pub(crate) struct FloatHistogram {
     pub(crate) count: Sum,
     pub(crate) sum: Sum,
     pub(crate) hint: ResetHint,
+    #[serde(with = "crate::codec::shared_floats")]
     pub(crate) bounds: Arc<[f64]>,
     pub(crate) positive: Buckets,
     pub(crate) negative: Buckets,
 }
-
-struct_codec!(FloatHistogram {
-    schema,
-    zero_threshold,
-    zero,
-    count,
-    sum,
-    hint,
-    bounds,
-    positive,
-    negative
-});
 
 impl FloatHistogram {
     /// Converts a histogram sample for use in arithmetic.

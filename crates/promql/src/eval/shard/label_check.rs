@@ -10,9 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use varve_model::{Error, Labels};
 
-use crate::codec::{Codec, struct_codec};
+use crate::codec::Codec;
 use crate::eval::attempt::Restart;
 use crate::eval::context::{Context, MemoryGuard};
 use crate::eval::row::Row;
@@ -23,7 +24,7 @@ use crate::plan::NodeId;
 type Change = Vec<(String, String)>;
 
 /// A summary of the label sets that one plan node produced.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Summary {
     /// The first two distinct changes.
     changes: Vec<Change>,
@@ -31,8 +32,6 @@ struct Summary {
     /// Whether `hashes` lacks some of the label sets.
     is_partial: bool,
 }
-
-struct_codec!(Summary { changes, hashes, is_partial });
 
 /// The label sets that the plan nodes produced in one or more shards.
 #[derive(Default)]

@@ -24,20 +24,13 @@ pub(super) use self::days::Days;
 pub(crate) use self::executor::run;
 pub(super) use self::executor::{Shard, check_labels, join};
 use super::context::Context;
-use crate::codec::{Codec, struct_codec};
-use crate::engine::{EngineOptions, Query, ReadLimits};
+use crate::codec::Codec;
+use crate::engine::{EngineOptions, Query};
 use crate::plan::NodeId;
 use crate::source::{ShardOutput, ShardTask, Sharder};
 
 /// Version of the encoding and of the plan's node numbering. Increase it when either changes.
-const PROTOCOL_VERSION: u32 = 1;
-
-struct_codec!(ReadLimits { series, samples });
-struct_codec!(Query {
-    text, start_ms, end_ms, step_ms, lookback_ms, start_timestamps, max_source_resolution, limits,
-    analyze;
-    skip subexpr, exact_series_count
-});
+const PROTOCOL_VERSION: u32 = 2;
 
 /// Returns a string that is equal for two engines if one can evaluate shards for the other.
 fn fingerprint(options: &EngineOptions) -> String {

@@ -1,23 +1,20 @@
 //! The annotations, statistics and measured costs that accompany the result of a shard.
 
+use serde::{Deserialize, Serialize};
+
 use crate::annotations::Annotation;
-use crate::codec::struct_codec;
 use crate::eval::context::Context;
-use crate::eval::sample_stats::Counts;
 use crate::explain::Cost;
 use crate::plan::Plan;
 
 /// The side effects of evaluating a shard, except for its sample counts.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) annotations: Vec<Annotation>,
     peak_samples: u64,
     /// The cost of each plan node. Empty unless the query enabled `analyze`.
     costs: Vec<Cost>,
 }
-
-struct_codec!(Report { annotations, peak_samples, costs });
-struct_codec!(Cost { series, samples, bytes, requests, memory, resolutions, seconds });
-struct_codec!(Counts { touched, read, series });
 
 impl Report {
     /// Takes the report of a finished evaluation.
