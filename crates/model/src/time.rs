@@ -5,6 +5,9 @@
 /// The length of a block window: two hours, in milliseconds.
 pub const WINDOW_MS: i64 = 2 * 60 * 60 * 1000;
 
+/// The length of a day, in milliseconds.
+pub const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+
 /// Returns the end of the aligned two-hour window `(end - WINDOW_MS, end]` that contains `t`.
 ///
 /// Like PromQL ranges, windows are left-open and right-closed. A sample exactly on a boundary

@@ -14,7 +14,7 @@ use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
 use varve_model::rollup::{Resolution, Resolutions};
 use varve_model::{
-    Deletion, Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange, TimeRanges,
+    DAY_MS, Deletion, Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange, TimeRanges,
 };
 use varve_promql::source::Rollups;
 use varve_wire::{convert, v1};
@@ -22,9 +22,6 @@ use varve_wire::{convert, v1};
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
-
-/// Length of a day, in milliseconds.
-const DAY_MS: i64 = 86_400_000;
 
 /// Returns the rendezvous key for the series of one day whose hash range starts at `first_hash`.
 /// Blocks and shards use the same key, so that a shard tends to run where its blocks are cached.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use varve_bucket::CutKey;
-use varve_model::{TenantId, TimeRange, WINDOW_MS, window_end};
+use varve_model::{DAY_MS, TenantId, TimeRange, window_end};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::gaps::CONTEXT_MS;
@@ -13,8 +13,6 @@ use super::relabel::{Relabeling, public_labels};
 use super::undo::UndoMarker;
 use super::{ImportOptions, SourceBlock};
 
-/// The maximum time range of an imported block.
-const DAY_MS: i64 = 12 * WINDOW_MS;
 /// The partition number of imported blocks. No ingester uses it.
 const PARTITION: u32 = u32::MAX;
 /// Number of bits in a cut number. It is small enough for every JSON parser to represent the number

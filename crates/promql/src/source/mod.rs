@@ -17,7 +17,6 @@ use varve_model::{Error, ErrorKind, Matcher, Series, TimeRange};
 
 pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
 pub use self::rollups::{Ranges, Rollups};
-pub(crate) use self::shards::DAY_MS;
 pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
 
 /// The samples that a selector needs.

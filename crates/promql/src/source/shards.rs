@@ -4,16 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use varve_model::{Error, HashRange};
+use varve_model::{DAY_MS, Error, HashRange};
 
 use super::{MemoryBudget, Reservation, SelectRequest, Selection};
 
 /// Maximum size of [`ShardTask::request`]. An aggregation is not sharded if the joined series that
 /// each shard needs are larger.
 pub const MAX_SHARD_REQUEST_BYTES: usize = 64 << 20;
-
-/// Length of a day, in milliseconds.
-pub(crate) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// A scheduler that decides how many shards a query needs and runs them.
 ///

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use varve_model::{Column, Error, HashRange, LabelMap, METRIC_NAME, Series};
+use varve_model::{Column, DAY_MS, Error, HashRange, LabelMap, METRIC_NAME, Series};
 
 use super::report::Report;
 use super::{dispatch, encode_query};
@@ -23,7 +23,7 @@ use crate::eval::result;
 use crate::eval::row::Row;
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, NodeId, Op, Plan, ScopeKind, plan};
-use crate::source::{DAY_MS, ShardPlan, ShardTask, Sharder};
+use crate::source::{ShardPlan, ShardTask, Sharder};
 use crate::value::QueryValue;
 
 /// The days of a range query that can be split.
