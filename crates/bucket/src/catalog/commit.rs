@@ -40,7 +40,7 @@ use super::apply::{ApplyOutcome, Destination, Draft, PreparedManifest};
 use super::block_marks::{self, Mark, MarkKind};
 use super::contention::Contention;
 use super::deletions::DeletionEvent;
-use super::error::{CatalogError, Result};
+use super::error::Result;
 use super::floor::Floor;
 use super::queue::Pending;
 use super::snapshot::Snapshot;
@@ -290,14 +290,18 @@ impl Inner {
         let version = base.version() + 1;
         let path = paths::manifest(tenant, version);
         let bytes = written.manifest.encode()?;
-        failpoint!("catalog.before-manifest", |_| Err(CatalogError::Failpoint("before-manifest")));
+        failpoint!("catalog.before-manifest", |_| Err(super::CatalogError::Failpoint(
+            "before-manifest"
+        )));
         let started_ms = self.clock.now_ms();
         if self.bucket.put_if_absent(&path, bytes).await? == PutOutcome::Exists {
             return Ok(Attempt::Conflict);
         }
-        failpoint!("catalog.after-manifest", |_| Err(CatalogError::Failpoint("after-manifest")));
+        failpoint!("catalog.after-manifest", |_| Err(super::CatalogError::Failpoint(
+            "after-manifest"
+        )));
         let floor = self.read_floor(tenant, state).await?;
-        failpoint!("catalog.after-floor-check", |_| Err(CatalogError::Failpoint(
+        failpoint!("catalog.after-floor-check", |_| Err(super::CatalogError::Failpoint(
             "after-floor-check"
         )));
         if floor.version >= version {
