@@ -19,6 +19,7 @@ mod estimate;
 mod files;
 pub mod ha;
 mod json;
+mod label_bytes;
 pub mod merge;
 mod meta;
 mod order;

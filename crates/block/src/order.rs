@@ -5,6 +5,8 @@ use std::cmp::Ordering;
 
 use varve_model::{Labels, METRIC_NAME};
 
+use crate::label_bytes::byte_pairs;
+
 /// The labels by which the series of a block are sorted first, most significant first.
 pub const SORT_LABELS: [&str; 4] = [METRIC_NAME, "cluster", "namespace", "job"];
 
@@ -16,11 +18,18 @@ pub fn block_order(a: &Labels, b: &Labels) -> Ordering {
     if a == b {
         return Ordering::Equal;
     }
-    SORT_LABELS
-        .iter()
-        .map(|name| a.get(name).cmp(b.get(name)))
-        .find(|order| order.is_ne())
-        .unwrap_or_else(|| a.cmp(b))
+    sort_values(a).cmp(&sort_values(b)).then_with(|| a.cmp(b))
+}
+
+/// Returns the values of the [`SORT_LABELS`]. An absent label has an empty value.
+fn sort_values(labels: &Labels) -> [&[u8]; SORT_LABELS.len()] {
+    let mut values = [&[][..]; SORT_LABELS.len()];
+    for (name, value) in byte_pairs(labels) {
+        if let Some(at) = SORT_LABELS.iter().position(|sorted| sorted.as_bytes() == name) {
+            values[at] = value;
+        }
+    }
+    values
 }
 
 #[cfg(test)]
