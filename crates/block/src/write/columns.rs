@@ -56,8 +56,7 @@ impl SeriesSpool {
         vocabulary: &Vocabulary,
     ) -> Result<(String, FileMeta)> {
         let columns = vocabulary.columns();
-        let names: Vec<&str> =
-            columns.iter().map(|i| &*vocabulary.names[*i as usize].name).collect();
+        let names: Vec<&str> = columns.iter().map(|id| vocabulary.names.get(*id)).collect();
         let mut p = delta(properties(layout)?, &["series", "row", "rows"])
             .set_column_dictionary_enabled(path(REST), true)
             .set_column_dictionary_page_size_limit(path(REST), layout.dictionary_bytes);
@@ -95,6 +94,8 @@ struct Rows<'a> {
     values: Vec<Arc<LargeStringArray>>,
     keys: Vec<Vec<i32>>,
     rest: LargeBinaryDictionaryBuilder<Int32Type>,
+    /// The encoded label IDs of the current series.
+    pairs: Vec<u8>,
     row: Vec<i64>,
     rows: Vec<i32>,
     next_series: i64,
@@ -103,12 +104,11 @@ struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     fn new(vocabulary: &'a Vocabulary, columns: &[u32]) -> Self {
-        let mut column_of = vec![None; vocabulary.names.len()];
+        let mut column_of = vec![None; vocabulary.values.len()];
         let mut values = Vec::new();
         for (column, name) in columns.iter().enumerate() {
             column_of[*name as usize] = Some(column);
-            let texts = vocabulary.names[*name as usize].values.iter().map(|(text, _)| &**text);
-            let texts = std::iter::once("").chain(texts);
+            let texts = std::iter::once("").chain(vocabulary.values[*name as usize].iter());
             values.push(Arc::new(LargeStringArray::from_iter_values(texts)));
         }
         Self {
@@ -117,6 +117,7 @@ impl<'a> Rows<'a> {
             keys: vec![Vec::new(); values.len()],
             values,
             rest: LargeBinaryDictionaryBuilder::new(),
+            pairs: Vec::new(),
             row: Vec::new(),
             rows: Vec::new(),
             next_series: 0,
@@ -131,13 +132,15 @@ impl<'a> Rows<'a> {
             keys.push(0);
         }
         let mut rest: Vec<(&str, &str)> = Vec::new();
-        for _ in 0..spool.u32()? {
-            let (name, value) = (spool.u32()?, spool.u32()?);
+        let count = spool.u32()? as usize;
+        spool.bytes(&mut self.pairs, count * size_of::<[u32; 2]>())?;
+        for pair in self.pairs.as_chunks().0.as_chunks::<2>().0 {
+            let [name, value] = pair.map(u32::from_le_bytes);
             match self.column_of[name as usize] {
                 Some(column) => self.keys[column][at] = value as i32 + 1,
                 None => {
-                    let name = &self.vocabulary.names[name as usize];
-                    rest.push((&name.name, &name.values[value as usize].0));
+                    let Vocabulary { names, values, .. } = self.vocabulary;
+                    rest.push((names.get(name), values[name as usize].get(value)));
                 }
             }
         }

@@ -7,6 +7,7 @@
 
 mod columns;
 mod extras;
+mod interner;
 mod parquet;
 mod rollup;
 mod rows;
