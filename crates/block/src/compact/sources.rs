@@ -1,17 +1,16 @@
 //! A k-way merge over the source blocks of a compaction. It yields each series once, together with
 //! the data that every block has for that series.
 
-use std::cmp::Ordering;
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use futures::stream::{BoxStream, Peekable, StreamExt};
+use futures::stream::{self, BoxStream, Peekable, StreamExt};
 use ulid::Ulid;
 use varve_model::{Exemplar, Labels, TimeRange};
 
-use super::CompactError;
+use super::{CompactError, MAX_SOURCES};
 use crate::read::FullSeries;
 use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 
@@ -41,12 +40,19 @@ pub(super) struct SourceSeries {
     pub(super) exemplars: Vec<Exemplar>,
 }
 
+/// A set of sources, with one bit for each index.
+type SourceSet = u64;
+
+const _: () = assert!(MAX_SOURCES <= SourceSet::BITS as usize);
+
 /// A set of blocks that are read sequentially.
 pub(super) struct Sources {
-    /// The sources that are not exhausted.
-    open: Vec<Source>,
-    /// Scratch space for the indices of the sources that have the next series.
-    next: Vec<usize>,
+    all: Vec<Source>,
+    /// The distinct next series of the sources, in reverse block order. Each has the sources that
+    /// contain it.
+    queue: Vec<(Labels, SourceSet)>,
+    /// The sources that are neither exhausted nor in the queue.
+    unqueued: SourceSet,
 }
 
 struct Source {
@@ -57,7 +63,7 @@ struct Source {
 }
 
 impl Sources {
-    /// Starts reading the series whose hash is in `hashes`.
+    /// Starts reading the series whose hash is in `hashes`, from at most [`MAX_SOURCES`] blocks.
     pub(super) fn open(blocks: &[BlockReader], hashes: RangeInclusive<u64>) -> Self {
         let count = blocks.len().max(1) as u64;
         let bytes = (READ_BYTES / 2 / count).min(BATCH_BYTES);
@@ -69,53 +75,50 @@ impl Sources {
                 .peekable(),
             batch: Vec::new().into_iter(),
         };
-        Self { open: blocks.iter().enumerate().map(open).collect(), next: Vec::new() }
+        let all = blocks.iter().enumerate().map(open).collect();
+        let unqueued = (0..blocks.len()).map(|at| 1 << at).sum();
+        Self { all, queue: Vec::new(), unqueued }
     }
 
-    /// Returns the next series in `block_order`, or `None` if all sources are exhausted. Each call
-    /// makes one label set comparison per source.
+    /// Returns the next series in `block_order`, or `None` if all sources are exhausted.
     pub(super) async fn next(&mut self) -> Result<Option<SourceSeries>, CompactError> {
         self.fill().await?;
-        for (i, source) in self.open.iter().enumerate() {
-            let order = match self.next.first().map(|first| &self.open[*first]) {
-                Some(first) => source.order(first),
-                None => Ordering::Equal,
+        for at in indices(self.unqueued) {
+            let Some(FullSeries { labels, .. }) = self.all[at].batch.as_slice().first() else {
+                continue;
             };
-            if order.is_lt() {
-                self.next.clear();
-            }
-            if order.is_le() {
-                self.next.push(i);
+            match self.queue.binary_search_by(|(queued, _)| block_order(labels, queued)) {
+                Ok(position) => self.queue[position].1 |= 1 << at,
+                Err(position) => self.queue.insert(position, (labels.clone(), 1 << at)),
             }
         }
-        let mut out: Option<SourceSeries> = None;
-        for i in self.next.drain(..) {
-            let source = &mut self.open[i];
-            let Some(series) = source.batch.next() else { continue };
-            let FullSeries { labels, chunks, rollup, exemplars } = series;
-            let out = out.get_or_insert_with(|| SourceSeries {
-                labels,
-                rows: Vec::new(),
-                rollups: Vec::new(),
-                exemplars: Vec::new(),
-            });
+        self.unqueued = 0;
+        let Some((labels, sources)) = self.queue.pop() else { return Ok(None) };
+        self.unqueued = sources;
+        let mut out =
+            SourceSeries { labels, rows: Vec::new(), rollups: Vec::new(), exemplars: Vec::new() };
+        for at in indices(sources) {
+            let source = &mut self.all[at];
+            let Some(FullSeries { chunks, rollup, exemplars, .. }) = source.batch.next() else {
+                continue;
+            };
             let id = source.id;
             out.rows.extend(chunks.into_iter().map(|chunk| SourceRow { source: id, chunk }));
             out.rollups.extend(rollup.map(|rollup| (id.1, source.range, rollup)));
             out.exemplars.extend(exemplars);
         }
-        Ok(out)
+        Ok(Some(out))
     }
 
-    /// Waits until every source has a buffered series, and drops exhausted sources. While waiting
-    /// for one source, the others keep prefetching.
+    /// Waits until every source has a buffered series or is exhausted. While waiting for one source,
+    /// the others keep prefetching.
     async fn fill(&mut self) -> Result<(), CompactError> {
-        if self.open.iter().all(|source| source.batch.len() > 0) {
+        if indices(self.unqueued).all(|at| self.all[at].batch.len() > 0) {
             return Ok(());
         }
         poll_fn(|cx| {
             let mut all = Poll::Ready(Ok(()));
-            for source in &mut self.open {
+            for source in &mut self.all {
                 match source.poll_fill(cx) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(e)) => {
@@ -126,10 +129,17 @@ impl Sources {
             }
             all
         })
-        .await?;
-        self.open.retain(|source| source.batch.len() > 0);
-        Ok(())
+        .await
     }
+}
+
+/// Returns the indices in `set`, in ascending order.
+fn indices(mut set: SourceSet) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let at = (set != 0).then(|| set.trailing_zeros() as usize)?;
+        set &= set - 1;
+        Some(at)
+    })
 }
 
 impl Source {
@@ -138,22 +148,15 @@ impl Source {
         if self.batch.len() == 0 {
             match ready!(self.batches.poll_next_unpin(cx)) {
                 Some(batch) => self.batch = batch?.into_iter(),
-                None => return Poll::Ready(Ok(())),
+                None => {
+                    // Free the reader's buffers.
+                    self.batches = stream::empty().boxed().peekable();
+                    return Poll::Ready(Ok(()));
+                }
             }
         }
         // Start prefetching the next batch without waiting for it.
         let _ = Pin::new(&mut self.batches).poll_peek(cx);
         Poll::Ready(Ok(()))
-    }
-
-    fn labels(&self) -> Option<&Labels> {
-        self.batch.as_slice().first().map(|series| &series.labels)
-    }
-
-    fn order(&self, other: &Self) -> Ordering {
-        match (self.labels(), other.labels()) {
-            (Some(a), Some(b)) => block_order(a, b),
-            (a, b) => b.is_some().cmp(&a.is_some()),
-        }
     }
 }
