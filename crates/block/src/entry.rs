@@ -195,7 +195,12 @@ impl BlockEntry {
 
     /// Returns the fraction of the block's hash range that is in `range`, from 0 to 1.
     pub fn share_in(&self, range: HashRange) -> f64 {
-        let common = self.max_hash.min(range.last()).checked_sub(self.min_hash.max(range.first()));
+        self.share_between(range.first(), range.last())
+    }
+
+    /// Returns the fraction of the block's hash range that is in `min..=max`, from 0 to 1.
+    pub fn share_between(&self, min: u64, max: u64) -> f64 {
+        let common = self.max_hash.min(max).checked_sub(self.min_hash.max(min));
         let all = self.max_hash.saturating_sub(self.min_hash) as f64 + 1.0;
         common.map_or(0.0, |common| (common as f64 + 1.0) / all)
     }

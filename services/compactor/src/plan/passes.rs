@@ -51,8 +51,9 @@ pub(crate) fn passes(job: &Job, periods: u64, limits: Limits) -> Result<Vec<Pass
     while let Some((hashes, min_parts)) = pending.pop() {
         let overlaps = |block: &&BlockEntry| block.matches_hashes(*hashes.start(), *hashes.end());
         let blocks: Vec<&BlockEntry> = job.blocks.iter().filter(overlaps).collect();
+        let share = |block: &BlockEntry| block.share_between(*hashes.start(), *hashes.end());
         let total = |amount: fn(&BlockEntry) -> u64| -> u64 {
-            blocks.iter().map(|block| share(amount(block), block, &hashes)).sum()
+            blocks.iter().map(|block| (amount(block) as f64 * share(block)) as u64).sum()
         };
         let (bytes, scratch) = (total(BlockEntry::size), total(scratch_needed));
         let halves = match divide(&hashes, 2).as_slice() {
@@ -95,22 +96,12 @@ pub(super) fn scratch_needed(block: &BlockEntry) -> u64 {
     block.size() * SCRATCH_PER_BYTE + rows * SCRATCH_PER_ROW + block.series * SCRATCH_PER_SERIES
 }
 
-/// Returns the part of `amount` that belongs to the block's series within `hashes`.
-fn share(amount: u64, block: &BlockEntry, hashes: &RangeInclusive<u64>) -> u64 {
-    let common = block.min_hash.max(*hashes.start())..=block.max_hash.min(*hashes.end());
-    (u128::from(amount) * width(&common) / width(&(block.min_hash..=block.max_hash))) as u64
-}
-
 /// Divides `hashes` into `count` equal ranges, where `count` is a power of two. Returns fewer
 /// ranges if they would be narrower than the narrowest [`HashRange`].
 fn divide(hashes: &RangeInclusive<u64>, count: u64) -> Vec<RangeInclusive<u64>> {
-    let width = width(hashes);
+    let width = u128::from(hashes.end().saturating_sub(*hashes.start())) + 1;
     let max_count = (width >> (u64::BITS - HashRange::MAX_BITS)).max(1);
     let count = u128::from(count).min(1 << max_count.ilog2());
     let start = |i: u128| u128::from(*hashes.start()) + width * i / count;
     (0..count).map(|i| start(i) as u64..=(start(i + 1) - 1) as u64).collect()
-}
-
-fn width(hashes: &RangeInclusive<u64>) -> u128 {
-    u128::from(hashes.end().saturating_sub(*hashes.start())) + 1
 }
