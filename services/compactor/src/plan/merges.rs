@@ -38,6 +38,9 @@ const MAX_JOB_BLOCKS: u64 = 4;
 /// Blocks of different hash ranges are merged only up to `compactor.max_block_size` divided by this
 /// number. Larger blocks keep the ranges of their partitions, which query shards also use.
 const SMALL_RANGE_DIVISOR: u64 = 4;
+/// Number of series above which the output of a merge is split, however small it is in bytes. A
+/// query shard reads the labels of whole blocks. The value exceeds the size of a full partition.
+const MAX_BLOCK_SERIES: u64 = 2_000_000;
 /// A split counts as started while the remaining wide blocks are at most this many times as large
 /// as the compacted narrow blocks. The first of twelve windows is enough, but a few stray samples
 /// are not.
@@ -96,6 +99,7 @@ impl MergePlanner {
         // A job that exceeds the disk is divided by hash, so it could never produce one block.
         blocks.iter().map(weight).sum::<u64>() <= self.limits.max_block_size / SMALL_RANGE_DIVISOR
             && blocks.iter().copied().map(scratch_needed).sum::<u64>() <= self.limits.scratch
+            && min_series(HashRange::ALL, blocks) <= MAX_BLOCK_SERIES
     }
 
     /// Applies the size rule. Selects all unsettled groups, plus as many of the smallest settled
@@ -166,9 +170,7 @@ impl MergePlanner {
         if sources.len() <= MAX_SOURCES && bytes <= max_bytes && !is_splitting {
             return vec![job(&sources)];
         }
-        let parts =
-            bytes.div_ceil(self.limits.max_block_size).clamp(2, MAX_OUTPUTS_PER_PASS as u64);
-        let parts = parts.next_power_of_two() as u32;
+        let parts = round_parts(bytes.div_ceil(self.limits.max_block_size).max(2));
         let mut windows: BTreeMap<i64, Vec<&BlockEntry>> = BTreeMap::new();
         for block in wide {
             windows.entry(window_end(block.range.end)).or_default().push(block);
@@ -205,9 +207,27 @@ fn by_width<'a>(
     blocks.iter().copied().partition(|block| aligned_range(block) == range)
 }
 
+/// Returns a lower bound for the number of distinct series in `blocks`, which are all within `range`.
+/// The bound is exact if their hash ranges are disjoint, so a split range does not become small.
+fn min_series(range: HashRange, blocks: &[&BlockEntry]) -> u64 {
+    if blocks.is_empty() {
+        return 0;
+    }
+    let (wide, narrow) = by_width(range, blocks);
+    let in_halves = range.split(1).map(|half| min_series(half, &within(&narrow, half))).sum();
+    wide.iter().map(|block| block.series).fold(in_halves, u64::max)
+}
+
+/// Rounds a number of output blocks up to a power of two that one pass can write.
+fn round_parts(count: u64) -> u32 {
+    count.clamp(1, MAX_OUTPUTS_PER_PASS as u64).next_power_of_two() as u32
+}
+
 /// Returns a job for the smallest aligned range that contains `blocks`.
 fn job(blocks: &[&BlockEntry]) -> Job {
     let first = blocks.iter().map(|block| block.min_hash).min().unwrap_or(0);
     let last = blocks.iter().map(|block| block.max_hash).max().unwrap_or(u64::MAX);
-    Job::new(blocks.iter().copied().cloned().collect(), HashRange::covering(first, last))
+    let range = HashRange::covering(first, last);
+    let parts = round_parts(min_series(range, blocks).div_ceil(MAX_BLOCK_SERIES));
+    Job { parts, ..Job::new(blocks.iter().copied().cloned().collect(), range) }
 }

@@ -119,6 +119,19 @@ fn force_merges_all_blocks() {
 }
 
 #[test]
+fn small_blocks_with_millions_of_series_stay_divided_by_hash() {
+    let one =
+        |id, level, series, hashes| BlockEntry { series, ..block(id, 0, level, 10 * MB, hashes) };
+    let half = |id: u64, level, series| one(id, level, series, part(1, id as u32 % 2));
+    let shipped = |series| (0..4).map(|id| half(id, 0, series)).collect::<Vec<_>>();
+    assert_eq!(planned(shipped(900_000), false), [(vec![0, 1, 2, 3], 1)]);
+    assert_eq!(planned(shipped(1_500_000), false), [(vec![0, 2], 1), (vec![1, 3], 1)]);
+    let with_wide_block = [shipped(1_500_000), vec![one(4, 0, 500_000, ALL)]].concat();
+    assert_eq!(planned(with_wide_block, true), [(vec![0, 1, 2, 3, 4], 2)]);
+    assert_eq!(planned(vec![half(0, 1, 1_500_000), half(1, 1, 1_500_000)], true), []);
+}
+
+#[test]
 fn late_blocks_are_split_to_match_the_hash_ranges_of_their_day() {
     let day = [block(0, 0, 1, 3 * GB, part(1, 0)), block(1, 0, 1, 3 * GB, part(1, 1))];
     let with = |late: &[BlockEntry]| [&day[..], late].concat();
