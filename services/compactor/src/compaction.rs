@@ -20,12 +20,17 @@ use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
 use varve_bucket::{Change, paths};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
+use varve_runtime::config::ByteSize;
 use varve_runtime::{failpoint, random_bytes};
 
 use crate::Compactor;
 use crate::erase::DeletionImpact;
 use crate::plan::{Job, Pass};
 use crate::tenant_run::TenantRun;
+
+/// The share of the memory limit that the read buffers of all compactions may use: about an eighth.
+/// See [`ByteSize::memory_share`].
+const BUFFER_MEMORY_PARTS: u64 = 16;
 
 /// The outcome of a compaction.
 pub(crate) enum Outcome {
@@ -238,6 +243,8 @@ impl Compactor {
             created_ms: now_ms,
             layout: Layout::default(),
             filter: output.filter.clone(),
+            buffer_bytes: ByteSize::memory_share(BUFFER_MEMORY_PARTS).0
+                / self.config.compaction_concurrency as u64,
         };
         let new_id = move || {
             let random = u128::from_le_bytes(random_bytes());

@@ -12,8 +12,8 @@ pub struct Config {
     pub interval: HumanDuration,
     /// Maximum number of tenants processed concurrently.
     pub tenant_concurrency: usize,
-    /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, a
-    /// fixed amount of memory, and an equal share of the disk space for compaction.
+    /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, and an
+    /// equal share of the read buffers and the disk space for compaction.
     pub compaction_concurrency: usize,
     /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
     /// ship them first. Blocks that arrive after this delay are merged by a later compaction.

@@ -53,6 +53,9 @@ pub struct CompactSpec {
     pub layout: Layout,
     /// The filter that selects the series to keep.
     pub filter: SeriesFilter,
+    /// The memory for the encoded samples and shared vectors of all sources, in bytes. A lower value
+    /// causes smaller and repeated reads.
+    pub buffer_bytes: u64,
 }
 
 /// The output of a compaction for one resolution.
@@ -95,10 +98,10 @@ pub struct CompactTarget {
 ///
 /// Memory usage does not grow with the size of the sources. It consists of:
 ///
-/// * 64 MiB of encoded samples, unless a few series are larger than that.
+/// * Up to `spec.buffer_bytes` of encoded samples and shared vectors, unless a few series are larger
+///   than that.
 /// * The footers of each source, the pages that its last batch was read from, and the labels of one
 ///   row group (at most 262,144 series).
-/// * The shared timestamps of the sources, up to 256 MiB per kind of file.
 /// * The `BlockWriter` state of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
 ///
 /// # Errors
@@ -125,7 +128,7 @@ pub async fn compact(
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
         let mut merger = SeriesMerger::new(&spec.targets, is_active);
         let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
-        let mut all = Sources::open(sources, outputs.hashes());
+        let mut all = Sources::open(sources, outputs.hashes(), spec.buffer_bytes);
         while let Some(series) = all.next().await? {
             if !spec.filter.keeps(&series.labels) {
                 continue;

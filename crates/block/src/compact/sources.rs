@@ -14,14 +14,11 @@ use super::{CompactError, MAX_SOURCES};
 use crate::read::FullSeries;
 use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 
-/// The target size in bytes of the encoded samples buffered for all sources together. Each source
-/// buffers two batches: the current one and the next.
-const READ_BYTES: u64 = 64 << 20;
+/// Encoded samples get `1 / SAMPLE_SHARE` of the buffer memory. The rest is for the two kinds of files
+/// with shared vectors. A file that does not fit is fetched repeatedly.
+const SAMPLE_SHARE: u64 = 16;
 /// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
-/// The maximum size in bytes of the files of shared timestamps that stay in memory, for all sources
-/// together. A larger file is fetched repeatedly.
-const VECTOR_BYTES: u64 = 256 << 20;
 
 /// One sample row of a source block.
 pub(super) struct SourceRow {
@@ -64,15 +61,20 @@ struct Source {
 
 impl Sources {
     /// Starts reading the series whose hash is in `hashes`, from at most [`MAX_SOURCES`] blocks.
-    pub(super) fn open(blocks: &[BlockReader], hashes: RangeInclusive<u64>) -> Self {
-        let count = blocks.len().max(1) as u64;
-        let bytes = (READ_BYTES / 2 / count).min(BATCH_BYTES);
+    pub(super) fn open(
+        blocks: &[BlockReader],
+        hashes: RangeInclusive<u64>,
+        buffer_bytes: u64,
+    ) -> Self {
+        let per_source = buffer_bytes / blocks.len().max(1) as u64;
+        let sample_bytes = per_source / SAMPLE_SHARE;
+        // Each source buffers two batches: the current one and the next.
+        let batch_bytes = (sample_bytes / 2).min(BATCH_BYTES);
+        let vector_bytes = (per_source - sample_bytes) / 2;
         let open = |(number, block): (usize, &BlockReader)| Source {
             id: (number, block.entry().id),
             range: block.entry().range,
-            batches: block
-                .read_sequentially(hashes.clone(), bytes, VECTOR_BYTES / count)
-                .peekable(),
+            batches: block.read_sequentially(hashes.clone(), batch_bytes, vector_bytes).peekable(),
             batch: Vec::new().into_iter(),
         };
         let all = blocks.iter().enumerate().map(open).collect();

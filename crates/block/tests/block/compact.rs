@@ -124,6 +124,7 @@ impl Fixture {
             created_ms: 7,
             layout,
             filter: Default::default(),
+            buffer_bytes: 1 << 30,
         };
         let new_id = || {
             self.last_id += 1;
@@ -406,6 +407,7 @@ fn compaction_error_identifies_the_unreadable_source_block() {
         created_ms: 0,
         layout: SMALL,
         filter: Default::default(),
+        buffer_bytes: 0,
     };
     let error = run(compact(&[reader(&blocks[0])], &spec, &path, Ulid::nil))
         .expect_err("compaction must fail without an output directory");

@@ -236,6 +236,7 @@ fn compact_in(
         created_ms: 0,
         layout: SMALL,
         filter: Default::default(),
+        buffer_bytes: 1 << 30,
     };
     run(compact(sources, &spec, dir, Ulid::nil))
 }
