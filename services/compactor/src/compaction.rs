@@ -13,8 +13,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use ulid::Ulid;
 use varve_block::{
-    BlockEntry, BlockReader, CompactError, CompactSpec, CompactTarget, FinishedBlock, Layout,
-    compact,
+    BLOCK_JSON, BlockEntry, BlockMeta, BlockReader, CompactError, CompactSpec, CompactTarget,
+    FinishedBlock, Layout, compact,
 };
 use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
 use varve_bucket::{Change, paths};
@@ -132,7 +132,7 @@ impl Compactor {
         // rollups still contain the deleted samples. The higher `data_version` makes those rollups
         // count as outdated, so that they are rebuilt.
         let data_version = newest_affecting.unwrap_or_default();
-        let (mut new_blocks, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
+        let (mut uploaded, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
         for pass in &passes {
             let (blocks, _dir) = match self.write(tenant, job, pass, &output, deletions).await? {
                 Ok(written) => written,
@@ -148,10 +148,11 @@ impl Compactor {
             if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
                 return Ok(Err(Outcome::Conflict));
             }
-            self.upload(tenant, &blocks).await?;
-            new_blocks.extend(blocks.into_iter().map(|b| BlockEntry { data_version, ..b.entry }));
+            uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
-        close_gaps(&mut new_blocks, job);
+        close_gaps(&mut uploaded, job);
+        let mut new_blocks = self.upload_metadata(tenant, &uploaded).await?;
+        new_blocks.iter_mut().for_each(|block| block.data_version = data_version);
         let written = new_blocks.iter().map(BlockEntry::size).sum();
         self.metrics.bytes_read.inc_by(bytes);
         self.metrics.bytes_written.inc_by(written);
@@ -162,19 +163,32 @@ impl Compactor {
         Ok(Ok(new_blocks))
     }
 
-    /// Uploads the files of new blocks.
-    pub(crate) async fn upload(
+    /// Uploads all files of new blocks except `block.json`, and returns the blocks' metadata.
+    pub(crate) async fn upload_data(
         &self,
         tenant: &TenantId,
-        blocks: &[FinishedBlock],
-    ) -> Result<(), Error> {
-        for block in blocks {
-            for (name, file) in &block.files {
-                let path = paths::block_file(tenant, block.entry.id, name);
+        blocks: Vec<FinishedBlock>,
+    ) -> Result<Vec<BlockMeta>, Error> {
+        for block in &blocks {
+            for (name, file) in block.files.iter().filter(|(name, _)| name != BLOCK_JSON) {
+                let path = paths::block_file(tenant, block.meta.id, name);
                 self.catalog.bucket().put_file(&path, file).await?;
             }
         }
-        Ok(())
+        Ok(blocks.into_iter().map(|block| block.meta).collect())
+    }
+
+    /// Completes uploaded blocks with their `block.json`, and returns their catalog entries.
+    pub(crate) async fn upload_metadata(
+        &self,
+        tenant: &TenantId,
+        blocks: &[BlockMeta],
+    ) -> Result<Vec<BlockEntry>, Error> {
+        for block in blocks {
+            let (path, json) = (paths::block_file(tenant, block.id, BLOCK_JSON), block.to_json()?);
+            self.catalog.bucket().put(&path, json.into()).await?;
+        }
+        Ok(blocks.iter().map(BlockEntry::new).collect())
     }
 
     /// Commits a replacement of blocks, unless another compactor has already replaced them.
@@ -295,8 +309,9 @@ impl Compactor {
 /// Widens the hash ranges of new rollups, so that each period covers the job's whole range.
 ///
 /// No block is written for a range without series. Queries and the rollup planner could not
-/// distinguish such a gap from a missing rollup.
-fn close_gaps(blocks: &mut [BlockEntry], job: &Job) {
+/// distinguish such a gap from a missing rollup. The ranges must be final before `block.json` is
+/// uploaded, because a catalog rebuild reads them from that file.
+fn close_gaps(blocks: &mut [BlockMeta], job: &Job) {
     blocks.sort_by_key(|block| (block.resolution, block.range, block.min_hash));
     let periods = blocks.chunk_by_mut(|a, b| (a.resolution, a.range) == (b.resolution, b.range));
     for period in periods.filter(|period| period[0].resolution != 0) {

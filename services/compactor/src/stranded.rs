@@ -53,14 +53,14 @@ impl Compactor {
             tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
             return Ok(true);
         }
-        let (filter, mut entries) = (retention.filter(age), Vec::new());
+        let (filter, mut uploaded) = (retention.filter(age), Vec::new());
         let output = OutputSpec::new(vec![target_like(block)], &filter);
         for pass in &self.passes(&job, &output)? {
             let (blocks, _dir) =
                 self.write(tenant, &job, pass, &output, (version, &deletions)).await??;
-            self.upload(tenant, &blocks).await?;
-            entries.extend(blocks.into_iter().map(|block| block.entry));
+            uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
+        let entries = self.upload_metadata(tenant, &uploaded).await?;
         self.catalog.replace_stranded(tenant, block, entries).await?;
         Ok(false)
     }

@@ -1,5 +1,7 @@
 //! Tests of days that are divided by hash range, and of several compactors that share their jobs.
 
+use varve_bucket::catalog::rebuild::rebuild_catalog;
+
 use super::*;
 use crate::ownership::TAKEOVER_RUNS;
 use crate::plan::Job;
@@ -115,7 +117,8 @@ async fn jobs_of_an_inactive_compactor_are_taken_over_or_run_on_request() {
     }
 }
 
-/// One partition has shipped nothing, and its range must still be covered by the rollups.
+/// One partition has shipped nothing, and its range must still be covered by the rollups, also
+/// in a rebuilt catalog.
 #[tokio::test]
 async fn day_with_more_than_64_blocks_and_a_gap_gets_complete_rollups() {
     let fixture = Fixture::new();
@@ -129,6 +132,8 @@ async fn day_with_more_than_64_blocks_and_a_gap_gets_complete_rollups() {
     assert_eq!(fixture.of_resolution(0).await.len(), 66);
     fixture.assert_rollups(shipped).await;
     assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
+    rebuild_catalog(&fixture.catalog(), &TenantId::anonymous()).await.unwrap();
+    fixture.assert_rollups(shipped).await;
 }
 
 #[tokio::test]
