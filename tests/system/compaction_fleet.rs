@@ -98,6 +98,27 @@ fn compactors_divide_jobs_and_take_over_from_a_dead_one() {
 }
 
 #[test]
+fn compactor_takes_over_jobs_from_a_live_one_that_never_runs() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let writer = start_writer(dir.path());
+    let stuck = compactor(dir.path(), "stuck", &writer, "compactor: {interval: 1d}\n").started();
+    let active =
+        compactor(dir.path(), "active", &writer, "compactor: {interval: 100ms}\n").started();
+    wait_for("all nodes have joined", TIMEOUT, || {
+        status(&active).filter(|status| status.nodes.len() == 3)
+    });
+    (0..4).for_each(|day| write_day(&writer, day, 3, 10));
+    let runs = || active.metric("varve_compactor_tenant_runs_total{outcome=\"ok\"}");
+    let runs_before = runs();
+    writer.ship();
+    wait_for("all days are compacted", TIMEOUT, || (uncompacted(&writer) == 0).then_some(()));
+    // Each compactor owns some of four consecutive days, and a takeover waits for 24 runs.
+    assert!(runs() - runs_before >= 24.0, "{} runs", runs() - runs_before);
+    assert_eq!((jobs(&stuck, "ok"), jobs(&active, "conflict")), (0, 0));
+    assert_eq!(count_samples(&writer), (4 * 2 * 3 * 10).to_string());
+}
+
+#[test]
 fn job_is_reported_on_a_full_disk_and_runs_in_passes_on_a_small_one() {
     let dir = tempfile::tempdir().expect("create a directory");
     let writer = start_writer(dir.path());
