@@ -16,11 +16,11 @@ use futures::StreamExt;
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
-use varve_model::{Error, SeriesFilter, TenantId, TimeRange};
+use varve_model::{DAY_MS, Error, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::random_bytes;
 
 use crate::compaction::{OutputSpec, is_permanent, target_like};
-use crate::plan::{self, DAY_MS, Job, MergePlanner};
+use crate::plan::{self, Job, MergePlanner};
 use crate::tenant_locks::{DayState, DayStates};
 use crate::tenant_run::TenantRun;
 use crate::{Compactor, Retention};

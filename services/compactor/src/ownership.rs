@@ -12,9 +12,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use varve_model::{TenantId, WINDOW_MS};
+use varve_model::{DAY_MS, TenantId, WINDOW_MS};
 
-use crate::plan::{DAY_MS, Job};
+use crate::plan::Job;
 
 /// Number of consecutive runs in which a compactor skips a job before it takes the job over. This
 /// applies to the compactor that follows the owner, and the others wait twice as long. Runs are

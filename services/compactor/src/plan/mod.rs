@@ -12,14 +12,12 @@ mod passes;
 use std::ops::RangeInclusive;
 
 use varve_block::BlockEntry;
-use varve_model::{HashRange, TimeRange};
+use varve_model::{DAY_MS, HashRange, TimeRange};
 
 pub(crate) use self::joins::{join_jobs, needs_join};
 pub(crate) use self::merges::MergePlanner;
 pub(crate) use self::passes::{Pass, PassError, passes};
 
-/// One day, in milliseconds.
-pub(crate) const DAY_MS: i64 = 24 * 3_600_000;
 /// Maximum ratio between the size of an already compacted block and the total size of the other
 /// blocks that it is merged with.
 pub(crate) const MAX_SIZE_RATIO: u64 = 4;

@@ -7,9 +7,9 @@
 use std::ops::RangeInclusive;
 
 use varve_block::{BlockEntry, MAX_SOURCES};
-use varve_model::{HashRange, WINDOW_MS};
+use varve_model::{DAY_MS, HashRange, WINDOW_MS};
 
-use super::{DAY_MS, Job, Limits, size};
+use super::{Job, Limits, size};
 
 /// Disk space needed per byte of input: once for temporary files, and once for the output.
 const SCRATCH_PER_BYTE: u64 = 2;

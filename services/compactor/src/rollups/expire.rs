@@ -5,11 +5,11 @@ use varve_block::BlockEntry;
 use varve_bucket::Change;
 use varve_bucket::catalog::Cause;
 use varve_model::rollup::Resolution;
-use varve_model::{Error, TenantId, TimeRange, TimeRanges};
+use varve_model::{DAY_MS, Error, TenantId, TimeRange, TimeRanges};
 
 use super::plan::{Deadlines, whole_days};
 use super::{ROLLUPS, days};
-use crate::plan::{DAY_MS, day_end};
+use crate::plan::day_end;
 use crate::{CompactionSummary, Compactor, Retention};
 
 /// Extra time for which raw samples are kept after their retention ends. Writes to their time range

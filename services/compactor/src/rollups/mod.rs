@@ -24,12 +24,12 @@ use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
-use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange};
+use varve_model::{DAY_MS, Error, HashRange, SeriesFilter, TenantId, TimeRange};
 
 pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
 use crate::compaction::{OutputSpec, target_like};
-use crate::plan::{DAY_MS, Job, day_of, join_jobs};
+use crate::plan::{Job, day_of, join_jobs};
 use crate::tenant_run::TenantRun;
 use crate::{Compactor, Retention};
 

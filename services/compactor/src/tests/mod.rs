@@ -13,13 +13,12 @@ use ulid::Ulid;
 use varve_block::{BlockEntry, BlockSpec, BlockWriter};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, paths};
 use varve_model::{
-    FloatSamples, HashRange, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS,
+    DAY_MS, FloatSamples, HashRange, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS,
 };
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, random_bytes};
 use varve_testkit::FaultyStore;
 
-use crate::plan::DAY_MS;
 use crate::{Compactor, Config, Deps, Membership, Retention, RetentionSource};
 
 impl RetentionSource for Retention {

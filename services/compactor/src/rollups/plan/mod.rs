@@ -24,9 +24,9 @@ use std::sync::Arc;
 use ulid::Ulid;
 use varve_block::{BlockEntry, MAX_SOURCES};
 use varve_model::rollup::Resolution;
-use varve_model::{TimeRange, TimeRanges};
+use varve_model::{DAY_MS, TimeRange, TimeRanges};
 
-use crate::plan::{self, DAY_MS, MAX_SIZE_RATIO, day_end, size};
+use crate::plan::{self, MAX_SIZE_RATIO, day_end, size};
 
 const WEEK_MS: i64 = 7 * DAY_MS;
 
