@@ -1,12 +1,15 @@
 #!/usr/bin/env python3
 """Compares the cost of compacting one day with one and with three compactors, for two builds.
 
-Usage: benches/fleet/compaction.py BASELINE_BINARY NEW_BINARY [SERIES]
+Usage: benches/fleet/compaction.py BASELINE_BINARY|- NEW_BINARY [SERIES]
 
-The day models a tenant with ten million series: each build ships SERIES series (default 100,000) in
+The day models a tenant with ten million series: each build ships SERIES series (default 200,000) in
 as many partitions as it uses for that tenant, and `compactor.max_block_size` is a seventh of the
 day. The new build also compacts the baseline's blocks, as it does after an upgrade. The output is a
-Markdown table.
+Markdown table. With `-` as the baseline, only the new build runs.
+
+Each process has a fixed cost, such as page faults for its buffers and idle polling. The ratios are
+meaningful only if one compactor needs at least ten CPU seconds.
 """
 
 import pathlib
@@ -110,14 +113,17 @@ def measure(binary, day):
     }
 
 
-def main(baseline, new, series="100000"):
+def main(baseline, new, series="200000"):
     with tempfile.TemporaryDirectory() as root:
-        old_day = ship_day(baseline, pathlib.Path(root, "old"), BASELINE_PARTITIONS, int(series))
         new_day = ship_day(new, pathlib.Path(root, "new"), NEW_PARTITIONS, int(series))
-        columns = [measure(baseline, old_day), measure(new, new_day), measure(new, old_day)]
-    print("| Measurement | Baseline | New | New, on the baseline's blocks |\n|---|---|---|---|")
-    for name in columns[0]:
-        print(f"| {name} | {' | '.join(f'{column[name]:.3g}' for column in columns)} |")
+        columns = {"New": measure(new, new_day)}
+        if baseline != "-":
+            old_day = ship_day(baseline, pathlib.Path(root, "old"), BASELINE_PARTITIONS, int(series))
+            columns = {"Baseline": measure(baseline, old_day), **columns}
+            columns["New, on the baseline's blocks"] = measure(new, old_day)
+    print(f"| Measurement | {' | '.join(columns)} |\n|---|{'---|' * len(columns)}")
+    for name in columns["New"]:
+        print(f"| {name} | {' | '.join(f'{column[name]:.3g}' for column in columns.values())} |")
 
 
 if __name__ == "__main__":
