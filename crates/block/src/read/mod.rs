@@ -7,6 +7,7 @@
 //! Memory usage is bounded by the batch size. The caller must account for the memory of the batches
 //! that it receives.
 
+mod batching;
 mod budget;
 mod column;
 mod deletions;
@@ -38,6 +39,7 @@ use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
+use self::batching::batched;
 use self::budget::Account;
 use self::deletions::{Deletions, apply_to_stream};
 pub use self::pool::ReaderPool;
@@ -57,8 +59,6 @@ use crate::schema::{
 };
 use crate::{BlockEntry, BlockError, BlockFiles, Digests, EncodedSeries, Estimate, Result};
 
-/// The target size of a `select` batch, in bytes of encoded samples.
-const BATCH_BYTES: u64 = 4 << 20;
 /// The approximate memory usage of a reader without any open file, in bytes.
 const READER_OVERHEAD: usize = 4 << 10;
 /// The Parquet files that a block may have.
@@ -161,15 +161,14 @@ impl BlockReader {
             let entry = &inner.entry;
             let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
             let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
-            let rows = chunks.rows_for(BATCH_BYTES);
             let matched = restricted(series.find(matchers, gate), entry, hash_range);
             let matched = matched.map_ok(move |mut matched| {
                 if !hashes.is_empty() {
                     matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
                 }
-                stream::iter(split(matched, rows)).map(Ok)
+                matched
             });
-            let matched = matched.try_flatten();
+            let matched = batched(matched.boxed(), chunks.row_bytes());
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (chunks, table, times) =
                     (chunks.clone(), Arc::clone(&table), Arc::clone(&times));
@@ -464,24 +463,6 @@ fn restricted(
         matched
     };
     found.map_ok(restrict).boxed()
-}
-
-/// Splits series into batches of about `rows` sample rows each.
-fn split(matched: Vec<MatchedSeries>, rows: u64) -> Vec<Vec<MatchedSeries>> {
-    let mut out: Vec<Vec<MatchedSeries>> = Vec::new();
-    let mut remaining = 0;
-    for f in matched {
-        let needed = u64::try_from(f.rows).unwrap_or(0);
-        match out.last_mut() {
-            Some(part) if needed <= remaining => part.push(f),
-            _ => {
-                remaining = rows;
-                out.push(vec![f]);
-            }
-        }
-        remaining = remaining.saturating_sub(needed);
-    }
-    out
 }
 
 /// Ends a stream after its first error.

@@ -11,12 +11,13 @@ use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::varint::take_varint;
 use varve_model::{Matcher, TimeRange, TimeRanges};
 
+use super::batching::batched;
 use super::rows::MatchedSeries;
 use super::sample_table::SampleTable;
 use super::samples::{ChunkReader, LocatedRow, row_ranges};
 use super::source::Source;
 use super::vectors::{VectorCache, VectorsById};
-use super::{BATCH_BYTES, BATCHES_AHEAD, BlockReader, Inner, pages, split, until_error};
+use super::{BATCHES_AHEAD, BlockReader, Inner, pages, until_error};
 use crate::rollup::{EncodedRollup, EncodedWindows, IntegerSlice, all_parts, row_span};
 use crate::schema::{ROLLUP, SUMS, VECTORS};
 use crate::{BlockError, ChunkKind, Result};
@@ -69,12 +70,9 @@ impl BlockReader {
             if !inner.entry.may_match(&matchers, &range) {
                 return Ok(stream::empty().boxed());
             }
-            let rows = rollups.chunks.rows_for(BATCH_BYTES);
             let (series, table) = inner.tables().await?;
             let matched = super::restricted(series.find(matchers, gate), &inner.entry, hash_range);
-            let matched = matched
-                .map_ok(move |matched| stream::iter(split(matched, rows)).map(Ok))
-                .try_flatten();
+            let matched = batched(matched, rollups.chunks.row_bytes());
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (rollups, deletions) = (rollups.clone(), Arc::clone(&deletions));
                 let table = Arc::clone(&table);

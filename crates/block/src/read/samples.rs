@@ -167,12 +167,12 @@ impl ChunkReader {
         Ok(out)
     }
 
-    /// Estimates how many rows of `samples.parquet` have a total encoded size of `bytes`.
-    pub(super) fn rows_for(&self, bytes: u64) -> u64 {
+    /// Returns the average encoded size of a row of `samples.parquet`, in bytes.
+    pub(super) fn row_bytes(&self) -> u64 {
         let metadata = self.samples.metadata.metadata();
         let groups = metadata.row_groups().iter();
         let size: u64 = groups.map(|g| u64::try_from(g.compressed_size()).unwrap_or(0)).sum();
-        (bytes / (size / self.samples.rows().max(1)).max(1)).clamp(64, 16 << 10)
+        size / self.samples.rows().max(1)
     }
 
     async fn rows(

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use varve_block::{BlockError, BlockFiles, BlockReader, LocalFiles, ReaderPool};
-use varve_model::{ErrorKind, Matcher, TimeRange};
+use varve_model::{ErrorKind, HashRange, Matcher, TimeRange};
 
 use crate::common;
 use crate::common::{WINDOW, floats, labels, query, select, write};
@@ -187,5 +187,29 @@ fn scans_of_one_request_take_turns_while_the_budget_is_exhausted() {
         drop(first);
         assert!(count(second) > 0);
         assert!(pool.memory() < 100_000, "{}", pool.memory());
+    }
+}
+
+#[test]
+fn shard_reads_each_page_about_once() {
+    let series = |i: i64| {
+        let (name, pod) = (format!("metric_{:03}", i / 400), format!("pod-{:04}", i % 400));
+        floats(labels(&[("__name__", &name), ("pod", &pod)]), &[1000], |_| noise(i))
+    };
+    let mut inputs: Vec<_> = (0..40_000).map(series).collect();
+    let dir = tempfile::tempdir().expect("dir");
+    let block = write(dir.path(), WINDOW, &mut inputs);
+    // The reader scans the files without a budget, and caches their tables with one.
+    for limit in [0, 1 << 30] {
+        let (pool, files) = (Arc::new(ReaderPool::new(limit)), CountingFiles::new(dir.path(), 0));
+        let reader = BlockReader::with_pool(pool, block.entry.clone(), files.clone());
+        for range in HashRange::ALL.split(4).take(3) {
+            let found = select(&reader.clone().within(range), &[], WINDOW).expect("select");
+            let expected = inputs.iter().map(|i| &i.labels).filter(|l| range.contains(l.hash64()));
+            assert!(found.iter().map(|s| &s.labels).eq(expected), "series of shard {range}");
+            // The reader caches no pages, so it fetches a page each time that it decodes the page.
+            let (bytes, size) = (files.take().1, block.entry.size());
+            assert!(bytes < size * 3 / 2, "shard {range} read {bytes} of {size} bytes");
+        }
     }
 }
