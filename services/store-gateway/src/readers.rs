@@ -57,7 +57,7 @@ impl Readers {
         };
         let requested = entries.into_iter().map(one).collect();
         if self.memory() > self.limit {
-            // Footers are cached regardless of the budget, so they can exceed it.
+            // Footers and hash prefixes are cached regardless of the budget, so they can exceed it.
             self.evict(&mut readers, now);
         } else if self.memory() > self.limit / 4 * 3
             && let Some(idle_since) = now.checked_sub(MIN_IDLE)

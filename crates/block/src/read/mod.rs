@@ -12,6 +12,7 @@ mod budget;
 mod column;
 mod deletions;
 mod extras;
+mod hash_filter;
 mod pages;
 mod pool;
 mod prune;
@@ -161,7 +162,7 @@ impl BlockReader {
             let entry = &inner.entry;
             let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
             let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
-            let matched = restricted(series.find(matchers, gate), entry, hash_range);
+            let matched = series.find(matchers, inner.narrowing(hash_range), gate);
             let matched = matched.map_ok(move |mut matched| {
                 if !hashes.is_empty() {
                     matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
@@ -401,6 +402,12 @@ impl Inner {
         Ok(self.tables.get_or_init(create).clone())
     }
 
+    /// Returns `range`, or `None` if it contains all series of the block.
+    fn narrowing(&self, range: HashRange) -> Option<HashRange> {
+        let BlockEntry { min_hash, max_hash, .. } = self.entry;
+        (!range.contains(min_hash) || !range.contains(max_hash)).then_some(range)
+    }
+
     /// Opens a file and caches its footer. Returns `None` if the block does not have the file.
     async fn open(&self, name: &'static str) -> Result<Option<Source>> {
         if self.entry.version > BLOCK_VERSION {
@@ -447,22 +454,6 @@ impl Inner {
         let (vectors, has_time_masks) = (Arc::clone(&self.vectors), self.entry.resolution != 0);
         Ok(ChunkReader { samples, timestamps, vectors, has_time_masks })
     }
-}
-
-/// Drops the series outside `hash_range` from the series that were found in the block `entry`.
-fn restricted(
-    found: BoxStream<'static, Result<Vec<MatchedSeries>>>,
-    entry: &BlockEntry,
-    hash_range: HashRange,
-) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
-    if hash_range.contains(entry.min_hash) && hash_range.contains(entry.max_hash) {
-        return found;
-    }
-    let restrict = move |mut matched: Vec<MatchedSeries>| {
-        matched.retain(|one| hash_range.contains(one.labels.hash64()));
-        matched
-    };
-    found.map_ok(restrict).boxed()
 }
 
 /// Ends a stream after its first error.

@@ -35,9 +35,9 @@ impl Default for ReaderPool {
 }
 
 impl ReaderPool {
-    /// Creates a pool whose readers cache at most `limit` bytes. Only the footers of open files, and
-    /// one scan per request ([`BlockReader::share_request`](super::BlockReader::share_request)), can
-    /// exceed the limit.
+    /// Creates a pool whose readers cache at most `limit` bytes. Only the footers of open files, two
+    /// bytes per series that a shard has matched, and one scan per request
+    /// ([`BlockReader::share_request`](super::BlockReader::share_request)) can exceed the limit.
     pub fn new(limit: usize) -> Self {
         let budget = Budget::new(limit);
         let sets = Sets { all: LabelSet::default(), account: budget.account(), limit: 0 };

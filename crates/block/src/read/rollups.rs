@@ -71,7 +71,7 @@ impl BlockReader {
                 return Ok(stream::empty().boxed());
             }
             let (series, table) = inner.tables().await?;
-            let matched = super::restricted(series.find(matchers, gate), &inner.entry, hash_range);
+            let matched = series.find(matchers, inner.narrowing(hash_range), gate);
             let matched = batched(matched, rollups.chunks.row_bytes());
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (rollups, deletions) = (rollups.clone(), Arc::clone(&deletions));

@@ -87,6 +87,11 @@ impl<'a> SampleLocations<'a> {
         ))
     }
 
+    /// Returns the row number in the file of the batch's row `i`.
+    pub(super) fn file_row(&self, i: usize) -> i64 {
+        self.0[i]
+    }
+
     /// Builds the matched series for row `i`.
     pub(super) fn to_series(&self, i: usize, labels: Labels) -> Result<MatchedSeries> {
         let (series, row, rows) = (self.0[i], self.1[i], self.2[i]);

@@ -23,6 +23,7 @@ use parquet::file::metadata::ParquetMetaData;
 use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
 use super::column::DictionaryColumn;
+use super::hash_filter::HashFilter;
 use super::prune::select_rows;
 use super::rows::{
     LOCATION_COLUMNS, LabelProjection, LabelRows, MatchedSeries, SampleLocations, parse_rest,
@@ -62,7 +63,7 @@ pub(super) fn scan(
     projection: LabelProjection,
 ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
     let metadata = Arc::clone(source.metadata.metadata());
-    let plan = Arc::new(Plan::new(&metadata, matchers, projection));
+    let plan = Arc::new(Plan::new(&metadata, matchers, projection, HashFilter::default()));
     let groups = metadata.num_row_groups();
     let gate = gate.clone();
     let open = move |group| Arc::clone(&plan).open(source.clone(), gate.clone(), group);
@@ -78,6 +79,8 @@ pub(super) struct Plan {
     /// without a dedicated column are grouped under the `rest` column.
     predicates: Vec<(usize, Vec<Matcher>)>,
     projection: LabelProjection,
+    /// The filter by series hash. It requires [`LabelProjection::All`].
+    pub(super) hashes: HashFilter,
 }
 
 impl Plan {
@@ -85,6 +88,7 @@ impl Plan {
         metadata: &ParquetMetaData,
         matchers: Vec<Matcher>,
         projection: LabelProjection,
+        hashes: HashFilter,
     ) -> Self {
         let mut columns = BTreeMap::new();
         let mut rest = 0;
@@ -103,7 +107,7 @@ impl Plan {
         }
         let mut predicates: Vec<(usize, Vec<Matcher>)> = by_column.into_iter().collect();
         predicates.sort_by_key(|(_, matchers)| matchers.iter().map(cost).min());
-        Self { columns, rest, predicates, projection }
+        Self { columns, rest, predicates, projection, hashes }
     }
 
     /// Returns the matchers on dedicated label columns, which can be used to prune pages.
@@ -197,11 +201,13 @@ impl Plan {
             if only.is_some_and(|c| std::mem::replace(&mut returned[c.keys[i] as usize], true)) {
                 continue;
             }
-            let labels = labels.build(i)?;
-            out.push(match &locations {
-                Some(locations) => locations.to_series(i, labels)?,
-                None => MatchedSeries { labels, series: 0, row: 0, rows: 0 },
-            });
+            let Some(locations) = &locations else {
+                out.push(MatchedSeries { labels: labels.build(i)?, series: 0, row: 0, rows: 0 });
+                continue;
+            };
+            if let Some(labels) = self.hashes.labels(locations.file_row(i), || labels.build(i))? {
+                out.push(locations.to_series(i, labels)?);
+            }
         }
         Ok(out)
     }

@@ -16,10 +16,11 @@ use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
-use varve_model::{Labels, Matcher};
+use varve_model::{HashRange, Labels, Matcher};
 
 use super::budget::Account;
 use super::column::DictionaryColumn;
+use super::hash_filter::{HashFilter, HashPrefixes};
 use super::pool::ReaderPool;
 use super::prune::select_rows;
 use super::rows::{LabelProjection, LabelRows, MatchedSeries, SampleLocations};
@@ -44,6 +45,7 @@ pub(super) struct SeriesTable {
     source: Source,
     /// The pages of each row group.
     groups: Vec<Box<[OnceLock<Page>]>>,
+    prefixes: Arc<HashPrefixes>,
     /// Whether a query has needed more rows than a scan decodes at once.
     has_had_wide_query: AtomicBool,
     /// Held while pages are loaded, so that concurrent queries do not decode them twice.
@@ -69,17 +71,20 @@ impl SeriesTable {
         let groups: Vec<Box<[_]>> = groups.map(|group| pages(group.num_rows())).collect();
         account.charge(groups.iter().map(|pages| size_of_val(&**pages)).sum());
         let (has_had_wide_query, loading) = Default::default();
-        Self { source, groups, has_had_wide_query, loading, account, pool }
+        let prefixes = Arc::new(HashPrefixes::new(source.rows(), Arc::clone(&account)));
+        Self { source, groups, prefixes, has_had_wide_query, loading, account, pool }
     }
 
-    /// Streams the series that satisfy all matchers, in block order.
+    /// Streams the series that satisfy all matchers and are in `hash_range`, in block order.
     pub(super) fn find(
         self: Arc<Self>,
         matchers: Vec<Matcher>,
+        hash_range: Option<HashRange>,
         gate: ScanGate,
     ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
-        let plan =
-            Arc::new(Plan::new(self.source.metadata.metadata(), matchers, LabelProjection::All));
+        let hashes = hash_range.map(|range| HashFilter::new(range, Arc::clone(&self.prefixes)));
+        let (metadata, hashes) = (self.source.metadata.metadata(), hashes.unwrap_or_default());
+        let plan = Arc::new(Plan::new(metadata, matchers, LabelProjection::All, hashes));
         let groups = stream::iter(0..self.groups.len());
         let find =
             move |group| Arc::clone(&self).find_in_group(Arc::clone(&plan), gate.clone(), group);
@@ -102,7 +107,7 @@ impl SeriesTable {
         }
         let mut filters = plan.filters(metadata);
         let find = move |page: usize| match self.groups[group][page].get() {
-            Some(page) => self.find_in_page(page, &mut filters),
+            Some(page) => self.find_in_page(page, &mut filters, &plan.hashes),
             None => Err(BlockError::corrupt(
                 SERIES,
                 "a row group has fewer rows than its footer specifies",
@@ -162,6 +167,7 @@ impl SeriesTable {
         &self,
         page: &Page,
         filters: &mut [ColumnFilter],
+        hashes: &HashFilter,
     ) -> Result<Vec<MatchedSeries>> {
         let (Page { batch, key_ranges, labels }, mut matched) = (page, Vec::new());
         for filter in filters.iter_mut() {
@@ -173,20 +179,21 @@ impl SeriesTable {
         filters.iter_mut().try_for_each(|filter| filter.run(batch, &mut keep))?;
         let (locations, mut rows) = (SampleLocations::new(batch)?, None);
         for i in (0..keep.len()).filter(|i| keep[*i]) {
-            let built = match (labels[i].get(), &mut rows) {
-                (Some(cached), _) => cached.clone(),
-                (None, rows) => {
-                    let rows = match rows {
-                        Some(rows) => rows,
-                        None => rows.insert(LabelRows::new(batch, &LabelProjection::All)?),
-                    };
-                    let built = rows.build(i)?;
-                    self.pool
-                        .intern(&built)
-                        .map_or(built, |pooled| labels[i].get_or_init(|| pooled).clone())
+            let build = || {
+                if let Some(cached) = labels[i].get() {
+                    return Ok(cached.clone());
                 }
+                let rows = match &mut rows {
+                    Some(rows) => rows,
+                    empty => empty.insert(LabelRows::new(batch, &LabelProjection::All)?),
+                };
+                let built = rows.build(i)?;
+                let pooled = self.pool.intern(&built);
+                Ok(pooled.map_or(built, |pooled| labels[i].get_or_init(|| pooled).clone()))
             };
-            matched.push(locations.to_series(i, built)?);
+            if let Some(built) = hashes.labels(locations.file_row(i), build)? {
+                matched.push(locations.to_series(i, built)?);
+            }
         }
         Ok(matched)
     }

@@ -1,0 +1,108 @@
+//! Restricts a read to a range of the series hash.
+//!
+//! Blocks are sorted by labels and do not store hashes, so a row's hash is known only after its
+//! label set is built. The first shard that matches a row records the leading bits of its hash. The
+//! other shards then skip the row without building its label set.
+
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use varve_model::{HashRange, Labels};
+
+use super::budget::Account;
+use crate::Result;
+
+/// The number of series whose prefixes are allocated together.
+const PAGE_ROWS: usize = 1024;
+/// The prefix of a series that has not been hashed. The few series that really have this prefix are
+/// hashed by every read.
+const UNKNOWN: u16 = 0;
+/// The number of hash bits after the prefix.
+const SUFFIX_BITS: u32 = u64::BITS - u16::BITS;
+
+const _: () = assert!(HashRange::MAX_BITS <= u16::BITS);
+
+/// The leading 16 bits of the hashes of a block's series, by row of `series.parquet`.
+pub(super) struct HashPrefixes {
+    pages: Box<[OnceLock<Box<[AtomicU16]>>]>,
+    account: Arc<Account>,
+}
+
+impl HashPrefixes {
+    pub(super) fn new(rows: u64, account: Arc<Account>) -> Self {
+        let pages: Box<[_]> =
+            (0..rows.div_ceil(PAGE_ROWS as u64)).map(|_| OnceLock::new()).collect();
+        account.charge(size_of_val(&*pages));
+        Self { pages, account }
+    }
+
+    /// Returns the prefix of a row, or `None` if the file has no such row.
+    #[inline]
+    fn get(&self, row: i64) -> Option<&AtomicU16> {
+        let row = usize::try_from(row).ok()?;
+        let page = self.pages.get(row / PAGE_ROWS)?.get_or_init(|| {
+            // The queries that need prefixes most are also the queries that exhaust the budget.
+            self.account.charge(PAGE_ROWS * size_of::<AtomicU16>());
+            (0..PAGE_ROWS).map(|_| AtomicU16::new(UNKNOWN)).collect()
+        });
+        page.get(row % PAGE_ROWS)
+    }
+}
+
+/// A filter for the series of one block. The default filter accepts all series.
+#[derive(Clone, Default)]
+pub(super) struct HashFilter(Option<(HashRange, Arc<HashPrefixes>)>);
+
+impl HashFilter {
+    pub(super) fn new(range: HashRange, prefixes: Arc<HashPrefixes>) -> Self {
+        Self(Some((range, prefixes)))
+    }
+
+    /// Returns the label set of `row` if the series is in the range. Does not call `build` if the
+    /// series is known to be outside the range.
+    #[inline]
+    pub(super) fn labels(
+        &self,
+        row: i64,
+        build: impl FnOnce() -> Result<Labels>,
+    ) -> Result<Option<Labels>> {
+        let Some((range, prefixes)) = &self.0 else { return build().map(Some) };
+        let prefix = prefixes.get(row);
+        let known = prefix.map_or(UNKNOWN, |prefix| prefix.load(Ordering::Relaxed));
+        if known != UNKNOWN {
+            return range.contains(u64::from(known) << SUFFIX_BITS).then(build).transpose();
+        }
+        let labels = build()?;
+        let hash = labels.hash64();
+        if let Some(prefix) = prefix {
+            prefix.store((hash >> SUFFIX_BITS) as u16, Ordering::Relaxed);
+        }
+        Ok(range.contains(hash).then_some(labels))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ReaderPool;
+
+    #[test]
+    fn later_shards_build_only_their_own_label_sets() {
+        let set = |i: usize| Labels::from_pairs([("i", i.to_string())]).expect("valid");
+        let all: Vec<Labels> = (0..3000).map(set).collect();
+        let prefixes = Arc::new(HashPrefixes::new(3000, Arc::new(ReaderPool::new(0).account())));
+        let mut built = 0;
+        for range in HashRange::ALL.split(4) {
+            let filter = HashFilter::new(range, Arc::clone(&prefixes));
+            for (row, labels) in (0..).zip(&all) {
+                let build = || {
+                    built += 1;
+                    Ok(labels.clone())
+                };
+                let found = filter.labels(row, build).expect("no error");
+                assert_eq!(found.as_ref(), range.contains(labels.hash64()).then_some(labels));
+            }
+        }
+        assert!(built < 2 * all.len(), "{built} label sets were built");
+    }
+}
