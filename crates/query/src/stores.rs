@@ -88,6 +88,12 @@ impl BlockPlan {
         self.selected().map(|at| self.blocks[at].max_time).max()
     }
 
+    /// Returns a key for each block to read. Blocks of the same day and hash range have equal keys.
+    pub(crate) fn placement_keys(&self, tenant: &TenantId) -> impl Iterator<Item = Vec<u8>> {
+        let blocks = self.selected().map(|at| &self.blocks[at]);
+        blocks.map(move |block| placement_key(tenant, block.min_hash, block.range.end))
+    }
+
     /// Returns the resolutions of the blocks to read.
     pub(crate) fn resolutions(&self) -> Resolutions {
         let all = self.selected().filter_map(|at| Resolution::from_ms(self.blocks[at].resolution));

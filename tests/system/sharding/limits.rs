@@ -29,6 +29,18 @@ fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
 }
 
 #[test]
+fn few_shards_read_the_same_block_if_memory_allows() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "querier: {sharding: {shard_size: 16KiB}}\n\
+        ingester: {cut_delay: 100000h}\n\
+        limits: {inline: {defaults: {partitions: 1}}}\n";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    write_load(&varve, 2_000);
+    varve.ship();
+    assert_eq!(value_and_shards(&query(&varve, "count(load)", &[])), (2_000, 4));
+}
+
+#[test]
 fn limits_statistics_and_access_matchers_cover_all_shards() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "querier: {features: [query-cost], sharding: {forced_shards: 16}}\n";

@@ -13,7 +13,8 @@ pub struct ShardingConfig {
     /// Whether this querier divides its large queries into shards. It evaluates the shards of other
     /// queriers regardless.
     pub enabled: bool,
-    /// Target size of the data that one shard reads. Varve uses at most an eighth of
+    /// Target size of the data that one shard reads. Shards are larger if more than four of them
+    /// would read the same blocks, but never exceed an eighth of
     /// `querier.reads.max_memory_per_query`. A query that reads less than the target is not
     /// sharded. With several queriers, this threshold is a quarter of the target.
     pub shard_size: ByteSize,

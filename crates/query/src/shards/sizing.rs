@@ -1,6 +1,10 @@
 //! Chooses the number of shards. A shard must fit a fraction of the query's memory limit, and a
 //! large query must have enough shards for all queriers.
+//!
+//! Every shard decodes the matching pages of its blocks and searches the index of its partition,
+//! however few of their series it selects. Few shards should therefore share a block or partition.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use futures::future::try_join_all;
@@ -20,6 +24,8 @@ const REQUESTS_BUDGET_DIVISOR: u64 = 4;
 const DISTRIBUTION_THRESHOLD_DIVISOR: u64 = 4;
 /// Divisor applied to the shard size to get the smallest size that is worth a call.
 const MIN_SHARD_DIVISOR: u64 = 32;
+/// Number of shards per hash range and day of the blocks, beyond which shards grow instead.
+const SHARDS_PER_RANGE: u64 = 4;
 /// An estimate counts the series in one of `2^SAMPLE_BITS` hash ranges.
 const SAMPLE_BITS: u32 = 6;
 /// Approximate memory for the headers and timestamps of chunks, in bytes per sample.
@@ -28,11 +34,17 @@ const SAMPLE_OVERHEAD_BYTES: u64 = 2;
 /// have the same leader, so a shorter queue would leave most queriers idle.
 const QUEUED_PER_SLOT: usize = 4;
 
+/// The sizes of a shard, in bytes.
+#[derive(Clone, Copy)]
+struct ShardSizes {
+    target: u64,
+    max: u64,
+}
+
 impl ShardService {
-    /// Returns the target size of a shard, in bytes.
-    fn shard_size(&self) -> u64 {
-        let limit = self.reader.config.max_memory_per_query.0 / SHARD_BUDGET_DIVISOR;
-        self.config.shard_size.0.min(limit).max(1)
+    fn shard_sizes(&self) -> ShardSizes {
+        let max = (self.reader.config.max_memory_per_query.0 / SHARD_BUDGET_DIVISOR).max(1);
+        ShardSizes { target: self.config.shard_size.0.clamp(1, max), max }
     }
 
     /// Returns the maximum total size of one query's requests in flight, in bytes. A larger request
@@ -45,8 +57,7 @@ impl ShardService {
     /// Returns the number of shards of one query that one querier evaluates at a time. Each shard
     /// uses at least two threads, and together they use at most half of the query's memory.
     pub(super) fn slots_per_querier(&self) -> usize {
-        let fitting = self.reader.config.max_memory_per_query.0 / 2 / self.shard_size();
-        (self.engine.options().threads / 2).min(fitting.min(8) as usize).max(2)
+        (self.engine.options().threads / 2).clamp(2, SHARD_BUDGET_DIVISOR as usize / 2)
     }
 }
 
@@ -56,22 +67,27 @@ impl ShardedQuery {
         &self,
         requests: &[SelectRequest],
     ) -> Result<Option<ShardPlan>, Error> {
-        let shards = match self.service.config.forced_shards {
-            0 => match self.shards_for(requests).await? {
+        let forced = self.service.config.forced_shards;
+        let size = if forced > 0 { Some(0) } else { self.size_if_large(requests).await? };
+        let Some(size) = size else { return Ok(None) };
+        // Each shard sees only its own blocks, so record the coverage of all blocks here.
+        let session = &self.source.session;
+        let snapshot = session.pin().await?;
+        let mut block_ranges = HashSet::new();
+        for request in requests {
+            let Selection { matchers, range, rollups, .. } = &request.selection;
+            let blocks = session.plan_blocks(&snapshot, with_start(*range), matchers, rollups);
+            let blocks = blocks.await?;
+            self.stored_until.fetch_max(blocks.max_time().unwrap_or(i64::MIN), Ordering::Relaxed);
+            block_ranges.extend(blocks.placement_keys(&session.tenant));
+        }
+        let shards = match forced {
+            0 => match self.shards_for(size, block_ranges.len()) {
                 0 | 1 => return Ok(None),
                 shards => shards,
             },
             forced => forced,
         };
-        // Each shard sees only its own blocks, so record the coverage of all blocks here.
-        let session = &self.source.session;
-        let snapshot = session.pin().await?;
-        for request in requests {
-            let Selection { matchers, range, rollups, .. } = &request.selection;
-            let blocks = session.plan_blocks(&snapshot, with_start(*range), matchers, rollups);
-            let newest = blocks.await?.max_time().unwrap_or(i64::MIN);
-            self.stored_until.fetch_max(newest, Ordering::Relaxed);
-        }
         let leaders = session.leaders().await?;
         *self.leaders.lock() = leaders;
         let slots = self.service.slots_per_querier();
@@ -82,19 +98,29 @@ impl ShardedQuery {
         Ok(Some(ShardPlan { shards, concurrency }))
     }
 
-    async fn shards_for(&self, requests: &[SelectRequest]) -> Result<usize, Error> {
-        let (session, shard_size) = (&self.source.session, self.service.shard_size());
-        let (threshold, parallel) = match self.placement.querier_count() {
-            1 => (shard_size, 1),
+    /// Returns the number of shards for `size` bytes. `block_ranges` is the number of combinations
+    /// of hash range and day among the blocks to read.
+    fn shards_for(&self, size: u64, block_ranges: usize) -> usize {
+        let session = &self.source.session;
+        let partitions = session.reader.topology().tenant_ranges(session.tenant.as_str()).count();
+        let parallel = match self.placement.querier_count() {
+            1 => 1,
             // A shard can read its head in process only if it does not span several partitions.
-            queriers => {
-                let partitions = session.reader.topology().tenant_ranges(session.tenant.as_str());
-                let parallel = queriers.max(partitions.count() as usize);
-                (shard_size / DISTRIBUTION_THRESHOLD_DIVISOR, parallel)
-            }
+            queriers => queriers.max(partitions as usize),
+        };
+        let ranges = if block_ranges > 0 { block_ranges } else { partitions as usize };
+        shard_count(size, self.service.shard_sizes(), ranges, parallel)
+    }
+
+    /// Returns the estimated memory for reading `requests`, or `None` if they are small.
+    async fn size_if_large(&self, requests: &[SelectRequest]) -> Result<Option<u64>, Error> {
+        let (session, target) = (&self.source.session, self.service.shard_sizes().target);
+        let threshold = match self.placement.querier_count() {
+            1 => target,
+            _ => target / DISTRIBUTION_THRESHOLD_DIVISOR,
         };
         if self.source.probe(requests, threshold).await? {
-            return Ok(1);
+            return Ok(None);
         }
         let sample = session.restricted(HashRange::of(0, SAMPLE_BITS)).await;
         let estimates: Vec<_> =
@@ -102,7 +128,7 @@ impl ShardedQuery {
         let sampled =
             try_join_all(estimates).await?.iter().map(memory).fold(0, u64::saturating_add);
         let size = sampled.saturating_mul(1 << SAMPLE_BITS);
-        Ok(if size < threshold { 1 } else { shard_count(size, shard_size, parallel) })
+        Ok((size >= threshold).then_some(size))
     }
 }
 
@@ -113,11 +139,12 @@ fn memory(estimate: &Estimate) -> u64 {
     series.saturating_add(samples).saturating_add(estimate.bytes)
 }
 
-/// Returns the number of shards for `size` bytes. The number is at least `parallel`, unless the
-/// shards would be too small.
-fn shard_count(size: u64, shard_size: u64, parallel: usize) -> usize {
-    let worthwhile = size / (shard_size / MIN_SHARD_DIVISOR).max(1);
-    let count = size.div_ceil(shard_size).max(worthwhile.min(parallel as u64));
+/// Returns the number of shards for `size` bytes that are stored in `ranges` separate parts. The
+/// number is at least `parallel`, unless the shards would be too small.
+fn shard_count(size: u64, sizes: ShardSizes, ranges: usize, parallel: usize) -> usize {
+    let preferred = size.div_ceil(sizes.target).min(SHARDS_PER_RANGE * ranges as u64);
+    let worthwhile = size / (sizes.target / MIN_SHARD_DIVISOR).max(1);
+    let count = preferred.max(size.div_ceil(sizes.max)).max(worthwhile.min(parallel as u64));
     (count.min(MAX_SHARDS as u64) as usize).next_power_of_two()
 }
 
@@ -125,11 +152,19 @@ fn shard_count(size: u64, shard_size: u64, parallel: usize) -> usize {
 mod tests {
     use super::*;
 
+    const SIZES: ShardSizes = ShardSizes { target: 32 << 20, max: 128 << 20 };
+
     #[test]
     fn shard_count_follows_size_and_number_of_queriers() {
-        let count = |mib: u64, parallel| shard_count(mib << 20, 32 << 20, parallel);
+        let count = |mib: u64, parallel| shard_count(mib << 20, SIZES, 8, parallel);
         assert_eq!([count(32, 1), count(33, 1), count(600, 1)], [1, 2, 32]);
         assert_eq!([count(8, 3), count(8, 64), count(600, 3)], [4, 8, 32]);
-        assert_eq!(shard_count(u64::MAX, 1, 1), MAX_SHARDS);
+        assert_eq!(shard_count(u64::MAX, SIZES, 1, 1), MAX_SHARDS);
+    }
+
+    #[test]
+    fn shards_of_one_block_grow_up_to_the_maximum_size() {
+        let count = |mib: u64| shard_count(mib << 20, SIZES, 1, 1);
+        assert_eq!([64, 128, 512, 513, 4096].map(count), [2, 4, 4, 8, 32]);
     }
 }
