@@ -35,7 +35,7 @@ pub(super) struct FakeSource {
 pub(super) struct World {
     pub(super) data: Arc<FakeSource>,
     catalog: Arc<Catalog>,
-    reader: Reader,
+    pub(super) reader: Reader,
     clock: Arc<ManualClock>,
 }
 
