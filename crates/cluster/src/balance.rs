@@ -31,6 +31,22 @@ pub(crate) struct Hosts<'a> {
     pub(crate) replication_factor: usize,
 }
 
+impl Hosts<'_> {
+    /// Returns whether `group` has a replica on `from` that can move to `to` without reducing the
+    /// group's zone diversity.
+    pub(crate) fn may_move(&self, group: &[Replica], (from, to): (u64, u64)) -> bool {
+        let others: Vec<u64> = group.iter().map(|r| r.node).filter(|node| *node != from).collect();
+        let [here, there] = [from, to].map(|node| self.same_zone_count(node, &others));
+        others.len() < group.len() && !others.contains(&to) && there <= here
+    }
+
+    /// Returns how many of `others` are in the same zone as `node`.
+    fn same_zone_count(&self, node: u64, others: &[u64]) -> usize {
+        let zone = self.eligible.get(&node);
+        others.iter().filter(|other| **other != node && self.eligible.get(other) == zone).count()
+    }
+}
+
 /// Returns the partitions to move next, each with the nodes of its new group.
 pub(crate) fn moves(table: &Table, hosts: &Hosts<'_>) -> Vec<(u32, Vec<u64>)> {
     if hosts.eligible.is_empty() {
@@ -149,7 +165,7 @@ impl<'a> Plan<'a> {
         if zones.collect::<Option<BTreeSet<_>>>()?.len() == self.zones.len() {
             return None;
         }
-        let sharing = nodes.iter().filter(|node| self.same_zone_count(**node, nodes) > 0);
+        let sharing = nodes.iter().filter(|node| self.hosts.same_zone_count(**node, nodes) > 0);
         sharing.max_by_key(|node| self.loads[*node].replicas).copied()
     }
 
@@ -158,17 +174,8 @@ impl<'a> Plan<'a> {
     fn pick(&self, others: &[u64]) -> Option<u64> {
         let eligible = self.hosts.eligible.keys().filter(|node| !others.contains(node));
         eligible
-            .min_by_key(|n| (self.same_zone_count(**n, others), self.loads[*n].replicas))
+            .min_by_key(|n| (self.hosts.same_zone_count(**n, others), self.loads[*n].replicas))
             .copied()
-    }
-
-    /// Returns how many of `others` are in the same zone as `node`.
-    fn same_zone_count(&self, node: u64, others: &[u64]) -> usize {
-        let zone = self.hosts.eligible.get(&node);
-        others
-            .iter()
-            .filter(|other| **other != node && self.hosts.eligible.get(other) == zone)
-            .count()
     }
 
     /// Plans the move of a partition to a new group. Returns `false` if the move limit is reached.
@@ -239,10 +246,7 @@ impl<'a> Plan<'a> {
     /// diversity.
     fn move_between(&self, table: &Table, from: u64, to: u64) -> Option<Move> {
         let can_go = |partition: &&u32| {
-            let replicas = &table.partitions[**partition as usize].replicas;
-            let others: Vec<u64> = replicas.iter().map(|r| r.node).filter(|n| *n != from).collect();
-            let [here, there] = [from, to].map(|node| self.same_zone_count(node, &others));
-            others.len() < replicas.len() && !others.contains(&to) && there <= here
+            self.hosts.may_move(&table.partitions[**partition as usize].replicas, (from, to))
         };
         let count_with_data = |node| self.loads[&node].partitions[1].len();
         let with_samples = count_with_data(from) > count_with_data(to) && self.remaining_moves > 0;

@@ -99,7 +99,11 @@ fn exchange_replicas(table: &mut Table, hosts: &Hosts<'_>, sizes: &[u64]) -> boo
         let movable = |source: u64, target: u64| {
             let partitions = hosted.get(&source).into_iter().flatten().copied();
             let table = &*table;
-            partitions.filter(move |partition| may_move(table, hosts, *partition, (source, target)))
+            partitions.filter(move |partition| {
+                let partition = &table.partitions[*partition as usize];
+                // A partition with a former group has already moved in this version.
+                partition.former.is_empty() && hosts.may_move(&partition.replicas, (source, target))
+            })
         };
         let size = |partition: u32| sizes[partition as usize];
         let mut targets = nodes.iter().rev().filter(|to| !used.contains(*to));
@@ -119,19 +123,6 @@ fn exchange_replicas(table: &mut Table, hosts: &Hosts<'_>, sizes: &[u64]) -> boo
         }
     }
     !used.is_empty()
-}
-
-/// Returns whether a partition has not moved yet, and its replica on `from` can move to `to` without
-/// reducing the group's zone diversity.
-fn may_move(table: &Table, hosts: &Hosts<'_>, partition: u32, (from, to): (u64, u64)) -> bool {
-    let partition = &table.partitions[partition as usize];
-    let others = || partition.replicas.iter().map(|r| r.node).filter(|node| *node != from);
-    let in_zone_of = |node: u64| {
-        others().filter(|other| hosts.eligible.get(other) == hosts.eligible.get(&node)).count()
-    };
-    partition.former.is_empty()
-        && others().all(|node| node != to)
-        && in_zone_of(to) <= in_zone_of(from)
 }
 
 fn move_replica(table: &mut Table, partition: u32, (from, to): (u64, u64)) {
