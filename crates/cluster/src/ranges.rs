@@ -13,10 +13,12 @@
 //!
 //! The numbers are positions in the order. The first hash of a range is its position with the bits
 //! reversed.
+//!
+//! [`partition_order`]: crate::partition_order
 
 use varve_model::HashRange;
 
-use crate::partition_order;
+use crate::placement::{first_partitions, partitions_until};
 
 /// The partitions of one tenant, and the hash range of each. The ranges cover all hashes without
 /// overlapping. They are equal if their count is a power of two, and otherwise have two sizes.
@@ -30,18 +32,15 @@ impl TenantRanges {
     /// Divides the series of `tenant` among `count` partitions, in a cluster that has `available`
     /// partitions. `count` is limited to the range from 1 to `available`.
     pub fn new(tenant: &str, available: u32, count: u32) -> Self {
-        let mut partitions = partition_order(tenant, available.max(1));
-        partitions.truncate(count.max(1) as usize);
-        Self { partitions }
+        Self { partitions: first_partitions(tenant, available.max(1), count.max(1) as usize) }
     }
 
     /// Returns the ranges at the time when `partition` is added to the tenant's partitions. The
     /// partition's range is then at its largest, so it contains all ranges that the partition ever
     /// has.
     pub fn ending_with(tenant: &str, available: u32, partition: u32) -> Self {
-        let mut all = Self::new(tenant, available, available);
-        all.partitions.truncate(all.position(partition).unwrap_or(0) as usize + 1);
-        all
+        partitions_until(tenant, available, partition)
+            .map_or_else(|| Self::new(tenant, available, 1), |partitions| Self { partitions })
     }
 
     /// Returns the number of partitions, which is at least 1.

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
+use crate::placement::first_partitions;
 use crate::table::{
     FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, placeholder_address,
 };
-use crate::{Address, Table, TenantRanges, partition_order};
+use crate::{Address, Table, TenantRanges};
 
 /// One version of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -199,7 +200,7 @@ impl Topology {
     }
 
     /// Returns the tenant's reach: the number of its partitions, in the order of
-    /// [`partition_order`], that queries read. The reach is at least 1 and never decreases.
+    /// [`crate::partition_order`], that queries read. The reach is at least 1 and never decreases.
     pub fn reach(&self, tenant: &str) -> u32 {
         self.spread(tenant).max(self.reach.get(tenant).copied().unwrap_or(1))
     }
@@ -225,9 +226,8 @@ impl Topology {
         if self.reach_since == 0 {
             return None;
         }
-        let own = partition_order(tenant, self.partitions());
         let mut all = self.unrestricted.clone();
-        all.extend(own.into_iter().take(self.reach(tenant) as usize));
+        all.extend(first_partitions(tenant, self.partitions(), self.reach(tenant) as usize));
         Some(all.into_iter().collect())
     }
 

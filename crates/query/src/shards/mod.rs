@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use varve_cluster::Address;
+use varve_cluster::{Address, TenantRanges};
 use varve_model::{Error, ErrorKind};
 use varve_promql::engine::Engine;
 use varve_promql::source::{
@@ -78,6 +78,7 @@ impl ShardService {
             started: Instant::now(),
             timeout,
             placement: Placement::new((self.reader.queriers)()),
+            partitions: self.reader.topology().tenant_ranges(source.session.tenant.as_str()),
             stored_until: AtomicI64::new(i64::MIN),
             leaders: Mutex::default(),
             slots: Mutex::default(),
@@ -95,6 +96,8 @@ struct ShardedQuery {
     started: Instant,
     timeout: Duration,
     placement: Placement,
+    /// The tenant's partitions at the start of the query. They affect only where shards run.
+    partitions: TenantRanges,
     /// The timestamp of the newest sample in the query's blocks. Later samples are in heads.
     stored_until: AtomicI64,
     /// The leaders at the time when the query was planned.

@@ -101,8 +101,7 @@ impl ShardedQuery {
     /// Returns the number of shards for `size` bytes. `block_ranges` is the number of combinations
     /// of hash range and day among the blocks to read.
     fn shards_for(&self, size: u64, block_ranges: usize) -> usize {
-        let session = &self.source.session;
-        let partitions = session.reader.topology().tenant_ranges(session.tenant.as_str()).count();
+        let partitions = self.partitions.count();
         let parallel = match self.placement.querier_count() {
             1 => 1,
             // A shard can read its head in process only if it does not span several partitions.
