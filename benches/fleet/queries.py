@@ -90,9 +90,7 @@ def run_query(node, start_ms, end_ms, step):
 def fleet(binary, args):
     """Returns the CPU measurements of the two-hour query, and the checksums of its results."""
     config = QUIET | {"limits": {"inline": {"defaults": {"partitions": args.partitions}}}}
-    # Shards run on the leaders, which the controller balances by series only in a large, stable
-    # cluster. By default, the tenant uses all partitions, so each node leads the same number.
-    config["cluster"] = {"partitions": args.cluster_partitions or args.partitions}
+    config["cluster"] = {"partitions": args.cluster_partitions}
     end_ms = now_ms() // WINDOW_MS * WINDOW_MS
     cpu, checksums = {}, []
     for count in 1, 4:
@@ -100,7 +98,8 @@ def fleet(binary, args):
             write_counters(nodes[0], args.fleet_series, end_ms - WINDOW_MS, end_ms, 30_000)
             query = lambda: run_query(nodes[0], end_ms - WINDOW_MS, end_ms, 30)
             checksums.append(query())
-            time.sleep(3)
+            # A new leader passes its leadership to the preferred leader after ten seconds.
+            time.sleep(13)
             # The run with the least CPU time was disturbed least by seals and other processes.
             runs = [cpu_during(nodes, query)[0] for _ in range(args.repeat)]
             cpu[count] = min(runs, key=sum)
@@ -143,7 +142,7 @@ def main():
     parser.add_argument("--part", choices=["fleet", "week"])
     parser.add_argument("--fleet-series", type=int, default=100_000)
     parser.add_argument("--partitions", type=int, default=8)
-    parser.add_argument("--cluster-partitions", type=int)
+    parser.add_argument("--cluster-partitions", type=int, default=256)
     parser.add_argument("--repeat", type=int, default=7)
     parser.add_argument("--week-series", type=int, default=20_000)
     parser.add_argument("--days", type=int, default=7)

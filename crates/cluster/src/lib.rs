@@ -26,6 +26,7 @@ mod digests;
 mod growth;
 mod grpc;
 mod heartbeat;
+mod leader_balance;
 mod lease;
 mod local;
 mod member;

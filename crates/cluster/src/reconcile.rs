@@ -12,6 +12,7 @@ use crate::balance::{Hosts, moves};
 use crate::damage::remove_damaged_replicas;
 use crate::digests::diverged_replicas;
 use crate::growth::spread_tenants;
+use crate::leader_balance::balance_leaders;
 use crate::reports::Reports;
 use crate::series_balance::balance_series;
 use crate::table::{INGESTER, MIN_FORMAT, Node};
@@ -94,6 +95,9 @@ pub(crate) fn next_table(
         for (partition, nodes) in moves(table, &hosts) {
             next.host(partition, &nodes);
             next.moved_ms = now_ms;
+        }
+        if next == *table {
+            balance_leaders(&mut next, &hosts, now_ms);
         }
         if next == *table {
             let held = reports.live(table, now).flat_map(|(_, report)| &report.replica_report);

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Table;
 use crate::balance::Hosts;
+use crate::leader_balance::{LeaderChange, TenantLoads};
 
 /// Minimum time between a move or a split and the next balancing, in milliseconds. By then, moved
 /// series count as active only in their new replicas.
@@ -132,22 +133,24 @@ fn move_replica(table: &mut Table, partition: u32, (from, to): (u64, u64)) {
 }
 
 /// Makes the replica on the node that leads the fewest series the preferred leader of a group, for
-/// the largest partitions first. Returns whether any group has changed.
+/// the largest partitions first. Skips changes that would spread the leaders of tenants less evenly.
+/// Returns whether any group has changed.
 fn change_leaders(table: &mut Table, hosts: &Hosts<'_>, sizes: &[u64]) -> bool {
-    let mut loads = loads(table, hosts, sizes, 1);
-    let mut partitions: Vec<_> = table.partitions.iter_mut().zip(sizes).collect();
-    partitions.sort_by_key(|(_, size)| Reverse(**size));
+    let (mut loads, mut tenants) = (loads(table, hosts, sizes, 1), TenantLoads::new(table));
+    let mut partitions: Vec<(usize, u64)> = sizes.iter().copied().enumerate().collect();
+    partitions.sort_by_key(|(_, size)| Reverse(*size));
     let mut has_changed = false;
-    for (partition, &size) in partitions {
-        let replicas = &mut partition.replicas;
-        let Some(best) = (0..replicas.len()).min_by_key(|at| loads[&replicas[*at].node]) else {
-            continue;
-        };
-        let (from, to) = (replicas[0].node, replicas[best].node);
-        if gain(loads[&from], loads[&to], size).is_some() {
+    for (partition, size) in partitions {
+        let mut nodes = table.partitions[partition].replicas.iter().map(|replica| replica.node);
+        let Some(from) = nodes.next() else { continue };
+        let changes = nodes.map(|to| LeaderChange { partition, from, to });
+        let allowed = changes.filter(|change| tenants.cost(*change) <= 0);
+        if let Some(change) = allowed.min_by_key(|change| loads[&change.to])
+            && gain(loads[&from], loads[&change.to], size).is_some()
+        {
             loads.entry(from).and_modify(|load| *load -= size);
-            loads.entry(to).and_modify(|load| *load += size);
-            replicas.swap(0, best);
+            loads.entry(change.to).and_modify(|load| *load += size);
+            tenants.apply(table, change);
             has_changed = true;
         }
     }

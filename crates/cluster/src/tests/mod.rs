@@ -2,6 +2,7 @@
 //! with fault injection.
 
 mod healing;
+mod leader_balance;
 mod nodes;
 mod reconcile;
 mod scale;

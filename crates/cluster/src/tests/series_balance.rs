@@ -33,7 +33,7 @@ fn next(table: &Table, sizes: &[u64], down: &[u64], now_ms: i64) -> Option<Table
 }
 
 /// Reconciles once an hour until the table no longer changes.
-fn balanced(mut table: Table, sizes: &[u64]) -> Table {
+pub(super) fn balanced(mut table: Table, sizes: &[u64]) -> Table {
     for _ in 0..200 {
         match next(&table, sizes, &[], table.moved_ms + HOUR_MS) {
             Some(next) => table = next,
