@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use varve_disk::{Disk, RealDisk};
-use varve_head::{AppendLimits, HeadConfig, Metrics, Partition};
+use varve_head::{AppendContext, AppendLimits, HeadConfig, Metrics, Partition};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::{Clock, ManualClock};
 use varve_wal::{SegmentLog, SegmentLogConfig};
@@ -118,7 +118,11 @@ impl Fixture {
                 let references = first..=self.series.min(first + FILL_BATCH_SERIES - 1);
                 let batch = batch(references, time, self.scrapes == 0);
                 let (batch, started) = (batch.encode(), Instant::now());
-                let outcome = self.partition.append(batch, AppendLimits::default()).await.unwrap();
+                let outcome = self
+                    .partition
+                    .append(batch, AppendLimits::default(), AppendContext::default())
+                    .await
+                    .unwrap();
                 slowest = slowest.max(started.elapsed());
                 assert!(outcome.unknown.is_empty() && outcome.refusals.is_empty());
             }
@@ -144,7 +148,10 @@ impl Fixture {
                 n += 1;
                 let batch = batch(1..=PROBE_SERIES, time + n, false).encode();
                 let started = Instant::now();
-                partition.append(batch, AppendLimits::default()).await.unwrap();
+                partition
+                    .append(batch, AppendLimits::default(), AppendContext::default())
+                    .await
+                    .unwrap();
                 latencies.push(started.elapsed());
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }

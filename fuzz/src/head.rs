@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
 use varve_disk::{Disk, SimDisk, read_file};
-use varve_head::{AppendLimits, HeadConfig, Metrics, Partition};
+use varve_head::{AppendContext, AppendLimits, HeadConfig, Metrics, Partition};
 use varve_model::{
     Counts, Exemplar, Histogram, Labels, PageBuilder, ResetHint, Span, TenantId, TimeRange,
     WINDOW_MS,
@@ -65,7 +65,9 @@ async fn exercise_partition(partition: &Partition) {
             let _ = partition.cut_series(&cut, &tenant).map(|all| all.count());
         }
     }
-    let _ = partition.append(sample(7).encode(), AppendLimits::default()).await;
+    let _ = partition
+        .append(sample(7).encode(), AppendLimits::default(), AppendContext::default())
+        .await;
     for key in partition.uncut() {
         let _ = partition.cut(key.window_end, true).await;
     }
@@ -219,7 +221,9 @@ async fn golden() -> Vec<(PathBuf, Vec<u8>)> {
     let disk = SimDisk::new(0);
     let partition = open(&disk).await.expect("failed to open the partition");
     for step in 0..3 {
-        let appended = partition.append(sample(step).encode(), AppendLimits::default()).await;
+        let appended = partition
+            .append(sample(step).encode(), AppendLimits::default(), AppendContext::default())
+            .await;
         appended.expect("failed to append the batch");
         if step == 1 {
             partition.cut(NOW_MS, true).await.expect("failed to cut the window");

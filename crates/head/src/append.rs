@@ -8,7 +8,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use varve_block::EncodedSeries;
 use varve_model::{HashRange, Labels, TenantId, TimeRange};
 use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
@@ -27,6 +29,34 @@ const MOVED_SERIES_LIMIT_FACTOR: u64 = 2;
 /// Maximum time between the samples of a moved series in its earlier head and in this head, in
 /// milliseconds.
 const MOVED_SERIES_GAP_MS: i64 = 10 * 60_000;
+
+/// The sender of a batch, and the stored samples that the batch is compared with. The default is a
+/// sender without an HA replica label, and no samples outside the head.
+#[derive(Clone, Copy)]
+pub struct AppendContext<'a> {
+    /// Hash of the sender's replica name, if the sender is a server of an HA pair.
+    pub ha_server: Option<u64>,
+    /// The source of stored samples that the head does not have.
+    pub shipped: &'a dyn ShippedSamples,
+}
+
+impl Default for AppendContext<'_> {
+    fn default() -> Self {
+        Self { ha_server: None, shipped: &NoShippedSamples }
+    }
+}
+
+struct NoShippedSamples;
+
+impl ShippedSamples for NoShippedSamples {
+    fn earlier_heads_until(&self) -> i64 {
+        i64::MIN
+    }
+
+    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
+        Box::pin(async { Vec::new() })
+    }
+}
 
 /// Per-tenant count of new series that are proposed but not yet applied.
 pub(crate) type SeriesReservations = Arc<Mutex<HashMap<TenantId, u64>>>;
@@ -69,19 +99,17 @@ struct BatchCheck {
     reservation: Reservation,
 }
 
-/// Appends a batch. `sender` is set if the batch comes from a server of an HA pair. Series that
-/// `earlier` finds in an earlier head may exceed the series limit.
+/// Implements [`crate::Partition::append`].
 pub(crate) async fn append(
     inner: &Arc<Inner>,
-    earlier: Option<&dyn ShippedSamples>,
-    sender: Option<HaSender<'_>>,
     bytes: Bytes,
     limits: AppendLimits,
+    AppendContext { ha_server, shipped }: AppendContext<'_>,
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
     let mut checked = check(inner, &batch, &limits, &HashSet::new());
-    if let Some(earlier) = earlier.filter(|_| !checked.skipped.is_empty()) {
-        let moved = earlier.find_moved(refused_series(&batch, &checked.skipped)).await;
+    if !checked.skipped.is_empty() {
+        let moved = shipped.find_moved(refused_series(&batch, &checked.skipped)).await;
         if !moved.is_empty() {
             drop(checked);
             checked = check(inner, &batch, &limits, &moved);
@@ -99,7 +127,8 @@ pub(crate) async fn append(
     }
     let skipped = &mut checked.skipped;
     let mut duplicates = None;
-    if let Some(sender) = sender {
+    if let Some(server) = ha_server {
+        let sender = HaSender { server, shipped };
         let removal =
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
         duplicates = Some(removal.await);
@@ -110,7 +139,7 @@ pub(crate) async fn append(
     let mut outcome = AppendOutcome::default();
     if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
         let encoded = if is_unmodified { bytes } else { batch.encode() };
-        let server = sender.map(|sender| ServerId::of(sender.server));
+        let server = ha_server.map(ServerId::of);
         let decoded = DecodedBatch { batch, server, removals: Some(checked.removals) };
         outcome = inner.group_commit.append(encoded, decoded).await?;
     }

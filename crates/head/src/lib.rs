@@ -60,13 +60,14 @@ mod tenant;
 mod tests;
 mod windows;
 
+pub use append::AppendContext;
 pub use config::{AppendLimits, HeadConfig};
 pub use cut::{Cut, CutKey, ReleasedCuts, ShippedCut};
 pub use cut_read::{CutRead, CutSeries};
 pub use digest::SealDigest;
 pub use disk_use::DiskUse;
 pub use error::{HeadError, Result};
-pub use ha_dedup::{HaSender, ShippedQuery, ShippedSamples};
+pub use ha_dedup::{ShippedQuery, ShippedSamples};
 pub use label_sets::LabelSets;
 pub use metrics::Metrics;
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};

@@ -18,12 +18,12 @@ use varve_runtime::Clock;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
-use crate::append::{self, SeriesReservations};
+use crate::append::{self, AppendContext, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{CutEntry, ShippedEntry};
 use crate::group_commit::GroupCommit;
-use crate::ha_dedup::{HaDeduplicator, HaSender, ShippedSamples};
+use crate::ha_dedup::HaDeduplicator;
 use crate::label_lookup;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
@@ -130,42 +130,21 @@ impl Partition {
     /// Appends an encoded [`varve_wire::batch::WriteBatch`]. On return, all accepted samples are
     /// durable and visible to every later read. Dropping the future does not cancel the append.
     ///
+    /// If the batch is from a server of an HA pair, samples that another server of the tenant has
+    /// already sent count as accepted but are not stored again. [`varve_block::ha`] defines which
+    /// samples are duplicates. The series limit is twice as high for series that have moved here
+    /// from an earlier head, so that new series do not displace them.
+    ///
     /// # Errors
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
-    /// entries.
-    pub async fn append(&self, batch: Bytes, limits: AppendLimits) -> Result<AppendOutcome> {
-        append::append(&self.inner, None, None, batch, limits).await
-    }
-
-    /// Appends a batch whose series may have moved here from an earlier head. The series limit is
-    /// twice as high for such series, so that new series do not displace them.
-    ///
-    /// # Errors
-    /// The same as [`Partition::append`].
-    pub async fn append_after(
+    /// entries, or if the samples of the other HA server did not become durable.
+    pub async fn append(
         &self,
-        earlier: &dyn ShippedSamples,
         batch: Bytes,
         limits: AppendLimits,
+        context: AppendContext<'_>,
     ) -> Result<AppendOutcome> {
-        append::append(&self.inner, Some(earlier), None, batch, limits).await
-    }
-
-    /// Appends a batch from a server of an HA pair, like [`Partition::append_after`].
-    ///
-    /// Samples that another server of the tenant has already sent count as accepted but are not
-    /// stored again. [`varve_block::ha`] defines which samples are duplicates.
-    ///
-    /// # Errors
-    /// The same as [`Partition::append`]. Also `Unavailable` if the other server's samples did not
-    /// become durable.
-    pub async fn append_ha(
-        &self,
-        sender: HaSender<'_>,
-        batch: Bytes,
-        limits: AppendLimits,
-    ) -> Result<AppendOutcome> {
-        append::append(&self.inner, Some(sender.shipped), Some(sender), batch, limits).await
+        append::append(&self.inner, batch, limits, context).await
     }
 
     /// Permanently stops the partition from accepting batches, on all replicas. The change is

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use varve_cluster::ReplicaState;
-use varve_head::{AppendLimits, AppendOutcome, HaSender, HeadError, RefusalReason};
+use varve_head::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason};
 use varve_raft::Group;
 use varve_wal::LogError;
 use varve_wire::v1;
@@ -61,13 +61,9 @@ impl Ingester {
         let partition = Arc::clone(&hosted.partition);
         let shipped = EarlierSamples::new(self, &hosted, &request.tenant);
         let task = tokio::spawn(async move {
-            let outcome = match request.ha_server {
-                0 => partition.append_after(&shipped, request.batch, limits).await,
-                server => {
-                    let sender = HaSender { server, shipped: &shipped };
-                    partition.append_ha(sender, request.batch, limits).await
-                }
-            };
+            let ha_server = Some(request.ha_server).filter(|server| *server != 0);
+            let context = AppendContext { ha_server, shipped: &shipped };
+            let outcome = partition.append(request.batch, limits, context).await;
             drop(admitted);
             outcome
         });

@@ -37,11 +37,11 @@ const PRUNE_SLACK: usize = 1_024;
 
 /// The server of an HA pair that sent a batch.
 #[derive(Clone, Copy)]
-pub struct HaSender<'a> {
+pub(crate) struct HaSender<'a> {
     /// Hash of the server's replica name.
-    pub server: u64,
+    pub(crate) server: u64,
     /// The source of stored samples that the head does not have.
-    pub shipped: &'a dyn ShippedSamples,
+    pub(crate) shipped: &'a dyn ShippedSamples,
 }
 
 /// The HA deduplication state of a partition's leader.

@@ -9,7 +9,7 @@ use varve_disk::Crash;
 use varve_model::{TimeRange, WINDOW_MS};
 
 use super::harness::{Fixture, T0, floats, series, tenant};
-use crate::AppendLimits;
+use crate::{AppendContext, AppendLimits};
 
 const WRITERS: usize = 3;
 const ROUNDS: i64 = 150;
@@ -26,8 +26,10 @@ async fn reads_see_all_acknowledged_samples() {
         writers.push(tokio::spawn(async move {
             for round in 1..=ROUNDS {
                 let batch = floats(&format!("w{w}"), &[(T0 + round * 1000, round as f64)]);
-                let outcome =
-                    partition.append(batch.encode(), AppendLimits::default()).await.unwrap();
+                let outcome = partition
+                    .append(batch.encode(), AppendLimits::default(), AppendContext::default())
+                    .await
+                    .unwrap();
                 assert_eq!((outcome.samples, outcome.refusals.len()), (1, 0));
                 acknowledged[w].store(round, Ordering::SeqCst);
             }
@@ -88,7 +90,8 @@ async fn canceled_appends_do_not_block_later_appends_or_seals() {
     let fixture = Fixture::new(21).await;
     for round in 1..=20 {
         let batch = floats("a", &[(T0 + round, 1.0)]).encode();
-        let append = fixture.partition.append(batch, AppendLimits::default());
+        let append =
+            fixture.partition.append(batch, AppendLimits::default(), AppendContext::default());
         // Poll the append once, then drop it.
         let _ = tokio::time::timeout(std::time::Duration::ZERO, append).await;
     }

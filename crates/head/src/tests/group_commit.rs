@@ -15,12 +15,12 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 use super::harness::{Fixture, T0, floats, tenant};
 use super::shared_log::ReplicaLog;
 use crate::group_commit::MAX_WAIT;
-use crate::{AppendLimits, AppendOutcome, HeadError, RefusalReason, Result};
+use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason, Result};
 
 impl Fixture {
     async fn try_append(&self, batch: WriteBatch, max_series: u64) -> Result<AppendOutcome> {
         let limits = AppendLimits { max_series, ..AppendLimits::default() };
-        self.partition.append(batch.encode(), limits).await
+        self.partition.append(batch.encode(), limits, AppendContext::default()).await
     }
 }
 

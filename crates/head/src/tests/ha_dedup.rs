@@ -9,7 +9,7 @@ use varve_wire::batch::WriteBatch;
 
 use super::harness::{Fixture, T0, exemplar, floats, push, tenant, value};
 use crate::{
-    AppendLimits, AppendOutcome, HaSender, HeadError, Result, ShippedQuery, ShippedSamples,
+    AppendContext, AppendLimits, AppendOutcome, HeadError, Result, ShippedQuery, ShippedSamples,
 };
 
 const SECOND: i64 = 1_000;
@@ -29,8 +29,9 @@ impl ShippedSamples for Vec<EncodedSeries> {
 
 impl Fixture {
     async fn send_batch(&self, server: u64, batch: WriteBatch) -> Result<AppendOutcome> {
-        let sender = HaSender { server, shipped: &Vec::<EncodedSeries>::new() };
-        self.partition.append_ha(sender, batch.encode(), AppendLimits::default()).await
+        let context =
+            AppendContext { ha_server: Some(server), shipped: &Vec::<EncodedSeries>::new() };
+        self.partition.append(batch.encode(), AppendLimits::default(), context).await
     }
 
     async fn send(&self, server: u64, seconds: i64) -> Result<AppendOutcome> {

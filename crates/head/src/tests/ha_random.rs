@@ -16,7 +16,7 @@ use super::harness::{Fixture, HOUR, T0, push, series, tenant, value};
 use super::random::block_on;
 use super::replicas::replicas;
 use crate::buffer::Value;
-use crate::{AppendLimits, HaSender};
+use crate::{AppendContext, AppendLimits};
 
 /// Number of scrapes that the first server delivers first, from which the interval is known.
 const WARM_UP: usize = 8;
@@ -173,10 +173,10 @@ struct Cluster {
 
 impl Cluster {
     async fn send(&self, server: usize, batch: WriteBatch) {
-        let sender = HaSender { server: server as u64 + 1, shipped: &self.blocks };
+        let context = AppendContext { ha_server: Some(server as u64 + 1), shipped: &self.blocks };
         let limits =
             AppendLimits { out_of_order_window_ms: 1000 * HOUR, ..AppendLimits::default() };
-        let outcome = self.leader.partition.append_ha(sender, batch.encode(), limits).await;
+        let outcome = self.leader.partition.append(batch.encode(), limits, context).await;
         let outcome = outcome.unwrap();
         assert!(outcome.refusals.is_empty(), "{:?}", outcome.refusals);
         assert_eq!(outcome.samples + outcome.histograms, batch.samples() as u64);

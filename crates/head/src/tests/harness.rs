@@ -16,7 +16,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use super::faulty::{Fault, FaultyDisk};
 use super::shared_log::ReplicaLog;
 use crate::buffer::Value;
-use crate::{AppendLimits, AppendOutcome, HeadConfig, Metrics, Partition, Result};
+use crate::{AppendContext, AppendLimits, AppendOutcome, HeadConfig, Metrics, Partition, Result};
 
 /// A window boundary well after the Unix epoch.
 pub(super) const T0: i64 = 1_700_006_400_000;
@@ -113,7 +113,7 @@ impl Fixture {
     pub(super) async fn append_with(&self, batch: WriteBatch, out_of_order: i64) -> AppendOutcome {
         let limits =
             AppendLimits { out_of_order_window_ms: out_of_order, ..AppendLimits::default() };
-        self.partition.append(batch.encode(), limits).await.unwrap()
+        self.partition.append(batch.encode(), limits, AppendContext::default()).await.unwrap()
     }
 
     /// Returns all samples of a tenant by series and time, with their start timestamps.

@@ -18,7 +18,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use super::faulty::STEPS;
 use super::harness::{Fixture, HOUR, MINUTE, T0, decode, exemplar, open, push, tenant, value};
 use super::model::{Model, ModelWrite};
-use crate::{AppendLimits, AppendOutcome, Cut, HeadConfig, Partition};
+use crate::{AppendContext, AppendLimits, AppendOutcome, Cut, HeadConfig, Partition};
 
 /// One series of an append: its number, whether to send it by reference, its samples and its
 /// exemplars.
@@ -199,7 +199,7 @@ async fn append(
     let out_of_order = WINDOWS[usize::from(out_of_order)];
     let (batch, model_writes) = batch(model, &id, writes);
     let limits = AppendLimits { out_of_order_window_ms: out_of_order, ..AppendLimits::default() };
-    let outcome = partition.append(batch.encode(), limits).await.unwrap();
+    let outcome = partition.append(batch.encode(), limits, AppendContext::default()).await.unwrap();
     let expected = model.append(&id, out_of_order, &model_writes);
     assert_eq!(without_details(outcome), without_details(expected));
 }

@@ -22,7 +22,7 @@ use super::harness::{Fixture, MINUTE, T0, dir, floats, tenant};
 use super::model::Model;
 use super::random::{Step, apply_step, block_on, check, steps};
 use super::shared_log::ReplicaLog;
-use crate::{AppendLimits, DiskUse, SealDigest};
+use crate::{AppendContext, AppendLimits, DiskUse, SealDigest};
 
 /// Timeout for events that the tests wait for.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -190,7 +190,11 @@ async fn close_waits_for_a_seal_in_progress() {
     assert_eq!(fixture.files().len(), 3);
     fixture.partition.seal().await.expect("a seal without changes succeeds");
     let batch = floats("a", &samples(20)).encode();
-    let error = fixture.partition.append(batch, AppendLimits::default()).await.unwrap_err();
+    let error = fixture
+        .partition
+        .append(batch, AppendLimits::default(), AppendContext::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
 }
 

@@ -9,7 +9,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::harness::{Fixture, HOUR, MINUTE, T0, exemplar, floats, series, tenant, value};
 use crate::buffer::Value;
-use crate::{AppendLimits, AppendOutcome, HeadError, RefusalReason};
+use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason};
 
 fn reasons(outcome: &AppendOutcome) -> Vec<(RefusalReason, u32, Option<i64>, u32)> {
     outcome.refusals.iter().map(|r| (r.reason, r.series, r.timestamp, r.count)).collect()
@@ -82,7 +82,7 @@ async fn series_limit_refuses_only_new_series() {
         for name in names {
             batch.series.extend(floats(name, &[(T0 + 1, 1.0)]).series);
         }
-        fixture.partition.append(batch.encode(), limits).await.unwrap()
+        fixture.partition.append(batch.encode(), limits, AppendContext::default()).await.unwrap()
     };
     assert_eq!(append(&["a"]).await.references, [1]);
     let outcome = append(&["b", "c", "a", "d"]).await;
@@ -337,11 +337,21 @@ async fn failed_wal_sync_stops_the_partition() {
     fixture.append(floats("a", &[(T0 + 1, 1.0)])).await;
     fixture.disk.fail_sync(1);
     let batch = floats("a", &[(T0 + 2, 1.0)]).encode();
-    let error = fixture.partition.append(batch.clone(), AppendLimits::default()).await.unwrap_err();
+    let error = fixture
+        .partition
+        .append(batch.clone(), AppendLimits::default(), AppendContext::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), varve_model::ErrorKind::Unavailable, "{error}");
     let stopped = fixture.partition.failed().await;
     assert!(matches!(&stopped, HeadError::Stopped { .. }), "{stopped}");
-    assert!(fixture.partition.append(batch, AppendLimits::default()).await.is_err());
+    assert!(
+        fixture
+            .partition
+            .append(batch, AppendLimits::default(), AppendContext::default())
+            .await
+            .is_err()
+    );
     // Acknowledged samples are still readable and survive a restart.
     assert_eq!(fixture.all(&tenant("t")).len(), 1);
     let fixture = fixture.crash(Crash::Power).await;
