@@ -47,7 +47,7 @@ impl Ingester {
             return Ok(self.not_leader(hosted.group.as_ref()));
         }
         self.take_over(&hosted, &topology).await?;
-        self.admit_tenant(&hosted, &request.tenant, &topology).await?;
+        let earlier_heads_until = self.admit_tenant(&hosted, &request.tenant, &topology).await?;
         self.check_disk(request.batch.len())?;
         let admitted = self.admission.admit(&request.tenant, request.batch.len()).await;
         let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;
@@ -59,7 +59,7 @@ impl Ingester {
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
-        let shipped = EarlierSamples::new(self, &hosted, &request.tenant);
+        let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until);
         let task = tokio::spawn(async move {
             let ha_server = Some(request.ha_server).filter(|server| *server != 0);
             let context = AppendContext { ha_server, shipped: &shipped };

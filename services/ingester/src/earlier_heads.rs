@@ -29,19 +29,14 @@ const SPLIT_MARGIN_MS: i64 = 2 * 60_000;
 
 impl Ingester {
     /// Returns the time up to which a sample of `tenant` may have its original in an earlier head
-    /// of `hosted`, or in the blocks of such a head. Call this for every append.
+    /// of `hosted`, or in the blocks of such a head. Call this at the tenant's first append.
     pub(crate) fn earlier_heads_until(&self, hosted: &HostedReplica, tenant: &str) -> i64 {
-        let mut known = hosted.earlier_heads_until.lock();
-        if let Some(until) = known.get(tenant) {
-            return *until;
+        // A split precedes the tenant's first series in the replica. If the replica had such series
+        // when it was opened, the process has only restarted.
+        if hosted.initial_tenants.contains(tenant) || self.ancestors(hosted, tenant).is_empty() {
+            return hosted.opened_ms;
         }
-        // Any split happened before the tenant's first append to this replica.
-        let until = match self.ancestors(hosted, tenant).is_empty() {
-            true => hosted.opened_ms,
-            false => self.clock.now_ms().saturating_add(SPLIT_MARGIN_MS),
-        };
-        known.insert(tenant.to_owned(), until);
-        until
+        self.clock.now_ms().saturating_add(SPLIT_MARGIN_MS)
     }
 
     /// Returns the groups of the earlier heads that may hold unshipped samples.

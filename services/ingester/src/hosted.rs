@@ -55,10 +55,11 @@ pub(crate) struct HostedReplica {
     /// The last term in which this replica, as the leader, had applied the entries of all earlier
     /// terms.
     pub caught_up_term: AtomicU64,
-    /// The tenants whose queries are known to read this partition (rule T-9).
-    pub tenants: parking_lot::Mutex<HashSet<String>>,
-    /// The results of [`crate::Ingester::earlier_heads_until`], by tenant.
-    pub earlier_heads_until: parking_lot::Mutex<HashMap<String, i64>>,
+    /// The tenants that had series in the replica when this process opened it.
+    pub initial_tenants: HashSet<String>,
+    /// The tenants whose queries are known to read this partition (rule T-9), each with its result
+    /// of [`crate::Ingester::earlier_heads_until`].
+    pub admitted_tenants: parking_lot::RwLock<HashMap<String, i64>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
     pub damaged: CancellationToken,
     /// When the replica next compares its shipped cuts with the catalogs. `None` means at once.
@@ -205,11 +206,13 @@ impl Opener {
         if let (Err(_), Some(group)) = (&partition, &group) {
             group.close().await;
         }
+        let partition = partition?;
         Ok(Arc::new(HostedReplica {
             replica,
             id,
             group_number: replicas.map_or(replica, |group| group.number()),
-            partition: partition?,
+            initial_tenants: partition.stats().tenants.keys().map(ToString::to_string).collect(),
+            partition,
             group,
             opened_ms: self.clock.now_ms(),
             pending_blocks: Mutex::default(),
@@ -217,8 +220,7 @@ impl Opener {
             handed_over: OnceCell::new(),
             is_readable: AtomicBool::new(false),
             caught_up_term: AtomicU64::new(0),
-            tenants: parking_lot::Mutex::default(),
-            earlier_heads_until: parking_lot::Mutex::default(),
+            admitted_tenants: parking_lot::RwLock::default(),
             damaged: CancellationToken::new(),
             next_catalog_check: parking_lot::Mutex::default(),
             commit_lost: Notify::new(),

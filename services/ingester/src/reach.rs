@@ -22,7 +22,8 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 const REACH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Ingester {
-    /// Waits until `hosted` may accept batches of `tenant`.
+    /// Waits until `hosted` may accept batches of `tenant`. Returns the result of
+    /// [`Ingester::earlier_heads_until`] for the tenant's first batch.
     ///
     /// # Errors
     /// Returns `OutOfReach` if the cluster table cannot be changed or announced in time.
@@ -31,10 +32,25 @@ impl Ingester {
         hosted: &HostedReplica,
         tenant: &str,
         topology: &Topology,
-    ) -> Result<()> {
-        if !topology.enforces_reach(hosted.replica) || hosted.tenants.lock().contains(tenant) {
-            return Ok(());
+    ) -> Result<i64> {
+        if let Some(until) = hosted.admitted_tenants.read().get(tenant) {
+            return Ok(*until);
         }
+        if topology.enforces_reach(hosted.replica) {
+            // Boxing keeps the future of every append small.
+            Box::pin(self.ensure_reach(hosted, tenant, topology)).await?;
+        }
+        let until = self.earlier_heads_until(hosted, tenant);
+        Ok(*hosted.admitted_tenants.write().entry(tenant.to_owned()).or_insert(until))
+    }
+
+    /// Waits until all queries of `tenant` read the partition of `hosted`.
+    async fn ensure_reach(
+        &self,
+        hosted: &HostedReplica,
+        tenant: &str,
+        topology: &Topology,
+    ) -> Result<()> {
         let order = partition_order(tenant, topology.partitions());
         let required = (1..).zip(&order).find(|(_, partition)| **partition == hosted.id);
         if let Some((required @ 2.., _)) = required {
@@ -47,7 +63,6 @@ impl Ingester {
                 return Err(failed());
             }
         }
-        hosted.tenants.lock().insert(tenant.to_owned());
         Ok(())
     }
 

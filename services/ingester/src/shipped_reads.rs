@@ -90,8 +90,11 @@ impl ShippedSamples for EarlierSamples {
 }
 
 impl EarlierSamples {
-    pub(crate) fn new(ingester: &Ingester, hosted: &Arc<HostedReplica>, tenant: &str) -> Self {
-        let earlier_heads_until = ingester.earlier_heads_until(hosted, tenant);
+    pub(crate) fn new(
+        ingester: &Ingester,
+        hosted: &Arc<HostedReplica>,
+        earlier_heads_until: i64,
+    ) -> Self {
         Self { ingester: ingester.clone(), hosted: Arc::clone(hosted), earlier_heads_until }
     }
 

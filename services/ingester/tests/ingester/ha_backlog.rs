@@ -122,6 +122,21 @@ async fn samples_are_stored_while_the_partition_from_before_a_split_is_unreachab
     live.stop().await;
 }
 
+#[tokio::test]
+async fn restart_does_not_count_as_a_split() {
+    let (_, new) = first_and_fourth_partition();
+    let node = Node::new(&[new]);
+    let live = node.start().await;
+    live.append_ha(new, B, &scrapes(B, 0..3)).await.unwrap();
+    live.stop().await;
+    let live = node.start().await;
+    // A read from the unreachable earlier partition would count the batch as unchecked.
+    let new_series = [("new".to_owned(), vec![(MID_WINDOW + 30_000, 1.0)])].into();
+    live.append_ha(new, B, &new_series).await.unwrap();
+    assert_eq!(live.counter(UNCHECKED), 0.0);
+    live.stop().await;
+}
+
 /// Returns the samples in the head of one partition.
 async fn read_partition(node: &Node, live: &RunningIngester, partition: u32) -> Content {
     let replica = node.topology.borrow().group(partition).unwrap().number();
