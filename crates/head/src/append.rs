@@ -141,7 +141,7 @@ pub(crate) async fn append(
         let encoded = if is_unmodified { bytes } else { batch.encode() };
         let server = ha_server.map(ServerId::of);
         let decoded = DecodedBatch { batch, server, removals: Some(checked.removals) };
-        outcome = inner.group_commit.append(encoded, decoded).await?;
+        outcome = inner.group_commit.append(encoded, decoded, limits.range_bits).await?;
     }
     if let Some(positions) = positions {
         positions.restore(&mut outcome);

@@ -5,6 +5,10 @@
 //! together with the batches that arrive in the meantime. The wait is limited to [`MAX_WAIT`], so
 //! entries are still pipelined if the disk or the network is slow.
 //!
+//! The batches of a *wide* tenant, which has many partitions, are so small that the fixed cost still
+//! dominates. While such batches arrive concurrently, their entries are [`WIDE_ENTRY_INTERVAL`]
+//! apart. A batch of any other tenant ends this pause.
+//!
 //! Batches enter the log in the order in which they were queued.
 
 use std::collections::VecDeque;
@@ -14,9 +18,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::join;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
 use varve_wal::{EntryKind, LogError, PartitionLog};
 
 use crate::decoded_batches::DecodedBatch;
@@ -27,6 +32,10 @@ use crate::{AppendOutcome, HeadError, Result};
 
 /// Maximum time between proposing an entry and proposing the batches that were queued after it.
 pub(crate) const MAX_WAIT: Duration = Duration::from_millis(20);
+/// Interval between entries that hold only concurrent batches of wide tenants.
+pub(crate) const WIDE_ENTRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum number of bits in the hash range of a wide tenant's partition.
+const WIDE_RANGE_BITS: u32 = 4;
 /// Maximum payload size of an entry with several batches, in bytes.
 const MAX_GROUP_BYTES: usize = 256 << 10;
 /// Maximum number of samples in an entry with several batches. It bounds the time for which the
@@ -38,6 +47,8 @@ pub(crate) struct GroupCommit {
     shared: Arc<Shared>,
     log: Arc<dyn PartitionLog>,
     queue: Mutex<Queue>,
+    /// Notified when a batch of a tenant that is not wide is queued.
+    end_pause: Notify,
 }
 
 /// The queued batches. The ingester's admission control bounds their size.
@@ -52,30 +63,35 @@ struct QueuedBatch {
     encoded: Bytes,
     decoded: DecodedBatch,
     samples: usize,
+    is_wide: bool,
     reply: oneshot::Sender<Result<AppendOutcome>>,
 }
 
 impl GroupCommit {
     pub(crate) fn new(shared: Arc<Shared>, log: Arc<dyn PartitionLog>) -> Arc<Self> {
-        Arc::new(Self { shared, log, queue: Mutex::default() })
+        Arc::new(Self { shared, log, queue: Mutex::default(), end_pause: Notify::new() })
     }
 
     /// Appends a batch to the log, and waits until the batch is durable and applied. Dropping the
-    /// future does not cancel the append.
+    /// future does not cancel the append. `range_bits` is [`crate::AppendLimits::range_bits`].
     pub(crate) async fn append(
         self: &Arc<Self>,
         encoded: Bytes,
         decoded: DecodedBatch,
+        range_bits: u32,
     ) -> Result<AppendOutcome> {
         let (reply, outcome) = oneshot::channel();
         let samples = decoded.batch.samples().max(decoded.batch.series.len());
+        let is_wide = range_bits >= WIDE_RANGE_BITS;
         let has_task = {
             let mut queue = self.queue.lock();
-            queue.batches.push_back(QueuedBatch { encoded, decoded, samples, reply });
+            queue.batches.push_back(QueuedBatch { encoded, decoded, samples, is_wide, reply });
             std::mem::replace(&mut queue.has_task, true)
         };
         if !has_task {
             self.spawn_next();
+        } else if !is_wide {
+            self.end_pause.notify_one();
         }
         outcome.await.map_err(|_| self.shared.stopped())?
     }
@@ -88,6 +104,8 @@ impl GroupCommit {
     /// Proposes the oldest queued batches as one entry, and delivers their outcomes.
     async fn commit_next(self: Arc<Self>) {
         let (group, is_full) = self.take_group();
+        let may_pause = !is_full && group.iter().all(|batch| batch.is_wide);
+        let pause_end = Instant::now() + WIDE_ENTRY_INTERVAL;
         let batches = group.iter().map(|batch| (batch.decoded.server, &batch.encoded[..]));
         let payload = BatchesEntry(batches.collect()).encode();
         let (decoded, replies): (Vec<_>, Vec<_>) =
@@ -101,19 +119,28 @@ impl GroupCommit {
             true => write.as_mut().now_or_never(),
             false => timeout(MAX_WAIT, write.as_mut()).await.ok(),
         };
-        let has_more = {
-            let mut queue = self.queue.lock();
-            queue.has_task = !queue.batches.is_empty();
-            queue.has_task
+        let pauses = may_pause && (replies.len() > 1 || !self.queue.lock().batches.is_empty());
+        let start_next = async {
+            if pauses {
+                let _ = timeout_at(pause_end, self.end_pause.notified()).await;
+            }
+            let has_more = {
+                let mut queue = self.queue.lock();
+                queue.has_task = !queue.batches.is_empty();
+                queue.has_task
+            };
+            if has_more {
+                self.spawn_next();
+            }
         };
-        if has_more {
-            self.spawn_next();
-        }
-        let written = match written {
-            Some(written) => written,
-            None => write.await,
+        let finish = async {
+            let written = match written {
+                Some(written) => written,
+                None => write.await,
+            };
+            self.reply(replies, written).await;
         };
-        self.reply(replies, written).await;
+        join(start_next, finish).await;
     }
 
     /// Dequeues the batches of one entry: at least one, and as many as the limits allow. Also

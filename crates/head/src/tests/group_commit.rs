@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use futures::poll;
 use tokio::time::{Instant, sleep};
 use varve_disk::Crash;
@@ -14,7 +14,7 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 
 use super::harness::{Fixture, T0, floats, tenant};
 use super::shared_log::ReplicaLog;
-use crate::group_commit::MAX_WAIT;
+use crate::group_commit::{MAX_WAIT, WIDE_ENTRY_INTERVAL};
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason, Result};
 
 impl Fixture {
@@ -100,26 +100,56 @@ async fn all_batches_of_an_entry_fail_after_the_partition_has_ended() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn slow_log_is_pipelined_and_a_lone_batch_does_not_wait() {
-    let round_trip = Duration::from_millis(50);
+/// Returns a partition whose log needs `round_trip` for each entry.
+async fn replica_with_latency(round_trip: Duration) -> Fixture {
     let [log] = ReplicaLog::several();
     let clock = Arc::new(ManualClock::new(T0));
-    let fixture = &Fixture::replica(4, &clock, log.with_latency(round_trip)).await;
-    let latency = |start_ms: u64| async move {
+    let fixture = Fixture::replica(4, &clock, log.with_latency(round_trip)).await;
+    fixture.latency(0, 0).await;
+    fixture
+}
+
+impl Fixture {
+    /// Appends a batch after `start_ms`, and returns the duration of the append.
+    async fn latency(&self, start_ms: u64, range_bits: u32) -> Duration {
         sleep(Duration::from_millis(start_ms)).await;
         let start = Instant::now();
-        fixture.append(floats(&format!("m{start_ms}"), &[(T0, 1.0)])).await;
+        let batch = floats(&format!("m{start_ms}"), &[(T0, 1.0)]).encode();
+        let limits = AppendLimits { range_bits, ..AppendLimits::default() };
+        self.partition.append(batch, limits, AppendContext::default()).await.unwrap();
         start.elapsed()
-    };
-    latency(0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_log_is_pipelined_and_a_lone_batch_does_not_wait() {
+    let round_trip = Duration::from_millis(70);
+    for (range_bits, max_wait, entries) in [(3, MAX_WAIT, 6), (4, WIDE_ENTRY_INTERVAL, 3)] {
+        let fixture = replica_with_latency(round_trip).await;
+        for _ in 0..2 {
+            assert_eq!(fixture.latency(0, range_bits).await, round_trip);
+        }
+        let before = fixture.partition.applied();
+        let latencies = join_all((0..95).map(|ms| fixture.latency(ms, range_bits))).await;
+        let slowest = latencies.into_iter().max().unwrap();
+        assert!(slowest <= round_trip + max_wait, "{slowest:?}");
+        assert_eq!(fixture.partition.applied() - before, entries);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_concurrent_batches_of_wide_tenants_wait_for_a_fast_log() {
+    let round_trip = Duration::from_millis(2);
+    let fixture = replica_with_latency(round_trip).await;
     for _ in 0..2 {
-        assert_eq!(latency(0).await, round_trip);
+        assert_eq!(fixture.latency(0, 5).await, round_trip);
     }
     let before = fixture.partition.applied();
-    let slowest = join_all((0..100).map(latency)).await.into_iter().max().unwrap();
-    assert!(slowest <= round_trip + MAX_WAIT, "{slowest:?}");
-    assert_eq!(fixture.partition.applied() - before, 6);
+    let wide = join_all((0..95).map(|ms| fixture.latency(ms, 5)));
+    let (_, other) = join(wide, fixture.latency(30, 0)).await;
+    assert_eq!(other, round_trip);
+    // The entries start at 0, 30, 32, 82 and 132 ms.
+    assert_eq!(fixture.partition.applied() - before, 5);
 }
 
 #[tokio::test]
