@@ -16,7 +16,7 @@ import time
 from cluster import cluster, cpu_during, now_ms, print_comparison, scrape
 
 # The partitions of a tenant with 1 and with 50 million series.
-BASELINE_PARTITIONS, NEW_PARTITIONS = (5, 250), (4, 50)
+BASELINE_PARTITIONS, NEW_PARTITIONS = (5, 250), (4, 32)
 NODES, SERIES = 5, 2000
 
 

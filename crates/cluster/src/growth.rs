@@ -12,22 +12,32 @@ use crate::table::Spread;
 
 /// Maximum number of active series of a tenant with one partition.
 const SMALL_TENANT_SERIES: u64 = 200_000;
-/// Target for the average number of a large tenant's active series per partition.
-const SERIES_PER_PARTITION: u64 = 1_000_000;
+/// Maximum number of active series of a tenant with [`MEDIUM_TENANT_PARTITIONS`].
+const MEDIUM_TENANT_SERIES: u64 = 1_000_000;
 /// Number of partitions of a tenant between the two sizes above. They let the tenant use several
 /// cores and nodes.
 const MEDIUM_TENANT_PARTITIONS: u64 = 4;
-/// Minimum number of partitions of a tenant with more than [`SERIES_PER_PARTITION`] series.
+/// Minimum number of partitions of a larger tenant. It is a power of two.
 const LARGE_TENANT_PARTITIONS: u64 = 8;
+/// Size at which the first of a large tenant's equal ranges is split, in active series.
+const FIRST_SPLIT_SERIES: u64 = 1_600_000;
+/// Size by which all of these ranges are split, in active series.
+const LAST_SPLIT_SERIES: u64 = 2_000_000;
 
 /// Returns the number of partitions for a tenant with the given number of active series.
+///
+/// Each partition adds a fixed cost to every write request. The largest partition shrinks only when
+/// all ranges of its size are split, so the splits start as late as possible.
 fn partitions_for(series: u64) -> u64 {
     if series <= SMALL_TENANT_SERIES {
         1
-    } else if series <= SERIES_PER_PARTITION {
+    } else if series <= MEDIUM_TENANT_SERIES {
         MEDIUM_TENANT_PARTITIONS
     } else {
-        series.div_ceil(SERIES_PER_PARTITION).max(LARGE_TENANT_PARTITIONS)
+        let ranges: u64 =
+            1 << (series / (LAST_SPLIT_SERIES / 2)).max(LARGE_TENANT_PARTITIONS).ilog2();
+        let excess = series.saturating_sub(ranges.saturating_mul(FIRST_SPLIT_SERIES));
+        ranges + excess.div_ceil(LAST_SPLIT_SERIES - FIRST_SPLIT_SERIES)
     }
 }
 

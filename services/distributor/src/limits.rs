@@ -149,7 +149,8 @@ limits! {
     /// Number of partitions that the tenant's series are sharded across, up to
     /// `cluster.partitions`. Unless the number is a power of two, some partitions get twice as many
     /// series as the others. 0 scales automatically: 4 partitions above 200,000 active series, 8
-    /// above one million, and one per million above eight million.
+    /// above one million, and more above 12.8 million, so that no partition has more than two
+    /// million.
     partitions: u32 = 0;
 }
 
