@@ -10,6 +10,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use varve_runtime::failpoint;
+
 use crate::Table;
 use crate::balance::Hosts;
 use crate::leader_balance::{LeaderChange, TenantLoads};
@@ -37,8 +39,7 @@ pub(crate) fn balance_series(
     series: &BTreeMap<u64, u64>,
     now_ms: i64,
 ) {
-    let changes = table.spread.values().map(|spread| spread.since_ms);
-    if now_ms < changes.fold(table.moved_ms, i64::max).saturating_add(SETTLE_MS) {
+    if !has_settled(table, now_ms) {
         return;
     }
     let Some(sizes) = partition_sizes(table, hosts, series) else { return };
@@ -46,6 +47,13 @@ pub(crate) fn balance_series(
     if change_leaders(table, hosts, &sizes) || has_exchanged {
         table.moved_ms = now_ms;
     }
+}
+
+/// Returns whether [`SETTLE_MS`] has passed since the last move or split.
+fn has_settled(table: &Table, now_ms: i64) -> bool {
+    failpoint!("cluster.has-settled", |_| true);
+    let changes = table.spread.values().map(|spread| spread.since_ms);
+    now_ms >= changes.fold(table.moved_ms, i64::max).saturating_add(SETTLE_MS)
 }
 
 /// Returns the active series of each partition. Returns `None` if a count is unknown, a partition

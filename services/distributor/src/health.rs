@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use varve_runtime::failpoint;
 use varve_wire::v1::ClusterProblem;
 
 use crate::Distributor;
@@ -14,6 +15,12 @@ const WINDOW: Duration = Duration::from_secs(10 * 60);
 const MIN_FULL_WINDOWS: u32 = 3;
 /// Maximum share of lookups that may miss a full cache, in percent.
 const MAX_MISS_PERCENT: u64 = 10;
+
+/// Returns [`WINDOW`], unless a test has shortened it.
+fn window() -> Duration {
+    failpoint!("distributor.short-cache-window", |_| Duration::from_millis(500));
+    WINDOW
+}
 
 /// The values of the reference cache's counters.
 #[derive(Clone, Copy, Default)]
@@ -39,7 +46,7 @@ impl CacheHealth {
 
     /// Ends the current window if it is over, and returns whether the cache is too small.
     fn is_too_small(&mut self, now: Instant, counts: impl FnOnce() -> CacheCounts) -> bool {
-        if now.saturating_duration_since(self.window_start) >= WINDOW {
+        if now.saturating_duration_since(self.window_start) >= window() {
             let counts = counts();
             let misses = counts.misses - self.counts.misses;
             let lookups = misses + (counts.hits - self.counts.hits);

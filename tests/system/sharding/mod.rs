@@ -1,5 +1,6 @@
 //! Tests queries that are divided into shards.
 
+mod balance;
 mod equality;
 mod failures;
 mod limits;
