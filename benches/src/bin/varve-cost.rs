@@ -180,6 +180,36 @@ enum Benchmark {
         #[arg(long, default_value = "thanos")]
         thanos: PathBuf,
     },
+    /// Compare the history queries of two builds of Varve with each other, with VictoriaMetrics and
+    /// with Thanos. Prepared data is kept in --temp and reused by later runs.
+    HistoryBuilds {
+        /// Path of the earlier Varve binary. --varve is the new binary.
+        #[arg(long)]
+        baseline: PathBuf,
+        /// Parts to measure. The report keeps earlier results of the other parts for the same
+        /// binaries.
+        #[arg(
+            long,
+            value_delimiter = ',',
+            default_value = "warm,rollups,bytes,cold-month,cold-year,recent"
+        )]
+        parts: Vec<history::builds::Part>,
+        /// Number of active series in the 30-day datasets.
+        #[arg(long, default_value_t = 1000)]
+        series: u32,
+        /// Number of active series in the 365-day dataset.
+        #[arg(long, default_value_t = 400)]
+        year_series: u32,
+        /// Number of series in the last hour.
+        #[arg(long, default_value_t = 20_000)]
+        recent_series: u32,
+        /// Number of warm repetitions of each query.
+        #[arg(long, default_value_t = 7)]
+        repetitions: usize,
+        /// Path of the Thanos binary.
+        #[arg(long, default_value = "thanos")]
+        thanos: PathBuf,
+    },
     /// Measure the cost of three replicas.
     Replicas {
         /// Number of series.
@@ -287,6 +317,26 @@ fn main() -> io::Result<()> {
                 thanos,
             };
             history::run(&bench, &params)
+        }
+        Benchmark::HistoryBuilds {
+            baseline,
+            parts,
+            series,
+            year_series,
+            recent_series,
+            repetitions,
+            thanos,
+        } => {
+            let params = history::builds::Params {
+                baseline,
+                parts,
+                series,
+                year_series,
+                recent_series,
+                repetitions,
+                thanos,
+            };
+            history::builds::run(&bench, &params)
         }
         Benchmark::Replicas { series, scrapes, thanos, cortex } => {
             replicas::run(&bench, &replicas::Params { series, scrapes, thanos, cortex })

@@ -6,12 +6,14 @@
 //! ```text
 //! bench, server, process ─▶ write | memory | bytes | restart | freshness | replicas
 //! query_result, timing ───▶ queries (dashboards) | recent | history | rules
+//! bucket_server ──────────▶ history
 //! delay_proxy ────────────▶ clusters
 //! scrape_target ──────────▶ outage
 //! machine, plot ──────────▶ report ─▶ results/
 //! ```
 
 pub mod bench;
+pub mod bucket_server;
 pub mod bytes;
 pub mod clusters;
 pub mod dashboards;

@@ -41,25 +41,9 @@ pub struct Params {
 /// # Errors
 /// Fails if a server fails, or if Varve's results differ from Prometheus' results.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
-    let end_ms = now_ms() / 60_000 * 60_000;
-    let servers = bench.servers.iter().map(|kind| start_and_load(bench, params, *kind, end_ms));
-    let servers = servers.collect::<io::Result<Vec<Server>>>()?;
-    let (start, end) = ((end_ms - HOUR_MS) / 1000, end_ms / 1000);
-    let step = params.interval;
-    let panels = PANELS.map(|panel| (panel.expr, Panel { step, ..panel }.path(end_ms, 1)));
-    let label_requests = LABEL_ENDPOINTS
-        .map(|endpoint| (endpoint, format!("/api/v1/{endpoint}?start={start}&end={end}")));
-    let queries = [&panels[..], &label_requests].concat();
-    panels.iter().try_for_each(|(expr, path)| compare(&servers, expr, path))?;
-    let mut timings = vec![vec![Timing::default(); queries.len()]; servers.len()];
-    for round in 0..=params.repetitions {
-        for (i, (_, path)) in queries.iter().enumerate() {
-            for index in (0..servers.len()).map(|offset| (offset + i + round) % servers.len()) {
-                timings[index][i].measure(&servers[index], path)?;
-            }
-        }
-    }
-
+    let setups: Vec<Setup> =
+        bench.servers.iter().map(|kind| bench.setup(*kind, "recent")).collect();
+    let (timings, step) = (measure(bench, params, &setups)?, params.interval);
     let name = if params.half_shipped { "cost-recent-half-shipped" } else { "cost-recent" };
     let mut report = bench.report(name, "Query cost for the last hour");
     report.notes.push(format!(
@@ -81,7 +65,7 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     }
     report.header.push("Query".to_owned());
     report.header.extend(names.iter().map(|name| format!("{name} (ms)")));
-    for (i, (text, _)) in queries.iter().enumerate() {
+    for (i, text) in PANELS.iter().map(|panel| panel.expr).chain(LABEL_ENDPOINTS).enumerate() {
         let mut row = vec![format!("`{}`", text.replace('|', "\\|"))];
         row.extend(timings.iter().map(|all| format!("{:.1}", 1e3 * all[i].warm())));
         report.rows.push(row);
@@ -90,8 +74,36 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     report.write(&bench.results)
 }
 
-fn start_and_load(bench: &Bench, params: Params, kind: Kind, end_ms: i64) -> io::Result<Server> {
-    let setup = Setup { caches: false, seal_seconds: 3, ..bench.setup(kind, "recent") };
+/// Starts and loads the servers, and returns the timings of each: first the [`PANELS`], and then
+/// the label requests.
+pub(super) fn measure(
+    bench: &Bench,
+    params: Params,
+    setups: &[Setup],
+) -> io::Result<Vec<Vec<Timing>>> {
+    let end_ms = now_ms() / 60_000 * 60_000;
+    let servers = setups.iter().map(|setup| start_and_load(bench, params, setup, end_ms));
+    let servers = servers.collect::<io::Result<Vec<Server>>>()?;
+    let (start, end) = ((end_ms - HOUR_MS) / 1000, end_ms / 1000);
+    let step = params.interval;
+    let panels = PANELS.map(|panel| (panel.expr, Panel { step, ..panel }.path(end_ms, 1)));
+    let label_requests = LABEL_ENDPOINTS
+        .map(|endpoint| (endpoint, format!("/api/v1/{endpoint}?start={start}&end={end}")));
+    let queries = [&panels[..], &label_requests].concat();
+    panels.iter().try_for_each(|(expr, path)| compare(&servers, expr, path))?;
+    let mut timings = vec![vec![Timing::default(); queries.len()]; servers.len()];
+    for round in 0..=params.repetitions {
+        for (i, (_, path)) in queries.iter().enumerate() {
+            for index in (0..servers.len()).map(|offset| (offset + i + round) % servers.len()) {
+                timings[index][i].measure(&servers[index], path)?;
+            }
+        }
+    }
+    Ok(timings)
+}
+
+fn start_and_load(bench: &Bench, params: Params, setup: &Setup, end_ms: i64) -> io::Result<Server> {
+    let (kind, setup) = (setup.kind, Setup { caches: false, seal_seconds: 3, ..setup.clone() });
     let mut server = Server::start(setup.clone())?;
     for period in 0..6 {
         if kind == Kind::Varve && period == 5 {
@@ -117,7 +129,7 @@ fn start_and_load(bench: &Bench, params: Params, kind: Kind, end_ms: i64) -> io:
     Ok(server)
 }
 
-/// Checks that Varve and Prometheus return the same result.
+/// Checks that the two servers other than VictoriaMetrics return the same result.
 fn compare(servers: &[Server], expr: &str, path: &str) -> io::Result<()> {
     let exact = servers.iter().filter(|server| server.setup.kind != Kind::Victoria);
     let results = exact.map(|server| QueryResult::parse(&server.get(path)?.body));
@@ -128,14 +140,14 @@ fn compare(servers: &[Server], expr: &str, path: &str) -> io::Result<()> {
     // `topk` may break ties either way.
     if (difference.series > 0 || difference.points > 0.0) && !expr.starts_with("topk") {
         return Err(io::Error::other(format!(
-            "{expr}: result differs from Prometheus: {difference:?}"
+            "{expr}: the servers returned different results: {difference:?}"
         )));
     }
     Ok(())
 }
 
 /// Describes the latency and CPU time of one server relative to another.
-fn ratios(ours: &[Timing], theirs: &[Timing]) -> String {
+pub(super) fn ratios(ours: &[Timing], theirs: &[Timing]) -> String {
     let latency_ratios: Vec<f64> =
         ours.iter().zip(theirs).map(|(a, b)| a.warm() / b.warm()).collect();
     let (panels, label_requests) = latency_ratios.split_at(PANELS.len());

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::Params;
 use super::compactors::compacted_setup;
 use super::dataset::Dataset;
-use super::populate::{populate, setup};
+use super::populate::{populate, populate_and_compact, setup};
 use super::report::{Section, cells};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::process::dir_size;
@@ -31,11 +31,17 @@ fn raw(bench: &Bench, params: &Params) -> io::Result<Section> {
         let mut all = Vec::new();
         for kind in &bench.servers {
             let name = format!("{}-filled", data.name());
-            let server_data = populate(bench, &data, setup(bench, *kind, &name))?.dir.join("data");
+            let setup = setup(bench, *kind, &name);
             let bytes = match kind {
-                Kind::Varve => dir_size(&server_data.join("bucket")),
+                Kind::Varve => {
+                    let server = Server::open(populate_and_compact(bench, &data, setup)?)?;
+                    let sizes = sizes_by_resolution(&server)?;
+                    server.stop()?;
+                    sizes.get(&0).map_or(0, |raw| raw.total)
+                }
                 Kind::Prometheus => dir_size(&data.blocks(bench)?.dir),
                 Kind::Victoria => {
+                    let server_data = populate(bench, &data, setup)?.dir.join("data");
                     ["data", "indexdb"].map(|f| dir_size(&server_data.join(f))).iter().sum()
                 }
             };
@@ -57,7 +63,7 @@ fn raw(bench: &Bench, params: &Params) -> io::Result<Section> {
         }
     }
     let notes = vec![
-        "For Varve, the size is the whole bucket with one block per day, including the catalog. \
+        "For Varve, the size covers the raw blocks after compaction. \
          For VictoriaMetrics, it is `data` and `indexdb` after the final merge. For Prometheus, \
          it is the one-day blocks."
             .to_owned(),
@@ -68,8 +74,9 @@ fn raw(bench: &Bench, params: &Params) -> io::Result<Section> {
 
 /// The size of all blocks of one resolution, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-struct BlockSizes {
-    total: u64,
+pub(super) struct BlockSizes {
+    /// The size of all files.
+    pub(super) total: u64,
     sums: u64,
 }
 
@@ -106,7 +113,7 @@ fn rollups(bench: &Bench, datasets: &[Dataset]) -> io::Result<Section> {
 }
 
 /// Returns the size of the blocks in the latest catalog version, by resolution in milliseconds.
-fn sizes_by_resolution(server: &Server) -> io::Result<BTreeMap<i64, BlockSizes>> {
+pub(super) fn sizes_by_resolution(server: &Server) -> io::Result<BTreeMap<i64, BlockSizes>> {
     let response: Value = serde_json::from_str(&server.get("/api/v1/status/tsdb/blocks")?.body)?;
     let blocks = server.setup.dir.join("data/bucket/anonymous/blocks");
     let mut all = BTreeMap::<i64, BlockSizes>::new();

@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use varve_tsdb::block::{BlockMeta, Downsample, META_JSON, ThanosMeta};
+use varve_tsdb::block::{BlockMeta, META_JSON};
 
-use super::Params;
 use super::dataset::{Blocks, Dataset};
 use super::populate::{populate, setup};
 use super::report::{Section, cells};
+use super::{Params, thanos};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::process::{Process, memory};
 use crate::cost::server::{Kind, Server, Setup};
@@ -44,7 +43,7 @@ pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
     let blocks = data.blocks(bench)?;
     invalidate(&setup(bench, Kind::Varve, &compacted_name(&data)))?;
     let (_, ours) = compact(bench, &data)?;
-    let (theirs, output) = thanos(bench, &params.thanos, &data, &blocks)?;
+    let (theirs, output) = run_thanos(bench, &params.thanos, &data, &blocks)?;
     let row = |name: &str, usage: &ResourceUsage| {
         let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
         vec![
@@ -57,7 +56,7 @@ pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
     };
     let notes = vec![
         format!(
-            "The input is {:.0} M samples in {} two-hour blocks. Varve compacts them into days \
+            "The input is {:.0} M samples in {} two-hour blocks. Varve compacts them \
              and builds rollups at both resolutions. Thanos compacts them into blocks of up to \
              two weeks and downsamples to both resolutions. Each process runs only its \
              compactor, with default settings, on a local directory.",
@@ -126,52 +125,21 @@ fn compact(bench: &Bench, data: &Dataset) -> io::Result<(Setup, ResourceUsage)> 
 }
 
 /// Runs the Thanos compactor once. Returns its resource usage and a description of its output.
-fn thanos(
+fn run_thanos(
     bench: &Bench,
     program: &Path,
     data: &Dataset,
     blocks: &Blocks,
 ) -> io::Result<(ResourceUsage, String)> {
     let dir = bench.temp.join(format!("{}-thanos", data.name()));
-    if dir.exists() {
-        std::fs::remove_dir_all(&dir)?;
-    }
-    let bucket = dir.join("bucket");
-    blocks.link(&bucket)?;
-    for meta in &blocks.metas {
-        // The file is a hard link shared with other servers, so replace it instead of overwriting
-        // it.
-        let path = bucket.join(&meta.ulid).join(META_JSON);
-        std::fs::remove_file(&path)?;
-        std::fs::write(path, serde_json::to_vec(&with_labels(meta))?)?;
-    }
-    let mut command = Command::new(program);
-    command.arg("compact").arg(format!("--data-dir={}", dir.join("data").display()));
-    let bucket_path = bucket.display();
-    command.arg(format!(
-        "--objstore.config={{type: FILESYSTEM, config: {{directory: '{bucket_path}'}}}}"
-    ));
-    // The blocks are complete, so Thanos does not need to wait for uploads to finish.
-    command.args(["--consistency-delay=0s", "--delete-delay=0s", "--http-address=127.0.0.1:0"]);
+    let mut command = thanos::prepare_compaction(program, blocks, &dir)?;
     let started = Instant::now();
     let mut process = Process::start(&mut command, &dir.join("thanos.log"))?;
     let usage = measure_usage(process.pid(), started, || process.wait())?;
     log_progress(&format!("{}: Thanos compacted in {}", data.describe(), usage.describe()));
-    let output = describe_blocks(&bucket)?;
+    let output = describe_blocks(&dir.join("bucket"))?;
     std::fs::remove_dir_all(&dir)?;
     Ok((usage, output))
-}
-
-/// Adds the metadata that a Thanos sidecar adds when it uploads a block.
-fn with_labels(meta: &BlockMeta) -> BlockMeta {
-    let thanos = ThanosMeta {
-        version: Some(1),
-        labels: Some(BTreeMap::from([("replica".to_owned(), "a".to_owned())])),
-        downsample: Downsample::default(),
-        source: "sidecar".to_owned(),
-        files: None,
-    };
-    BlockMeta { thanos: Some(thanos), ..meta.clone() }
 }
 
 /// Describes the number of blocks at each resolution.

@@ -20,7 +20,9 @@ const TWO_WEEKS_MS: i64 = 14 * DAY_MS;
 /// Maximum jitter of a scrape timestamp in either direction.
 const JITTER_MS: u32 = 5;
 /// Fraction of pods replaced per hour, about one third per month.
-const CHURN: f64 = 0.0005;
+const SLOW_CHURN: f64 = 0.0005;
+/// Fraction of pods replaced per hour if each pod lives for one day.
+const DAILY_CHURN: f64 = 1.0 / 24.0;
 
 /// The definition of a synthetic cluster's history.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +35,8 @@ pub(super) struct Dataset {
     pub(super) days: u32,
     /// Length of each block, in hours.
     pub(super) block_hours: u32,
+    /// Whether each pod is replaced daily. Otherwise, a third of the pods are replaced per month.
+    pub(super) daily_churn: bool,
 }
 
 /// The Prometheus blocks of a dataset.
@@ -47,7 +51,8 @@ pub(super) struct Blocks {
 impl Dataset {
     /// Returns a name for use in directory names.
     pub(super) fn name(&self) -> String {
-        format!("history-{}-{}s-{}d", self.series, self.interval, self.days)
+        let churn = if self.daily_churn { "-churn" } else { "" };
+        format!("history-{}-{}s-{}d{churn}", self.series, self.interval, self.days)
     }
 
     /// Returns a human-readable description.
@@ -56,7 +61,8 @@ impl Dataset {
             seconds if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
             seconds => format!("{seconds} s"),
         };
-        format!("{} series, {} days, {interval} interval", self.series, self.days)
+        let churn = if self.daily_churn { ", pods replaced daily" } else { "" };
+        format!("{} series, {} days, {interval} interval{churn}", self.series, self.days)
     }
 
     /// Returns the dataset's blocks, generating them on first use.
@@ -84,7 +90,7 @@ impl Dataset {
         Blocks::open(dir)
     }
 
-    /// Returns the name of a long-lived pod that still exists at the end of the history.
+    /// Returns the name of the oldest pod that still exists at the end of the history.
     pub(super) fn pod(&self) -> String {
         let cluster = self.cluster(0);
         let scrapes = u64::from(self.days) * 86_400 / u64::from(self.interval);
@@ -103,7 +109,7 @@ impl Dataset {
             start_ms: start_ms + i64::from(JITTER_MS) + 1,
             interval_ms: i64::from(self.interval) * 1000,
             jitter_ms: JITTER_MS,
-            churn: CHURN,
+            churn: if self.daily_churn { DAILY_CHURN } else { SLOW_CHURN },
             rollout: None,
             replica: None,
         }
@@ -140,7 +146,8 @@ impl Blocks {
     }
 }
 
-fn link(from: &Path, into: &Path) -> io::Result<()> {
+/// Hard-links all files under `from` into the directory `into`.
+pub(super) fn link(from: &Path, into: &Path) -> io::Result<()> {
     std::fs::create_dir_all(into)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;

@@ -9,7 +9,10 @@
 //!                      ├▶ rollups ─┘                     ├▶ report
 //!                      └▶ compactors ─▶ bytes ───────────┘
 //! ```
+//!
+//! [`builds`] uses the same modules to compare two builds of Varve.
 
+pub mod builds;
 mod bytes;
 mod compactors;
 mod dataset;
@@ -19,6 +22,7 @@ mod queries;
 mod report;
 mod rollups;
 mod runner;
+mod thanos;
 
 use std::io;
 use std::path::PathBuf;
@@ -77,14 +81,14 @@ impl Params {
     /// Returns a dataset of one month with a 60 s scrape interval. Each block covers one day, as
     /// after compaction in Prometheus.
     fn month(&self, series: u32) -> Dataset {
-        Dataset { series, interval: 60, days: self.days, block_hours: 24 }
+        Dataset { series, interval: 60, days: self.days, block_hours: 24, daily_churn: false }
     }
 
     /// Returns a dataset of one month with a 30 s scrape interval. Each block covers two hours,
     /// like the blocks that ingesters upload.
     fn shipped(&self) -> Dataset {
         let series = self.series.first().copied().unwrap_or(1000);
-        Dataset { series, interval: 30, days: self.days, block_hours: 2 }
+        Dataset { series, interval: 30, days: self.days, block_hours: 2, daily_churn: false }
     }
 
     /// Returns a dataset of about one year with three scrapes per hour.
@@ -92,7 +96,13 @@ impl Params {
     /// With three scrapes, a one-hour rollup stores as many samples as it would for a frequently
     /// scraped counter. A higher scrape rate would only add raw data.
     fn long(&self) -> Dataset {
-        Dataset { series: self.long_series, interval: 1200, days: self.long_days, block_hours: 24 }
+        Dataset {
+            series: self.long_series,
+            interval: 1200,
+            days: self.long_days,
+            block_hours: 24,
+            daily_churn: false,
+        }
     }
 }
 

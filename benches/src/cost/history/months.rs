@@ -1,11 +1,11 @@
-//! Measures queries over a month of raw samples, compared with VictoriaMetrics and Prometheus.
+//! Measures queries over a month, compared with VictoriaMetrics and Prometheus.
 
 use std::io;
 use std::time::Duration;
 
 use super::Params;
 use super::dataset::Dataset;
-use super::populate::{populate, setup};
+use super::populate::{populate, populate_and_compact, setup};
 use super::queries::{QUERIES, QueryScope};
 use super::report::{Section, cells};
 use super::runner::{self, Measurements, QueryTarget};
@@ -21,6 +21,7 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     let mut servers = Vec::new();
     for kind in bench.rotated_servers(0) {
         let name = format!("{}-filled", data.name());
+        let populate = if kind == Kind::Varve { populate_and_compact } else { populate };
         let setup = populate(bench, data, setup(bench, kind, &name))?;
         process::evict(&setup.dir)?;
         let server = Server::open(setup)?;

@@ -22,6 +22,8 @@ use crate::load::protobuf;
 const SENDERS: usize = 2;
 /// Uncompressed size at which a write request is sent.
 const REQUEST_BYTES: usize = 4 << 20;
+/// Maximum number of compactor runs until a run creates no blocks.
+const MAX_COMPACTOR_RUNS: usize = 10;
 
 /// Returns a setup in which the server retains and serves data of any age, without results caches.
 pub(super) fn setup(bench: &Bench, kind: Kind, name: &str) -> Setup {
@@ -69,6 +71,34 @@ pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resul
     log_progress(&format!("{}: populated {name} in {seconds:.0} s", data.describe()));
     std::fs::write(marker, "")?;
     Ok(setup)
+}
+
+/// Returns the setup of a Varve server whose bucket has the dataset, after all compaction that its
+/// settings require. Reuses the data of an earlier run if it exists.
+pub(super) fn populate_and_compact(
+    bench: &Bench,
+    data: &Dataset,
+    setup: Setup,
+) -> io::Result<Setup> {
+    let setup = populate(bench, data, setup)?;
+    let marker = setup.dir.with_extension("compacted");
+    if marker.exists() {
+        return Ok(setup);
+    }
+    let started = Instant::now();
+    let flags = vec!["--roles=compactor".to_owned()];
+    let server = Server::open(Setup { flags, ..setup.clone() })?;
+    // A run can leave work for the next run, such as merging the blocks that it created.
+    for _ in 0..MAX_COMPACTOR_RUNS {
+        if !server.post("/api/v1/admin/compact")?.body.contains("\"created\":[\"") {
+            server.stop()?;
+            let seconds = started.elapsed().as_secs_f64();
+            log_progress(&format!("{}: Varve compacted in {seconds:.0} s", data.describe()));
+            return std::fs::write(marker, "").map(|()| setup);
+        }
+    }
+    let name = data.describe();
+    Err(io::Error::other(format!("{name}: compaction continues after {MAX_COMPACTOR_RUNS} runs")))
 }
 
 fn import(blocks: &Blocks, setup: &Setup) -> io::Result<()> {

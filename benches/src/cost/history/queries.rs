@@ -16,11 +16,13 @@ pub(super) struct Query {
     pub(super) step: u32,
 }
 
-const fn range_query(step: u32, expr: &'static str) -> Query {
+/// Creates a query with a step in seconds.
+pub(super) const fn range_query(step: u32, expr: &'static str) -> Query {
     Query { expr, step }
 }
 
-const HOUR: u32 = 3600;
+/// One hour, in seconds.
+pub(super) const HOUR: u32 = 3600;
 const DAY: u32 = 24 * HOUR;
 
 /// All queries, in report order.
@@ -43,6 +45,11 @@ pub(super) const QUERIES: [Query; 10] = [
          / sum(increase(checkout_http_requests_total[1d]))",
     ),
 ];
+
+/// Returns the queries that one-hour rollups can serve.
+pub(super) fn hourly() -> Vec<Query> {
+    QUERIES.into_iter().filter(|query| query.step.is_multiple_of(HOUR)).collect()
+}
 
 /// The time range and the pod name to use in queries.
 #[derive(Clone, Debug)]

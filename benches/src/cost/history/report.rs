@@ -52,7 +52,8 @@ pub(super) fn write(
     report.write(&bench.results)
 }
 
-fn markdown(bench: &Bench, sections: &[Section]) -> String {
+/// Renders sections as Markdown, each with the date and the run label.
+pub(super) fn markdown(bench: &Bench, sections: &[Section]) -> String {
     let mut out = String::new();
     for section in sections {
         let _ = writeln!(out, "## {}\n", section.title);

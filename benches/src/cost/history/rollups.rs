@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Params;
 use super::compactors::compacted_setup;
 use super::dataset::Dataset;
-use super::queries::{QUERIES, Query, QueryScope};
+use super::queries::{QUERIES, Query, QueryScope, hourly};
 use super::report::{Section, cells};
 use super::runner::{self, Measurements, QueryTarget};
 use crate::cost::bench::{Bench, log_progress};
@@ -23,11 +23,6 @@ const ONE_HOUR_SPARSE: (&str, &str) = ("1 h", "&max_source_resolution=1h&lookbac
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
     let month = month(bench, params, &params.shipped())?;
     Ok(vec![month, year(bench, params, &params.long())?])
-}
-
-/// Returns the queries that one-hour rollups can serve.
-fn hourly() -> Vec<Query> {
-    QUERIES.into_iter().filter(|query| query.step.is_multiple_of(3600)).collect()
 }
 
 fn measure_resolutions(
