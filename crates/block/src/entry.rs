@@ -44,6 +44,9 @@ pub struct BlockEntry {
     pub level: u32,
     /// The rollup window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
+    /// Whether this one-hour rollup omits the second moments. See [`BlockMeta::lacks_moments`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_moments: bool,
     /// The IDs of all blocks that were compacted into this one, directly or indirectly.
     #[serde(with = "crate::json::ulids", default)]
     pub sources: Vec<Ulid>,
@@ -120,6 +123,7 @@ impl BlockEntry {
             max_hash: meta.max_hash,
             level: meta.level,
             resolution: meta.resolution,
+            lacks_moments: meta.lacks_moments,
             sources: meta.sources.clone(),
             term: meta.term,
             index: meta.index,
@@ -236,6 +240,7 @@ mod tests {
             max_hash: 199,
             level: 0,
             resolution: 0,
+            lacks_moments: false,
             sources: Vec::new(),
             term: 0,
             index: 0,

@@ -70,6 +70,10 @@ pub struct BlockMeta {
     pub level: u32,
     /// The rollup window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
+    /// Whether this one-hour rollup omits the *second moments*: the sums of squares and products
+    /// that variances and regressions need. Such a rollup must not outlive its raw samples.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_moments: bool,
     /// The IDs of all blocks that were compacted into this one, directly or indirectly. The list is
     /// empty for level 0 blocks.
     #[serde(with = "crate::json::ulids", default)]

@@ -64,6 +64,9 @@ pub struct CompactTarget {
     /// The resolution of the output blocks. Each source must either have this resolution or be raw,
     /// in which case it is rolled up.
     pub resolution: Resolution,
+    /// Whether to omit the second moments from one-hour rollups. They are also omitted if a source
+    /// lacks them.
+    pub lacks_moments: bool,
     /// The catalog version that the output blocks are built from.
     ///
     /// For a rollup, the source blocks must contain every raw sample that this catalog version has

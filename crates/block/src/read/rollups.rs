@@ -34,7 +34,9 @@ pub(super) struct RollupReader {
     vectors: Option<Source>,
     /// The cache of the integer sequences in `vectors.parquet`.
     vector_cache: Arc<Mutex<VectorCache>>,
-    pub(super) resolution: Resolution,
+    resolution: Resolution,
+    /// The samples and aggregate columns that the block stores.
+    pub(super) stored: RollupNeeds,
     /// Whether the block predates format version 3.
     ///
     /// Such a block has no `falls` and `lost` columns to summarize decreases in value, because it
@@ -47,8 +49,8 @@ impl BlockReader {
     /// Streams the rollups of the series that satisfy all matchers and have windows overlapping
     /// `range`, in block order.
     ///
-    /// Each rollup has the samples and aggregate columns that `needs` requests, if the block's
-    /// resolution stores them. The stream ends after the first error. For a raw block, the stream's
+    /// Each rollup has the samples and aggregate columns that `needs` requests, if the block
+    /// stores them. The stream ends after the first error. For a raw block, the stream's
     /// first item is an error.
     pub fn select_rollups(
         &self,
@@ -59,7 +61,7 @@ impl BlockReader {
         let Self { inner, deletions, gate, hash_range } = self.clone();
         let open = async move {
             let rollups = RollupReader::open(&inner).await?;
-            let all = all_parts(rollups.resolution);
+            let all = rollups.stored;
             let (squares, products) =
                 (needs.squares && all.squares, needs.products && all.products);
             let needs = RollupNeeds { squares, products, ..needs };
@@ -103,7 +105,8 @@ impl RollupReader {
         )?;
         let (vector_cache, is_pre_v3) =
             (Arc::clone(&inner.window_vectors), inner.entry.version < 3);
-        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, is_pre_v3 })
+        let stored = all_parts(resolution, inner.entry.lacks_moments);
+        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, stored, is_pre_v3 })
     }
 
     /// Reads the rollups of the `matched` series for the windows that overlap `range`. Only the

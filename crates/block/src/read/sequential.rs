@@ -16,7 +16,7 @@ use super::samples::ChunkReader;
 use super::scan::scan;
 use super::source::Source;
 use super::{BlockReader, Inner};
-use crate::rollup::{EncodedRollup, EncodedWindows, all_parts};
+use crate::rollup::{EncodedRollup, EncodedWindows};
 use crate::schema::{EXEMPLARS, MAX_ROW_SAMPLES, SAMPLES, SERIES};
 use crate::{BlockEntry, BlockError, EncodedChunk, EncodedSeries, Result, block_order};
 
@@ -137,7 +137,7 @@ impl SequentialReader {
         let count = self.sizes.count_fitting(&self.waiting, self.batch_bytes);
         let batch: Vec<MatchedSeries> = self.waiting.drain(..count).collect();
         if let Some(rollups) = &self.rollups {
-            let needs = all_parts(rollups.resolution);
+            let needs = rollups.stored;
             let to_series = |mut rollup: EncodedRollup| {
                 self.deletions.apply_to_rollup(&mut rollup);
                 let (labels, chunks, exemplars) = (rollup.labels.clone(), Vec::new(), Vec::new());

@@ -21,9 +21,9 @@ pub(crate) use self::encoded::cut;
 pub(crate) use self::windows::WindowColumns;
 pub use self::windows::{EncodedWindows, IntegerSlice};
 
-/// Returns a request for all data that a rollup of `resolution` stores: the kept samples and every
-/// aggregate column.
-pub(crate) fn all_parts(resolution: Resolution) -> RollupNeeds {
+/// Returns a request for all data that a rollup block stores: the kept samples and every aggregate
+/// column.
+pub(crate) fn all_parts(resolution: Resolution, lacks_moments: bool) -> RollupNeeds {
     let needs = RollupNeeds {
         samples: true,
         changes: true,
@@ -34,7 +34,7 @@ pub(crate) fn all_parts(resolution: Resolution) -> RollupNeeds {
         squares: true,
         products: true,
     };
-    let sums = resolution.has(needs);
+    let sums = resolution.has(needs) && !lacks_moments;
     RollupNeeds { squares: sums, products: sums, ..needs }
 }
 

@@ -18,7 +18,7 @@ use varve_model::varint::{put_varint, take_varint};
 use varve_model::{FloatSamples, HistogramSamples, ResetHint, TimeRange, nan_max, nan_min};
 
 use crate::schema::{ROLLUP, SUMS};
-use crate::{BlockError, Result, chunk};
+use crate::{BlockError, BlockSpec, Result, chunk};
 
 /// The threshold for omitting the min and max columns, in average kept samples per window.
 ///
@@ -83,7 +83,7 @@ impl WindowColumns {
     /// `kept` holds the float samples that the rollup stores unchanged. They determine whether the
     /// min and max columns can be omitted.
     pub(crate) fn encode(
-        resolution: Resolution,
+        spec: &BlockSpec,
         windows: &Windows,
         span: TimeRange,
         kept: &FloatSamples,
@@ -93,7 +93,7 @@ impl WindowColumns {
         let ranges = &windows.ranges[indices.clone()];
         let samples = |end: i64| kept.times.partition_point(|t| *t <= end);
         let samples = samples(span.end) - samples(span.start);
-        let numbers = ranges.iter().map(|range| range.end / resolution.ms().max(1));
+        let numbers = ranges.iter().map(|range| range.end / spec.resolution.ms().max(1));
         let counts = [&windows.floats, &windows.histograms].map(|c| &c[indices.clone()]);
         let counts = counts.into_iter().flatten().map(|count| i64::from(*count));
         let column = |all: &Vec<f64>| floats(all.get(indices.clone()).unwrap_or_default());
@@ -106,8 +106,11 @@ impl WindowColumns {
             true => [Vec::new(), Vec::new()],
             false => [&windows.min, &windows.max].map(|c| encode_floats(&c[indices.clone()])),
         };
-        let ages = [&windows.ages, &windows.age_squares].map(|c| c.get(indices.clone()));
-        let ages = ages.into_iter().flatten().flatten().map(|sum| *sum as u64 as i64);
+        let stored = if spec.lacks_moments { 0..0 } else { indices.clone() };
+        let [ages, age_squares, squares, products] =
+            [&windows.ages, &windows.age_squares, &windows.squares, &windows.products]
+                .map(|moments| moments.get(stored.clone()).unwrap_or_default());
+        let ages = ages.iter().chain(age_squares).map(|sum| *sum as u64 as i64);
         Self {
             count: indices.len() as u32,
             windows: numbers.chain(counts).collect(),
@@ -120,11 +123,7 @@ impl WindowColumns {
                 integers(&windows.decreases[indices.clone()]),
                 column(&windows.reset_corrections),
             ],
-            sums: [
-                column(&windows.squares),
-                column(&windows.products),
-                histograms(&windows.histogram_sums, ranges),
-            ],
+            sums: [floats(squares), floats(products), histograms(&windows.histogram_sums, ranges)],
         }
     }
 

@@ -158,7 +158,7 @@ impl BlockWriter {
         }
         for segment in segments {
             let invalid = |detail| BlockError::Invalid { labels: labels.clone(), detail };
-            segment.check(self.spec.resolution, self.spec.range).map_err(invalid)?;
+            segment.check(&self.spec).map_err(invalid)?;
         }
         let hash = labels.hash64();
         if hash < self.spec.min_hash || hash > self.spec.max_hash {
@@ -251,6 +251,7 @@ impl BlockWriter {
             max_hash: spec.max_hash,
             level: spec.level,
             resolution: spec.resolution.ms(),
+            lacks_moments: spec.lacks_moments,
             source_version: spec.source_version,
             clean_version: spec.clean_version,
             sources: spec.sources,

@@ -55,7 +55,7 @@ impl BlockWriter {
             };
             let next = if float_first { float } else { histogram }.unwrap_or(span);
             if let Some((windows, all)) = rollup.filter(|_| next != span) {
-                self.windows = WindowColumns::encode(resolution, windows, next, floats);
+                self.windows = WindowColumns::encode(&self.spec, windows, next, floats);
                 let within = |end: i64| all.partition_point(|t| *t <= end);
                 self.rolled_up = all[within(next.start)..within(next.end)].to_vec();
             }

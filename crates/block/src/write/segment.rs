@@ -3,8 +3,8 @@
 use varve_model::rollup::{Resolution, Rollup, Windows};
 use varve_model::{FloatSamples, HistogramSamples, TimeRange};
 
-use crate::EncodedChunk;
 use crate::rollup::all_parts;
+use crate::{BlockSpec, EncodedChunk};
 
 /// A time-ordered part of the samples of a series.
 #[allow(clippy::large_enum_variant, reason = "only a few segments exist at a time")]
@@ -40,9 +40,9 @@ impl Segment {
         }
     }
 
-    /// Validates the segment for a block with this resolution and time range. The error describes
-    /// the violation.
-    pub(super) fn check(&self, resolution: Resolution, range: TimeRange) -> Result<(), String> {
+    /// Validates the segment for a block with this spec. The error describes the violation.
+    pub(super) fn check(&self, spec: &BlockSpec) -> Result<(), String> {
+        let BlockSpec { resolution, range, .. } = *spec;
         match self {
             Self::Columns(floats, histograms) => {
                 if resolution != Resolution::Raw {
@@ -53,7 +53,7 @@ impl Segment {
                 check_columns(floats, histograms, range)
             }
             Self::Rollup(Rollup { floats, histograms, windows }, _) => {
-                check_windows(windows, resolution)?;
+                check_windows(windows, spec)?;
                 check_columns(floats, histograms, range)
             }
             Self::Encoded(row) => check_times(&[row.min_time, row.max_time], range),
@@ -62,14 +62,15 @@ impl Segment {
 }
 
 /// Checks that all columns are present and that all windows have the block's resolution.
-fn check_windows(windows: &Windows, resolution: Resolution) -> Result<(), String> {
+fn check_windows(windows: &Windows, spec: &BlockSpec) -> Result<(), String> {
+    let resolution = spec.resolution;
     let other = |range: &&TimeRange| **range != resolution.window(range.end);
     if let Some(range) = windows.ranges.iter().find(other) {
         let TimeRange { start, end } = range;
         return Err(format!("({start}, {end}] is not an aligned {resolution} window"));
     }
     let counts = [&windows.floats, &windows.histograms];
-    if !windows.has(all_parts(resolution))
+    if !windows.has(all_parts(resolution, spec.lacks_moments))
         || counts.iter().any(|counts| counts.len() != windows.len())
     {
         return Err(format!("rollup of {} windows is missing columns", windows.len()));

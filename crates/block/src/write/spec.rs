@@ -25,6 +25,8 @@ pub struct BlockSpec {
     pub level: u32,
     /// The resolution: raw, or the window length of a rollup.
     pub resolution: Resolution,
+    /// Whether to omit the second moments from a one-hour rollup.
+    pub lacks_moments: bool,
     /// The catalog version that the block is built from. For a block of new samples, this is the
     /// latest version.
     ///
@@ -69,6 +71,7 @@ impl BlockSpec {
             max_hash,
             level,
             resolution,
+            lacks_moments: false,
             source_version,
             clean_version,
             sources,

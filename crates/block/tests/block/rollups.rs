@@ -244,3 +244,28 @@ fn building_all_resolutions_at_once_equals_building_each_separately() {
     assert!(separate.len() > varve_block::MAX_OUTPUTS_PER_PASS);
     assert_eq!(content(all.expect("all")), content(separate));
 }
+
+#[test]
+fn rollup_without_moments_has_all_other_columns_also_after_a_join() {
+    let (mut fixture, resolution) = (Fixture::new(), Resolution::Hour);
+    let mut build = |number: i64, kinds: u8, lacks_moments: bool| {
+        let one = |n: u8| (n, 0, (0..400).map(|i| (i, (i / 20) as u8)).collect(), n);
+        let range = TimeRange::new(number * DAY, (number + 1) * DAY);
+        let raw = fixture.write_range(range, day(number, (0..kinds).map(one).collect()), SMALL);
+        let target = CompactTarget { resolution, lacks_moments, ..Default::default() };
+        fixture.make(vec![target], &[reader(&raw)], u64::MAX, SMALL).expect("roll up").remove(0)
+    };
+    // The first two kinds of series have only floats, so they need no histogram sums.
+    assert!(!build(0, 2, true).entry.files.contains_key("sums.parquet"));
+    let (first, complete, partial) = (build(0, 4, false), build(1, 4, false), build(1, 4, true));
+    let mut join = |second: FinishedBlock| {
+        let blocks = [first.clone(), second];
+        fixture.roll_up(resolution, &blocks, u64::MAX, SMALL).expect("join").remove(0)
+    };
+    let (complete, partial) = (join(complete), join(partial));
+    assert!(partial.entry.lacks_moments && !complete.entry.lacks_moments);
+    let others = RollupNeeds { squares: false, products: false, ..ALL };
+    let expected = select(&reader(&complete), TimeRange::ALL, others);
+    assert!(expected.values().any(|rollup| !rollup.windows.histogram_sums.is_empty()));
+    assert_eq!(select(&reader(&partial), TimeRange::ALL, ALL), expected);
+}

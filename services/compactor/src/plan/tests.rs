@@ -36,6 +36,7 @@ pub(crate) fn block(
         max_hash,
         level,
         resolution: 0,
+        lacks_moments: false,
         sources: Vec::new(),
         term: 0,
         index: 0,

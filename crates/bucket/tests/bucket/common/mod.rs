@@ -68,6 +68,7 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
         max_hash: u64::MAX,
         level: 0,
         resolution: 0,
+        lacks_moments: false,
         sources: Vec::new(),
         term: 1,
         index: cut.cut + 1,
