@@ -14,6 +14,8 @@ pub(super) struct Coverage {
     pub(super) complete: TimeRanges,
     /// The time ranges in which the rollups include at least some series.
     pub(super) partial: TimeRanges,
+    /// The time ranges in which a rollup omits the second moments.
+    pub(super) without_moments: TimeRanges,
     /// The time ranges of the rollups in time order, each with the catalog version that its rollups
     /// were built from. Raw samples that were committed after that version are missing from the
     /// rollups.
@@ -68,7 +70,9 @@ impl Coverage {
         let deleted = deletions.iter().filter(applies).map(|d| whole_rows(d.range));
         let late: TimeRanges = late.chain(deleted).collect();
         let complete = complete.without(&late.without(expired));
-        Self { complete, partial: of.iter().map(|b| b.range).collect(), source_versions }
+        let partial = of.iter().map(|b| b.range).collect();
+        let without_moments = of.iter().filter(|b| b.lacks_moments).map(|b| b.range).collect();
+        Self { complete, partial, without_moments, source_versions }
     }
 }
 

@@ -7,6 +7,9 @@
 //! rollup is usable. Where raw samples have expired, the finest rollup with the needed columns is
 //! used. A window that the query only partly covers is then read whole.
 //!
+//! One-hour rollups get their second moments only when their raw samples are about to be removed.
+//! Until then, the functions that need the moments read raw samples.
+//!
 //! Samples that arrive after a rollup was built are called late samples and are missing from the
 //! rollup. A raw block has late samples if its `data_version` is greater than the rollup's
 //! `source_version`. The series in such a block are read from raw blocks (see the `late` module).
@@ -80,7 +83,10 @@ impl ResolutionPlan {
         };
         let mut left = TimeRanges::from(whole_rows(range));
         for resolution in ROLLUPS {
-            let available = left.intersection(&coverage(resolution).complete);
+            let mut available = left.intersection(&coverage(resolution).complete);
+            if allowed.needs.squares || allowed.needs.products {
+                available = available.without(&coverage(resolution).without_moments);
+            }
             let cut =
                 available.as_slice().iter().flat_map(|t| allowed.unusable_ranges(resolution, *t));
             let fits = available.without(&cut.map(whole_rows).collect());

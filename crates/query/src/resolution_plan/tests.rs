@@ -44,6 +44,7 @@ impl TestBlock {
             max_hash,
             level: self.level,
             resolution: self.resolution.ms(),
+            lacks_moments: false,
             sources: Vec::new(),
             term: 0,
             index: 0,
@@ -142,6 +143,29 @@ fn samples_newer_than_the_rollup_are_read_raw() {
         let plan = ResolutionPlan::new(&blocks, &[], 0, range, &allowed);
         assert_eq!(hours(&plan.hour), hour, "{size} of 100 bytes are late");
         assert_eq!(hours(&plan.times(&blocks[2], range)), [(10, 12)]);
+    }
+}
+
+#[test]
+fn raw_samples_are_read_where_a_rollup_lacks_the_needed_moments() {
+    let mut blocks = [
+        rollup(Resolution::Hour, (0, 24), 5),
+        rollup(Resolution::Hour, (24, 48), 5),
+        raw((0, 48), 5),
+    ]
+    .map(TestBlock::entry);
+    blocks[1].lacks_moments = true;
+    let plan = |needs, raw_horizon: i64| {
+        let (range, allowed) = ranges(48 * 60, 0, 1, 46 * 60);
+        ResolutionPlan::new(&blocks, &[], raw_horizon * HOUR, range, &Rollups { needs, ..allowed })
+    };
+    let sum = RollupNeeds { sum: true, ..RollupNeeds::default() };
+    assert_eq!(hours(&plan(sum, 0).hour), [(0, 48)]);
+    for needs in [RollupNeeds { squares: true, ..sum }, RollupNeeds { products: true, ..sum }] {
+        assert_eq!(hours(&plan(needs, 24).hour), [(0, 24)]);
+        // If the raw samples were lost, the kept samples substitute for the moments.
+        assert_eq!(hours(&plan(needs, 48).hour), [(0, 48)]);
+        assert!(plan(needs, 48).needs.samples);
     }
 }
 
