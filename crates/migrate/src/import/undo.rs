@@ -8,7 +8,7 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Catalog, CatalogError, Change, paths};
-use varve_model::{TenantId, TimeRange};
+use varve_model::{TenantId, TimeRange, TimeRanges};
 
 use crate::MigrateError;
 use crate::error::Result;
@@ -25,7 +25,8 @@ pub(crate) struct ImportedBlocks {
 /// Returns the raw blocks and rollups that contain samples of `imports`.
 ///
 /// # Errors
-/// Fails with [`MigrateError::Merged`] if one of these blocks also contains other samples.
+/// Fails with [`MigrateError::Merged`] if one of these blocks also contains other samples, unless
+/// the block is a rollup that the compactor can build again from raw samples.
 pub(crate) async fn imported_blocks(
     catalog: &Catalog,
     tenant: &TenantId,
@@ -33,8 +34,17 @@ pub(crate) async fn imported_blocks(
 ) -> Result<ImportedBlocks> {
     let snapshot = catalog.refresh(tenant).await?;
     let mut blocks = snapshot.all_blocks().await?;
+    let unreadable = blocks.iter().filter(|b| b.resolution == 0 && b.quarantine_reason.is_some());
+    let without_raw: TimeRanges = unreadable
+        .map(|block| block.range)
+        .chain([TimeRange::new(i64::MIN, snapshot.raw_horizon())])
+        .collect();
+    let is_removable = |block: &BlockEntry| {
+        block.provenance.is_only_from(imports)
+            || (block.resolution != 0 && !without_raw.overlaps(block.range))
+    };
     blocks.retain(|block| imports.iter().any(|id| block.provenance.imports().contains(id)));
-    match blocks.iter().find(|block| !block.provenance.is_only_from(imports)) {
+    match blocks.iter().find(|block| !is_removable(block)) {
         Some(block) => Err(MigrateError::Merged { tenant: tenant.clone(), block: block.id }),
         None => Ok(ImportedBlocks { version: snapshot.version(), blocks }),
     }
