@@ -229,9 +229,7 @@ impl Compactor {
                 }
             }
             if is_all_tenants {
-                for (tenant, blocks) in self.enforce_bucket_size(&tenants).await? {
-                    all.entry(tenant).or_default().expired.extend(blocks);
-                }
+                self.enforce_bucket_size(&tenants, &mut all).await?;
             }
             first_error.map_or(Ok(all), Err)
         })
@@ -246,6 +244,7 @@ impl Compactor {
         let mut run = TenantRun::new(trigger);
         self.catalog.recover(tenant).await?;
         let released = self.release_intact(tenant, run.is_forced()).await;
+        let split = self.split_rollups_at_cutoffs(tenant, &mut run).await;
         run.summary.expired = self.expire(tenant).await?;
         let compacted = self.compact_days(tenant, &mut days, &mut run).await;
         let mut rolled = self.erase_and_roll_up(tenant, false, &mut run).await;
@@ -260,6 +259,6 @@ impl Compactor {
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
         self.count_quarantined(tenant).await?;
         self.process_stranded(tenant, report.stranded, &run).await?;
-        released.and(compacted).and(rolled).and(expired).map(|()| run.summary)
+        released.and(split).and(compacted).and(rolled).and(expired).map(|()| run.summary)
     }
 }

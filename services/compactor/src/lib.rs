@@ -31,6 +31,7 @@ mod restore;
 mod retention;
 mod rollups;
 mod scratch;
+mod size_limit;
 mod stranded;
 mod tenant_locks;
 mod tenant_run;

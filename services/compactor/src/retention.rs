@@ -20,6 +20,9 @@ pub struct Retention {
     /// The age at which a day is rolled up even though its raw samples are still kept. With 0, a
     /// day is rolled up only when its raw samples are about to expire.
     pub rollups_after: i64,
+    /// The age at which a day gets only 1-hour rollups, if `rollups_after` has not passed yet. 0
+    /// means never.
+    pub hour_rollups_after: i64,
     /// The minimum average number of samples per series in five minutes that a day needs to get
     /// 5-minute rollups at the age of `rollups_after`. Sparser days get them only when their raw
     /// samples are about to expire.
@@ -59,10 +62,17 @@ impl Retention {
         self.of_rollups(resolution).is_none_or(|keep| age < keep)
     }
 
-    /// Returns the age at which days are rolled up, or `None` if they never are.
-    pub(crate) fn rollup_age(&self) -> Option<i64> {
-        let after = (self.rollups_after > 0).then_some(self.rollups_after);
-        after.into_iter().chain(self.raw()).min()
+    /// Returns the age at which days are rolled up to `resolution`, or `None` if they never are.
+    /// For raw samples, returns the age at which days get their first rollup.
+    pub(crate) fn rollup_age(&self, resolution: Resolution) -> Option<i64> {
+        let early = if resolution == Resolution::FiveMinutes { 0 } else { self.hour_rollups_after };
+        [early, self.rollups_after].into_iter().filter(|age| *age > 0).chain(self.raw()).min()
+    }
+
+    /// Returns the times up to which all or some series are past their retention at `now_ms`.
+    pub(crate) fn cutoffs(&self, now_ms: i64) -> Vec<i64> {
+        let all = self.rules.iter().map(|(_, keep)| *keep).chain([self.others]);
+        all.filter(|keep| *keep > 0).map(|keep| now_ms.saturating_sub(keep)).collect()
     }
 
     /// Returns whether some series are past their retention in a day that ended `age` ago.

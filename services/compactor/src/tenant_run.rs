@@ -27,12 +27,21 @@ pub(crate) struct TenantRun {
     /// The end times of the days whose blocks another compactor is expected to replace.
     awaited_days: BTreeSet<i64>,
     pub(crate) failed: Option<FailedJobs>,
+    /// The days whose raw samples are about to be removed to free space, if any.
+    pub(crate) evicted_days: Option<TimeRange>,
 }
 
 impl TenantRun {
     pub(crate) fn new(trigger: Trigger) -> Self {
         let (summary, awaited_days) = Default::default();
-        Self { trigger, summary, is_postponed: false, awaited_days, failed: None }
+        Self {
+            trigger,
+            summary,
+            is_postponed: false,
+            awaited_days,
+            failed: None,
+            evicted_days: None,
+        }
     }
 
     pub(crate) fn is_forced(&self) -> bool {

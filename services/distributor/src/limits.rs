@@ -128,8 +128,12 @@ limits! {
     rollup_5m_retention: HumanDuration = HumanDuration::from_secs(0);
     /// How long 1-hour rollups are kept. 0 means the same as `retention`.
     rollup_1h_retention: HumanDuration = HumanDuration::from_secs(0);
-    /// Age at which a day of data gets rollups in addition to its raw samples, which speeds up
-    /// long-range queries. 0 creates rollups only when the raw samples expire.
+    /// Time after the end of a day (UTC) at which the day gets 1-hour rollups in addition to its raw
+    /// samples. They speed up long-range queries and do not change results. 0 creates them only at
+    /// `rollups_after`, or when the raw samples expire.
+    rollups_1h_after: HumanDuration = HumanDuration::from_secs(2 * 60 * 60);
+    /// Time after the end of a day (UTC) at which the day gets both 5-minute and 1-hour rollups in
+    /// addition to its raw samples. 0 creates 5-minute rollups only when the raw samples expire.
     rollups_after: HumanDuration = HumanDuration::from_secs(0);
     /// Minimum sample density for creating 5-minute rollups at `rollups_after`, as the average
     /// number of samples per series in five minutes. A day of data with a lower density gets only

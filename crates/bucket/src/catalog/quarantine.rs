@@ -110,7 +110,8 @@ impl Catalog {
     ) -> Result<CommitOutcome> {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
         let covers = |b: &BlockEntry| b.resolution != 0 && b.source_version >= block.data_version;
-        let rolled_up = others.iter().any(covers);
+        // A rollup without moments may be rebuilt during the quarantine.
+        let rolled_up = others.iter().any(covers) && !others.iter().any(|b| b.lacks_moments);
         let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };
         let (id, change) = (block.id, Change::quarantine(&block, reason));
         let note = format::encode(&QuarantineNote { format: FORMAT, block, rolled_up })?;

@@ -14,6 +14,7 @@
 //! samples that were in the catalog at that version. In a joined rollup, this holds for every day.
 
 mod backfill;
+mod cutoffs;
 mod expire;
 mod plan;
 
@@ -26,8 +27,8 @@ use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, Error, HashRange, SeriesFilter, TenantId, TimeRange};
 
-pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
+pub(crate) use self::plan::{WEEK_MS, without_days};
 use crate::compaction::{OutputSpec, target_like};
 use crate::plan::{Job, day_of, join_jobs};
 use crate::tenant_run::TenantRun;
@@ -57,13 +58,13 @@ impl Compactor {
         run: &mut TenantRun,
     ) -> Result<(), Error> {
         let retention = self.retention(tenant);
-        if retention.rollup_age().is_none() {
+        if retention.rollup_age(Resolution::Raw).is_none() {
             return Ok(());
         }
         let mut round = RollupPass { compactor: self, tenant, retention, run, first_error: None };
         let source_version = round.build_due().await?;
         round.backfill().await?;
-        for resolution in ROLLUPS {
+        for resolution in round.resolutions() {
             round.join(resolution, source_version).await?;
         }
         round.first_error.map_or(Ok(()), Err)
@@ -76,11 +77,16 @@ impl Compactor {
 }
 
 impl RollupPass<'_> {
+    /// Returns the resolutions to which the tenant's days are rolled up.
+    fn resolutions(&self) -> Vec<Resolution> {
+        ROLLUPS.into_iter().filter(|r| self.retention.rollup_age(*r).is_some()).collect()
+    }
+
     /// Rolls up all due days, to both resolutions at once if both are due. Returns the catalog
     /// version from which the rollups were built.
     async fn build_due(&mut self) -> Result<u64, Error> {
         let mut due: BTreeMap<i64, Vec<Resolution>> = BTreeMap::new();
-        for resolution in ROLLUPS {
+        for resolution in self.resolutions() {
             let (_, days) = self.days(resolution).await?;
             for batch in days.due(resolution) {
                 let split_result = self.split(&batch).await;
@@ -136,8 +142,13 @@ impl RollupPass<'_> {
             if blocks.iter().all(|block| day_of(block.range).is_some()) {
                 // Record the old rollups in `replaces`, so that a rebuilt catalog lists only the
                 // new rollup.
-                let (replaces, periods) = (blocks.iter().map(|b| b.id).collect(), Vec::new());
-                targets.push(CompactTarget { resolution, source_version, periods, replaces });
+                targets.push(CompactTarget {
+                    resolution,
+                    lacks_moments: !day.is_expiring,
+                    source_version,
+                    periods: Vec::new(),
+                    replaces: blocks.iter().map(|b| b.id).collect(),
+                });
                 old.extend(blocks.into_iter().cloned());
             }
         }
@@ -208,13 +219,17 @@ impl RollupPass<'_> {
     async fn days(&self, resolution: Resolution) -> Result<(Arc<Snapshot>, Days), Error> {
         let ago = |age: i64| self.compactor.clock.now_ms().saturating_sub(age);
         let deadlines = Deadlines {
-            rolled_up: self.retention.rollup_age().map_or(i64::MIN, ago),
+            rolled_up: self.retention.rollup_age(resolution).map_or(i64::MIN, ago),
             closed: self.retention.raw().map_or(i64::MIN, ago),
             rollups_expired: self.retention.of_rollups(resolution).map_or(i64::MIN, ago),
             min_density: self.retention.min_density,
         };
         let newest = self.compactor.catalog.refresh(self.tenant).await?;
-        let days = days(&newest, deadlines).await?;
+        let mut days = days(&newest, deadlines).await?;
+        days.avoid_cutoffs(self.retention.cutoffs(self.compactor.clock.now_ms()));
+        if let Some(range) = self.run.evicted_days {
+            days.evict(range);
+        }
         Ok((newest, days))
     }
 

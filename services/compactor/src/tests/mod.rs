@@ -1,5 +1,6 @@
 //! Tests for the compactor with real blocks in an in-memory bucket that can inject faults.
 
+mod early_rollups;
 mod fleet;
 
 use std::collections::BTreeMap;

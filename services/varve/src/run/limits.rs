@@ -48,6 +48,7 @@ pub(crate) fn retention(limits: &Limits) -> Retention {
         five_minutes: limits.rollup_5m_retention.as_ms(),
         hour: limits.rollup_1h_retention.as_ms(),
         rollups_after: limits.rollups_after.as_ms(),
+        hour_rollups_after: limits.rollups_1h_after.as_ms(),
         min_density: limits.rollups_5m_min_samples,
     }
 }

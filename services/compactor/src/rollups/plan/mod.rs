@@ -17,6 +17,11 @@
 //! - The raw samples of an affected day are about to expire. A period is not rejoined while its raw
 //!   samples are expiring, so this happens once per period.
 //! - The block is about to be joined with others. This happens once per join.
+//!
+//! A 1-hour rollup is first built without its second moments, which few functions read. When the
+//! raw samples of a day are about to be removed, such a rollup no longer covers the day, and the day
+//! is rolled up again. Rollups with and without moments are never joined, because the result would
+//! have none.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -28,7 +33,7 @@ use varve_model::{DAY_MS, TimeRange, TimeRanges};
 
 use crate::plan::{self, MAX_SIZE_RATIO, day_end, size};
 
-const WEEK_MS: i64 = 7 * DAY_MS;
+pub(crate) const WEEK_MS: i64 = 7 * DAY_MS;
 
 /// Returns the lengths of the periods into which rollups are joined, longest first, in
 /// milliseconds.
@@ -62,6 +67,8 @@ pub(super) struct Days {
     /// The time up to which raw samples have expired.
     raw_horizon: i64,
     deadlines: Deadlines,
+    /// The times that no joined rollup may contain, because the data before them is being removed.
+    cutoffs: Vec<i64>,
 }
 
 /// The blocks of one day.
@@ -73,6 +80,8 @@ pub(super) struct Day {
     /// Whether a raw block spans this day and another. Such a day gets no rollups and keeps its raw
     /// samples.
     has_spanning_block: bool,
+    /// Whether the day's raw samples are about to be removed, so that its rollups must be complete.
+    pub(super) is_expiring: bool,
 }
 
 /// Days that need to be rolled up.
@@ -131,7 +140,21 @@ impl Days {
             }
         }
         days.retain(|end, _| *end <= deadlines.rolled_up);
-        Self { days, raw_horizon, deadlines }
+        let closed = days.range_mut(..=deadlines.closed.max(raw_horizon));
+        closed.for_each(|(_, day)| day.is_expiring = true);
+        Self { days, raw_horizon, deadlines, cutoffs: Vec::new() }
+    }
+
+    /// Prevents the joining of periods that contain one of the `cutoffs`.
+    pub(super) fn avoid_cutoffs(&mut self, cutoffs: impl IntoIterator<Item = i64>) {
+        self.cutoffs.extend(cutoffs);
+    }
+
+    /// Records that the raw samples in `range` are about to be removed to free space.
+    pub(super) fn evict(&mut self, range: TimeRange) {
+        let evicted = self.days.iter_mut().filter(|(end, _)| range.contains(**end));
+        evicted.for_each(|(_, day)| day.is_expiring = true);
+        self.avoid_cutoffs([range.end]);
     }
 
     pub(super) fn get(&self, end: i64) -> Option<&Day> {
@@ -211,7 +234,7 @@ impl Days {
     ///
     /// Normally, a day is selected only if its late samples are large enough to justify the work.
     /// All days with late samples are selected if `is_last_chance` is set (the span is about to be
-    /// joined with others), or if one of these days accepts no more raw samples.
+    /// joined with others), or if the raw samples of one of these days are about to be removed.
     fn due_days(
         &self,
         span: &Span,
@@ -231,8 +254,7 @@ impl Days {
             return is_whole
                 .then(|| DueDays { days: stale.iter().map(|(end, _)| *end).collect(), joined });
         }
-        let is_last_chance =
-            is_last_chance || stale.iter().any(|(end, _)| *end <= self.deadlines.closed);
+        let is_last_chance = is_last_chance || stale.iter().any(|(_, day)| day.is_expiring);
         let late = |day: &Day| !day.includes_most(resolution);
         let bytes: u64 =
             stale.iter().filter(|(_, day)| late(day)).map(|(_, day)| day.raw_size()).sum();
@@ -262,7 +284,11 @@ impl Days {
             let (ready, rest): (Vec<Span>, _) = left.into_iter().partition(|span| {
                 period(span).start <= span.days.start && self.is_ready(period(span))
             });
-            let touch = |a: &Span, b: &Span| a.days.end == b.days.start && period(a) == period(b);
+            let touch = |a: &Span, b: &Span| {
+                a.days.end == b.days.start
+                    && period(a) == period(b)
+                    && a.lacks_moments() == b.lacks_moments()
+            };
             for run in ready.chunk_by(touch) {
                 push_worthwhile_joins(run, period(&run[0]), &mut joins);
             }
@@ -273,10 +299,12 @@ impl Days {
 
     /// Returns whether the rollups of `period` may be joined. All of its days must be old enough
     /// for rollups, and its raw samples must have either all expired or not yet started to expire.
+    /// The period must not contain a cutoff.
     fn is_ready(&self, period: TimeRange) -> bool {
         let Deadlines { rolled_up, closed, .. } = self.deadlines;
         let stays = period.end <= self.raw_horizon || period.start >= closed.max(self.raw_horizon);
-        period.end <= rolled_up && stays
+        let is_cut = self.cutoffs.iter().any(|cutoff| is_inside(*cutoff, period));
+        period.end <= rolled_up && stays && !is_cut
     }
 
     /// Returns the rollups of `resolution` in time order, grouped by overlap.
@@ -303,6 +331,10 @@ impl Days {
 }
 
 impl Span {
+    fn lacks_moments(&self) -> bool {
+        self.blocks.iter().any(|block| block.lacks_moments)
+    }
+
     fn size(&self) -> u64 {
         self.blocks.iter().map(|block| block.size()).sum()
     }
@@ -350,10 +382,12 @@ impl Day {
     }
 
     /// Returns whether rollups of `resolution` exist for all raw blocks, and all of them include
-    /// the data of version `data_version`.
+    /// the data of version `data_version`. The rollups of an expiring day also need their moments.
     fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
         let includes = |block: &Arc<BlockEntry>| {
-            block.quarantine_reason.is_none() && block.source_version >= data_version
+            block.quarantine_reason.is_none()
+                && block.source_version >= data_version
+                && !(self.is_expiring && block.lacks_moments)
         };
         let mut hashes: Vec<(u64, u64)> =
             self.rollups_of(resolution).map(|block| (block.min_hash, block.max_hash)).collect();
@@ -382,10 +416,11 @@ impl Day {
 
     /// Returns whether rollups can be built and would include more data than the existing ones.
     fn is_due(&self, resolution: Resolution) -> bool {
-        // Do not replace existing rollups if a raw block is quarantined, because they may contain
-        // that block's data.
-        let is_whole = self.rollups.is_empty()
-            || self.raw.iter().all(|block| block.quarantine_reason.is_none());
+        // A new rollup would lack the samples of a quarantined raw block, and an existing rollup
+        // may contain them. Build one only if the other raw blocks could not expire otherwise.
+        let mut existing = self.rollups_of(resolution).chain(self.rollups_of(Resolution::Hour));
+        let is_whole = self.raw.iter().all(|block| block.quarantine_reason.is_none())
+            || (self.is_expiring && existing.all(|block| block.lacks_moments));
         // With more overlapping sources than one pass can read, the day must be compacted first.
         let is_compacted = plan::depth(self.readable()) <= MAX_SOURCES;
         !self.has_spanning_block
@@ -435,6 +470,11 @@ pub(crate) fn without_days(range: TimeRange, removed: &TimeRanges) -> Vec<TimeRa
     let mut parts = parts(range, &days);
     parts.retain(|part| !days.iter().any(|day| part.contains(*day)));
     parts
+}
+
+/// Returns whether `range` has a part before `time` and a part after it.
+pub(super) fn is_inside(time: i64, range: TimeRange) -> bool {
+    range.start < time && time < range.end
 }
 
 /// Extends `range` to whole days.

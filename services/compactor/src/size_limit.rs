@@ -1,0 +1,204 @@
+//! Removes the oldest blocks when `compactor.max_bucket_size` is exceeded.
+//!
+//! A rollup outlives the raw blocks that it summarizes, and then needs its second moments. The
+//! moments are added one week at a time, before the first raw block of that week is removed. If
+//! that fails, the space must still be freed, so the rollup is removed with the raw blocks. Its
+//! other days are rolled up again in the next run.
+
+use std::collections::{BTreeMap, HashSet};
+
+use varve_block::BlockEntry;
+use varve_bucket::catalog::{BlockKey, Cause, Change};
+use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges};
+
+use crate::plan::day_end;
+use crate::rollups::WEEK_MS;
+use crate::tenant_run::{TenantRun, Trigger};
+use crate::{CompactionSummary, Compactor};
+
+/// A block that may be removed to free space. Ordered from oldest to newest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    /// The time of the last sample. For a rollup, the overlapping raw blocks count too, because a
+    /// rollup that is removed before them would be built again.
+    max_time: i64,
+    resolution: i64,
+    size: u64,
+    listed: BlockKey,
+    range: TimeRange,
+    /// Whether the block is a rollup without moments that extends beyond the raw horizon.
+    needs_moments: bool,
+    tenant: &'a TenantId,
+}
+
+/// The blocks to remove from one tenant.
+struct Eviction<'a> {
+    tenant: &'a TenantId,
+    oldest: Vec<Candidate<'a>>,
+    /// The rollups that are not among the oldest blocks.
+    rollups: Vec<Candidate<'a>>,
+}
+
+impl Compactor {
+    /// Removes the oldest blocks of all tenants until the rest fit in `compactor.max_bucket_size`.
+    /// Adds the changes to `summaries`.
+    pub(crate) async fn enforce_bucket_size(
+        &self,
+        tenants: &[TenantId],
+        summaries: &mut BTreeMap<TenantId, CompactionSummary>,
+    ) -> Result<(), Error> {
+        let limit = self.max_bucket_size();
+        if limit == 0 {
+            return Ok(());
+        }
+        let mut attempted = HashSet::new();
+        let evictions = loop {
+            let evictions = self.plan_evictions(tenants, limit).await?;
+            let weeks = evictions.iter().filter_map(|e| Some((e.tenant, e.incomplete_week()?)));
+            let weeks: Vec<(&TenantId, TimeRange)> =
+                weeks.filter(|(tenant, week)| attempted.insert((*tenant, week.end))).collect();
+            if weeks.is_empty() {
+                break evictions;
+            }
+            for (tenant, week) in weeks {
+                let added = self.add_moments(tenant, week).await;
+                if added != CompactionSummary::default() {
+                    let summary = summaries.entry(tenant.clone()).or_default();
+                    summary.replaced.extend(added.replaced);
+                    summary.created.extend(added.created);
+                    summary.quarantined.extend(added.quarantined);
+                }
+            }
+        };
+        for eviction in evictions {
+            let (tenant, change) = (eviction.tenant, eviction.into_change());
+            let ids: Vec<_> = change.remove.iter().map(|block| block.id).collect();
+            match self.catalog.commit(tenant, change).await {
+                Ok(_) => {}
+                // Another compactor has replaced a rollup. The next run plans again.
+                Err(error) if error.kind() == ErrorKind::Conflict => continue,
+                Err(error) => return Err(error.into()),
+            }
+            tracing::info!(%tenant, blocks = ids.len(), limit, "removed the oldest blocks to stay within compactor.max_bucket_size");
+            self.metrics.expired.inc_by(ids.len() as u64);
+            summaries.entry(tenant.clone()).or_default().expired.extend(ids);
+        }
+        Ok(())
+    }
+
+    /// Selects the oldest blocks, so that the rest fit in `limit` bytes.
+    async fn plan_evictions<'a>(
+        &self,
+        tenants: &'a [TenantId],
+        limit: u64,
+    ) -> Result<Vec<Eviction<'a>>, Error> {
+        let mut all = Vec::new();
+        for tenant in tenants {
+            let newest = self.catalog.refresh(tenant).await?;
+            all.extend(candidates(tenant, &newest.all_blocks().await?, newest.raw_horizon()));
+        }
+        all.sort_unstable();
+        let (mut bytes, mut periods) = (all.iter().map(|b| b.size).sum::<u64>(), HashSet::new());
+        for block in &all {
+            if bytes <= limit {
+                break;
+            }
+            bytes -= block.size;
+            // Remove whole periods. Otherwise queries would aggregate only some of their series.
+            periods.insert(block.period());
+        }
+        let mut evictions = BTreeMap::new();
+        for block in all {
+            let tenant = block.tenant;
+            let new = || Eviction { tenant, oldest: Vec::new(), rollups: Vec::new() };
+            if periods.contains(&block.period()) {
+                evictions.entry(tenant).or_insert_with(new).oldest.push(block);
+            } else if block.resolution != 0 {
+                evictions.entry(tenant).or_insert_with(new).rollups.push(block);
+            }
+        }
+        Ok(evictions.into_values().filter(|eviction| !eviction.oldest.is_empty()).collect())
+    }
+
+    /// Rolls up the days of `week` again, with their moments. A failure is only logged.
+    async fn add_moments(&self, tenant: &TenantId, week: TimeRange) -> CompactionSummary {
+        let _lock = self.tenant_locks.lock(tenant).await;
+        let mut run = TenantRun::new(Trigger::Request { force: false });
+        run.evicted_days = Some(week);
+        // A rollup cannot be split while a deletion affects it, so apply deletions immediately.
+        if let Err(error) = self.erase_and_roll_up(tenant, true, &mut run).await {
+            tracing::warn!(%tenant, %error, "failed to complete rollups, they may be removed with their raw blocks");
+        }
+        run.summary
+    }
+}
+
+fn candidates<'a>(
+    tenant: &'a TenantId,
+    blocks: &[BlockEntry],
+    raw_horizon: i64,
+) -> Vec<Candidate<'a>> {
+    let mut raw: BTreeMap<TimeRange, i64> = BTreeMap::new();
+    for block in blocks.iter().filter(|block| block.resolution == 0) {
+        let max_time = raw.entry(block.range).or_insert(block.max_time);
+        *max_time = block.max_time.max(*max_time);
+    }
+    let candidate = |block: &BlockEntry| {
+        let mut max_time = block.max_time;
+        if block.resolution != 0 {
+            let overlapping = raw.iter().filter(|(range, _)| range.overlaps(&block.range));
+            max_time = overlapping.map(|(_, time)| *time).fold(max_time, i64::max);
+        }
+        Candidate {
+            max_time,
+            resolution: block.resolution,
+            size: block.size(),
+            listed: BlockKey::from(block),
+            range: block.range,
+            needs_moments: block.lacks_moments && block.range.end > raw_horizon,
+            tenant,
+        }
+    };
+    blocks.iter().map(candidate).collect()
+}
+
+impl<'a> Candidate<'a> {
+    /// Returns a key that is the same for all hash ranges of one period.
+    fn period(&self) -> (&'a TenantId, i64, i64) {
+        (self.tenant, self.resolution, self.range.end)
+    }
+
+    fn is_before(&self, raw_horizon: Option<i64>) -> bool {
+        raw_horizon.is_some_and(|horizon| self.range.start < horizon)
+    }
+}
+
+impl Eviction<'_> {
+    /// Returns the end of the last day that loses raw blocks but keeps a rollup. Queries must use
+    /// rollups up to this time.
+    fn raw_horizon(&self) -> Option<i64> {
+        let rollups: TimeRanges = self.rollups.iter().map(|block| block.range).collect();
+        let raw = self.oldest.iter().filter(|b| b.resolution == 0 && rollups.overlaps(b.range));
+        raw.map(|block| day_end(block.range.end)).max()
+    }
+
+    /// Returns the last week in which a rollup without moments would replace raw blocks.
+    fn incomplete_week(&self) -> Option<TimeRange> {
+        let horizon = self.raw_horizon();
+        let incomplete = self.rollups.iter().filter(|b| b.needs_moments && b.is_before(horizon));
+        let end = incomplete.map(|block| block.range.end).max()?;
+        Some(TimeRange::aligned(end.min(horizon?), WEEK_MS))
+    }
+
+    /// Returns the change that removes the oldest blocks, and the rollups that cannot replace them.
+    fn into_change(mut self) -> Change {
+        let horizon = self.raw_horizon();
+        self.oldest
+            .extend(self.rollups.extract_if(.., |b| b.needs_moments && b.is_before(horizon)));
+        let raw_horizon = self.raw_horizon();
+        let required = self.rollups.iter().filter(|block| block.is_before(raw_horizon));
+        let required = required.map(|block| block.listed).collect();
+        let removed = self.oldest.iter().map(|block| block.listed);
+        Change { raw_horizon, required, ..Change::remove(Cause::Retention, removed) }
+    }
+}
