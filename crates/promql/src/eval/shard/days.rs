@@ -263,21 +263,20 @@ impl Concatenation<'_> {
         steps: &Range<usize>,
         fragment: &Series,
     ) -> Result<(), Error> {
-        fn append<C: Column>(to: &mut C, from: &C, start_ms: i64) {
-            let times = from.times();
-            to.append(from, times.partition_point(|time| *time < start_ms)..times.len());
-        }
         ctx.check()?;
+        // A fragment may start with a step that belongs to the previous fragment.
+        let start_ms = self.plan.root.grid.time(steps.start);
+        let own = |times: &[i64]| times.partition_point(|time| *time < start_ms)..times.len();
+        let (floats, histograms) = (own(&fragment.floats.times), own(&fragment.histograms.times));
         let is_new = !self.series.contains_key(&fragment.labels);
         let bytes = fragment.memory() - if is_new { 0 } else { fragment.labels.memory() };
-        let mut guard = ctx.reserve(bytes, fragment.len() as u64)?;
+        let mut guard = ctx.reserve(bytes, (floats.len() + histograms.len()) as u64)?;
         guard.assign(self.plan.root.id);
         self.guard.merge(guard);
         let new = || Series { labels: fragment.labels.clone(), ..Series::default() };
         let series = self.series.entry(fragment.labels.clone()).or_insert_with(new);
-        let start_ms = self.plan.root.grid.time(steps.start);
-        append(&mut series.floats, &fragment.floats, start_ms);
-        append(&mut series.histograms, &fragment.histograms, start_ms);
+        series.floats.append(&fragment.floats, floats);
+        series.histograms.append(&fragment.histograms, histograms);
         Ok(())
     }
 }

@@ -205,6 +205,20 @@ fn read_limits_apply_to_the_total_of_all_shards() {
 }
 
 #[test]
+fn split_query_counts_each_step_once_against_the_sample_limit() {
+    let query = range("m");
+    let run = |max_samples| {
+        let engine = Engine::new(EngineOptions { max_samples, ..EngineOptions::default() });
+        let fleet = Fleet::new(&engine, series(&["m 1+1x60"])).with_shards(16);
+        fleet.with_split_interval(10 * MINUTE).run(&query)
+    };
+    let steps = 56;
+    assert!(run(steps).tasks.len() > 1);
+    assert_eq!(run(steps).result.err(), None);
+    assert!(run(steps - 1).result.is_err());
+}
+
+#[test]
 fn analyze_reports_the_costs_of_all_shards() {
     fn measured(node: &PlanNode, all: &mut Vec<(&'static str, u64, u64)>) {
         let cost = node.measured.expect("analyze measures every node");
