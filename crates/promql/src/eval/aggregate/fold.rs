@@ -55,6 +55,10 @@ impl<F: NumberFold> Mergeable for F {
         let mut other = vec![0.0; state.len()];
         decode_steps(input, &mut other)?;
         for (a, b) in state.iter_mut().zip(other).filter(|(_, b)| !is_absent(*b)) {
+            // `min` and `max` keep the first of two equal values, and the sign of a zero is visible.
+            if *a == b && a.is_sign_negative() != b.is_sign_negative() {
+                return Ok(false);
+            }
             *a = self.combine(*a, b);
         }
         Ok(true)

@@ -104,6 +104,17 @@ fn sums_keep_their_compensation_terms() {
 }
 
 #[test]
+fn extremes_keep_the_sign_of_the_first_zero() {
+    for (first, others) in [("0", "-0"), ("-0", "0")] {
+        let value = |i| if i == 0 { first } else { others };
+        let all: Vec<String> = (0..10).map(|i| format!("m{{i=\"{i}\"}} {}", value(i))).collect();
+        for text in ["1 / min(m)", "1 / max(m)", "1 / topk(1, m)", "1 / sum(m)"] {
+            check(&fleet(&all), &Query::instant(text, 0));
+        }
+    }
+}
+
+#[test]
 fn topk_of_many_ascending_values_keeps_its_result_and_group_order() {
     // The first group has the first series, but its largest values are in the last series.
     let group = |i: usize| if i == 0 || i >= 150 { "b" } else { "a" };
