@@ -73,7 +73,8 @@ def main(block):
         path = block / name
         size = path.stat().st_size
         assert size == file["size"], f"{name}: {size} bytes, block.json specifies {file['size']}"
-        rows[name] = check_file(db, path)
+        if name != "filter.bin":
+            rows[name] = check_file(db, path)
 
     def scalar(query):
         return db.execute(query).fetchone()[0]

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::{Deletion, HashRange, METRIC_NAME, Matcher, TimeRange};
 
-use crate::{BlockMeta, Digests, Provenance};
+use crate::schema::{EXEMPLARS, METADATA};
+use crate::{BlockMeta, Digests, LabelFilter, Provenance};
 
 /// The size and footer location of one file of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,14 @@ pub struct BlockEntry {
     /// early Varve builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
+    /// The filter of the block's label names and values. `None` for blocks of earlier builds, and
+    /// for blocks with too many label names.
+    #[serde(
+        default,
+        deserialize_with = "crate::filter::deserialize",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub filter: Option<LabelFilter>,
     /// The catalog version in which the newest data in this block was first committed. The catalog
     /// sets this field. 0 means that the data was committed before any rollup was built.
     #[serde(default, rename = "born")]
@@ -135,6 +144,7 @@ impl BlockEntry {
             min_name: meta.min_name.clone(),
             max_name: meta.max_name.clone(),
             digests: meta.digests.clone(),
+            filter: meta.filter.clone(),
             data_version: 0,
             quarantine_reason: None,
             source_version: meta.source_version,
@@ -160,6 +170,18 @@ impl BlockEntry {
             other.range.overlaps(&self.range) && other.matches_hashes(self.min_hash, self.max_hash)
         });
         self.level > 0 && overlapping.map(Self::size).sum::<u64>() <= self.size().saturating_mul(4)
+    }
+
+    /// Returns whether the block has exemplars.
+    pub fn has_exemplars(&self) -> bool {
+        self.files.contains_key(EXEMPLARS)
+    }
+
+    /// Returns a value that is equal for blocks with identical metric metadata, or `None` if the
+    /// block has no metadata. It consists of the size of the metadata file and the checksum of its
+    /// footer, which in turn holds the checksums of all pages.
+    pub fn metadata_fingerprint(&self) -> Option<(u64, u32)> {
+        self.files.get(METADATA).map(|file| (file.size, file.footer_crc32c))
     }
 
     /// Returns the time range from the first to the last sample.
@@ -252,6 +274,7 @@ mod tests {
             min_name: names.0.to_owned(),
             max_name: names.1.to_owned(),
             digests: None,
+            filter: None,
             data_version: 0,
             quarantine_reason: None,
             source_version: 0,

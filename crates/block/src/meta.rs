@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::TimeRange;
 
-use crate::{BlockError, Digests, Provenance, Result};
+use crate::{BlockError, Digests, LabelFilter, Provenance, Result};
 
 /// The name of a block's metadata file.
 pub const BLOCK_JSON: &str = "block.json";
@@ -106,6 +106,14 @@ pub struct BlockMeta {
     /// early Varve builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
+    /// The filter of the block's label names and values. `None` for blocks of earlier builds, and
+    /// for blocks with too many label names.
+    #[serde(
+        default,
+        deserialize_with = "crate::filter::deserialize",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub filter: Option<LabelFilter>,
     /// The catalog version that the block was built from, or 0 if it is unknown. For a block of new
     /// samples, this is the latest version at the time of writing.
     #[serde(default, rename = "seen", skip_serializing_if = "crate::entry::is_zero")]

@@ -85,6 +85,7 @@ pub struct BlockReader {
     gate: ScanGate,
     /// The series that selects return.
     hash_range: HashRange,
+    digests: Option<Arc<Digests>>,
 }
 
 struct Inner {
@@ -110,14 +111,21 @@ impl BlockReader {
     /// Creates a reader whose caches use the memory budget of `pool`.
     pub fn with_pool(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
         let gate = ScanGate::open(Arc::clone(&pool.budget));
+        let digests = entry.digests.clone().map(Arc::new);
         let inner = Arc::new(Inner::new(pool, entry, files));
-        Self { inner, deletions: Arc::default(), gate, hash_range: HashRange::ALL }
+        Self { inner, deletions: Arc::default(), gate, hash_range: HashRange::ALL, digests }
     }
 
     /// Restricts the reader's selects and estimates to the series in `hash_range`.
     #[must_use]
     pub fn within(self, hash_range: HashRange) -> Self {
         Self { hash_range, ..self }
+    }
+
+    /// Replaces the digests. A cached reader may have been created from an entry without them.
+    #[must_use]
+    pub fn with_digests(self, digests: Option<Digests>) -> Self {
+        Self { digests: digests.map(Arc::new), ..self }
     }
 
     /// Returns the block's catalog entry.
@@ -128,7 +136,7 @@ impl BlockReader {
     /// Returns the hashes of the block's series, label names and label values. Returns `None` if
     /// the block has no digests, or if deletions may have invalidated them.
     pub fn digests(&self) -> Option<&Digests> {
-        self.entry().digests.as_ref().filter(|_| !self.has_deletions())
+        self.digests.as_deref().filter(|_| !self.has_deletions())
     }
 
     /// Streams the series that satisfy all matchers, with their chunks that overlap `times`.
@@ -375,7 +383,7 @@ impl BlockReader {
 impl Inner {
     fn new(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
         let account = Arc::new(pool.account());
-        account.charge(READER_OVERHEAD);
+        account.charge(READER_OVERHEAD + entry.filter.as_ref().map_or(0, |filter| filter.size()));
         Self {
             entry,
             files,

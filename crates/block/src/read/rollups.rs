@@ -58,7 +58,7 @@ impl BlockReader {
         range: TimeRange,
         needs: RollupNeeds,
     ) -> BoxStream<'static, Result<Vec<EncodedRollup>>> {
-        let Self { inner, deletions, gate, hash_range } = self.clone();
+        let Self { inner, deletions, gate, hash_range, .. } = self.clone();
         let open = async move {
             let rollups = RollupReader::open(&inner).await?;
             let all = rollups.stored;

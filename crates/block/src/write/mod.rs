@@ -7,6 +7,7 @@
 
 mod columns;
 mod extras;
+mod filters;
 mod interner;
 mod parquet;
 mod rollup;
@@ -29,6 +30,7 @@ use varve_model::{
 
 use self::columns::SeriesSpool;
 use self::extras::ExemplarWriter;
+use self::filters::Filters;
 use self::rollup::RollupSpool;
 use self::samples::SamplesSpool;
 pub(crate) use self::segment::Segment;
@@ -240,6 +242,8 @@ impl BlockWriter {
         }
         written.extend(self.exemplars.finish()?);
         written.extend(extras::write_metadata(&self.dir, layout, &self.metadata)?);
+        let filters = Filters::write(&self.dir, &self.vocabulary, &self.spec)?;
+        written.extend(filters.file);
 
         let spec = self.spec;
         let meta = BlockMeta {
@@ -267,6 +271,7 @@ impl BlockWriter {
             min_name: self.names.as_ref().map(|n| n.0.clone()).unwrap_or_default(),
             max_name: self.names.map(|n| n.1).unwrap_or_default(),
             digests: Some(self.vocabulary.digests()),
+            filter: filters.entry,
             files: written.into_iter().collect(),
         };
         let path = self.dir.join(BLOCK_JSON);

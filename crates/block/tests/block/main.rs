@@ -4,6 +4,7 @@ mod common;
 mod compact;
 mod corruption;
 mod deletions;
+mod filters;
 mod golden;
 mod open_formats;
 mod reads;

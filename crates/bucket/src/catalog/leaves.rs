@@ -26,9 +26,11 @@ impl Leaves {
     pub(crate) fn new(bucket: Bucket, capacity: usize) -> Self {
         // Estimate a leaf's JSON size from its entries.
         let weight = |_: &paths::ObjectPath, leaf: &Arc<Leaf>| {
-            let entry = |b: &varve_block::BlockEntry| 1024 + 128 * b.files.len();
-            256 + leaf.blocks.iter().map(entry).sum::<usize>() * PARSED_SIZE_FACTOR
-                + leaf.cuts.len() * 24
+            let entry = |b: &varve_block::BlockEntry| {
+                let filter = b.filter.as_ref().map_or(0, varve_block::LabelFilter::size);
+                (1024 + 128 * b.files.len()) * PARSED_SIZE_FACTOR + filter
+            };
+            256 + leaf.blocks.iter().map(entry).sum::<usize>() + leaf.cuts.len() * 24
         };
         let cache = CacheBuilder::new(capacity).with_weighter(weight).build();
         Self { bucket, cache }

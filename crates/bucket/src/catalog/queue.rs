@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::oneshot;
-use varve_block::{BLOCK_JSON, BlockEntry};
+use varve_block::{BLOCK_JSON, BlockEntry, FILTER_FILE};
 use varve_model::TenantId;
 
 use super::error::{CatalogError, Result};
@@ -80,9 +80,10 @@ impl Inner {
     }
 
     /// Checks that every file of a block is in the bucket with the size given in its entry. Fails
-    /// with `BlockFile` otherwise.
+    /// with `BlockFile` otherwise. The filter file is not checked, because readers do not need it.
     pub(crate) async fn check_complete(&self, tenant: &TenantId, entry: &BlockEntry) -> Result<()> {
         let named = entry.files.iter().map(|(name, file)| (name.as_str(), Some(file.size)));
+        let named = named.filter(|(name, _)| *name != FILTER_FILE);
         let files: Vec<_> = named.chain([(BLOCK_JSON, None)]).collect();
         stream::iter(files)
             .map(Ok)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
-use varve_block::{BLOCK_JSON, BlockEntry, BlockMeta};
+use varve_block::{BLOCK_JSON, BlockEntry, BlockMeta, FILTER_FILE};
 use varve_model::{TenantId, window_end};
 
 use super::block_marks::Mark;
@@ -264,7 +264,7 @@ impl Inner {
             Err(error) if !error.kind().is_retryable() => return Ok(Err(error.to_string())),
             Err(error) => return Err(error.into()),
         };
-        let meta = match BlockMeta::from_json(&bytes) {
+        let mut meta = match BlockMeta::from_json(&bytes) {
             Ok(meta) => meta,
             Err(error) => return Ok(Err(error.to_string())),
         };
@@ -272,6 +272,8 @@ impl Inner {
             let (id, owner) = (meta.id, meta.tenant);
             return Ok(Err(format!("block.json describes block {id} of tenant {owner:?}")));
         }
+        // A block is readable without its filter file.
+        meta.files.retain(|name, file| name != FILTER_FILE || files.get(name) == Some(&file.size));
         for (name, file) in &meta.files {
             match files.get(name) {
                 Some(size) if *size == file.size => {}

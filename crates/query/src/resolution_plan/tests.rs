@@ -56,6 +56,7 @@ impl TestBlock {
             min_name: String::new(),
             max_name: String::new(),
             digests: None,
+            filter: None,
             data_version: self.version,
             source_version: self.version,
             clean_version: 0,

@@ -48,6 +48,7 @@ pub(crate) fn block(
         min_name: String::new(),
         max_name: String::new(),
         digests: None,
+        filter: None,
         data_version: 0,
         source_version: 0,
         clean_version: 0,

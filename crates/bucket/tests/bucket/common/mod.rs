@@ -81,6 +81,7 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
         min_name: "a".to_owned(),
         max_name: "b".to_owned(),
         digests: None,
+        filter: None,
         source_version: 0,
         clean_version: 0,
         provenance: Default::default(),
