@@ -32,9 +32,9 @@ pub struct Coverage {
     /// Whether the bucket was unavailable. If so, `catalog_version` is only the last known version.
     /// The result then includes all written samples, but ignores later imports and deletions.
     pub without_bucket: bool,
-    /// Number of blocks that were read.
+    /// Number of blocks that were selected, including the blocks that filters then skipped.
     pub blocks: u64,
-    /// The resolutions of the blocks that were read.
+    /// The resolutions of the selected blocks.
     pub resolutions: Resolutions,
     /// Number of steps served from the results cache, if any.
     pub cached_steps: Option<u64>,

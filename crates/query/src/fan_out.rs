@@ -11,6 +11,7 @@ use varve_promql::source::Rollups;
 use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
 
+use crate::block_request::Purpose;
 use crate::peer::{CallTimeout, Peer};
 use crate::seam::{self, SeamAction};
 use crate::stores::BlockPlan;
@@ -55,12 +56,13 @@ impl Session {
         self: &Arc<Self>,
         range: TimeRange,
         matchers: &[Matcher],
+        purpose: Purpose<'_>,
         call: SourceCall<T>,
     ) -> Result<Vec<T>, Error> {
-        Ok(self.gather_with_rollups(range, matchers, &Rollups::default(), call).await?.parts)
+        Ok(self.fan_out(range, (purpose, matchers), &Rollups::default(), call).await?.parts)
     }
 
-    /// Like [`Self::gather`], but reads rollups instead of raw blocks where `allowed` permits.
+    /// Like [`Self::gather`], but for samples, and with rollups where `allowed` permits.
     ///
     /// # Errors
     /// Fails if any source fails.
@@ -71,11 +73,23 @@ impl Session {
         allowed: &Rollups,
         call: SourceCall<T>,
     ) -> Result<FanOutResult<T>, Error> {
+        self.fan_out(range, (Purpose::Samples, matchers), allowed, call).await
+    }
+
+    async fn fan_out<T: Send + 'static>(
+        self: &Arc<Self>,
+        range: TimeRange,
+        request: (Purpose<'_>, &[Matcher]),
+        allowed: &Rollups,
+        call: SourceCall<T>,
+    ) -> Result<FanOutResult<T>, Error> {
+        let (purpose, matchers) = request;
         let started = Instant::now();
         // pin the version before querying any head.
         let mut snapshot = self.pin().await?;
         varve_runtime::failpoint!("query.between-pin-and-heads");
         let planned = self.plan_blocks(&snapshot, range, matchers, allowed).await;
+        let planned = planned.map(|plan| plan.for_request(purpose, matchers));
         // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
         let heads = self.query_heads(snapshot.version(), range, &call);
@@ -88,7 +102,7 @@ impl Session {
         let released_at = released_at.max(self.released_by_expired_groups().await?);
         if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
             snapshot = self.repin_after_release(version).await?;
-            blocks = self.query_blocks(&snapshot, range, matchers, allowed, &call).await;
+            blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
         }
         for _ in 1..MAX_ATTEMPTS {
             if !blocks.as_ref().is_err_and(error::is_gone) {
@@ -99,7 +113,7 @@ impl Session {
                 break;
             };
             snapshot = newer;
-            blocks = self.query_blocks(&snapshot, range, matchers, allowed, &call).await;
+            blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
         }
         let mut parts: Vec<T> = heads.into_iter().map(|p| p.value).collect();
         let heads = parts.len();

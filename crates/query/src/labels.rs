@@ -19,6 +19,7 @@ use varve_store_rpc::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
 
 use crate::Session;
+use crate::block_request::Purpose;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 
@@ -62,8 +63,8 @@ impl Session {
         let (mut seen, mut remembered) = (LabelHashSet::default(), Reservation::new(&budget, 0)?);
         for selector in selectors_or_all(selectors) {
             let (send, mut frames) = mpsc::channel(FRAMES_AHEAD);
-            let reading =
-                self.gather(range, &selector, series_call(&selector, limit, &budget, send));
+            let call = series_call(&selector, limit, &budget, send);
+            let reading = self.gather(range, &selector, Purpose::Labels(None), call);
             let passing = async {
                 while let Some((frame, _charge)) = frames.recv().await {
                     let (mut fresh, mut bytes) = (Vec::new(), 0);
@@ -160,7 +161,8 @@ impl Session {
             let mut page = varve_store_rpc::lists::page(&after, limit);
             for selector in selectors_or_all(selectors) {
                 let call = labels_call(name, &selector, &after, limit, &budget);
-                for (part, _charge) in self.gather(range, &selector, call).await? {
+                let parts = self.gather(range, &selector, Purpose::Labels(name), call).await?;
+                for (part, _charge) in parts {
                     page.merge(&part);
                 }
             }

@@ -14,6 +14,7 @@
 
 pub mod seam;
 
+mod block_request;
 mod budget;
 mod cache_key;
 mod cardinality;

@@ -10,6 +10,7 @@ use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_wire::{convert, v1};
 
+use crate::block_request::Purpose;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Peer;
 use crate::{Session, error};
@@ -66,7 +67,8 @@ impl Session {
         let budget: Arc<dyn MemoryBudget> = self.budget();
         let mut reserved = Reservation::new(&budget, 0)?;
         let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for series in self.gather(range, &[], call).await?.into_iter().flatten() {
+        let parts = self.gather(range, &[], Purpose::Exemplars(selectors), call).await?;
+        for series in parts.into_iter().flatten() {
             let into = all.entry(convert::read_labels(&series.labels)?).or_default();
             for e in &series.exemplars {
                 reserved.grow(e.labels.len() + 64)?;
@@ -85,7 +87,7 @@ impl Session {
     }
 
     /// Returns the distinct metadata (type, help and unit) of each metric family, or only of
-    /// `metric`.
+    /// `metric`. Reads only one of the blocks that have identical metadata.
     pub async fn metadata(
         self: &Arc<Self>,
         metric: Option<&str>,
@@ -106,7 +108,8 @@ impl Session {
                 })
             });
         let mut all: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-        for m in self.gather(TimeRange::ALL, &[], call).await?.into_iter().flatten() {
+        let parts = self.gather(TimeRange::ALL, &[], Purpose::Metadata, call).await?;
+        for m in parts.into_iter().flatten() {
             let (name, metadata) = convert::read_metadata(m);
             all.entry(name).or_default().insert(metadata);
         }

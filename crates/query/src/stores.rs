@@ -19,6 +19,7 @@ use varve_model::{
 use varve_promql::source::Rollups;
 use varve_wire::{convert, v1};
 
+use crate::block_request::{BlockRequest, Purpose};
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
@@ -38,6 +39,9 @@ pub(crate) struct BlockPlan {
     /// The time ranges to read from each block, in the order of `blocks`. A block with no ranges is
     /// skipped. If the list itself is empty, the whole `range` is read from every block.
     times: Vec<TimeRanges>,
+    /// Whether each block cannot add to the response, in the order of `blocks`. If the list is
+    /// empty, every block can.
+    skipped: Vec<bool>,
     /// The resolution chosen for each time range.
     pub(crate) resolutions: ResolutionPlan,
     /// The active deletions that may affect the requested series.
@@ -55,9 +59,6 @@ impl BlockPlan {
         // Choose the resolutions from the blocks of all hash ranges, so that all shards agree.
         let resolutions = ResolutionPlan::new(&blocks, &deletions, raw_horizon, range, allowed);
         blocks.retain(|block| block.matches_hashes(hash_range.first(), hash_range.last()));
-        // Clear each block's list of source blocks. Gateways do not need it, and it would dominate
-        // the request size for blocks that span weeks.
-        blocks.iter_mut().for_each(|block| block.sources.clear());
         let mut times = Vec::new();
         if resolutions.is_raw() {
             blocks.retain(|b| b.resolution == 0 && b.may_match(matchers, &range));
@@ -65,20 +66,36 @@ impl BlockPlan {
             blocks.retain(|b| b.matches_names(matchers));
             times.extend(blocks.iter().map(|b| resolutions.times(b, range)));
         }
-        Self { range, blocks, times, resolutions, deletions }
+        Self { range, blocks, times, skipped: Vec::new(), resolutions, deletions }
+    }
+
+    /// Marks the blocks that a request does not need, and prepares the entries for store-gateways.
+    pub(crate) fn for_request(mut self, purpose: Purpose<'_>, matchers: &[Matcher]) -> Self {
+        let mut request = BlockRequest::new(purpose, matchers);
+        for (at, block) in self.blocks.iter_mut().enumerate() {
+            let is_planned = self.times.get(at).is_none_or(|times| !times.is_empty());
+            self.skipped.push(!request.prepare(block, is_planned));
+        }
+        self
+    }
+
+    /// Returns whether the block at index `at` can add to the response.
+    fn is_needed(&self, at: usize) -> bool {
+        self.skipped.get(at) != Some(&true)
     }
 
     /// Returns a plan that reads the raw blocks that this plan skips in favor of rollups. The new
     /// plan is restricted to the time ranges in `at`.
     pub(crate) fn replaced(&self, at: &TimeRanges) -> Self {
         let wanted = |b: &&BlockEntry| self.resolutions.is_replaced(b) && at.overlaps(b.span());
-        let blocks: Vec<BlockEntry> = self.blocks.iter().filter(wanted).cloned().collect();
+        let needed = (0..self.blocks.len()).filter(|i| self.is_needed(*i)).map(|i| &self.blocks[i]);
+        let blocks: Vec<BlockEntry> = needed.filter(wanted).cloned().collect();
         let times = vec![at.clone(); blocks.len()];
         let (resolutions, deletions) = (ResolutionPlan::default(), self.deletions.clone());
-        Self { range: self.range, blocks, times, resolutions, deletions }
+        Self { range: self.range, blocks, times, skipped: Vec::new(), resolutions, deletions }
     }
 
-    /// Returns the indexes of the blocks to read.
+    /// Returns the indexes of the blocks to read, including the blocks that are not needed.
     fn selected(&self) -> impl Iterator<Item = usize> {
         (0..self.blocks.len()).filter(|at| self.times.get(*at).is_none_or(|t| !t.is_empty()))
     }
@@ -106,12 +123,12 @@ impl Session {
         self: &Arc<Self>,
         snapshot: &Snapshot,
         range: TimeRange,
-        matchers: &[Matcher],
+        (purpose, matchers): (Purpose<'_>, &[Matcher]),
         allowed: &Rollups,
         call: &SourceCall<T>,
     ) -> Result<FanOutResult<SourceResponse<T>>, Error> {
         let planned = self.plan_blocks(snapshot, range, matchers, allowed).await?;
-        self.query_planned(planned, call).await
+        self.query_planned(planned.for_request(purpose, matchers), call).await
     }
 
     /// Selects the blocks to read, and records them and any quarantined blocks in the coverage.
@@ -169,7 +186,7 @@ impl Session {
         let own = gateways.iter().position(|gateway| self.reader.pool.is_own(gateway));
         let preferred = own.filter(|_| self.shard.is_some()).map(|at| &names[at]);
 
-        let mut left: Vec<usize> = plan.selected().collect();
+        let mut left: Vec<usize> = plan.selected().filter(|at| plan.is_needed(*at)).collect();
         let mut parts = Vec::new();
         let mut failed = None;
         for preference in 0..gateways.len() {

@@ -14,7 +14,7 @@ use crate::Gateway;
 #[async_trait]
 impl InProcessSource for Gateway {
     async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
-        let result = self.run_select(request);
+        let result = self.run_select(request).await;
         self.metrics.request("select", &result);
         Ok(ReceiverStream::new(result?).boxed())
     }
@@ -48,7 +48,7 @@ impl Store for Gateway {
         &self,
         request: Request<v1::UsageRequest>,
     ) -> Result<Response<Self::UsageStream>, Status> {
-        let result = self.run_usage(request.into_inner());
+        let result = self.run_usage(request.into_inner()).await;
         self.metrics.request("usage", &result);
         result.map(|frames| Response::new(ReceiverStream::new(frames)))
     }
@@ -57,7 +57,7 @@ impl Store for Gateway {
         &self,
         request: Request<v1::SeriesRequest>,
     ) -> Result<Response<Self::SeriesStream>, Status> {
-        let result = self.run_series(request.into_inner());
+        let result = self.run_series(request.into_inner()).await;
         self.metrics.request("series", &result);
         result.map(|frames| Response::new(ReceiverStream::new(frames)))
     }

@@ -10,6 +10,7 @@
 
 mod config;
 mod covered_digests;
+mod filter_files;
 mod gateway;
 mod grpc;
 mod lookups;

@@ -26,12 +26,12 @@ impl Gateway {
         LOOKUP_CONCURRENCY_FACTOR * self.blocks_in_flight
     }
 
-    pub(crate) fn run_series(
+    pub(crate) async fn run_series(
         &self,
         request: v1::SeriesRequest,
     ) -> Result<Frames<v1::SeriesFrame>, Status> {
         let matchers = read_matchers(&request.matchers)?;
-        let scope = self.open(request.scope, &matchers)?;
+        let scope = self.open(request.scope, &[&matchers]).await?;
         let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
         let mut batches =
             read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
@@ -74,7 +74,7 @@ impl Gateway {
         request: v1::EstimateRequest,
     ) -> Result<v1::EstimateResponse, Status> {
         let matchers = read_matchers(&request.matchers)?;
-        let scope = self.open(request.scope, &matchers)?;
+        let scope = self.open(request.scope, &[&matchers]).await?;
         let concurrency = self.lookup_concurrency();
         let mut all = read_concurrently(
             scope.timed(),
@@ -124,7 +124,7 @@ impl Gateway {
         matchers: Vec<Matcher>,
         all: PageBuilder,
     ) -> Result<v1::LabelsResponse, Status> {
-        let scope = self.open(scope, &matchers)?;
+        let scope = self.open(scope, &[&matchers]).await?;
         let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
         let pages =
             read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
@@ -165,7 +165,8 @@ impl Gateway {
             .iter()
             .map(|s| read_matchers(&s.matchers))
             .collect::<Result<_, _>>()?;
-        let scope = self.open(request.scope, &[])?;
+        let borrowed: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
+        let scope = self.open(request.scope, &borrowed).await?;
         let range = scope.range;
         let mut results = stream::iter(scope.readers)
             .map(|r| {
@@ -187,7 +188,7 @@ impl Gateway {
         &self,
         request: v1::MetadataRequest,
     ) -> Result<v1::MetadataResponse, Status> {
-        let scope = self.open(request.scope, &[])?;
+        let scope = self.open(request.scope, &[&[]]).await?;
         let mut results = stream::iter(scope.readers)
             .map(|r| async move { r.metadata().await })
             .buffer_unordered(self.blocks_in_flight);

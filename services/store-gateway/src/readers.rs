@@ -22,7 +22,7 @@ const MIN_IDLE: Duration = Duration::from_secs(120);
 /// The block reader cache of one process.
 #[derive(Clone)]
 pub(crate) struct Readers {
-    cache: FileCache,
+    pub(crate) cache: FileCache,
     limit: usize,
     pool: Arc<ReaderPool>,
     /// Each reader, with the time of its last use.

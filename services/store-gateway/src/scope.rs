@@ -1,11 +1,12 @@
 //! Validates the scope of a request: tenant, time range, hash range and blocks.
 
 use tonic::Status;
-use varve_block::{BlockEntry, BlockReader};
+use varve_block::{BlockEntry, BlockReader, FILTER_FILE};
 use varve_model::{ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
 use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
+use crate::filter_files::excluded_blocks;
 
 /// A validated scope, with readers for the blocks that may contain matching data.
 pub(crate) struct Scope {
@@ -23,14 +24,14 @@ impl Scope {
 }
 
 impl Gateway {
-    /// Opens the blocks listed in a request, skipping blocks that cannot match.
+    /// Opens the blocks listed in a request, skipping blocks that match none of the `selectors`.
     ///
     /// # Errors
     /// Fails if the scope has no valid tenant or contains an invalid block entry.
-    pub(crate) fn open(
+    pub(crate) async fn open(
         &self,
         scope: Option<v1::Scope>,
-        matchers: &[Matcher],
+        selectors: &[&[Matcher]],
     ) -> Result<Scope, Status> {
         let (tenant, range) = read_scope(scope.as_ref())?;
         let scope = scope.unwrap_or_default();
@@ -44,12 +45,24 @@ impl Gateway {
                 status::status(ErrorKind::Invalid, format!("failed to decode block entry: {e}"))
             })?;
             let requested = requested.get(at).map_or(range.into(), convert::read_times);
-            if entry.matches_names(matchers) && requested.overlaps(entry.span()) {
+            let has_name = selectors.iter().any(|matchers| entry.matches_names(matchers));
+            if has_name && requested.overlaps(entry.span()) {
                 entries.push(entry);
                 times.push(requested);
             }
         }
-        let readers = self.readers.get(&tenant, entries).into_iter();
+        if entries.iter().any(|entry| entry.files.contains_key(FILTER_FILE)) {
+            // Boxed, because only large blocks need this step.
+            let check =
+                Box::pin(excluded_blocks(&self.readers.cache, &tenant, &entries, selectors));
+            let excluded = check.await;
+            let all = entries.into_iter().zip(times).enumerate();
+            let kept = all.filter(|(at, _)| excluded.binary_search(at).is_err());
+            (entries, times) = kept.map(|(_, block)| block).unzip();
+        }
+        let digests: Vec<_> = entries.iter_mut().map(|entry| entry.digests.take()).collect();
+        let readers = self.readers.get(&tenant, entries).into_iter().zip(digests);
+        let readers = readers.map(|(reader, digests)| reader.with_digests(digests));
         let mut readers: Vec<_> = readers.map(|reader| reader.within(hash_range)).collect();
         if !deletions.is_empty() {
             readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));

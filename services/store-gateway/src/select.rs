@@ -25,13 +25,13 @@ struct SelectParams {
 }
 
 impl Gateway {
-    pub(crate) fn run_select(
+    pub(crate) async fn run_select(
         &self,
         request: v1::SelectRequest,
     ) -> Result<Frames<SelectPart>, Status> {
         let matchers = read_matchers(&request.matchers)?;
         let needs = convert::read_needs(request.scope.as_ref().and_then(|scope| scope.needs));
-        let scope = self.open(request.scope, &matchers)?;
+        let scope = self.open(request.scope, &[&matchers]).await?;
         let (hashes, metrics) = (request.hashes.into(), self.metrics.clone());
         let params = Arc::new(SelectParams { matchers, needs, hashes, metrics });
         let work =

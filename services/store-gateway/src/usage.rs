@@ -12,12 +12,12 @@ use crate::parallel::{put, read_concurrently};
 use crate::scope::read_matchers;
 
 impl Gateway {
-    pub(crate) fn run_usage(
+    pub(crate) async fn run_usage(
         &self,
         request: v1::UsageRequest,
     ) -> Result<Frames<v1::UsageFrame>, Status> {
         let matchers = read_matchers(&request.matchers)?;
-        let scope = self.open(request.scope, &matchers)?;
+        let scope = self.open(request.scope, &[&matchers]).await?;
         let by = request.by;
         let read_block = move |(reader, times): (varve_block::BlockReader, _), send| {
             let (matchers, by) = (matchers.clone(), by.clone());
