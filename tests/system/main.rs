@@ -8,6 +8,7 @@
 mod access;
 mod api_parameters;
 mod bad_input;
+mod block_filters;
 mod bucket_faults;
 mod bucket_options;
 mod buckets;

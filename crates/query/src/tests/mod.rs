@@ -1,6 +1,7 @@
 //! Tests that sessions return the same results from rollups as from raw samples. The tests cover
 //! late samples and expired raw samples.
 
+mod block_filters;
 mod shard_requests;
 mod world;
 
