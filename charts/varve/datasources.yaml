@@ -1,18 +1,17 @@
 # Grafana data sources. Mount this file in /etc/grafana/provisioning/datasources. See
 # docs/query/grafana.md for when to use each one.
 apiVersion: 1
+# Earlier versions of this file provisioned these data sources.
+deleteDatasources:
+  - {name: Varve (weeks), orgId: 1}
+  - {name: Varve (years), orgId: 1}
 datasources:
   - name: Varve
     type: prometheus
     uid: varve
     url: http://varve:9009/prometheus
     jsonData: {httpMethod: POST, prometheusType: Prometheus, timeInterval: 30s}
-  - name: Varve (weeks)
-    type: prometheus
-    uid: varve-5m
-    url: http://varve:9009/prometheus
-    jsonData: {httpMethod: POST, prometheusType: Prometheus, timeInterval: 5m}
-  - name: Varve (years)
+  - name: Varve (hourly)
     type: prometheus
     uid: varve-1h
     url: http://varve:9009/prometheus

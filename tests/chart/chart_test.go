@@ -186,8 +186,8 @@ func TestValuesReachVarveAndGrafana(t *testing.T) {
 	}
 	sources := objects["ConfigMap varve-datasources"].(*core.ConfigMap).Data["varve.yaml"]
 	url := "url: https://varve-queriers.monitoring.svc:9009/prometheus\n"
-	if strings.Count(sources, url) != 3 || strings.Contains(sources, "isDefault") {
-		t.Errorf("expected three non-default data sources:\n%s", sources)
+	if strings.Count(sources, url) != 2 || strings.Contains(sources, "isDefault") {
+		t.Errorf("expected two non-default data sources:\n%s", sources)
 	}
 }
 

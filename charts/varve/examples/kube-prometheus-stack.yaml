@@ -23,8 +23,8 @@ prometheus:
 grafana:
   sidecar:
     datasources:
-      # The sidecar adds the data sources Varve, Varve (weeks) and Varve (years) automatically. This
-      # URL also points the stack's own data source, and its dashboards, at Varve.
+      # The sidecar adds the data sources Varve and Varve (hourly) automatically. This URL also
+      # points the stack's own data source, and its dashboards, at Varve.
       url: http://varve.monitoring.svc:9009/prometheus
     dashboards:
       # Add a cluster selector to the stack's dashboards.

@@ -178,4 +178,6 @@ impl ResolutionPlan {
 }
 
 #[cfg(test)]
+mod dashboard_tests;
+#[cfg(test)]
 mod tests;

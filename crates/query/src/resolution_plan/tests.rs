@@ -10,13 +10,13 @@ use varve_promql::source::Ranges;
 
 use super::*;
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
+pub(super) const MINUTE: i64 = 60_000;
+pub(super) const HOUR: i64 = 60 * MINUTE;
 
 /// A test block. It covers a range of hours, and either the whole series hash space or one half of
 /// it.
 #[derive(Clone, Copy, Debug)]
-struct TestBlock {
+pub(super) struct TestBlock {
     hours: (i64, i64),
     half: Option<bool>,
     resolution: Resolution,
@@ -26,7 +26,7 @@ struct TestBlock {
 }
 
 impl TestBlock {
-    fn entry(self) -> BlockEntry {
+    pub(super) fn entry(self) -> BlockEntry {
         let (start, end) = (self.hours.0 * HOUR, self.hours.1 * HOUR);
         let half = u64::MAX / 2;
         let (min_hash, max_hash) = match self.half {
@@ -67,11 +67,11 @@ impl TestBlock {
     }
 }
 
-fn raw(hours: (i64, i64), version: u64) -> TestBlock {
+pub(super) fn raw(hours: (i64, i64), version: u64) -> TestBlock {
     TestBlock { hours, half: None, resolution: Resolution::Raw, level: 0, version }
 }
 
-fn rollup(resolution: Resolution, hours: (i64, i64), version: u64) -> TestBlock {
+pub(super) fn rollup(resolution: Resolution, hours: (i64, i64), version: u64) -> TestBlock {
     TestBlock { resolution, level: 1, ..raw(hours, version) }
 }
 
