@@ -12,6 +12,9 @@ use crate::http::{self, Response};
 use crate::network::Machine;
 use crate::process::{Process, free_port, wait_for};
 
+/// The configuration section that disables the default rollups, for tests that count blocks or jobs.
+pub const NO_ROLLUPS: &str = "limits: {inline: {defaults: {rollups_1h_after: 0}}}\n";
+
 /// A Varve process that can be killed and restarted with the same data directory.
 pub struct Varve {
     name: String,

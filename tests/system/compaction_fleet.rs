@@ -7,7 +7,7 @@ use varve_tests::http::get;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::tmpfs::Tmpfs;
-use varve_tests::varve::{Varve, status};
+use varve_tests::varve::{NO_ROLLUPS, Varve, status};
 
 use crate::BINARY;
 
@@ -71,7 +71,7 @@ fn jobs(compactor: &Varve, outcome: &str) -> u64 {
 fn compactors_divide_jobs_and_take_over_from_a_dead_one() {
     let dir = tempfile::tempdir().expect("create a directory");
     let writer = start_writer(dir.path());
-    let config = "compactor: {interval: 1s}\n";
+    let config = &format!("compactor: {{interval: 1s}}\n{NO_ROLLUPS}");
     let mut compactors =
         ["a", "b", "c"].map(|name| compactor(dir.path(), name, &writer, config).started());
     for compactor in &compactors {
@@ -102,8 +102,8 @@ fn compactor_takes_over_jobs_from_a_live_one_that_never_runs() {
     let dir = tempfile::tempdir().expect("create a directory");
     let writer = start_writer(dir.path());
     let stuck = compactor(dir.path(), "stuck", &writer, "compactor: {interval: 1d}\n").started();
-    let active =
-        compactor(dir.path(), "active", &writer, "compactor: {interval: 100ms}\n").started();
+    let config = format!("compactor: {{interval: 100ms}}\n{NO_ROLLUPS}");
+    let active = compactor(dir.path(), "active", &writer, &config).started();
     wait_for("all nodes have joined", TIMEOUT, || {
         status(&active).filter(|status| status.nodes.len() == 3)
     });

@@ -21,7 +21,7 @@ const T0: i64 = 1_700_000_000_000;
 /// A configuration with short intervals for sealing and garbage collection, so that the test can
 /// observe the deletion of blocks that were uploaded but never committed (orphans). Compaction is
 /// effectively disabled.
-const CONFIG: &str = "ingester: {shipped_retention: 0, seal_interval: 2s}\ncompactor: {interval: 1s, compaction_delay: 10000d}\ncatalog: {max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s, commit_timeout: 1s}\n";
+const CONFIG: &str = "ingester: {shipped_retention: 0, seal_interval: 2s}\ncompactor: {interval: 1s, compaction_delay: 10000d}\nlimits: {inline: {defaults: {rollups_1h_after: 0}}}\ncatalog: {max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s, commit_timeout: 1s}\n";
 
 const FAILPOINTS: [&str; 12] = [
     "seal.before-manifest",

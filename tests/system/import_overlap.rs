@@ -240,7 +240,7 @@ fn dry_run_reports_destination_and_label_mistakes_without_writing() {
 fn undo_removes_compacted_blocks_and_rollups_and_allows_a_new_import() {
     let mut fixture = Fixture::new();
     let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
-    // The live samples are in another week, so that no rollup joins them with the import.
+    // The live samples are in another quarter, so that no rollup joins them with the import.
     let end = MIDNIGHT + DAY;
     Scraper { start: MIDNIGHT - 200 * DAY, ..scraper }.write(&fixture.varve, 1..11);
     fixture.varve.ship();
@@ -262,6 +262,23 @@ fn undo_removes_compacted_blocks_and_rollups_and_allows_a_new_import() {
     fixture.import(&[]);
     fixture.varve.rebuild_catalog();
     fixture.assert_scrapes(240, end);
+}
+
+#[test]
+fn undo_removes_a_rollup_that_also_has_live_samples_of_another_week() {
+    let fixture = Fixture::new();
+    let week = MIDNIGHT / (7 * DAY) * (7 * DAY);
+    let scraper = Scraper { start: week + 1_000, external_labels: &[] };
+    Scraper { start: week - DAY + 1_000, ..scraper }.write(&fixture.varve, 0..10);
+    fixture.varve.ship();
+    scraper.write_block(&fixture.source, 0..20);
+    let output = fixture.import(&[]);
+    fixture.varve.compact(&[]);
+    fixture.undo(&output, &[]).expect("undo");
+    for _ in 0..2 {
+        assert_eq!(fixture.query("count_over_time(requests_total[3d])", week + DAY), [10.0]);
+        fixture.varve.compact(&[]);
+    }
 }
 
 #[test]

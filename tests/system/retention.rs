@@ -90,6 +90,8 @@ fn first_matching_retention_rule_applies() {
     let all = ["dev", "prod", "slo"].map(|id| series(&[("__name__", "kept"), ("id", id)], &points));
     assert_eq!(send(&varve.write_url(), "anonymous", body(all.into())).status / 100, 2);
     assert_eq!(varve.ship().len(), 1);
+    // The first run builds the rollup.
+    assert_eq!(varve.compact(&[]).len(), 1);
     assert_eq!(varve.compact(&[]), Vec::<serde_json::Value>::new());
 
     let rules = "[{series: 'kept{id=\"slo\"}', keep: 0}, {series: '{id=~\"dev|slo\"}', keep: 1d}]";

@@ -135,15 +135,11 @@ fn rollups_return_same_results_as_raw_samples() {
     }
     assert_eq!((server.results(END), server.results(off_grid)), before);
 
-    // With the Grafana data sources of the Helm chart, rate queries from panels are served from
-    // rollups.
-    for (interval, resolution) in [("5m", "5m"), ("1h", "1h")] {
-        let sources = include_str!("../../charts/varve/datasources.yaml");
-        assert!(sources.contains(&format!("timeInterval: {interval}}}")));
-        let range = if interval == "5m" { "20m" } else { "4h" };
+    // Grafana's rate queries read rollups if the data source's scrape interval is their resolution.
+    for (resolution, range) in [("5m", "20m"), ("1h", "4h")] {
         let query = format!("increase(load_total[{range}])");
         let (start, end) = ((T0 / 1000).to_string(), (END / 1000).to_string());
-        let params = [("query", &*query), ("start", &start), ("end", &end), ("step", interval)];
+        let params = [("query", &*query), ("start", &start), ("end", &end), ("step", resolution)];
         let response = get(&server.varve.url("/prometheus/api/v1/query_range"), &params);
         let read = format!("\"resolutions\":[\"{resolution}\"]");
         let coverage = &response.headers["x-varve-coverage"];
@@ -182,6 +178,37 @@ fn rollups_return_same_results_as_raw_samples() {
     };
     assert_eq!(list("/api/v1/label/i/values"), serde_json::json!(["0", "1"]));
     assert_eq!(list("/api/v1/series").as_array().map(Vec::len), Some(2));
+}
+
+/// The default rollups lack the second moments until their raw samples expire.
+#[test]
+fn default_rollups_change_no_results_before_and_after_raw_samples_expire() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut server = Server::new(dir.path(), "");
+    (0..2).for_each(|i| server.write(i, &samples(i)));
+    server.varve.ship();
+    let queries = [
+        ("increase(load_total[4h])", "1h"),
+        ("round(avg_over_time(load_total[4h]), 1e-6)", "1h"),
+        ("round(stdvar_over_time(load_total[4h]), 1e-6)", "raw"),
+        ("round(deriv(load_total[4h]), 1e-9)", "raw"),
+    ];
+    let expected = queries.map(|(text, _)| server.instant_query(text, END).0);
+    let check = |server: &Server, only: Option<&str>| {
+        for ((text, resolution), expected) in queries.iter().zip(&expected) {
+            let read = only.unwrap_or(resolution).to_owned();
+            let actual = server.instant_query(text, END);
+            assert_eq!(actual, (expected.clone(), Value::Null, read), "{text}");
+        }
+    };
+    server.varve.compact(&[]);
+    check(&server, None);
+    assert_eq!(server.instant_query("sum_over_time(load_total[10m])", END).2, "raw");
+    server.varve.rebuild_catalog();
+    server.varve.compact(&[]);
+    check(&server, None);
+    server.expire_raw(END);
+    check(&server, Some("1h"));
 }
 
 const DAY: i64 = 24 * 60 * MINUTE;
@@ -287,7 +314,8 @@ fn history_imported_after_raw_expiry_becomes_rollups() {
 fn merged_rollups_lose_only_deleted_samples() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let three_days = (SystemClock.now_ms() - QUARTER_START) / DAY - 3;
-    let server = Server::new(dir.path(), &format!("rollups_after: {three_days}d"));
+    let server =
+        Server::new(dir.path(), &format!("rollups_after: {three_days}d, rollups_1h_after: 0"));
     server.write(0, &evenings(0..7));
     server.varve.ship();
     server.varve.compact(&[]);

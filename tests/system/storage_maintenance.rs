@@ -136,18 +136,18 @@ fn dashboard_results_are_unchanged_by_storage_maintenance() {
         });
     };
     compact();
-    assert_unchanged("compacted by two compactors", &varve, &expected);
+    assert_unchanged("compacted and rolled up to one hour by two compactors", &varve, &expected);
 
     set_limits("rollups_after: 1d, rollups_5m_min_samples: 0");
     // The limits file is reloaded within seconds.
     varve_tests::process::wait_for("rollups are created", Duration::from_secs(60), || {
         compact();
         let time = (END / 1000).to_string();
-        let params = [("query", "count_over_time(up[30d])"), ("time", &*time)];
+        let params = [("query", "count_over_time(up[10m])"), ("time", &*time)];
         let response = get(&varve.url("/api/v1/query"), &params);
-        response.headers["x-varve-coverage"].contains("[\"1h\"]").then_some(())
+        response.headers["x-varve-coverage"].contains("[\"5m\"]").then_some(())
     });
-    assert_unchanged("rolled up", &varve, &expected);
+    assert_unchanged("rolled up to five minutes", &varve, &expected);
 
     // Write and delete a series that no panel uses, concurrently with ships.
     thread::scope(|scope| {
