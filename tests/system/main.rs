@@ -33,6 +33,7 @@ mod import_export;
 mod import_overlap;
 mod isolation;
 mod kubernetes;
+mod layouts;
 mod nodes;
 mod open_files;
 mod otlp;

@@ -1,4 +1,4 @@
-//! Generates the data for one seed: about 80 series of all types, covering one hour.
+//! Generates the data for one seed: about 80 series of all types, covering one or six hours.
 //!
 //! Each seed uses its own time slice, so that several seeds can share a server. Most series are
 //! dense, but include the edge cases that break query engines: counter resets, gaps, NaN,
@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
-use varve_model::{Counts, Histogram, Labels, Series, stale_nan};
+use varve_model::{Counts, DAY_MS, Histogram, Labels, Series, stale_nan};
 use varve_wire::prompb::{RequestV2, compress};
 
 use super::histograms::{self, Kind, Observer};
 use super::random::Random;
 
+const HOUR_MS: i64 = 3_600_000;
 /// The start of the first time slice, in milliseconds.
 const T0: i64 = 1_700_000_000_000 / SLICE_MS * SLICE_MS;
 /// The time between the data of consecutive seeds, in milliseconds.
@@ -53,6 +54,8 @@ pub struct Data {
     pub start: i64,
     /// The end of the data's time range, in milliseconds.
     pub end: i64,
+    /// Whether most queries are aligned to rollup windows.
+    pub(super) aligns_queries: bool,
     step: i64,
     lines: Vec<GeneratedSeries>,
 }
@@ -63,7 +66,18 @@ impl Data {
         let mut random = Random::new(seed, 1);
         let step = random.choose(&[15_000, 30_000, 30_000, 60_000]);
         let start = T0 + (seed % SLICES) as i64 * SLICE_MS;
-        let count = 3_600_000 / step;
+        Self::generate(random, start, step, HOUR_MS / step)
+    }
+
+    /// Generates six hours of data around the start of `day`, which is counted from the Unix epoch.
+    /// Most queries over this data are aligned, so that rollups can serve them.
+    pub fn around_midnight(seed: u64, day: i64) -> Self {
+        let (start, step) = (day * DAY_MS - 3 * HOUR_MS, 60_000);
+        let data = Self::generate(Random::new(seed, 1), start, step, 6 * HOUR_MS / step);
+        Self { aligns_queries: true, ..data }
+    }
+
+    fn generate(random: Random, start: i64, step: i64, count: i64) -> Self {
         let mut generator = DataGenerator { random, start, step, count, lines: Vec::new() };
         generator.floats();
         generator.counters();
@@ -73,7 +87,7 @@ impl Data {
         generator.info_metrics();
         let mut lines = generator.lines;
         lines.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Self { start, end: start + count * step, step, lines }
+        Self { start, end: start + count * step, aligns_queries: false, step, lines }
     }
 
     /// Returns a copy with the series shuffled and every float changed by at most one unit in the

@@ -28,6 +28,9 @@ use crate::http::Response;
 /// run.
 const ORACLE_REPEATS: usize = 100;
 
+/// Part of the info annotation of a result that is approximated from rollups.
+pub const APPROXIMATION_INFO: &str = "the result is approximated";
+
 /// The results of a round.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -41,6 +44,8 @@ pub struct Report {
     pub within_spread: u64,
     /// The number of results that differed only in tie-breaking.
     pub ties: u64,
+    /// The number of results that were not compared, because they report an approximation.
+    pub approximated: u64,
     /// The PromQL features that the queries used.
     pub coverage: Coverage,
     /// The queries whose results differed.
@@ -72,6 +77,7 @@ impl Report {
         self.refused += other.refused;
         self.within_spread += other.within_spread;
         self.ties += other.ties;
+        self.approximated += other.approximated;
         self.coverage.merge(&other.coverage);
         self.findings.extend(other.findings);
     }
@@ -80,12 +86,13 @@ impl Report {
     pub fn summary(&self) -> String {
         format!(
             "{} queries, {:.1} % with data, {} rejected by both, {} within the oracle's spread, \
-             {} ties, {} differ",
+             {} ties, {} approximated, {} differ",
             self.queries,
             self.with_data as f64 * 100.0 / self.queries.max(1) as f64,
             self.refused,
             self.within_spread,
             self.ties,
+            self.approximated,
             self.findings.len()
         )
     }
@@ -155,6 +162,7 @@ pub fn run(targets: &Targets<'_>, data: &Data, round: &Round) -> Report {
 enum Verdict {
     Equal,
     WithinSpread,
+    Approximated,
     Differs(Difference),
 }
 
@@ -180,6 +188,9 @@ impl Checker<'_> {
     }
 
     fn verdict(&self, query: &Query, ours: &Response, oracle: &Response) -> Verdict {
+        if self.targets.allows_approximations && ours.body.contains(APPROXIMATION_INFO) {
+            return Verdict::Approximated;
+        }
         let order = self.order(query);
         let Err(difference) = compare_responses(ours, oracle, order) else { return Verdict::Equal };
         let spread =
@@ -239,6 +250,7 @@ impl Checker<'_> {
         match self.verdict(&query, &ours, &oracle) {
             Verdict::Equal if oracle.status != 200 => report.refused += 1,
             Verdict::Equal => {}
+            Verdict::Approximated => report.approximated += 1,
             Verdict::WithinSpread => report.within_spread += 1,
             Verdict::Differs(difference) => {
                 let (smallest, difference) = self.shrink(&query, difference);
@@ -294,7 +306,7 @@ impl Checker<'_> {
         let (ours, oracle) = self.send_to_both(query);
         match self.verdict(query, &ours, &oracle) {
             Verdict::Differs(difference) => Some(difference),
-            Verdict::Equal | Verdict::WithinSpread => None,
+            Verdict::Equal | Verdict::WithinSpread | Verdict::Approximated => None,
         }
     }
 

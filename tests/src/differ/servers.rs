@@ -56,6 +56,9 @@ pub struct Targets<'a> {
     pub ours: Server,
     /// The server that provides the expected results.
     pub oracle: Server,
+    /// Whether the server under test may approximate results, because raw samples have expired.
+    /// Results that report an approximation are then not compared.
+    pub allows_approximations: bool,
     perturbed_urls: OnceLock<Vec<String>>,
     start_perturbed: Box<dyn Fn() -> Vec<String> + Sync + 'a>,
 }
@@ -73,6 +76,7 @@ impl<'a> Targets<'a> {
         Self {
             ours,
             oracle,
+            allows_approximations: false,
             perturbed_urls: OnceLock::new(),
             start_perturbed: Box::new(start_perturbed),
         }
@@ -112,13 +116,18 @@ impl<'a> ServerPair<'a> {
         features: bool,
         sharding: &str,
     ) -> Option<Self> {
-        let options = OracleOptions { all_features: features, ..OracleOptions::default() };
-        let oracle = Oracle::start(dir, &options)?;
-        let features = if features { format!(", features: {FEATURES}") } else { String::new() };
+        let enabled = if features { format!(", features: {FEATURES}") } else { String::new() };
         let config = format!(
-            "ingester: {{shipped_retention: 0, seal_interval: 1s}}\nquerier: {{max_concurrent: 100, sharding: {sharding}{features}}}\n"
+            "ingester: {{shipped_retention: 0, seal_interval: 1s}}\nquerier: {{max_concurrent: 100, sharding: {sharding}{enabled}}}\n"
         );
         let varve = Varve::new(binary, "varve", dir).config(&config).started();
+        Self::with_varve(varve, dir, data, features)
+    }
+
+    /// Starts only the oracle, and pairs it with a running Varve process.
+    pub fn with_varve(varve: Varve, dir: &'a Path, data: &'a Data, features: bool) -> Option<Self> {
+        let options = OracleOptions { all_features: features, ..OracleOptions::default() };
+        let oracle = Oracle::start(dir, &options)?;
         Some(Self { dir, data, options, varve, oracle, perturbed_oracles: Mutex::default() })
     }
 

@@ -19,7 +19,7 @@ use super::{Backend, QueryResult};
 
 /// An unlimited memory budget that tracks usage.
 #[derive(Default)]
-struct Unlimited(std::sync::atomic::AtomicI64);
+pub struct Unlimited(std::sync::atomic::AtomicI64);
 
 impl Unlimited {
     /// Returns the number of bytes that are currently reserved.

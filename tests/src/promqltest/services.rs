@@ -16,8 +16,9 @@ use varve_cluster::{
 };
 use varve_disk::RealDisk;
 use varve_ingester::Ingester;
-use varve_model::{Series, TenantId};
+use varve_model::{Error, Series, TenantId};
 use varve_promql::engine::{Cancel, Engine, Query};
+use varve_promql::value::QueryOutput;
 use varve_query::{QueryConfig, Reader};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, Connections, Shutdown, SystemClock};
@@ -53,15 +54,39 @@ pub struct Services {
 impl Services {
     /// Creates a backend that serves queries from the head.
     pub fn head() -> Self {
-        Self::start(false)
+        Self::start(false, None)
     }
 
     /// Creates a backend that serves queries from shipped blocks, with no samples left in the head.
     pub fn blocks() -> Self {
-        Self::start(true)
+        Self::start(true, None)
     }
 
-    fn start(ship: bool) -> Self {
+    /// Creates a backend that reads the blocks of an existing bucket with [`Self::query`].
+    pub fn on_bucket(url: &str) -> Self {
+        Self::start(false, Some(url))
+    }
+
+    /// Runs a query of a tenant on the given engine.
+    ///
+    /// # Errors
+    /// Returns the error of the query.
+    pub fn query(
+        &self,
+        engine: &Engine,
+        tenant: TenantId,
+        query: &Query,
+    ) -> Result<QueryOutput, Error> {
+        let session = self.reader.session(tenant);
+        self.runtime.block_on(engine.run(
+            query,
+            session.source(),
+            session.budget(),
+            Cancel::default(),
+        ))
+    }
+
+    fn start(ship: bool, bucket_url: Option<&str>) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -69,7 +94,13 @@ impl Services {
             .expect("build a runtime");
         let dir = tempfile::tempdir().expect("create a temporary directory");
         let (registry, shutdown) = (Registry::new(), Shutdown::new());
-        let (reader, pool, heads) = runtime.block_on(start_roles(&dir, &registry, &shutdown));
+        let in_memory = format!("memory://{}", dir.path().display());
+        let (reader, pool, heads) = runtime.block_on(start_roles(
+            &dir,
+            bucket_url.unwrap_or(&in_memory),
+            &registry,
+            &shutdown,
+        ));
         let engine = Engine::new(super::options());
         let (tenants, unshipped) = (0, false);
         Self {
@@ -113,16 +144,16 @@ impl Services {
     }
 }
 
-/// Starts the roles with an in-memory bucket. Returns a reader, the connection pool and the
-/// ingester.
+/// Starts the roles. Returns a reader, the connection pool and the ingester.
 async fn start_roles(
     dir: &TempDir,
+    bucket_url: &str,
     registry: &Registry,
     shutdown: &Shutdown,
 ) -> (Reader, Arc<Pool>, Ingester) {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let name = format!("memory://{}", dir.path().display());
-    let bucket = Bucket::open(&name, &BucketConfig::default(), registry).expect("open the bucket");
+    let bucket =
+        Bucket::open(bucket_url, &BucketConfig::default(), registry).expect("open the bucket");
     let catalog = Catalog::open(bucket.clone(), Arc::clone(&clock), CatalogConfig::default());
     let catalog = Arc::new(catalog.expect("open the catalog"));
 
@@ -214,12 +245,8 @@ impl Backend for Services {
             // Sealing releases the shipped samples from the head.
             self.runtime.block_on(self.heads.seal_all());
         }
-        let session = self.reader.session(self.tenant());
-        let (source, budget) = (session.source(), session.budget());
-        let result = self.engine.run(query, source, budget, Cancel::default());
-        let result =
-            self.runtime.block_on(result).map(QueryResult::from).map_err(|e| e.to_string());
-        drop(session);
+        let result = self.query(&self.engine, self.tenant(), query);
+        let result = result.map(QueryResult::from).map_err(|e| e.to_string());
         // Reads that a failed query started may finish slightly later.
         let deadline = Instant::now() + MEMORY_RELEASE_TIMEOUT;
         while self.reader.memory_used() > 0 {

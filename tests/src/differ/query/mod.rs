@@ -44,7 +44,11 @@ impl Query {
             options: options.clone(),
             start: data.start,
             end: data.end,
+            grid: None,
         };
+        if data.aligns_queries {
+            g.grid = g.random.choose(&[None, Some(300_000), Some(3_600_000), Some(3_600_000)]);
+        }
         let depth = 1 + g.random.weighted(&[3, 4, 3, 1]) as u32;
         let instant = g.random.percent(45);
         let text = match g.random.weighted(&[80, 8, 6, 1]) {
@@ -138,12 +142,17 @@ struct Generator {
     options: Options,
     start: i64,
     end: i64,
+    /// The length of the rollup windows that times and durations are aligned to, in milliseconds.
+    grid: Option<i64>,
 }
 
 impl Generator {
     /// Picks a timestamp within the data's time range or shortly after it.
     fn time(&mut self) -> i64 {
         let time = self.random.between(self.start + 120_000, self.end + 200_000);
+        if let Some(grid) = self.grid {
+            return (time / grid * grid).max(self.start + grid);
+        }
         if self.random.percent(60) { time / 15_000 * 15_000 } else { time }
     }
 
@@ -152,6 +161,10 @@ impl Generator {
         let start = self.time();
         if instant {
             return (start, start, 0);
+        }
+        if let Some(grid) = self.grid {
+            let step = grid * self.random.choose(&[1, 1, 2]);
+            return (start - grid, start + step * self.random.between(0, 4), step);
         }
         let step = self.random.choose(&[15_000, 30_000, 60_000, 60_000, 120_000, 300_000, 7_001]);
         let steps = self.random.between(0, 16);

@@ -131,13 +131,24 @@ impl Generator {
         self.add_modifiers(text, None)
     }
 
+    /// Generates a duration of a few rollup windows, or returns `None` if the query is not aligned.
+    fn aligned_duration(&mut self) -> Option<String> {
+        Some(format!("{}ms", self.grid? * self.random.choose(&[1, 1, 2, 4])))
+    }
+
     fn subquery_step(&mut self) -> String {
+        if let Some(step) = self.aligned_duration() {
+            return step;
+        }
         let plain = self.random.pick(&["15s", "30s", "1m", "47s", "90", "2m"]);
         self.duration_expr(plain)
     }
 
     /// Generates the duration of a range selector or subquery.
     fn range(&mut self) -> String {
+        if let Some(range) = self.aligned_duration() {
+            return range;
+        }
         let plain = self.random.pick(&["1m", "2m", "5m", "5m", "10m", "90s", "3m30s", "250", "1h"]);
         self.duration_expr(plain)
     }
@@ -176,6 +187,9 @@ impl Generator {
 
     fn offset(&mut self) -> String {
         let sign = if self.random.percent(25) { "-" } else { "" };
+        if let Some(offset) = self.aligned_duration() {
+            return format!("{sign}{offset}");
+        }
         let plain = self.random.pick(&["30s", "1m", "5m", "10m", "45", "1m30s", "0"]);
         if self.random.percent(12) {
             let inner = self.duration_expr(plain);

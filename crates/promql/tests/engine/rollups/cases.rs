@@ -11,7 +11,7 @@ use varve_promql::value::QueryOutput;
 
 use super::series::series;
 use super::source::{MixedSource, ResolutionChoice};
-use crate::store::Budget;
+use super::unlimited_budget;
 
 const MINUTE: i64 = 60_000;
 
@@ -79,7 +79,7 @@ pub(crate) struct Case {
     pub(crate) query: Query,
     /// The seed that selects which rollups are read.
     choice: u64,
-    start_timestamps: bool,
+    pub(crate) start_timestamps: bool,
 }
 
 impl Case {
@@ -112,7 +112,7 @@ pub(crate) fn run_query(
     });
     let query = Query { start_timestamps: Some(start_timestamps), ..query.clone() };
     let source = Arc::new(MixedSource { series: series.to_vec(), choice });
-    block_on(ENGINE.run(&query, source, Budget::new(usize::MAX), Cancel::default()))
+    block_on(ENGINE.run(&query, source, unlimited_budget(), Cancel::default()))
 }
 
 /// The alignment of query times relative to rollup windows.

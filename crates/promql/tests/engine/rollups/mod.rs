@@ -1,5 +1,8 @@
 //! Tests that rollups give the same results, errors and annotations as raw samples wherever
 //! complete windows are used.
+//!
+//! tests/system/layouts/rollup_fuzzer.rs includes `cases`, `compare`, `series` and `source`, to run
+//! the same cases on real blocks.
 
 mod approximate;
 mod cases;
@@ -8,9 +11,16 @@ mod lifetimes;
 mod series;
 mod source;
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 
 use self::cases::case;
+use crate::store::Budget;
+
+fn unlimited_budget() -> Arc<Budget> {
+    Budget::new(usize::MAX)
+}
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(varve_testkit::cases(1000, 5000) as u32))]
