@@ -19,6 +19,12 @@ pub trait BlockFiles: Send + Sync {
     /// error.
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes>;
 
+    /// Loads a range into the cache, so that a later read of it needs no request. Does nothing if
+    /// there is no cache.
+    async fn prefetch(&self, _file: &str, _range: Range<u64>) -> Result<()> {
+        Ok(())
+    }
+
     /// Drops any cached copy of a range whose bytes have failed verification.
     fn discard(&self, _file: &str, _range: Range<u64>) {}
 

@@ -1,8 +1,8 @@
 //! The block reader, which queries a block by reading byte ranges of its files.
 //!
-//! With empty caches, `BlockReader::select` needs four sequential round trips before its first
-//! result. It reads the footers of all required files, then pages of `series.parquet`, then pages
-//! of `samples.parquet`, and finally the timestamps that several series share.
+//! With empty caches, `BlockReader::select` needs three sequential round trips before its first
+//! result. It reads the footers of all required files, then pages of `series.parquet`, and then the
+//! samples together with the timestamps that several series share (`prefetch.rs`).
 //!
 //! Memory usage is bounded by the batch size. The caller must account for the memory of the batches
 //! that it receives.
@@ -15,6 +15,7 @@ mod extras;
 mod hash_filter;
 mod pages;
 mod pool;
+mod prefetch;
 mod prune;
 mod retained;
 mod rollups;

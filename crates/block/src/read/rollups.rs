@@ -1,6 +1,7 @@
 //! Reads series from rollup blocks, fetching only the samples and aggregate columns that a query
 //! needs.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use varve_model::varint::take_varint;
 use varve_model::{Matcher, TimeRange, TimeRanges};
 
 use super::batching::batched;
+use super::prefetch::Prefetch;
 use super::rows::MatchedSeries;
 use super::sample_table::SampleTable;
 use super::samples::{ChunkReader, LocatedRow, row_ranges};
@@ -60,7 +62,8 @@ impl BlockReader {
     ) -> BoxStream<'static, Result<Vec<EncodedRollup>>> {
         let Self { inner, deletions, gate, hash_range, .. } = self.clone();
         let open = async move {
-            let rollups = RollupReader::open(&inner).await?;
+            let (rollups, (series, table)) =
+                futures::try_join!(RollupReader::open(&inner), inner.tables())?;
             let all = rollups.stored;
             let (squares, products) =
                 (needs.squares && all.squares, needs.products && all.products);
@@ -72,7 +75,6 @@ impl BlockReader {
             if !inner.entry.may_match(&matchers, &range) {
                 return Ok(stream::empty().boxed());
             }
-            let (series, table) = inner.tables().await?;
             let matched = series.find(matchers, inner.narrowing(hash_range), gate);
             let matched = batched(matched, rollups.chunks.row_bytes());
             let read = move |matched: Result<Vec<MatchedSeries>>| {
@@ -126,7 +128,11 @@ impl RollupReader {
         // whole span.
         let mut cached = None;
         if let Some(table) = table {
-            table.load(&self.chunks.samples, table.missing_pages(&matched)?).await?;
+            let missing = table.missing_pages(&matched)?;
+            if !missing.is_empty() {
+                self.prefetch(&matched, (table, &missing), needs)?.run().await?;
+                table.load(&self.chunks.samples, missing).await?;
+            }
             cached = table.locate(&matched, &TimeRange::ALL.into())?;
         }
         let mut rows = match cached {
@@ -173,14 +179,28 @@ impl RollupReader {
         Ok(out)
     }
 
-    /// Reads the window columns for the given row ranges. `count` is the total number of rows in
-    /// the ranges.
-    async fn windows(
+    /// Plans the reads for a batch whose row metadata is in the `missing` pages of a table.
+    fn prefetch(
         &self,
-        rows: &[Range<u64>],
-        count: usize,
+        matched: &[MatchedSeries],
+        missing: (&SampleTable, &BTreeSet<u64>),
         needs: RollupNeeds,
-    ) -> Result<Vec<EncodedWindows>> {
+    ) -> Result<Prefetch<'_>> {
+        let (mut prefetch, (columns, sums)) = (Prefetch::new(matched), self.columns(needs));
+        // An omitted min or max column is computed from the kept samples.
+        let with_chunks = needs.samples || needs.min || needs.max || needs.sum;
+        prefetch.add_samples(&self.chunks, missing, with_chunks)?;
+        prefetch.add_columns(Some(&self.rollup), &columns)?;
+        prefetch.add_columns(self.sums.as_ref(), &sums)?;
+        prefetch.add_vectors(self.vectors.as_ref());
+        Ok(prefetch)
+    }
+
+    /// Returns the columns of `rollup.parquet` and of `sums.parquet` that `needs` requires.
+    fn columns(
+        &self,
+        needs: RollupNeeds,
+    ) -> ([Option<&'static str>; 7], [Option<&'static str>; 4]) {
         let column_if = |needed: bool, column: &'static str| needed.then_some(column);
         let columns = [
             Some("windows"),
@@ -197,6 +217,18 @@ impl RollupReader {
             column_if(needs.products, "products"),
             column_if(needs.sum, "histograms"),
         ];
+        (columns, sums)
+    }
+
+    /// Reads the window columns for the given row ranges. `count` is the total number of rows in
+    /// the ranges.
+    async fn windows(
+        &self,
+        rows: &[Range<u64>],
+        count: usize,
+        needs: RollupNeeds,
+    ) -> Result<Vec<EncodedWindows>> {
+        let (columns, sums) = self.columns(needs);
         let sums = async {
             match &self.sums {
                 Some(source) if sums.iter().any(Option::is_some) => {

@@ -21,6 +21,9 @@ use crate::{BlockError, Result};
 
 /// The number of rows per cached page.
 const PAGE_ROWS: u64 = 1024;
+/// The columns from which a [`SampleRow`] is read.
+pub(super) const METADATA_COLUMNS: [&str; 8] =
+    ["series", "kind", "count", "min_time", "max_time", "ts_id", "ts_first", "starts"];
 
 /// The metadata of one row of `samples.parquet`.
 #[derive(Clone, Copy)]
@@ -89,10 +92,14 @@ impl SampleTable {
         Ok(missing)
     }
 
+    /// Returns the rows of each of `pages`.
+    pub(super) fn row_ranges(&self, pages: &BTreeSet<u64>) -> Vec<Range<u64>> {
+        pages.iter().map(|page| page * PAGE_ROWS..self.rows.min((page + 1) * PAGE_ROWS)).collect()
+    }
+
     /// Reads and caches `pages` from `source`, unless the budget is exhausted.
     pub(super) async fn load(&self, source: &Source, pages: BTreeSet<u64>) -> Result<()> {
-        let rows = |page: &u64| page * PAGE_ROWS..self.rows.min((page + 1) * PAGE_ROWS);
-        let ranges: Vec<Range<u64>> = pages.iter().map(rows).collect();
+        let ranges = self.row_ranges(&pages);
         let count: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         // The rows exist twice while they are copied into pages.
         let Some(_reserved) = self
@@ -133,10 +140,7 @@ pub(super) async fn read_rows(
     source: &Source,
     selections: Vec<RowGroupSelection>,
 ) -> Result<Vec<SampleRow>> {
-    let mask = ProjectionMask::columns(
-        source.metadata.parquet_schema(),
-        ["series", "kind", "count", "min_time", "max_time", "ts_id", "ts_first", "starts"],
-    );
+    let mask = ProjectionMask::columns(source.metadata.parquet_schema(), METADATA_COLUMNS);
     let stream =
         ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), source.metadata.clone())
             .with_batch_size(4 * PAGE_ROWS as usize)

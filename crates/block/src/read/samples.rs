@@ -17,6 +17,7 @@ use varve_model::{TimeRange, TimeRanges};
 
 use super::column::{Blobs, ints, longs};
 use super::pages;
+use super::prefetch::Prefetch;
 use super::rows::MatchedSeries;
 use super::sample_table::{SampleRow, SampleTable, read_rows};
 use super::source::{Source, batches, from_parquet};
@@ -100,6 +101,10 @@ impl ChunkReader {
     ) -> Result<Vec<EncodedSeries>> {
         let Some(rows) = table.locate(&matched, times)? else {
             let missing = table.missing_pages(&matched)?;
+            let mut prefetch = Prefetch::new(&matched);
+            let with_chunks = !filter || prefetch.has_short_series(self);
+            prefetch.add_samples(self, (table, &missing), with_chunks)?;
+            prefetch.run().await?;
             let reader = Self { samples: self.samples.remembering(), ..self.clone() };
             let series = reader.read_all(matched, times, filter).await?;
             table.load(&reader.samples, missing).await?;
@@ -134,12 +139,12 @@ impl ChunkReader {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let shared = self.shared(rows.iter().map(|r| r.row.ts_id)).await?;
         let inline = self.has_time_masks || rows.iter().any(|r| r.row.ts_id == INLINE);
         let starts = rows.iter().any(|r| r.row.starts);
         let columns = [Some("chunk"), inline.then_some("times"), starts.then_some("starts")];
-        let [values, times, starts] =
-            pages::read(&self.samples, columns, &row_ranges(rows)).await?;
+        let (ranges, ids) = (row_ranges(rows), rows.iter().map(|r| r.row.ts_id));
+        let ([values, times, starts], shared) =
+            futures::try_join!(pages::read(&self.samples, columns, &ranges), self.shared(ids))?;
         let mut chunks = Vec::with_capacity(rows.len());
         for (i, LocatedRow { row, .. }) in rows.iter().enumerate() {
             let parts = EncodedColumns {

@@ -21,11 +21,11 @@ use crate::schema::{CHECKSUM_BLOCK, CHECKSUMS_KEY};
 use crate::{BlockError, BlockFiles, FileEntry, Result};
 
 /// The maximum gap in bytes between ranges that are coalesced.
-const MAX_COALESCE_GAP: u64 = 256 << 10;
+pub(super) const MAX_COALESCE_GAP: u64 = 256 << 10;
 /// The maximum size in bytes of a request built by coalescing.
 const MAX_REQUEST: u64 = 16 << 20;
 /// The maximum number of concurrent requests per fetch.
-const MAX_CONCURRENT_REQUESTS: usize = 8;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 /// The number of times that a range is read before it counts as damaged. The first attempt may be
 /// served from a cache.
 const MAX_READ_ATTEMPTS: u32 = 3;
@@ -140,6 +140,26 @@ impl Source {
             .map(|r| if r.is_empty() { Some(Bytes::new()) } else { slice(r) })
             .map(|b| b.ok_or_else(missing))
             .collect()
+    }
+
+    /// Loads byte ranges of the page data into the file cache. Ignores damage, because the read that
+    /// follows retries and reports it.
+    pub(super) async fn prefetch(&self, mut ranges: Vec<Range<u64>>) -> Result<()> {
+        ranges.retain(|range| range.end <= self.pages);
+        let load = |range| async move {
+            match self.files.prefetch(self.name, range).await {
+                Err(error) if error.is_damage() => Ok(()),
+                result => result,
+            }
+        };
+        let requests = stream::iter(coalesce_ranges(&ranges, self.pages));
+        requests.map(load).buffer_unordered(MAX_CONCURRENT_REQUESTS).try_collect().await
+    }
+
+    /// Loads all page data into the file cache, unless it is larger than `limit` bytes.
+    pub(super) async fn prefetch_all(&self, limit: u64) -> Result<()> {
+        let all = Some(0..self.pages).filter(|all| all.end <= limit);
+        self.prefetch(all.into_iter().collect()).await
     }
 
     /// Fetches `range` and verifies the checksum of each 64 KiB segment in it. The range must be
