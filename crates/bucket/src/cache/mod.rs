@@ -1,13 +1,15 @@
 //! A read-through cache of block files in memory and on local disk.
 //!
 //! Files are divided into aligned pages. Files are immutable and block IDs are never reused, so a
-//! cached page is never stale, even after a restart. Adjacent missing pages are fetched with one
-//! request, and concurrent readers of a page share one fetch.
+//! cached page is never stale, even after a restart. `fetch.rs` reads the missing pages from the
+//! bucket, and `warm_up.rs` loads footers before they are needed.
 //!
 //! Only the block reader knows a page's checksum. It discards the pages that fail verification, so
 //! one damaged response is never served twice.
 
 mod disk;
+mod fetch;
+mod warm_up;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -17,14 +19,16 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use foyer::{HybridCache, HybridCacheBuilder, Source};
-use futures::future::{BoxFuture, FutureExt, Shared};
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use varve_block::{BlockEntry, BlockError, BlockFiles};
 use varve_model::TenantId;
+use varve_runtime::FairSemaphore;
 use varve_runtime::config::ByteSize;
 
+use self::fetch::Fetch;
 use crate::catalog::BlockKey;
 use crate::files::BlockObjects;
 use crate::paths::ObjectPath;
@@ -36,7 +40,8 @@ use crate::{Bucket, BucketError, Result};
 pub struct CacheConfig {
     /// Maximum memory for caching block files. Files are cached in pages of `page_size`.
     pub memory_size: ByteSize,
-    /// Directory for pages that were evicted from memory. Defaults to `cache` in `data_dir`.
+    /// Directory for footers and for pages that were evicted from memory. Defaults to `cache` in
+    /// `data_dir`.
     pub disk_dir: Option<PathBuf>,
     /// Maximum disk space used for cached pages. 0 means 10% of the disk, up to 10 GiB.
     pub disk_size: ByteSize,
@@ -46,6 +51,9 @@ pub struct CacheConfig {
     /// Maximum amount of data fetched by one request. Larger reads are split into concurrent
     /// requests.
     pub max_fetch_size: ByteSize,
+    /// Maximum number of concurrent requests for block files. Other requests are queued fairly per
+    /// tenant. Each request may need its own connection.
+    pub max_concurrent_fetches: usize,
 }
 
 impl Default for CacheConfig {
@@ -56,15 +64,13 @@ impl Default for CacheConfig {
             disk_size: ByteSize(0),
             page_size: ByteSize(64 << 10),
             max_fetch_size: ByteSize(4 << 20),
+            max_concurrent_fetches: 256,
         }
     }
 }
 
 /// A block that could not be read even after its pages were fetched again.
 pub type Suspect = (TenantId, BlockKey);
-
-/// An in-flight fetch of a run of consecutive pages, which several readers can await.
-type Fetch = Shared<BoxFuture<'static, Result<Bytes, Arc<BucketError>>>>;
 
 /// The block file cache of a process. Clones share the same cache.
 #[derive(Clone)]
@@ -74,9 +80,10 @@ struct Inner {
     bucket: Bucket,
     config: CacheConfig,
     pages: HybridCache<String, Bytes>,
-    /// The in-flight fetches, by page key. Each value holds the number of the first page that the
-    /// fetch reads, and the fetch itself.
-    fetching: Mutex<HashMap<String, (u64, Fetch)>>,
+    /// The queued and in-flight fetches, by page key.
+    fetching: Mutex<HashMap<String, Arc<Fetch>>>,
+    /// The queue for requests to the bucket.
+    requests: Arc<FairSemaphore>,
     suspects: OnceLock<mpsc::Sender<Suspect>>,
 }
 
@@ -92,6 +99,10 @@ impl FileCache {
                     "store_gateway.cache.page_size ({page}) must be at least 4KiB and at most \
                      store_gateway.cache.max_fetch_size ({fetch})"
                 )));
+            }
+            if config.max_concurrent_fetches == 0 {
+                let detail = "store_gateway.cache.max_concurrent_fetches must be at least 1";
+                return Err(fail(detail.to_owned()));
             }
             let memory = HybridCacheBuilder::new()
                 .with_name("varve-block-files")
@@ -109,7 +120,9 @@ impl FileCache {
             };
             let pages = built.map_err(|e| fail(e.to_string()))?;
             let (fetching, suspects) = Default::default();
-            Ok(Self(Arc::new(Inner { bucket, config, pages, fetching, suspects })))
+            // Each queued fetch has a reader, so the queue's length needs no limit.
+            let requests = FairSemaphore::new(config.max_concurrent_fetches, usize::MAX);
+            Ok(Self(Arc::new(Inner { bucket, config, pages, fetching, requests, suspects })))
         })
     }
 
@@ -149,19 +162,43 @@ pub struct CachedFiles {
     block: Suspect,
 }
 
+impl CachedFiles {
+    fn object(&self, file: &str, range: &Range<u64>) -> Result<Object<'_>, BlockError> {
+        let (path, size) = self.objects.find(file, range)?;
+        Ok(Object { tenant: &self.block.0, path, size })
+    }
+}
+
+/// One file of a block.
+struct Object<'a> {
+    tenant: &'a TenantId,
+    path: ObjectPath,
+    size: u64,
+}
+
 #[async_trait]
 impl BlockFiles for CachedFiles {
     async fn read(&self, file: &str, range: Range<u64>) -> Result<Bytes, BlockError> {
-        let (path, size) = self.objects.find(file, &range)?;
-        let read = self.cache.clone().read(path, size, range).await;
+        let read = self.cache.read(&self.object(file, &range)?, range).await;
         read.map_err(|error| BlockError::read(file, error.kind(), error))
+    }
+
+    async fn prefetch(&self, file: &str, range: Range<u64>) -> Result<(), BlockError> {
+        let object = self.object(file, &range)?;
+        let is_missing = |number: &u64| !self.cache.pages.contains(&key(&object.path, *number));
+        let missing: Vec<u64> = self.cache.pages_of(&range).filter(is_missing).collect();
+        let fetched = self.cache.fetch(&object, &missing).await;
+        fetched.map(drop).map_err(|error| BlockError::read(file, error.kind(), error))
     }
 
     fn discard(&self, file: &str, range: Range<u64>) {
         let Ok((path, _)) = self.objects.find(file, &range) else { return };
-        let page = self.cache.config.page_size.0;
-        for number in range.start / page..range.end.div_ceil(page) {
-            self.cache.pages.remove(&key(&path, number));
+        for number in self.cache.pages_of(&range) {
+            let key = key(&path, number);
+            self.cache.pages.remove(&key);
+            // A page that is queued for the disk cannot be removed. An empty page hides it, and
+            // counts as a miss.
+            self.cache.pages.insert(key, Bytes::new());
         }
     }
 
@@ -172,31 +209,23 @@ impl BlockFiles for CachedFiles {
 
 impl Inner {
     async fn read(
-        self: Arc<Self>,
-        path: ObjectPath,
-        size: u64,
+        self: &Arc<Self>,
+        object: &Object<'_>,
         range: Range<u64>,
     ) -> Result<Bytes, Arc<BucketError>> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let page = self.config.page_size.0;
-        let page_range = range.start / page..range.end.div_ceil(page);
-        let mut pages: BTreeMap<u64, Bytes> = BTreeMap::new();
-        for number in page_range.clone() {
-            if let Some(bytes) = self.cached(&path, number, size).await {
-                pages.insert(number, bytes);
+        let (page, page_range) = (self.config.page_size.0, self.pages_of(&range));
+        let lookups = page_range.clone().map(|number| self.cached(object, number));
+        let (mut pages, mut missing) = (BTreeMap::new(), Vec::new());
+        for (number, cached) in page_range.clone().zip(join_all(lookups).await) {
+            match cached {
+                Some(bytes) => drop(pages.insert(number, bytes)),
+                None => missing.push(number),
             }
         }
-        let missing: Vec<u64> = page_range.clone().filter(|n| !pages.contains_key(n)).collect();
-        let fetches = self.fetch(&path, size, &missing);
-        let fetched = futures::future::join_all(fetches.iter().map(|(.., f)| f.clone())).await;
-        for ((first, numbers, _), bytes) in fetches.iter().zip(fetched) {
-            let bytes = bytes?;
-            for number in numbers {
-                pages.insert(*number, slice_of(&bytes, *first, *number, page));
-            }
-        }
+        pages.extend(self.fetch(object, &missing).await?);
         self.bucket.metrics().cache_memory_bytes.set(self.pages.memory().usage() as i64);
         let skip = (range.start - page_range.start * page) as usize;
         let length = (range.end - range.start) as usize;
@@ -210,98 +239,32 @@ impl Inner {
         Ok(all.freeze().slice(skip..skip + length))
     }
 
-    async fn cached(&self, path: &ObjectPath, number: u64, size: u64) -> Option<Bytes> {
-        let entry = match self.pages.get(&key(path, number)).await {
+    /// Returns the numbers of the pages that hold `range`.
+    fn pages_of(&self, range: &Range<u64>) -> Range<u64> {
+        range.start / self.config.page_size.0..range.end.div_ceil(self.config.page_size.0)
+    }
+
+    /// Returns whether a cached page has the length that the size of its file implies.
+    fn is_complete(&self, object: &Object<'_>, number: u64, page: &Bytes) -> bool {
+        let size = self.config.page_size.0;
+        page.len() as u64 == size.min(object.size - number * size)
+    }
+
+    async fn cached(&self, object: &Object<'_>, number: u64) -> Option<Bytes> {
+        let entry = match self.pages.get(&key(&object.path, number)).await {
             Ok(entry) => entry?,
             Err(error) => {
                 tracing::debug!(%error, "failed to read page from the block file cache");
                 return None;
             }
         };
-        let start = number * self.config.page_size.0;
-        let length = self.config.page_size.0.min(size - start);
-        if entry.value().len() as u64 != length {
+        if !self.is_complete(object, number, entry.value()) {
             return None;
         }
         let result = if entry.source() == Source::Disk { "disk" } else { "memory" };
         self.bucket.metrics().cache_pages.with_label_values(&[result]).inc();
         Some(entry.value().clone())
     }
-
-    /// Starts or joins fetches that cover the `missing` pages. Returns each fetch with its first
-    /// page number and the page numbers needed from it.
-    fn fetch(
-        self: &Arc<Self>,
-        path: &ObjectPath,
-        size: u64,
-        missing: &[u64],
-    ) -> Vec<(u64, Vec<u64>, Fetch)> {
-        let max_pages = self.config.max_fetch_size.0 / self.config.page_size.0;
-        let mut fetching = self.fetching.lock();
-        let mut out: Vec<(u64, Vec<u64>, Fetch)> = Vec::new();
-        let mut run: Option<Range<u64>> = None;
-        let mut runs = Vec::new();
-        for &number in missing {
-            if let Some((first, fetch)) = fetching.get(&key(path, number)) {
-                out.push((*first, vec![number], fetch.clone()));
-                continue;
-            }
-            // The page may have been cached since the lookup.
-            if let Some(page) = self.pages.memory().get(&key(path, number)) {
-                let page = std::future::ready(Ok(page.value().clone())).boxed();
-                out.push((number, vec![number], page.shared()));
-                continue;
-            }
-            match &mut run {
-                Some(r) if r.end == number && r.end - r.start < max_pages => r.end += 1,
-                _ => runs.extend(run.replace(number..number + 1)),
-            }
-        }
-        runs.extend(run);
-        for run in runs {
-            let fetch = self.start(path.clone(), size, run.clone());
-            for number in run.clone() {
-                fetching.insert(key(path, number), (run.start, fetch.clone()));
-            }
-            out.push((run.start, run.collect(), fetch));
-        }
-        out
-    }
-
-    /// Starts fetching a run of pages. The fetch runs in its own task, so that canceling one reader
-    /// does not affect the others.
-    fn start(self: &Arc<Self>, path: ObjectPath, size: u64, run: Range<u64>) -> Fetch {
-        let (inner, object) = (self.clone(), path.clone());
-        let task = tokio::spawn(async move {
-            let page = inner.config.page_size.0;
-            let range = run.start * page..(run.end * page).min(size);
-            let metrics = inner.bucket.metrics();
-            metrics.cache_pages.with_label_values(&["miss"]).inc_by(run.end - run.start);
-            metrics.cache_fetched_bytes.inc_by(range.end - range.start);
-            let result = inner.bucket.get_range(&path, range).await.map_err(Arc::new);
-            if let Ok(bytes) = &result {
-                for number in run.clone() {
-                    // Copy the page, so that it does not keep the whole run's buffer alive.
-                    let page_data = slice_of(bytes, run.start, number, page);
-                    inner.pages.insert(key(&path, number), Bytes::copy_from_slice(&page_data));
-                }
-            }
-            let mut fetching = inner.fetching.lock();
-            for number in run {
-                fetching.remove(&key(&path, number));
-            }
-            drop(fetching);
-            result
-        });
-        let ended = move |error| Err(Arc::new(BucketError::task_failed(&object, error)));
-        task.map(|result| result.unwrap_or_else(ended)).boxed().shared()
-    }
-}
-
-/// Extracts page `number` from `run`, a buffer of consecutive pages that starts at page `first`.
-fn slice_of(run: &Bytes, first: u64, number: u64, page: u64) -> Bytes {
-    let start = ((number - first) * page) as usize;
-    run.slice(start..(start + page as usize).min(run.len()))
 }
 
 fn key(path: &ObjectPath, number: u64) -> String {

@@ -2,6 +2,7 @@
 //! restarts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
@@ -156,6 +157,52 @@ async fn disk_cache_survives_restart() {
     let got = second.files(&tenant(), &rig.entry).read("f", 0..SIZE).await.unwrap();
     assert_eq!(got, rig.bytes);
     assert!(rig.bucket.metrics().cache_pages.with_label_values(&["disk"]).get() > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn warmed_footer_survives_a_crash_and_a_discarded_footer_is_fetched_again() {
+    let mut rig = rig().await;
+    rig.entry.files.values_mut().for_each(|file| file.footer_len = 100);
+    let (dir, footer) = (tempfile::tempdir().unwrap(), SIZE - 100..SIZE);
+    let disk_dir = Some(dir.path().to_owned());
+    let config = CacheConfig { disk_dir, disk_size: ByteSize(64 << 20), ..small() };
+    let first = cache(&rig.bucket, config.clone()).await;
+    first.warm_up(&tenant(), std::slice::from_ref(&rig.entry), PAGE).await.unwrap();
+    std::mem::forget(first);
+    assert_eq!(rig.store.take_log().len(), 1);
+    let files = cache(&rig.bucket, config).await.files(&tenant(), &rig.entry);
+    for requests in [0, 1, 1, 1] {
+        assert_eq!(
+            files.read("f", footer.clone()).await.unwrap(),
+            rig.bytes[SIZE as usize - 100..]
+        );
+        assert_eq!(rig.store.take_log().len(), requests);
+        files.discard("f", footer.clone());
+    }
+}
+
+#[tokio::test]
+async fn small_file_is_fetched_whole() {
+    let rig = rig().await;
+    let config = CacheConfig { page_size: ByteSize(3 * PAGE), ..CacheConfig::default() };
+    let files = cache(&rig.bucket, config).await.files(&tenant(), &rig.entry);
+    assert_eq!(files.read("f", SIZE - 9..SIZE).await.unwrap(), rig.bytes[SIZE as usize - 9..]);
+    assert_eq!(files.read("f", 0..SIZE).await.unwrap(), rig.bytes);
+    assert_eq!(rig.store.take_log().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_fetch_of_a_canceled_reader_makes_no_request() {
+    let rig = rig().await;
+    let config = CacheConfig { max_concurrent_fetches: 1, ..small() };
+    let files = cache(&rig.bucket, config).await.files(&tenant(), &rig.entry);
+    rig.store.delay(Duration::from_secs(2));
+    let canceled = tokio::time::timeout(Duration::from_secs(1), files.read("f", 0..SIZE));
+    assert!(canceled.await.is_err());
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(rig.store.take_log().len(), 1);
+    assert_eq!(files.read("f", 0..SIZE).await.unwrap(), rig.bytes);
+    assert_eq!(rig.store.take_log().len(), 2);
 }
 
 proptest! {
