@@ -17,9 +17,10 @@ pub struct QueryConfig {
     /// Timeout for a response from an ingester or store-gateway. For streamed responses, the
     /// timeout applies to each frame.
     pub call_timeout: HumanDuration,
-    /// How long a tenant's catalog keeps being refreshed in the background after a query, so that
-    /// the next query does not wait for the bucket. This costs about one request per second per
-    /// tenant, for at most eight tenants.
+    /// How long a tenant's catalog keeps being refreshed in the background after an irregular
+    /// query, so that the next query does not wait for the bucket. This costs about one request per
+    /// second per tenant, for at most eight tenants. For periodic queries, the catalog is refreshed
+    /// only when the next one is due. 0 disables background refreshes.
     pub refresh_ahead: HumanDuration,
     /// Number of samples decoded into one batch, which is the unit of work of one evaluation
     /// thread. Larger batches use more memory and may not fit in the CPU cache. Smaller batches add

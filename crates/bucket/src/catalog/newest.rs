@@ -42,6 +42,18 @@ impl Inner {
     ) -> BoxFuture<'a, Result<Arc<Snapshot>>> {
         Box::pin(async move {
             let _one_at_a_time = state.refreshing.lock().await;
+            self.search(tenant, state, strict).await
+        })
+    }
+
+    /// Finds the newest version like [`Self::refresh`]. The caller must hold `state.refreshing`.
+    pub(crate) fn search<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        state: &'a Tenant,
+        strict: bool,
+    ) -> BoxFuture<'a, Result<Arc<Snapshot>>> {
+        Box::pin(async move {
             self.verify_cache_if_due(tenant, state).await?;
             let mut is_lost = false;
             for _ in 0..MAX_RESTARTS {

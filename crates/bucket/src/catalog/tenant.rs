@@ -115,13 +115,20 @@ impl Catalog {
     /// `catalog.max_staleness` ago. An unknown tenant has version 0.
     pub async fn newest(&self, tenant: &TenantId) -> Result<Arc<Snapshot>> {
         let state = self.0.tenant(tenant);
-        let now = self.0.clock.now_ms();
-        if let Some((snapshot, confirmed)) = &state.cache.lock().newest
-            && (0..self.0.config.max_staleness.as_ms()).contains(&now.saturating_sub(*confirmed))
-        {
-            return Ok(snapshot.clone());
+        let stale_ms = self.0.clock.now_ms().saturating_sub(self.0.config.max_staleness.as_ms());
+        let cached = || {
+            let (snapshot, confirmed_ms) = state.cache.lock().newest.clone()?;
+            (stale_ms < confirmed_ms && confirmed_ms <= self.0.clock.now_ms()).then_some(snapshot)
+        };
+        if let Some(snapshot) = cached() {
+            return Ok(snapshot);
         }
-        self.0.refresh(tenant, &state, false).await
+        // Concurrent callers, such as the panels of a dashboard, share one search.
+        let _one_at_a_time = state.refreshing.lock().await;
+        match cached() {
+            Some(snapshot) => Ok(snapshot),
+            None => self.0.search(tenant, &state, false).await,
+        }
     }
 
     /// Returns the newest version, which contains every commit acknowledged before this call. If
