@@ -30,6 +30,7 @@ mod error;
 mod floor;
 mod format;
 mod last_known;
+mod leaf_files;
 mod leaves;
 mod lost;
 mod newest;
@@ -46,6 +47,7 @@ mod scan;
 mod snapshot;
 mod stranded;
 mod tenant;
+mod warm_up;
 
 pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey, QuarantinedBlock};
 pub use config::CatalogConfig;

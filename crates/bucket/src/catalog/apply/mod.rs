@@ -321,7 +321,7 @@ impl Inner {
                 Ok(at) => refs[at] = reference.clone(),
                 Err(at) => refs.insert(at, reference.clone()),
             }
-            self.leaves.remember(base.tenant(), &reference, Arc::new(leaf));
+            self.leaves.remember(base.tenant(), &reference, Arc::new(leaf), bytes.clone());
             written.push((reference, bytes));
         }
         // A leaf without blocks is kept only to detect repeated commits of its cuts. Drop it after

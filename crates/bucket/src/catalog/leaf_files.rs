@@ -1,0 +1,79 @@
+//! Copies of catalog leaves on local disk, which survive a restart.
+//!
+//! A tenant has at most one file per window. A file is used only if it has the hash that the manifest
+//! records, so a damaged, outdated or foreign file is a cache miss. Files therefore need no sync.
+//!
+//! A copy could hide that the bucket has lost the leaf. A tenant's files are therefore read only after
+//! they were compared with the bucket, or if the bucket is unavailable.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use varve_disk::{RealDisk, read_file};
+use varve_model::TenantId;
+use varve_runtime::spawn_blocking;
+
+use super::format::LeafRef;
+
+/// The leaf files of all tenants.
+pub(crate) struct LeafFiles {
+    dir: PathBuf,
+    /// The tenants whose files may be read.
+    enabled: Mutex<HashSet<TenantId>>,
+}
+
+impl LeafFiles {
+    pub(crate) fn new(dir: PathBuf) -> Self {
+        Self { dir, enabled: Mutex::default() }
+    }
+
+    /// Allows reads of a tenant's files.
+    pub(crate) fn enable(&self, tenant: &TenantId) {
+        self.enabled.lock().insert(tenant.clone());
+    }
+
+    /// Returns the unverified content of the file for the leaf's window.
+    pub(crate) async fn read(&self, tenant: &TenantId, leaf: &LeafRef) -> Option<Vec<u8>> {
+        if !self.enabled.lock().contains(tenant) {
+            return None;
+        }
+        let (path, size) = (self.tenant_dir(tenant).join(file_name(leaf)), leaf.size);
+        spawn_blocking(move || read_file(&RealDisk, &path, size).ok()).await.ok()?
+    }
+
+    /// Replaces the file for the leaf's window in the background.
+    pub(crate) fn write(&self, tenant: &TenantId, leaf: &LeafRef, bytes: Bytes) {
+        let (dir, name) = (self.tenant_dir(tenant), file_name(leaf));
+        drop(spawn_blocking(move || {
+            let written = fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join(name), bytes));
+            if let Err(error) = written {
+                tracing::debug!(%error, "failed to save a catalog leaf on local disk");
+            }
+        }));
+    }
+
+    /// Removes a tenant's files, except for the windows of `leaves`.
+    pub(crate) async fn retain(&self, tenant: &TenantId, leaves: &[&LeafRef]) {
+        let names: HashSet<String> = leaves.iter().map(|leaf| file_name(leaf)).collect();
+        let dir = self.tenant_dir(tenant);
+        let remove = move || {
+            for file in fs::read_dir(dir).into_iter().flatten().flatten() {
+                if !file.file_name().to_str().is_some_and(|name| names.contains(name)) {
+                    let _ = fs::remove_file(file.path());
+                }
+            }
+        };
+        let _ = spawn_blocking(remove).await;
+    }
+
+    fn tenant_dir(&self, tenant: &TenantId) -> PathBuf {
+        self.dir.join(format!("{tenant}.leaves"))
+    }
+}
+
+fn file_name(leaf: &LeafRef) -> String {
+    format!("{}.json.zst", leaf.window_end)
+}

@@ -1,0 +1,46 @@
+//! Loads a tenant's catalog before a query needs it.
+
+use std::collections::HashSet;
+
+use futures::future::{BoxFuture, try_join_all};
+use varve_block::BlockEntry;
+use varve_model::{TenantId, TimeRange};
+
+use super::{Catalog, LeafRef, Result};
+use crate::paths;
+
+/// Number of leaves that are read concurrently.
+const LEAVES_IN_FLIGHT: usize = 64;
+
+impl Catalog {
+    /// Loads the newest version and its leaves, newest first, until half of
+    /// `catalog.leaf_cache_size` is used. Returns the blocks that were found, newest first.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable or the catalog is damaged.
+    pub fn warm_up<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Vec<BlockEntry>>> {
+        Box::pin(async move {
+            let snapshot = self.newest(tenant).await?;
+            let leaves: Vec<&LeafRef> = snapshot.leaves(TimeRange::ALL).collect();
+            if let Some(files) = self.0.leaves.files.get() {
+                let listing = self.bucket().list(&paths::leaves(tenant)).await?;
+                let names: HashSet<&str> = listing.iter().map(|o| o.path.file_name()).collect();
+                let mut stored = leaves.clone();
+                stored.retain(|leaf| names.contains(leaf.name.as_str()));
+                files.retain(tenant, &stored).await;
+                files.enable(tenant);
+            }
+            let mut blocks: Vec<BlockEntry> = snapshot.fresh(TimeRange::ALL).cloned().collect();
+            for batch in leaves.rchunks(LEAVES_IN_FLIGHT) {
+                if self.0.leaves.is_half_full() {
+                    break;
+                }
+                let reads: Vec<_> = batch.iter().rev().map(|leaf| snapshot.leaf(leaf)).collect();
+                for leaf in try_join_all(reads).await? {
+                    blocks.extend_from_slice(&leaf.blocks);
+                }
+            }
+            Ok(blocks)
+        })
+    }
+}
